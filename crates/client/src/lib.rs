@@ -1,0 +1,1 @@
+//! gRPC connections to etcd endpoints, over TCP or Unix sockets, with or without TLS.

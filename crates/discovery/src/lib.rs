@@ -1,0 +1,1 @@
+//! Finds the members of a new cluster through a discovery service or DNS.

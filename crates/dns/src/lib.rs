@@ -1,0 +1,1 @@
+//! Look-ups of SRV records and of the names of an address.

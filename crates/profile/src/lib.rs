@@ -1,0 +1,1 @@
+//! CPU and heap profiles of this process in the format of pprof.

@@ -1,1 +1,24 @@
-//! Look-ups of SRV records and of the names of an address.
+//! Look-ups in the hosts file and in DNS, by the rules and with the error texts of Go's resolver.
+//!
+//! [`Resolver::default`] uses the files of the system. [`Resolver::new`] takes a name server and a hosts file.
+//!
+//! ```no_run
+//! # async fn example() -> std::io::Result<()> {
+//! let resolver = quorate_dns::Resolver::default();
+//! for record in resolver.lookup_srv("etcd-server", "example.com").await? {
+//!     println!("{}:{}", record.target, record.port);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+
+mod exchange;
+mod hosts;
+mod mock;
+mod resolv_conf;
+mod resolver;
+mod srv;
+
+pub use mock::MockServer;
+pub use resolver::{Resolver, lookup_addr};
+pub use srv::Srv;

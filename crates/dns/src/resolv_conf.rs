@@ -1,0 +1,119 @@
+//! Name servers and search domains from `resolv.conf`.
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+/// Largest number of name servers that are used. This and the next limits are those of resolv.conf(5).
+const SERVERS_MAX: usize = 3;
+const DOTS_MAX: u8 = 15;
+const TIMEOUT_SECONDS_MAX: u8 = 30;
+const ATTEMPTS_MAX: u8 = 5;
+
+const DNS_PORT: u16 = 53;
+
+/// Settings of `resolv.conf`.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ResolvConf {
+    /// Invariant: not empty.
+    pub(crate) servers: Vec<SocketAddr>,
+    /// Domains to append to a name, without a trailing dot.
+    search: Vec<String>,
+    /// Number of dots from which a name is first tried without a search domain.
+    ndots: u8,
+    /// Longest time of one query to one server.
+    pub(crate) timeout: Duration,
+    /// Number of rounds over all servers. Invariant: at least 1.
+    pub(crate) attempts: u8,
+    pub(crate) uses_tcp: bool,
+}
+
+impl ResolvConf {
+    /// Parses the file. Like Go, it skips everything that it does not know, and falls back to a name server on this machine.
+    pub(crate) fn parse(text: &str) -> Self {
+        let mut conf = Self {
+            servers: Vec::new(),
+            search: Vec::new(),
+            ndots: 1,
+            timeout: Duration::from_secs(5),
+            attempts: 2,
+            uses_tcp: false,
+        };
+        for line in text.lines() {
+            let mut words = line.split_whitespace();
+            match words.next() {
+                Some("nameserver") if conf.servers.len() < SERVERS_MAX => {
+                    let address = words.next().and_then(|word| word.parse::<IpAddr>().ok());
+                    conf.servers
+                        .extend(address.map(|address| SocketAddr::new(address, DNS_PORT)));
+                }
+                Some("domain" | "search") => {
+                    let domains = words.map(|domain| domain.trim_end_matches('.').to_owned());
+                    conf.search = domains.filter(|domain| !domain.is_empty()).collect();
+                }
+                Some("options") => words.for_each(|option| conf.set(option)),
+                _ => {}
+            }
+        }
+        if conf.servers.is_empty() {
+            conf.servers.push((Ipv4Addr::LOCALHOST, DNS_PORT).into());
+            conf.servers.push((Ipv6Addr::LOCALHOST, DNS_PORT).into());
+        }
+        conf
+    }
+
+    /// Returns the names to ask for, in order, each with a trailing dot.
+    pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
+        if name.ends_with('.') {
+            return vec![name.to_owned()];
+        }
+        let mut names: Vec<String> = self
+            .search
+            .iter()
+            .map(|domain| format!("{name}.{domain}."))
+            .collect();
+        let is_first = name.matches('.').count() >= usize::from(self.ndots);
+        names.insert(if is_first { 0 } else { names.len() }, format!("{name}."));
+        names
+    }
+
+    fn set(&mut self, option: &str) {
+        let (name, value) = option.split_once(':').unwrap_or((option, ""));
+        let number = u8::try_from(value.parse::<u64>().unwrap_or(0)).unwrap_or(u8::MAX);
+        match name {
+            "ndots" => self.ndots = number.min(DOTS_MAX),
+            "timeout" => {
+                self.timeout = Duration::from_secs(number.clamp(1, TIMEOUT_SECONDS_MAX).into())
+            }
+            "attempts" => self.attempts = number.clamp(1, ATTEMPTS_MAX),
+            "use-vc" | "usevc" | "tcp" => self.uses_tcp = true,
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_lines_are_skipped_and_numbers_are_limited() {
+        let conf = ResolvConf::parse(
+            "lookup file\n#nameserver 192.0.2.9\nnameserver x\nnameserver 192.0.2.1\noptions timeout:999 attempts:0 use-vc",
+        );
+        assert_eq!(conf.servers, ["192.0.2.1:53".parse().unwrap()]);
+        assert_eq!(
+            (conf.timeout.as_secs(), conf.attempts, conf.uses_tcp),
+            (30, 1, true)
+        );
+    }
+
+    #[test]
+    fn search_domains_come_first_for_names_with_few_dots() {
+        let conf = ResolvConf::parse("search ns.svc. svc .\noptions ndots:2");
+        assert_eq!(conf.candidates("a.b"), ["a.b.ns.svc.", "a.b.svc.", "a.b."]);
+        assert_eq!(
+            conf.candidates("a.b.c"),
+            ["a.b.c.", "a.b.c.ns.svc.", "a.b.c.svc."]
+        );
+        assert_eq!(conf.candidates("a."), ["a."]);
+    }
+}

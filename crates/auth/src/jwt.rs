@@ -2,8 +2,10 @@
 mod accepted_keys;
 mod key;
 mod pem;
+mod verified_tokens;
 
 use std::fmt;
+use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, URL_SAFE_NO_PAD};
@@ -123,6 +125,10 @@ impl JwtKeys {
     /// # Errors
     /// [`Error::InvalidJwt`].
     pub fn verify(&self, token: &str, unix_ms: u64) -> Result<Identity, Error> {
+        Ok(self.verify_claims(token, unix_ms)?.identity)
+    }
+
+    fn verify_claims(&self, token: &str, unix_ms: u64) -> Result<Claims, Error> {
         let token = Token::parse(token).map_err(|reason| invalid(PARSE_FAILED, reason))?;
         self.check(&token, unix_ms)
             .map_err(|reason| invalid(PARSE_FAILED, reason))?;
@@ -135,9 +141,19 @@ impl JwtKeys {
             let message = "failed to obtain revision claims from jwt token";
             return Err(invalid(message, String::new()));
         };
-        Ok(Identity {
-            username: username.to_owned(),
-            revision: whole(revision),
+        let time_s = |name| {
+            claims
+                .get(name)?
+                .as_f64()
+                .filter(|time_s| *time_s != 0.0)
+                .map(whole)
+        };
+        Ok(Claims {
+            identity: Identity {
+                username: username.to_owned(),
+                revision: whole(revision),
+            },
+            valid_s: time_s("nbf").unwrap_or(0)..time_s("exp").unwrap_or(u64::MAX),
         })
     }
 
@@ -178,6 +194,13 @@ impl fmt::Debug for JwtKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("JwtKeys").field(&self.options).finish()
     }
+}
+
+/// Claims of a valid token.
+struct Claims {
+    identity: Identity,
+    /// Unix times at which the token is valid, in seconds.
+    valid_s: Range<u64>,
 }
 
 const PARSE_FAILED: &str = "failed to parse a JWT token";

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 
 use super::JwtKeys;
+use super::verified_tokens::{TokenHash, VerifiedTokens};
 use crate::{Error, Identity};
 
 /// Largest number of replaced keys whose tokens are still accepted.
@@ -18,6 +19,8 @@ pub(crate) struct AcceptedKeys {
     keys: RwLock<Vec<(Arc<JwtKeys>, u64)>>,
     /// Unix time minus the time of the callers, in milliseconds. It wraps around.
     unix_offset_ms: AtomicU64,
+    /// **Invariant:** each was verified since the last change of `keys`.
+    verified: VerifiedTokens,
 }
 
 impl AcceptedKeys {
@@ -31,6 +34,7 @@ impl AcceptedKeys {
             }
             None => {}
         }
+        self.verified.clear();
         keys.retain(|(_, until_ms)| *until_ms > now_ms);
         keys.insert(0, (Arc::new(new), u64::MAX));
         keys.truncate(1 + REPLACED_KEYS_MAX);
@@ -56,13 +60,24 @@ impl AcceptedKeys {
         let unix_ms = self.unix_ms(now_ms);
         let keys = self.keys.read();
         let (current, _) = keys.first().ok_or(Error::MissingKey)?;
-        current.verify(token, unix_ms).or_else(|error| {
-            let replaced = keys
+        let hash = TokenHash::of(token);
+        if let Some(identity) = self.verified.find(&hash, now_ms, unix_ms) {
+            return Ok(identity);
+        }
+        let (claims, until_ms) = match current.verify_claims(token, unix_ms) {
+            Ok(claims) => (claims, u64::MAX),
+            Err(error) => keys
                 .iter()
                 .skip(1)
-                .filter(|(_, until_ms)| now_ms < *until_ms);
-            let mut identities = replaced.filter_map(|(keys, _)| keys.verify(token, unix_ms).ok());
-            identities.next().ok_or(error)
-        })
+                .filter(|(_, until_ms)| now_ms < *until_ms)
+                .find_map(|(keys, until_ms)| {
+                    Some((keys.verify_claims(token, unix_ms).ok()?, *until_ms))
+                })
+                .ok_or(error)?,
+        };
+        let identity = claims.identity.clone();
+        // The keys are still locked, so they cannot have been replaced since the check.
+        self.verified.insert(hash, claims, until_ms);
+        Ok(identity)
     }
 }

@@ -5,6 +5,8 @@ use rcgen::{CertificateParams, KeyPair, SignatureAlgorithm};
 
 use super::*;
 
+const HEADER: &str = r#"{"alg":"HS256"}"#;
+
 fn pem(label: &str, der: &[u8]) -> Vec<u8> {
     let content = STANDARD.encode(der);
     format!("-----BEGIN {label}-----\n{content}\n-----END {label}-----\n").into_bytes()
@@ -149,7 +151,6 @@ fn token(header: &str, claims: &str) -> String {
 
 #[test]
 fn invalid_tokens_are_rejected_with_etcds_reason() {
-    const HEADER: &str = r#"{"alg":"HS256"}"#;
     let reason = |token: &str| reason(secret("HS256").verify(token, 10_000));
     assert!(reason("").contains("invalid number of segments"));
     assert!(reason("a.b.c.d").contains("invalid number of segments"));
@@ -217,6 +218,30 @@ fn tokens_of_replaced_keys_stay_valid_until_they_expire() {
         accepted.replace(keys("HS256", &[n], b""), 10_501);
     }
     assert!(accepted.verify(&new, 10_502).is_err());
+}
+
+#[test]
+fn cached_token_ends_with_its_time_and_with_its_key() {
+    let accepted = AcceptedKeys::default();
+    accepted.replace(secret("HS256"), 0);
+    let short = token(HEADER, r#"{"username":"a","revision":1,"nbf":1,"exp":2}"#);
+    let endless = token(HEADER, r#"{"username":"a","revision":1}"#);
+    for (now_ms, is_valid) in [(1_000, true), (1_999, true), (999, false), (2_000, false)] {
+        assert_eq!(
+            accepted.verify(&short, now_ms).is_ok(),
+            is_valid,
+            "{now_ms}"
+        );
+        assert!(accepted.verify(&endless, now_ms).is_ok());
+    }
+    accepted.replace(keys("HS256", b"new", b""), 2_000);
+    for (now_ms, is_valid) in [(2_000, true), (301_999, true), (302_000, false)] {
+        assert_eq!(
+            accepted.verify(&endless, now_ms).is_ok(),
+            is_valid,
+            "{now_ms}"
+        );
+    }
 }
 
 #[test]

@@ -74,8 +74,7 @@ impl<B: Buf> Connection<B> {
         self.send_queued();
         let stream = self.streams.get_mut(&id.0).ok_or(StreamClosed)?;
         if stream.unsent.is_empty() {
-            self.send_header_block(id.0, fields, true);
-            self.end_response(id.0);
+            self.send_last_frame(id.0, fields);
         } else {
             let owned = fields.map(|(name, value)| (name, Bytes::copy_from_slice(value)));
             stream.trailers = Some(owned.collect());
@@ -83,11 +82,36 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
+    /// Ends a response without trailers, after all queued data.
+    ///
+    /// # Errors
+    ///
+    /// If the stream is closed.
+    pub fn end_data(&mut self, id: StreamId) -> Result<(), StreamClosed> {
+        self.send_trailers(id, std::iter::empty())
+    }
+
     /// Resets a stream whose response is not complete.
     pub fn cancel(&mut self, id: StreamId) {
         if self.streams.contains_key(&id.0) {
             self.reset_stream(id.0, ErrorCode::CANCEL);
         }
+    }
+
+    /// Ends a response with its trailers, or with an empty DATA frame if there are none.
+    fn send_last_frame<'v>(
+        &mut self,
+        id: u32,
+        trailers: impl Iterator<Item = (&'static str, &'v [u8])>,
+    ) {
+        let mut trailers = trailers.peekable();
+        if trailers.peek().is_some() {
+            self.send_header_block(id, trailers, true);
+        } else {
+            self.output
+                .push_frame(kind::DATA, flag::END_STREAM, id, &[]);
+        }
+        self.end_response(id);
     }
 
     fn send_header_block<'n, 'v>(
@@ -177,8 +201,7 @@ impl<B: Buf> Connection<B> {
             return self.queue_stream(id);
         }
         if let Some(trailers) = stream.trailers.take() {
-            self.send_header_block(id, trailers.iter().map(|(n, v)| (*n, &v[..])), true);
-            self.end_response(id);
+            self.send_last_frame(id, trailers.iter().map(|(n, v)| (*n, &v[..])));
         }
     }
 }

@@ -322,6 +322,15 @@ impl AuthReader {
     }
 }
 
+/// Readers are equal if they read the same store.
+impl PartialEq for AuthReader {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared)
+    }
+}
+
+impl Eq for AuthReader {}
+
 impl fmt::Debug for AuthReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AuthReader")

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use hyper::header::{HOST, HeaderValue, ORIGIN};
 use hyper::{HeaderMap, Response};
+use quorate_auth::AuthReader;
 use tokio::sync::watch;
 
+use crate::connection_info::ConnectionInfo;
 use crate::gateway::{self, ClientConnection, Gateway, HttpBody, RequestBody};
 use crate::http1;
 use crate::redirect::{redirect, redirect_to};
@@ -29,16 +31,28 @@ const CORS: [(&str, &str); 2] = [
     ),
 ];
 
+/// Error for a client of the gateway whose certificate has a common name.
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
 /// Options for HTTP requests of clients, apart from gRPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpOptions {
     /// Origins whose web pages may call (`cors`). All may if the list is empty or contains `*`.
     pub cors: Vec<String>,
-    /// Accepted host names (`host-whitelist`). All are if the list is empty or contains `*`.
+    /// Accepted host names (`host-whitelist`). All are if the list is empty or contains `*`, and over TLS.
     pub host_whitelist: Vec<String>,
     /// True if the JSON gateway is served (`enable-grpc-gateway`).
     pub has_gateway: bool,
+    client_cert_auth: Option<AuthReader>,
+}
+
+impl HttpOptions {
+    /// Makes the JSON gateway reject clients whose certificate has a common name, while authentication is on. Such a
+    /// client expects to act as that user (`client-cert-auth`), but the gateway only takes tokens.
+    pub fn reject_common_names(&mut self, auth: AuthReader) {
+        self.client_cert_auth = Some(auth);
+    }
 }
 
 impl Default for HttpOptions {
@@ -47,6 +61,7 @@ impl Default for HttpOptions {
             cors: Vec::new(),
             host_whitelist: Vec::new(),
             has_gateway: true,
+            client_cert_auth: None,
         }
     }
 }
@@ -89,18 +104,26 @@ impl<S: Service> ClientHttp<S> {
     ) -> Response<HttpBody> {
         let (head, body) = request.into_parts();
         let host = host_name(&head.headers);
-        if !allows(&self.options.host_whitelist, host) {
+        if !client.info().is_tls && !allows(&self.options.host_whitelist, host) {
+            tracing::warn!(
+                host,
+                "rejecting HTTP request to prevent DNS rebinding attacks"
+            );
             return http1::respond(unknown_host(host), false);
         }
         let mut request = http1::to_http_request(&head);
         if let Some(path) = request.path.strip_prefix(BETA_PREFIX) {
             request.path = format!("{}{path}", gateway::PREFIX).into();
         }
+        let is_gateway = self.options.has_gateway && request.path.starts_with(gateway::PREFIX);
+        if is_gateway && self.rejects_common_name(client.info()) {
+            return http1::respond(plain_error(400, COMMON_NAME_IGNORED), false);
+        }
         let mut response = if &*request.method == "OPTIONS" {
             Response::new(HttpBody::full(""))
         } else if let Some(redirection) = self.redirect(&request) {
             http1::respond(redirection, false)
-        } else if self.options.has_gateway && request.path.starts_with(gateway::PREFIX) {
+        } else if is_gateway {
             self.gateway
                 .respond(&request.path, &head, body, client)
                 .await
@@ -110,6 +133,15 @@ impl<S: Service> ClientHttp<S> {
         };
         self.allow_origin(&head.headers, response.headers_mut());
         response
+    }
+
+    fn rejects_common_name(&self, client: &ConnectionInfo) -> bool {
+        let auth = self.options.client_cert_auth.as_ref();
+        client
+            .common_name
+            .as_ref()
+            .is_some_and(|name| !name.is_empty())
+            && auth.is_some_and(AuthReader::is_enabled)
     }
 
     fn redirect(&self, request: &HttpRequest) -> Option<HttpResponse> {
@@ -162,15 +194,22 @@ fn host_name(headers: &HeaderMap) -> &str {
 /// resolve to this server, and the page could then read its data.
 fn unknown_host(host: &str) -> HttpResponse {
     let text = format!(
-        "The host name {host:?} is not allowed. Add it to --host-whitelist, or use another name of this server.\n"
+        "The host name {host:?} is not allowed. Add it to --host-whitelist, or use another name of this server."
     );
+    plain_error(421, &text)
+}
+
+/// Returns an error as a line of text.
+///
+/// Source: Go 1.26 net/http/server.go `Error`.
+pub(crate) fn plain_error(status: u16, text: &str) -> HttpResponse {
     HttpResponse {
-        status: 421,
+        status,
         headers: vec![
             ("content-type", "text/plain; charset=utf-8".into()),
             ("x-content-type-options", "nosniff".into()),
         ],
-        body: text.into(),
+        body: format!("{text}\n").into(),
     }
 }
 

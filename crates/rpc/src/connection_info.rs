@@ -11,6 +11,34 @@ pub(crate) struct ConnectionInfo {
     pub(crate) is_tls: bool,
     /// Common name of the client's verified certificate; `None` if the client has shown no certificate.
     pub(crate) common_name: Option<Arc<str>>,
+    /// Requests that the listener of the connection serves.
+    pub(crate) traffic: Traffic,
+}
+
+/// Requests that a client listener serves.
+///
+/// Source: etcd v3.7.1 server/embed/serve.go `serve`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Traffic {
+    /// All requests.
+    #[default]
+    GrpcAndHttp,
+    /// Only gRPC: `listen-client-urls`, if there are `listen-client-http-urls`.
+    Grpc,
+    /// Only the JSON gateway, health, metrics and version: `listen-client-http-urls`.
+    Http,
+}
+
+impl Traffic {
+    /// Returns the name in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::GrpcAndHttp => "grpc+http",
+            Self::Grpc => "grpc",
+            Self::Http => "http",
+        }
+    }
 }
 
 impl ConnectionInfo {
@@ -20,6 +48,7 @@ impl ConnectionInfo {
             remote,
             is_tls: false,
             common_name: None,
+            traffic: Traffic::GrpcAndHttp,
         }
     }
 }

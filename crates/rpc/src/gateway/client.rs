@@ -1,4 +1,4 @@
-//! Connection of an HTTP/1.1 client: its end, and its unread responses.
+//! Connection of an HTTP client: its end, and its unread responses.
 use std::cell::RefCell;
 use std::io;
 use std::pin::Pin;
@@ -119,7 +119,8 @@ impl<T: AsyncRead + Unpin> PollEnd for RefCell<Shared<T>> {
 /// State of a client's connection that its calls use.
 #[derive(Clone)]
 pub(crate) struct ClientConnection {
-    io: Rc<dyn PollEnd>,
+    /// `None` if the owner of the connection notices its end, and then drops the calls.
+    io: Option<Rc<dyn PollEnd>>,
     info: Rc<ConnectionInfo>,
     /// Response bytes that the client has not read.
     unsent: Rc<ByteBudget>,
@@ -132,18 +133,28 @@ impl ClientConnection {
         T: AsyncRead + Unpin + 'static,
     {
         Self {
-            io: io.0.clone(),
+            io: Some(io.0.clone()),
             info,
             unsent: thread.new_connection_budget(),
             long_response: Rc::default(),
         }
     }
 
-    pub(super) fn info(&self) -> &Rc<ConnectionInfo> {
+    /// Creates the state for one stream of an HTTP/2 connection, or for a websocket.
+    pub(crate) fn for_stream(info: Rc<ConnectionInfo>, unsent: Rc<ByteBudget>) -> Self {
+        Self {
+            io: None,
+            info,
+            unsent,
+            long_response: Rc::default(),
+        }
+    }
+
+    pub(crate) fn info(&self) -> &Rc<ConnectionInfo> {
         &self.info
     }
 
-    pub(super) fn unsent(&self) -> &Rc<ByteBudget> {
+    pub(crate) fn unsent(&self) -> &Rc<ByteBudget> {
         &self.unsent
     }
 
@@ -151,7 +162,7 @@ impl ClientConnection {
     ///
     /// Source: Go 1.26 net/http/server.go `backgroundRead`, which then cancels the request.
     pub(super) fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.io.poll_end(cx)
+        self.io.as_ref().map_or(Poll::Pending, |io| io.poll_end(cx))
     }
 
     /// Starts to watch how fast the client reads.

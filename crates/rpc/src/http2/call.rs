@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 
 use super::{MessageStream, ResponseWriter, slow};
+use crate::client_certificate::{ClientCertificate, with_certificate};
 use crate::connection_info::ConnectionInfo;
 use crate::deadline::Deadline;
 use crate::memory_budget::{ConnectionUsage, with_connection_usage};
@@ -89,6 +90,7 @@ pub(crate) struct Unary<S> {
     service: Rc<S>,
     method: Method,
     metadata: Metadata,
+    certificate: Option<ClientCertificate>,
     response: ResponseWriter,
     unsent: Rc<ByteBudget>,
     /// Budget to wait on if the client has left too many other responses unread.
@@ -103,7 +105,7 @@ impl<S: Service> Unary<S> {
     pub(crate) fn new(
         context: CallContext,
         service: Rc<S>,
-        (method, metadata): (Method, Metadata),
+        (method, metadata, certificate): (Method, Metadata, Option<ClientCertificate>),
         inbound: MessageStream,
         response: ResponseWriter,
         unsent: Rc<ByteBudget>,
@@ -116,6 +118,7 @@ impl<S: Service> Unary<S> {
             service,
             method,
             metadata,
+            certificate,
             response,
             unsent,
             paused: None,
@@ -178,8 +181,10 @@ impl<S: Service> Unary<S> {
         if slow::keeps_request(self.method) {
             self.request = body.clone();
         }
-        self.service
-            .unary(self.method, std::mem::take(&mut self.metadata), body)
+        let metadata = std::mem::take(&mut self.metadata);
+        with_certificate(self.certificate.take(), || {
+            self.service.unary(self.method, metadata, body)
+        })
     }
 
     fn respond(&mut self, result: Result<Message, Status>) {

@@ -16,10 +16,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use super::call::{Call, CallContext, Stream, Unary};
 use super::control::ConnectionState;
 use super::ping_policy::PingPolicy;
-use super::request::validate_headers;
+use super::request::{certificate, validate_headers};
 use super::response::send_trailers_only;
 use super::shared::{SharedConnection, StreamHandle};
-use super::{MessageStream, ResponseWriter};
+use super::{MessageStream, ResponseWriter, http_request};
+use crate::client_certificate::with_certificate;
 use crate::connection_info::ConnectionInfo;
 use crate::method::MethodKind;
 use crate::options::{Options, STREAMS_MAX};
@@ -398,11 +399,12 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             share: self.unsent.connection_usage().clone(),
         };
         let inbound = MessageStream::new(stream, accepted.is_gzip, method, thread.clone());
+        let certificate = certificate(&self.client, &head);
         if method.kind() == MethodKind::Unary {
             let mut call = Unary::new(
                 context,
                 self.service.clone(),
-                (method, accepted.metadata),
+                (method, accepted.metadata, certificate),
                 inbound,
                 response,
                 self.unsent.clone(),
@@ -420,12 +422,11 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             budget,
             thread.options.stream_unsent_max_bytes,
         );
-        let handler = self.service.stream(
-            method,
-            accepted.metadata,
-            RequestStream::new(inbound),
-            outbound,
-        );
+        let inbound = RequestStream::new(inbound);
+        let handler = with_certificate(certificate, || {
+            self.service
+                .stream(method, accepted.metadata, inbound, outbound)
+        });
         let stream = Stream::new(context, method, response, handler);
         self.calls.push(Call::Stream(Box::new(stream)));
     }

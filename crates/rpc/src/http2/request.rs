@@ -4,6 +4,8 @@ use std::str::from_utf8;
 use bytes::Bytes;
 use quorate_http2::RequestHead;
 
+use crate::client_certificate::ClientCertificate;
+use crate::connection_info::ConnectionInfo;
 use crate::gzip;
 use crate::message_reader::no_decompressor;
 use crate::metadata::{Metadata, parse_timeout_ms};
@@ -101,6 +103,19 @@ pub(super) fn validate_headers(head: &RequestHead) -> Result<Accepted, Box<Rejec
         content_type,
         is_gzip,
         timeout_ms,
+    })
+}
+
+/// Returns the verified certificate for a call.
+///
+/// Source: etcd v3.7.1 server/auth/store.go `AuthInfoFromTLS`.
+pub(super) fn certificate(
+    client: &ConnectionInfo,
+    head: &RequestHead,
+) -> Option<ClientCertificate> {
+    Some(ClientCertificate {
+        common_name: client.common_name.clone()?,
+        is_of_gateway: head.get("grpcgateway-accept").is_some(),
     })
 }
 

@@ -3,16 +3,16 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_auth::{Access, Identity, TOKEN_LETTERS, password};
+use quorate_auth::{Access, Identity, TOKEN_LETTERS, password, token_fingerprint};
 use quorate_core::{ApplyResult, AuthResponse, Request};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::context::{Context, decode, decode_ref};
+use super::credentials::Credentials;
 use super::kv::panic_on_unexpected_result;
 use crate::blocking::hash_password_on_pool;
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
@@ -44,7 +44,7 @@ fn random_letters() -> Result<[u32; TOKEN_LETTERS], Status> {
 ///
 /// The password is checked on the blocking pool of this member, and not while the log is applied. Only the token's
 /// random part is replicated. If the auth store changes between the check and the creation of the token, everything is
-/// repeated.
+/// repeated. A JWT token is signed afterwards.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Authenticate`.
 pub(super) fn authenticate(context: &Rc<Context>, body: Bytes) -> UnaryResponse {
@@ -78,11 +78,30 @@ pub(super) fn authenticate(context: &Rc<Context>, body: Bytes) -> UnaryResponse 
                 other => panic_on_unexpected_result(&other),
             };
             if checked_revision == context.auth().revision() {
+                let token = if context.auth().signs_tokens() {
+                    sign_token(&context, request.name, checked_revision).await?
+                } else {
+                    token
+                };
                 let header = Some(context.header(revision));
                 return Ok(Message::encode(&pb::AuthenticateResponse { header, token }));
             }
         }
     })
+}
+
+/// Creates a JWT token on the blocking pool, since an RSA signature takes milliseconds.
+async fn sign_token(context: &Context, user: String, revision: u64) -> Result<String, Status> {
+    let (auth, name, now_ms) = (context.auth().clone(), user.clone(), context.now_ms());
+    // The signature shares the limit of the password hash before it, which is slower.
+    let token = hash_password_on_pool(move || auth.sign_token(&name, revision, now_ms)).await??;
+    tracing::debug!(
+        "user-name" = user,
+        revision,
+        "token-fingerprint" = %token_fingerprint(&token),
+        "created/assigned a new JWT token"
+    );
+    Ok(token)
 }
 
 /// Remaining time that a request may wait for the cluster, over all its steps. Local work such as hashing does not
@@ -104,14 +123,14 @@ impl TimeBudget {
 /// Handles all other requests of the service, which go through the log.
 pub(super) fn handle_replicated_request(
     context: &Rc<Context>,
-    metadata: &Metadata,
+    credentials: &Credentials,
     method: Method,
     body: Bytes,
 ) -> UnaryResponse {
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
         check_password(method, &body)?;
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         let request = decode_request(&context, &identity, method, body).await?;
         match context
             .wait_for_proposal(context.propose(request, None, identity))

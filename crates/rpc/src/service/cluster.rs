@@ -10,17 +10,21 @@ use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, unexpected_result_status};
+use super::credentials::Credentials;
 use super::lease::run_on_leader;
 use crate::leader_client::LeaderError;
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::service_api::UnaryResponse;
 use crate::status::Status;
 
 /// Maximum time to find out which member listens at a peer URL. Mostly there is none, which shows at once.
 const PEER_URL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn member_list(context: &Rc<Context>, metadata: Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn member_list(
+    context: &Rc<Context>,
+    credentials: Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::MemberListRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -30,7 +34,7 @@ pub(super) fn member_list(context: &Rc<Context>, metadata: Metadata, body: Bytes
         if request.linearizable {
             context.read_index().await?;
         }
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::MemberList)?;
         let members = context.handles.view.members().to_vec();
         // As in etcd, responses of this service have no revision.
@@ -41,7 +45,11 @@ pub(super) fn member_list(context: &Rc<Context>, metadata: Metadata, body: Bytes
     })
 }
 
-pub(super) fn member_add(context: &Rc<Context>, metadata: Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn member_add(
+    context: &Rc<Context>,
+    credentials: Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::MemberAddRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -56,7 +64,7 @@ pub(super) fn member_add(context: &Rc<Context>, metadata: Metadata, body: Bytes)
             peer_urls,
             is_learner,
         };
-        let (id, members) = change_members(&context, &metadata, change).await?;
+        let (id, members) = change_members(&context, &credentials, change).await?;
         // The response shows the member as it was added, without attributes that it has published since.
         let added = members.iter().find(|m| m.id == id.0);
         let member = pb::Member {
@@ -75,7 +83,7 @@ pub(super) fn member_add(context: &Rc<Context>, metadata: Metadata, body: Bytes)
 
 pub(super) fn member_remove(
     context: &Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     body: Bytes,
 ) -> UnaryResponse {
     let request: pb::MemberRemoveRequest = match decode(body) {
@@ -87,7 +95,7 @@ pub(super) fn member_remove(
         let change = MemberChange::Remove {
             id: MemberId(request.id),
         };
-        let (_, members) = change_members(&context, &metadata, change).await?;
+        let (_, members) = change_members(&context, &credentials, change).await?;
         Ok(Message::encode(&pb::MemberRemoveResponse {
             header: Some(context.header(0)),
             members,
@@ -97,7 +105,7 @@ pub(super) fn member_remove(
 
 pub(super) fn member_update(
     context: &Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     body: Bytes,
 ) -> UnaryResponse {
     let request: pb::MemberUpdateRequest = match decode(body) {
@@ -115,7 +123,7 @@ pub(super) fn member_update(
             id: MemberId(request.id),
             peer_urls,
         };
-        let (_, members) = change_members(&context, &metadata, change).await?;
+        let (_, members) = change_members(&context, &credentials, change).await?;
         Ok(Message::encode(&pb::MemberUpdateResponse {
             header: Some(context.header(0)),
             members,
@@ -125,10 +133,10 @@ pub(super) fn member_update(
 
 async fn change_members(
     context: &Context,
-    metadata: &Metadata,
+    credentials: &Credentials,
     change: MemberChange,
 ) -> Result<(MemberId, Vec<pb::Member>), Status> {
-    let identity = context.identity(metadata).await?;
+    let identity = context.identity(credentials).await?;
     context.authorize(&identity, &Operation::MemberChange)?;
     reject_urls_in_use(context, &change).await?;
     let submit = |token| Submission::ChangeMembers { token, change };
@@ -171,7 +179,7 @@ async fn reject_urls_in_use(context: &Context, change: &MemberChange) -> Result<
 
 pub(super) fn member_promote(
     context: &Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     body: Bytes,
 ) -> UnaryResponse {
     let request: pb::MemberPromoteRequest = match decode(body) {
@@ -180,10 +188,10 @@ pub(super) fn member_promote(
     };
     let context = context.clone();
     UnaryResponse::later(async move {
-        authorize_promotion(&context, &metadata)
+        authorize_promotion(&context, &credentials)
             .await
             .inspect_err(|error| context.handles.view.promotions().record_failure(error))?;
-        let members = promote(&context, &metadata, MemberId(request.id)).await?;
+        let members = promote(&context, &credentials, MemberId(request.id)).await?;
         Ok(Message::encode(&pb::MemberPromoteResponse {
             header: Some(context.header(0)),
             members,
@@ -192,9 +200,9 @@ pub(super) fn member_promote(
 }
 
 /// Authorizes the caller, and waits until all committed entries are applied.
-async fn authorize_promotion(context: &Context, metadata: &Metadata) -> Result<(), Error> {
+async fn authorize_promotion(context: &Context, credentials: &Credentials) -> Result<(), Error> {
     let identity = context
-        .resolve_identity(metadata)
+        .resolve_identity(credentials)
         .await
         .map_err(Error::Auth)?;
     let none = |_| Vec::new();
@@ -212,10 +220,10 @@ async fn authorize_promotion(context: &Context, metadata: &Metadata) -> Result<(
 /// Source: etcd v3.7.1 server/etcdserver/server.go PromoteMember.
 async fn promote(
     context: &Context,
-    metadata: &Metadata,
+    credentials: &Credentials,
     id: MemberId,
 ) -> Result<Vec<pb::Member>, Status> {
-    let token = metadata.token.as_deref().map(str::to_owned);
+    let token = credentials.token.as_deref().map(str::to_owned);
     let promoted = run_on_leader(
         context,
         |token| Submission::ChangeMembers {

@@ -18,12 +18,12 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_proto::{Decodable, LeaseId};
 use tokio::time::sleep;
 
+use super::credentials::Credentials;
 use super::defragment::DefragmentLog;
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::clock::Clock;
 use crate::leader_client::LeaderLink;
-use crate::metadata::Metadata;
 use crate::metrics::{Registry, ThreadMetrics};
 use crate::raft_client::{Mailboxes, RaftClient, SubmitFuture};
 use crate::status::Status;
@@ -210,41 +210,44 @@ impl Context {
     /// Identifies the caller without waiting.
     ///
     /// Returns `None` if more of the log must be applied here before the token can be checked.
-    pub(crate) fn try_identity(&self, metadata: &Metadata) -> Option<Result<Identity, Status>> {
-        let identity = self.try_resolve_identity(metadata)?;
+    pub(crate) fn try_identity(
+        &self,
+        credentials: &Credentials,
+    ) -> Option<Result<Identity, Status>> {
+        let identity = self.try_resolve_identity(credentials)?;
         Some(identity.map_err(Status::from))
     }
 
     /// Identifies the caller as [`Context::try_identity`] does, with an error of the auth store.
     fn try_resolve_identity(
         &self,
-        metadata: &Metadata,
+        credentials: &Credentials,
     ) -> Option<Result<Identity, quorate_auth::Error>> {
         let auth = self.auth();
         if !auth.is_enabled() {
             return Some(Ok(Identity::NONE));
         }
-        let token = metadata.token.as_deref();
+        let token = credentials.token.as_deref();
         let waits_for = token.and_then(|token| auth.token_waits_for(token));
         if waits_for.is_some_and(|index| self.handles.view.applied() < index) {
             return None;
         }
-        Some(auth.identity_of_token(token, self.now_ms()))
+        Some(credentials.identify(auth, self.now_ms()))
     }
 
     /// Identifies the caller. Waits until the token can be checked, as long as the call lasts.
-    pub(crate) async fn identity(&self, metadata: &Metadata) -> Result<Identity, Status> {
-        Ok(self.resolve_identity(metadata).await?)
+    pub(crate) async fn identity(&self, credentials: &Credentials) -> Result<Identity, Status> {
+        Ok(self.resolve_identity(credentials).await?)
     }
 
     /// Identifies the caller as [`Context::identity`] does, with an error of the auth store.
     pub(crate) async fn resolve_identity(
         &self,
-        metadata: &Metadata,
+        credentials: &Credentials,
     ) -> Result<Identity, quorate_auth::Error> {
         let mut pause = TOKEN_POLL_INTERVAL;
         loop {
-            if let Some(identity) = self.try_resolve_identity(metadata) {
+            if let Some(identity) = self.try_resolve_identity(credentials) {
                 return identity;
             }
             sleep(pause).await;

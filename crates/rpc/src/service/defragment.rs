@@ -12,9 +12,9 @@ use quorate_proto::etcdserverpb as pb;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::context::Context;
+use super::credentials::Credentials;
 use crate::background::run_step;
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
 
@@ -62,10 +62,10 @@ impl DefragmentLog {
 
 /// Defragments the member's database. Once begun, the work continues until it is done or the member stops, even if the
 /// caller goes away. Otherwise a defragmentation that takes longer than its callers wait would never be finished.
-pub(super) fn defragment(context: &Rc<Context>, metadata: &Metadata) -> UnaryResponse {
-    let (context, metadata) = (context.clone(), metadata.clone());
+pub(super) fn defragment(context: &Rc<Context>, credentials: &Credentials) -> UnaryResponse {
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         // Acquiring fails only if the runtime shuts down.
         let permit = DEFRAGMENT_LOCK

@@ -16,12 +16,12 @@ use quorate_mvcc::{
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, decode_ref, header};
+use super::credentials::Credentials;
 use super::read_metrics;
 use crate::blocking::{SMALL_READ, read_chunk_on_pool, read_on_pool, read_with_growing_budget};
 use crate::encode;
 use crate::memory_budget::{MemoryPermit, kib};
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::service_api::{RequestStream, ResponseSink, UnaryResponse};
 use crate::status::Status;
 
@@ -31,7 +31,11 @@ pub(super) fn is_serializable(body: &Bytes) -> bool {
 }
 
 /// Answers a range, at once if nothing has to be waited for.
-pub(super) fn range(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn range(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::RangeRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -40,7 +44,7 @@ pub(super) fn range(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> 
         return UnaryResponse::Now(Err(error.into()));
     }
     if (request.serializable || context.handles.view.reads_are_linearizable())
-        && let Some(identity) = context.try_identity(metadata)
+        && let Some(identity) = context.try_identity(credentials)
     {
         let begun = Instant::now();
         return match identity {
@@ -48,13 +52,13 @@ pub(super) fn range(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> 
             Err(status) => UnaryResponse::Now(Err(status)),
         };
     }
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     let begun = Instant::now();
     UnaryResponse::later(async move {
         if !request.serializable {
             context.read_index().await?;
         }
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         read_range(&context, begun, identity, request).wait().await
     })
 }
@@ -136,7 +140,7 @@ fn recheck_auth<T>(context: &Context, identity: &Identity, value: T) -> Result<T
 /// Streams a range.
 pub(super) async fn range_stream(
     context: Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
@@ -145,7 +149,7 @@ pub(super) async fn range_stream(
     if !request.serializable {
         context.read_index().await?;
     }
-    let identity = context.identity(&metadata).await?;
+    let identity = context.identity(&credentials).await?;
     context.authorize(&identity, &Operation::Range(&request))?;
     let options = RangeStreamOptions {
         chunk_bytes: context.options.max_request_bytes,
@@ -230,12 +234,12 @@ pub(super) fn reject_over_quota(context: &Rc<Context>) -> UnaryResponse {
 /// Proposes a request and encodes its result as the response.
 pub(super) fn replicate(
     context: &Rc<Context>,
-    metadata: &Metadata,
+    credentials: &Credentials,
     request: Request,
     raw: Option<Bytes>,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
-    if let Some(identity) = context.try_identity(metadata) {
+    if let Some(identity) = context.try_identity(credentials) {
         let identity = match identity {
             Ok(identity) => identity,
             Err(status) => return UnaryResponse::Now(Err(status)),
@@ -248,9 +252,9 @@ pub(super) fn replicate(
             Ok(encode(&context, applied))
         });
     }
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         let applied = context
             .wait_for_proposal(context.propose(request, raw, identity))
             .await?;
@@ -262,14 +266,14 @@ pub(super) fn replicate(
 /// data. The write is rejected if its response would be too large. Otherwise memory for the response is reserved first.
 fn replicate_with_reserved_memory(
     context: &Rc<Context>,
-    metadata: &Metadata,
+    credentials: &Credentials,
     (request, raw): (Request, Bytes),
     reads: pb::TxnRequest,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         let permit = reserve_response_memory(&context, &identity, reads).await?;
         let proposed = context.propose(request, Some(raw), identity);
         let answer = encode(&context, context.wait_for_proposal(proposed).await?);
@@ -333,7 +337,7 @@ pub(super) fn panic_on_unexpected_result(applied: &ApplyResult) -> ! {
     unreachable!("the engine answers in kind, not with {applied:?}")
 }
 
-pub(super) fn put(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn put(context: &Rc<Context>, credentials: &Credentials, body: Bytes) -> UnaryResponse {
     let request: pb::PutRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -346,7 +350,7 @@ pub(super) fn put(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> Un
     }
     replicate(
         context,
-        metadata,
+        credentials,
         Request::Put(request),
         Some(body),
         |context, applied| match applied {
@@ -360,7 +364,7 @@ pub(super) fn put(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> Un
 
 pub(super) fn delete_range(
     context: &Rc<Context>,
-    metadata: &Metadata,
+    credentials: &Credentials,
     body: Bytes,
 ) -> UnaryResponse {
     let request: pb::DeleteRangeRequest = match decode_ref(&body) {
@@ -380,7 +384,7 @@ pub(super) fn delete_range(
     };
     if !request.prev_kv || request.range_end.is_empty() {
         let request = Request::DeleteRange(request);
-        return replicate(context, metadata, request, Some(body), encode);
+        return replicate(context, credentials, request, Some(body), encode);
     }
     let delete = pb::request_op::Request::RequestDeleteRange(request.clone());
     let reads = pb::TxnRequest {
@@ -390,10 +394,10 @@ pub(super) fn delete_range(
         ..pb::TxnRequest::default()
     };
     let request = (Request::DeleteRange(request), body);
-    replicate_with_reserved_memory(context, metadata, request, reads, encode)
+    replicate_with_reserved_memory(context, credentials, request, reads, encode)
 }
 
-pub(super) fn txn(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn txn(context: &Rc<Context>, credentials: &Credentials, body: Bytes) -> UnaryResponse {
     let request: pb::TxnRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -405,7 +409,7 @@ pub(super) fn txn(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> Un
         return UnaryResponse::Now(Err(error.into()));
     }
     if is_read_only(&request) {
-        return read_only_txn(context, metadata, request);
+        return read_only_txn(context, credentials, request);
     }
     let encode = |context: &Context, applied| match applied {
         ApplyResult::Txn(result) => encode::txn(&context.header(result.revision), &result),
@@ -414,19 +418,31 @@ pub(super) fn txn(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> Un
     if may_read_much(&request) {
         let reads = request.clone();
         let request = Request::Txn(request);
-        return replicate_with_reserved_memory(context, metadata, (request, body), reads, encode);
+        return replicate_with_reserved_memory(
+            context,
+            credentials,
+            (request, body),
+            reads,
+            encode,
+        );
     }
-    replicate(context, metadata, Request::Txn(request), Some(body), encode)
+    replicate(
+        context,
+        credentials,
+        Request::Txn(request),
+        Some(body),
+        encode,
+    )
 }
 
 fn read_only_txn(
     context: &Rc<Context>,
-    metadata: &Metadata,
+    credentials: &Credentials,
     request: pb::TxnRequest,
 ) -> UnaryResponse {
     let is_local = is_txn_serializable(&request);
     if (is_local || context.handles.view.reads_are_linearizable())
-        && let Some(identity) = context.try_identity(metadata)
+        && let Some(identity) = context.try_identity(credentials)
     {
         let begun = Instant::now();
         return match identity {
@@ -434,13 +450,13 @@ fn read_only_txn(
             Err(status) => UnaryResponse::Now(Err(status)),
         };
     }
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     let begun = Instant::now();
     UnaryResponse::later(async move {
         if !is_local {
             context.read_index().await?;
         }
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         read_txn(&context, begun, identity, request).wait().await
     })
 }
@@ -470,14 +486,18 @@ fn read_txn(
     )
 }
 
-pub(super) fn compact(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn compact(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::CompactionRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Compact)?;
         let wait = context.propose(Request::Compaction(request), Some(body), identity);
         match context.wait_for_proposal(wait).await? {

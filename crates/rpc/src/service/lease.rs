@@ -9,10 +9,10 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::{LeaseId, MemberId};
 
 use super::context::{Context, decode, decode_ref, unexpected_result_status};
+use super::credentials::Credentials;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use crate::leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaseTime};
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::metrics::StreamApi;
 use crate::service_api::{RequestStream, ResponseSink, UnaryResponse};
 use crate::status::{Code, Status};
@@ -22,7 +22,11 @@ use crate::status::{Code, Status};
 /// Source: etcd v3.7.1 v3_server.go LeaseRenew.
 const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) fn grant(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn grant(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::LeaseGrantRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -31,9 +35,9 @@ pub(super) fn grant(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> 
     if exceeds_quota(context, quorate_core::cost(&request)) {
         return reject_over_quota(context);
     }
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::LeaseGrant)?;
         match context
             .wait_for_proposal(context.propose(request, Some(body), identity))
@@ -50,14 +54,18 @@ pub(super) fn grant(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> 
     })
 }
 
-pub(super) fn revoke(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn revoke(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::LeaseRevokeRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::LeaseRevoke(LeaseId(request.id)))?;
         let wait = context.propose(Request::LeaseRevoke(request), Some(body), identity);
         match context.wait_for_proposal(wait).await? {
@@ -74,7 +82,7 @@ pub(super) fn revoke(context: &Rc<Context>, metadata: &Metadata, body: Bytes) ->
 /// Renews leases, one request after the other.
 pub(super) async fn keep_alive(
     context: Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
@@ -92,7 +100,7 @@ pub(super) async fn keep_alive(
         // lease.
         let header = context.header_now();
         if context.auth().is_enabled() {
-            let identity = context.identity(&metadata).await?;
+            let identity = context.identity(&credentials).await?;
             context
                 .authorize_lease(&identity, Operation::LeaseKeepAlive(id), Some(id))
                 .await?;
@@ -223,7 +231,7 @@ async fn query_time_to_live(
 
 pub(super) fn time_to_live(
     context: &Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     body: Bytes,
 ) -> UnaryResponse {
     let request: pb::LeaseTimeToLiveRequest = match decode(body) {
@@ -233,7 +241,7 @@ pub(super) fn time_to_live(
     let context = context.clone();
     UnaryResponse::later(async move {
         let (id, keys) = (LeaseId(request.id), request.keys);
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         let operation = Operation::LeaseTimeToLive { id, keys };
         if keys {
             context
@@ -261,12 +269,12 @@ pub(super) fn time_to_live(
     })
 }
 
-pub(super) fn leases(context: &Rc<Context>, metadata: Metadata) -> UnaryResponse {
+pub(super) fn leases(context: &Rc<Context>, credentials: Credentials) -> UnaryResponse {
     /// Placeholder for all leases.
     const ALL: LeaseId = LeaseId(0);
     let context = context.clone();
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context
             .authorize_lease(&identity, Operation::LeaseLeases(&[ALL]), None)
             .await?;

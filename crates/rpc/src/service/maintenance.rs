@@ -11,22 +11,26 @@ use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, unexpected_result_status};
+use super::credentials::Credentials;
 use super::kv::panic_on_unexpected_result;
 use crate::alarm::alarm_text;
 use crate::blocking::hash_store_on_pool;
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
 
-pub(super) fn alarm(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn alarm(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::AlarmRequest = match decode(body.clone()) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Alarm(&request))?;
         match context
             .wait_for_proposal(context.propose(Request::Alarm(request), Some(body), identity))
@@ -41,10 +45,10 @@ pub(super) fn alarm(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> 
     })
 }
 
-pub(super) fn status(context: &Rc<Context>, metadata: &Metadata) -> UnaryResponse {
-    let (context, metadata) = (context.clone(), metadata.clone());
+pub(super) fn status(context: &Rc<Context>, credentials: &Credentials) -> UnaryResponse {
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Status)?;
         Ok(Message::encode(&status_of(&context)))
     })
@@ -89,10 +93,10 @@ fn to_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-pub(super) fn hash(context: &Rc<Context>, metadata: &Metadata) -> UnaryResponse {
-    let (context, metadata) = (context.clone(), metadata.clone());
+pub(super) fn hash(context: &Rc<Context>, credentials: &Credentials) -> UnaryResponse {
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let reader = context.reader().clone();
         let started = Instant::now();
@@ -105,14 +109,18 @@ pub(super) fn hash(context: &Rc<Context>, metadata: &Metadata) -> UnaryResponse 
     })
 }
 
-pub(super) fn hash_kv(context: &Rc<Context>, metadata: &Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn hash_kv(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     let request: pb::HashKvRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let reader = context.reader().clone();
         wait_for_compaction(&context, request.revision).await;
@@ -143,16 +151,16 @@ async fn wait_for_compaction(context: &Context, revision: i64) {
 
 pub(super) fn move_leader(
     context: &Rc<Context>,
-    metadata: &Metadata,
+    credentials: &Credentials,
     body: Bytes,
 ) -> UnaryResponse {
     let request: pb::MoveLeaderRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, metadata) = (context.clone(), metadata.clone());
+    let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let target = MemberId(request.target_id);
         match context
@@ -168,7 +176,11 @@ pub(super) fn move_leader(
     })
 }
 
-pub(super) fn downgrade(context: &Rc<Context>, metadata: Metadata, body: Bytes) -> UnaryResponse {
+pub(super) fn downgrade(
+    context: &Rc<Context>,
+    credentials: Credentials,
+    body: Bytes,
+) -> UnaryResponse {
     use pb::downgrade_request::DowngradeAction as Wire;
     let request: pb::DowngradeRequest = match decode(body) {
         Ok(request) => request,
@@ -176,7 +188,7 @@ pub(super) fn downgrade(context: &Rc<Context>, metadata: Metadata, body: Bytes) 
     };
     let context = context.clone();
     UnaryResponse::later(async move {
-        let identity = context.identity(&metadata).await?;
+        let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let action = match Wire::try_from(request.action) {
             Ok(Wire::Validate) => DowngradeAction::Validate,

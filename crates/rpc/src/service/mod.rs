@@ -2,6 +2,7 @@
 mod auth;
 mod cluster;
 mod context;
+mod credentials;
 mod defragment;
 mod election;
 mod health;
@@ -28,7 +29,9 @@ use bytes::Bytes;
 use quorate_core::Handles;
 
 use self::context::Context;
+use self::credentials::Credentials;
 use self::queue_caller::Caller;
+use crate::client_certificate::ClientCertificate;
 use crate::clock::Clock;
 use crate::metadata::{ClientApiVersion, Metadata};
 use crate::method::Method;
@@ -42,6 +45,7 @@ use crate::status::Status;
 /// Services of one connection thread.
 pub struct Services {
     context: Rc<Context>,
+    has_client_cert_auth: bool,
 }
 
 impl std::fmt::Debug for Services {
@@ -64,7 +68,32 @@ impl Services {
     ) -> Self {
         let context = Context::new(thread, handles, mailboxes, registry, clock, options);
         tokio::task::spawn_local(context::run_driver(context.clone()));
-        Self { context }
+        Self {
+            context,
+            has_client_cert_auth: false,
+        }
+    }
+
+    /// Sets whether a gRPC call without a token acts as the user with the common name of the client's verified
+    /// certificate (`client-cert-auth`). By default it does not.
+    ///
+    /// A [`Service`] that wraps these services must call [`Service::unary`] and [`Service::stream`] before its own
+    /// methods return. A later call has no certificate.
+    #[must_use]
+    pub fn with_client_cert_auth(mut self, is_enabled: bool) -> Self {
+        self.has_client_cert_auth = is_enabled;
+        self
+    }
+
+    /// Returns the credentials of the call that is being started.
+    fn credentials(&self, metadata: Metadata) -> Credentials {
+        Credentials {
+            token: metadata.token,
+            certificate: self
+                .has_client_cert_auth
+                .then(ClientCertificate::take_current)
+                .flatten(),
+        }
     }
 
     /// Runs the checks that apply to every call, and counts the call.
@@ -109,30 +138,31 @@ impl Service for Services {
         if let Err(status) = self.admit(method, &metadata, false, &body) {
             return UnaryResponse::Now(Err(status));
         }
+        let credentials = self.credentials(metadata);
         let context = &self.context;
-        let caller = || Caller::new(context, &metadata);
+        let caller = || Caller::new(context, &credentials);
         match method {
-            Method::KvRange => kv::range(context, &metadata, body),
-            Method::KvPut => kv::put(context, &metadata, body),
-            Method::KvDeleteRange => kv::delete_range(context, &metadata, body),
-            Method::KvTxn => kv::txn(context, &metadata, body),
-            Method::KvCompact => kv::compact(context, &metadata, body),
-            Method::LeaseGrant => lease::grant(context, &metadata, body),
-            Method::LeaseRevoke => lease::revoke(context, &metadata, body),
-            Method::LeaseTimeToLive => lease::time_to_live(context, metadata, body),
-            Method::LeaseLeases => lease::leases(context, metadata),
-            Method::ClusterMemberList => cluster::member_list(context, metadata, body),
-            Method::ClusterMemberAdd => cluster::member_add(context, metadata, body),
-            Method::ClusterMemberRemove => cluster::member_remove(context, metadata, body),
-            Method::ClusterMemberUpdate => cluster::member_update(context, metadata, body),
-            Method::ClusterMemberPromote => cluster::member_promote(context, metadata, body),
-            Method::MaintenanceDowngrade => maintenance::downgrade(context, metadata, body),
-            Method::MaintenanceAlarm => maintenance::alarm(context, &metadata, body),
-            Method::MaintenanceStatus => maintenance::status(context, &metadata),
-            Method::MaintenanceHash => maintenance::hash(context, &metadata),
-            Method::MaintenanceHashKv => maintenance::hash_kv(context, &metadata, body),
-            Method::MaintenanceDefragment => defragment::defragment(context, &metadata),
-            Method::MaintenanceMoveLeader => maintenance::move_leader(context, &metadata, body),
+            Method::KvRange => kv::range(context, &credentials, body),
+            Method::KvPut => kv::put(context, &credentials, body),
+            Method::KvDeleteRange => kv::delete_range(context, &credentials, body),
+            Method::KvTxn => kv::txn(context, &credentials, body),
+            Method::KvCompact => kv::compact(context, &credentials, body),
+            Method::LeaseGrant => lease::grant(context, &credentials, body),
+            Method::LeaseRevoke => lease::revoke(context, &credentials, body),
+            Method::LeaseTimeToLive => lease::time_to_live(context, credentials, body),
+            Method::LeaseLeases => lease::leases(context, credentials),
+            Method::ClusterMemberList => cluster::member_list(context, credentials, body),
+            Method::ClusterMemberAdd => cluster::member_add(context, credentials, body),
+            Method::ClusterMemberRemove => cluster::member_remove(context, credentials, body),
+            Method::ClusterMemberUpdate => cluster::member_update(context, credentials, body),
+            Method::ClusterMemberPromote => cluster::member_promote(context, credentials, body),
+            Method::MaintenanceDowngrade => maintenance::downgrade(context, credentials, body),
+            Method::MaintenanceAlarm => maintenance::alarm(context, &credentials, body),
+            Method::MaintenanceStatus => maintenance::status(context, &credentials),
+            Method::MaintenanceHash => maintenance::hash(context, &credentials),
+            Method::MaintenanceHashKv => maintenance::hash_kv(context, &credentials, body),
+            Method::MaintenanceDefragment => defragment::defragment(context, &credentials),
+            Method::MaintenanceMoveLeader => maintenance::move_leader(context, &credentials, body),
             Method::AuthAuthenticate => auth::authenticate(context, body),
             Method::ElectionCampaign => UnaryResponse::later(election::campaign(caller(), body)),
             Method::ElectionProclaim => UnaryResponse::later(election::proclaim(caller(), body)),
@@ -143,7 +173,7 @@ impl Service for Services {
             Method::HealthList => health::list(context),
             Method::HealthCheck => health::check(context, body),
             method if method.service() == Method::AuthEnable.service() => {
-                auth::handle_replicated_request(context, &metadata, method, body)
+                auth::handle_replicated_request(context, &credentials, method, body)
             }
             // etcd has this method, but this server does not yet.
             method => {
@@ -161,10 +191,11 @@ impl Service for Services {
     ) -> LocalBoxFuture<Result<(), Status>> {
         let admitted = self.admit(method, &metadata, true, &Bytes::new());
         let context = self.context.clone();
+        let has_leader = metadata.has_leader;
+        let credentials = self.credentials(metadata);
         Box::pin(async move {
             admitted?;
-            let has_leader = metadata.has_leader;
-            let served = serve_stream(context.clone(), method, metadata, inbound, outbound);
+            let served = serve_stream(context.clone(), method, credentials, inbound, outbound);
             if !has_leader {
                 return served.await;
             }
@@ -192,17 +223,19 @@ impl Service for Services {
 async fn serve_stream(
     context: Rc<Context>,
     method: Method,
-    metadata: Metadata,
+    credentials: Credentials,
     inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
     match method {
-        Method::KvRangeStream => kv::range_stream(context, metadata, inbound, outbound).await,
-        Method::WatchWatch => watch::serve(context, metadata, inbound, outbound).await,
-        Method::LeaseKeepAlive => lease::keep_alive(context, metadata, inbound, outbound).await,
-        Method::MaintenanceSnapshot => snapshot::serve(context, metadata, inbound, outbound).await,
+        Method::KvRangeStream => kv::range_stream(context, credentials, inbound, outbound).await,
+        Method::WatchWatch => watch::serve(context, credentials, inbound, outbound).await,
+        Method::LeaseKeepAlive => lease::keep_alive(context, credentials, inbound, outbound).await,
+        Method::MaintenanceSnapshot => {
+            snapshot::serve(context, credentials, inbound, outbound).await
+        }
         Method::ElectionObserve => {
-            let caller = Caller::new(&context, &metadata);
+            let caller = Caller::new(&context, &credentials);
             election::observe(caller, inbound, outbound).await
         }
         Method::HealthWatch => health::watch(context, inbound, outbound).await,

@@ -8,10 +8,10 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::key_queue::{Added, KeyQueue, Position, QueuedKey};
 
 use super::context::{Context, decode};
+use super::credentials::Credentials;
 use super::key_watch::KeyWatch;
 use super::{kv, lease};
 use crate::message_reader::PREFIX_BYTES;
-use crate::metadata::Metadata;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
 
@@ -21,20 +21,20 @@ use crate::status::{Code, Status};
 const LEASE_TTL_S: i64 = 60;
 
 /// Handler of a unary method.
-type Handler = fn(&Rc<Context>, &Metadata, Bytes) -> UnaryResponse;
+type Handler = fn(&Rc<Context>, &Credentials, Bytes) -> UnaryResponse;
 
 /// Caller of a lock or election method. The requests that the method needs are handled as if the caller had sent them.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) context: Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
 }
 
 impl Caller {
-    pub(super) fn new(context: &Rc<Context>, metadata: &Metadata) -> Self {
+    pub(super) fn new(context: &Rc<Context>, credentials: &Credentials) -> Self {
         Self {
             context: context.clone(),
-            metadata: metadata.clone(),
+            credentials: credentials.clone(),
         }
     }
 
@@ -44,7 +44,7 @@ impl Caller {
         request: &impl prost::Message,
     ) -> Result<R, Status> {
         let body = Bytes::from(request.encode_to_vec());
-        let response = handler(&self.context, &self.metadata, body).wait().await;
+        let response = handler(&self.context, &self.credentials, body).wait().await;
         let response = response.map_err(without_code)?;
         decode(response.to_wire().slice(PREFIX_BYTES..))
     }

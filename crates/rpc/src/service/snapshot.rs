@@ -10,9 +10,9 @@ use quorate_core::{BboltEncoder, BboltSizer, ImageError, ImageHash};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
+use super::credentials::Credentials;
 use crate::background::run_step;
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::service_api::{RequestStream, ResponseSink};
 use crate::status::{Code, Status};
 
@@ -37,12 +37,12 @@ struct OutgoingSnapshot {
 /// Creates no messages before the client has room for them, and reads nothing on the connection thread.
 pub(super) async fn serve(
     context: Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
     let _: pb::SnapshotRequest = decode(inbound.only().await?)?;
-    let identity = context.identity(&metadata).await?;
+    let identity = context.identity(&credentials).await?;
     context.authorize(&identity, &Operation::Maintenance)?;
     let begun = Instant::now();
     let mut throttle = Throttle::new(context.handles.view.clone());

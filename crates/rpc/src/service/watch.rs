@@ -11,8 +11,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::context::{Context, decode};
+use super::credentials::Credentials;
 use crate::encode;
-use crate::metadata::Metadata;
 use crate::metrics::{StreamApi, WatchSendCounts};
 use crate::service_api::{RequestStream, ResponseSink};
 use crate::status::{Code, Status};
@@ -27,7 +27,7 @@ const ITERATIONS_MAX: usize = 64;
 struct Stream {
     context: Rc<Context>,
     id: StreamId,
-    metadata: Metadata,
+    credentials: Credentials,
 }
 
 impl Drop for Stream {
@@ -39,7 +39,7 @@ impl Drop for Stream {
 /// Serves a watch stream until its caller resets it. A caller that has closed its sending side still gets events.
 pub(super) async fn serve(
     context: Rc<Context>,
-    metadata: Metadata,
+    credentials: Credentials,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
@@ -51,7 +51,7 @@ pub(super) async fn serve(
     let stream = Stream {
         context,
         id,
-        metadata,
+        credentials,
     };
     let mut is_ended = false;
     loop {
@@ -178,7 +178,7 @@ impl Stream {
     }
 
     async fn authorize(&self, request: &pb::WatchCreateRequest) -> Result<(), Status> {
-        let identity = self.context.identity(&self.metadata).await?;
+        let identity = self.context.identity(&self.credentials).await?;
         self.context
             .authorize(&identity, &Operation::Watch(request))
     }

@@ -1,0 +1,64 @@
+//! Credentials of a call, and the user that they name.
+use quorate_auth::{AuthReader, Error, Identity, token_fingerprint};
+
+use crate::client_certificate::ClientCertificate;
+
+/// Proofs of a caller's identity.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    pub(super) token: Option<Box<str>>,
+    /// `None` without `client-cert-auth`.
+    pub(super) certificate: Option<ClientCertificate>,
+}
+
+impl Credentials {
+    /// Returns the caller. A token decides alone, even an invalid one.
+    ///
+    /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `AuthInfoFromCtx`.
+    pub(super) fn identify(&self, auth: &AuthReader, now_ms: u64) -> Result<Identity, Error> {
+        match (&self.token, &self.certificate) {
+            (Some(token), _) => auth
+                .identity_of_token(Some(token), now_ms)
+                .inspect_err(|error| log_invalid_token(token, error)),
+            (None, Some(certificate)) => Ok(identity_of_certificate(auth, certificate)),
+            (None, None) => Ok(Identity::NONE),
+        }
+    }
+}
+
+/// Returns the user with the common name of a certificate.
+///
+/// Source: etcd v3.7.1 server/auth/store.go `AuthInfoFromTLS`, also for the texts of the log.
+fn identity_of_certificate(auth: &AuthReader, certificate: &ClientCertificate) -> Identity {
+    let name = &*certificate.common_name;
+    let identity = auth.identity_of_common_name(name);
+    let revision = identity.revision;
+    if certificate.is_of_gateway {
+        tracing::warn!(
+            "common-name" = name,
+            "user-name" = name,
+            revision,
+            "ignoring common name in gRPC-gateway proxy request"
+        );
+        return Identity::NONE;
+    }
+    tracing::debug!(
+        "common-name" = name,
+        "user-name" = name,
+        revision,
+        "found command name"
+    );
+    identity
+}
+
+fn log_invalid_token(token: &str, error: &Error) {
+    match error {
+        Error::InvalidJwt { message, reason } if reason.is_empty() => tracing::warn!("{message}"),
+        Error::InvalidJwt { message, reason } => tracing::warn!(error = %reason, "{message}"),
+        _ => {}
+    }
+    tracing::warn!(
+        "token-fingerprint" = %token_fingerprint(token),
+        "invalid auth token"
+    );
+}

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use crate::echo_server::run;
 use crate::member::{Client, TestMember, call_error};
 
-async fn call_ok(client: &Client, method: &str, request: &impl prost::Message) {
+pub(crate) async fn call_ok(client: &Client, method: &str, request: &impl prost::Message) {
     let answer: pb::AuthEnableResponse = client
         .call(&format!("/etcdserverpb.Auth/{method}"), request)
         .await

@@ -11,6 +11,7 @@ mod framing;
 mod gateway;
 mod http1;
 mod http2;
+mod jwt;
 mod kv;
 mod large_responses;
 mod lease;

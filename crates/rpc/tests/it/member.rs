@@ -10,6 +10,7 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use parking_lot::{Condvar, Mutex};
 use prost::Message as _;
+use quorate_auth::TokenProvider;
 use quorate_backend::Backend;
 use quorate_core::{
     Actions, Alarms, Bounds, Cluster, ClusterMember, Config, Handles, Member, RecoveredLog,
@@ -181,7 +182,7 @@ fn config(quota_bytes: i64) -> Config {
     }
 }
 
-fn restore(backend: &Backend) -> Stores {
+fn restore(backend: &Backend, token_provider: TokenProvider) -> Stores {
     let lease = quorate_lease::Options {
         min_ttl_s: 1,
         revoke_retry_ms: 7_000,
@@ -191,10 +192,6 @@ fn restore(backend: &Backend) -> Stores {
     let (kv, keys) =
         quorate_mvcc::Store::restore(backend, quorate_mvcc::Options::default()).unwrap();
     lessor.attach_restored(keys);
-    let token_provider = quorate_auth::TokenProvider::Simple {
-        ttl_ms: 300_000,
-        tokens_max: 100,
-    };
     let auth = quorate_auth::Options {
         bcrypt_cost: 4,
         token_provider,
@@ -210,7 +207,7 @@ fn restore(backend: &Backend) -> Stores {
 }
 
 /// Creates a member on an empty disk.
-fn bootstrap(quota_bytes: i64, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
+fn bootstrap(setup: &Setup, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     disk.create_dir_all(Path::new("/d")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
@@ -272,7 +269,8 @@ fn bootstrap(quota_bytes: i64, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
         },
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let member = Member::new(config(quota_bytes), log, restore(&backend), &logger, now_ms).unwrap();
+    let stores = restore(&backend, setup.token_provider);
+    let member = Member::new(config(setup.quota_bytes), log, stores, &logger, now_ms).unwrap();
     RaftLoop {
         member,
         wal,
@@ -281,12 +279,22 @@ fn bootstrap(quota_bytes: i64, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
     }
 }
 
+/// Options of a test member.
+#[derive(Default)]
+pub(crate) struct Setup {
+    pub(crate) quota_bytes: i64,
+    pub(crate) service: ServiceOptions,
+    pub(crate) token_provider: TokenProvider,
+}
+
 /// Running member, stopped and joined when dropped.
 pub(crate) struct TestMember {
     /// Address of the API server.
     pub(crate) addr: SocketAddr,
     /// Handles of the member for an API server.
     pub(crate) handles: Handles,
+    /// Clock of the services.
+    pub(crate) clock: Clock,
     log: Arc<LogGate>,
     inbox: Arc<Inbox>,
     reports: Arc<Mutex<Vec<Report>>>,
@@ -302,10 +310,19 @@ impl TestMember {
 
     /// Starts a member with a quota, service options, and two connection threads.
     pub(crate) fn with_options(quota_bytes: i64, service: ServiceOptions) -> Self {
+        Self::with_setup(&Setup {
+            quota_bytes,
+            service,
+            ..Setup::default()
+        })
+    }
+
+    /// Starts a member with two connection threads.
+    pub(crate) fn with_setup(setup: &Setup) -> Self {
         const THREADS: usize = 2;
         let clock = Clock::start();
         let mailboxes = Mailboxes::new(THREADS);
-        let raft_loop = bootstrap(quota_bytes, mailboxes.clone(), clock.now_ms());
+        let raft_loop = bootstrap(setup, mailboxes.clone(), clock.now_ms());
         let inbox = Arc::new(Inbox::default());
         let log = raft_loop.log.clone();
         let stores = raft_loop.member.stores();
@@ -339,8 +356,8 @@ impl TestMember {
             let (handles, mailboxes, registry) =
                 (handles.clone(), mailboxes.clone(), registry.clone());
             let service = ServiceOptions {
-                quota_bytes,
-                ..service.clone()
+                quota_bytes: setup.quota_bytes,
+                ..setup.service.clone()
             };
             threads.push(spawn(move || {
                 let index = worker.index();
@@ -352,6 +369,7 @@ impl TestMember {
         Self {
             addr,
             handles,
+            clock,
             log,
             inbox,
             reports,

@@ -17,7 +17,7 @@ use tokio::task::LocalSet;
 
 use crate::client_http::{ClientHttp, HttpOptions};
 use crate::clock::Clock;
-use crate::connection_info::ConnectionInfo;
+use crate::connection_info::{ConnectionInfo, Traffic};
 use crate::http1;
 use crate::http2::Connection;
 use crate::metrics::Registry;
@@ -329,6 +329,9 @@ pub(crate) async fn serve_connection<S, T>(
     };
     let io = Rewind::new(first.freeze(), io);
     match protocol {
+        Protocol::Http1 if client.traffic == Traffic::Grpc => {}
+        // Without TLS, HTTP/2 is only for gRPC.
+        Protocol::Http2 if client.traffic == Traffic::Http && !client.is_tls => {}
         Protocol::Http1 => {
             let _live = thread.begin_connection();
             http1::serve_client(io, client, http, thread.clone(), stop).await;
@@ -336,7 +339,7 @@ pub(crate) async fn serve_connection<S, T>(
         Protocol::Http2 => {
             let open = tokio::time::timeout(
                 HANDSHAKE_TIMEOUT,
-                Connection::open(io, client, service, thread.clone()),
+                Connection::open(io, client, (service, http), thread.clone()),
             );
             if let Ok(Some(connection)) = open.await {
                 connection.serve().await;

@@ -26,6 +26,8 @@ use crate::thread_state::{StreamGuard, ThreadState};
 pub(crate) enum Call<S> {
     Unary(Box<Unary<S>>),
     Stream(Box<Stream>),
+    /// Request other than gRPC.
+    Http(LocalBoxFuture<()>),
 }
 
 impl<S: Service> Future for Call<S> {
@@ -35,6 +37,7 @@ impl<S: Service> Future for Call<S> {
         match self.get_mut() {
             Self::Unary(unary) => unary.poll(cx),
             Self::Stream(stream) => stream.poll(cx),
+            Self::Http(request) => request.as_mut().poll(cx),
         }
     }
 }

@@ -21,7 +21,9 @@ use super::response::send_trailers_only;
 use super::shared::{SharedConnection, StreamHandle};
 use super::{MessageStream, ResponseWriter, http_request};
 use crate::client_certificate::with_certificate;
+use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
+use crate::gateway::ClientConnection;
 use crate::method::MethodKind;
 use crate::options::{Options, STREAMS_MAX};
 use crate::send_buffer::{BudgetPermit, ByteBudget};
@@ -94,6 +96,7 @@ pub(crate) struct Connection<S, T> {
     client: Rc<ConnectionInfo>,
     calls: FuturesUnordered<Call<S>>,
     service: Rc<S>,
+    http: Rc<ClientHttp<S>>,
     thread: Rc<ThreadState>,
     unsent: Rc<ByteBudget>,
     /// Counts the output that the socket has not accepted yet.
@@ -115,7 +118,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     pub(crate) async fn open(
         mut io: T,
         client: Rc<ConnectionInfo>,
-        service: Rc<S>,
+        (service, http): (Rc<S>, Rc<ClientHttp<S>>),
         thread: Rc<ThreadState>,
     ) -> Option<Self> {
         let mut unfinished = BytesMut::new();
@@ -136,10 +139,15 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             io,
             http2,
             unfinished: BytesMut::new(),
-            pings: PingPolicy::new(thread.options.keepalive_min_ms),
+            pings: if http_request::serves_http(&client) {
+                PingPolicy::against_floods()
+            } else {
+                PingPolicy::new(thread.options.keepalive_min_ms)
+            },
             client,
             calls: FuturesUnordered::new(),
             service,
+            http,
             unwritten: unsent.hold(0),
             unsent,
             held_back: VecDeque::new(),
@@ -358,7 +366,17 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     fn start(&mut self, cx: &mut Context<'_>, (id, head): Incoming) {
         let stream = StreamHandle::new(self.http2.clone(), id);
-        let accepted = match validate_headers(&head) {
+        if !http_request::is_for_http(&self.client, &head) {
+            return self.start_grpc(cx, stream, &head);
+        }
+        let (http, thread) = (self.http.clone(), self.thread.clone());
+        let client = ClientConnection::for_stream(self.client.clone(), self.unsent.clone());
+        let request = http_request::serve(http, thread, client, stream, head);
+        self.calls.push(Call::Http(Box::pin(request)));
+    }
+
+    fn start_grpc(&mut self, cx: &mut Context<'_>, stream: StreamHandle, head: &RequestHead) {
+        let accepted = match validate_headers(head) {
             Ok(accepted) => accepted,
             Err(rejected) => {
                 // The client may be gone.
@@ -399,7 +417,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             share: self.unsent.connection_usage().clone(),
         };
         let inbound = MessageStream::new(stream, accepted.is_gzip, method, thread.clone());
-        let certificate = certificate(&self.client, &head);
+        let certificate = certificate(&self.client, head);
         if method.kind() == MethodKind::Unary {
             let mut call = Unary::new(
                 context,
@@ -496,7 +514,10 @@ mod tests {
         sender.write_all(&[0; 9]).await.unwrap();
         let thread = ThreadState::new(Options::default(), Clock::start(), Arc::default());
         let client = Rc::new(ConnectionInfo::plain("127.0.0.1:1".parse().unwrap()));
-        let opened = Connection::open(server, client, Rc::new(Unused), thread.clone()).await;
+        let (service, stop) = (Rc::new(Unused), tokio::sync::watch::channel(false).1);
+        let http = ClientHttp::new(service.clone(), thread.clone(), Arc::default(), stop);
+        let opened =
+            Connection::open(server, client, (service, Rc::new(http)), thread.clone()).await;
         let connection = opened.expect("the preface is complete");
         assert!(connection.is_closing);
         let now_ms = thread.now_ms.get();

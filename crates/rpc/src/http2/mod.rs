@@ -1,7 +1,8 @@
-//! gRPC over HTTP/2. Each connection has one task, which polls its calls.
+//! gRPC over HTTP/2, and with TLS other requests too. Each connection has one task, which polls its calls.
 mod call;
 mod connection;
 mod control;
+mod http_request;
 mod inbound;
 mod ping_policy;
 mod request;

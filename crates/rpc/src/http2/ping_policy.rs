@@ -19,12 +19,19 @@ const PING_MIN_MS: u64 = 5 * 60 * 1000;
 /// SETTINGS frames that a client may send between two responses before its connection is closed.
 const SETTINGS_STRIKES_MAX: u32 = 1_000;
 
+/// Pings that a client may send between two responses, each within [`FLOOD_PING_MIN_MS`] after the one before, on a
+/// connection without grpc-go's limits.
+const FLOOD_STRIKES_MAX: u32 = 1_000;
+const FLOOD_PING_MIN_MS: u64 = 100;
+
 /// Detects clients that send PING or SETTINGS frames too often.
 ///
 /// Source: grpc-go v1.82.1 internal/transport/http2_server.go `handlePing`.
 #[derive(Debug)]
 pub(super) struct PingPolicy {
     min_ms: u64,
+    idle_min_ms: u64,
+    strikes_max: u32,
     last_ping_ms: Option<u64>,
     is_reset: bool,
     strikes: u32,
@@ -36,10 +43,22 @@ impl PingPolicy {
     pub(super) fn new(min_ms: u64) -> Self {
         Self {
             min_ms: if min_ms == 0 { PING_MIN_MS } else { min_ms },
+            idle_min_ms: IDLE_PING_MIN_MS,
+            strikes_max: PING_STRIKES_MAX,
             last_ping_ms: None,
             is_reset: false,
             strikes: 0,
             settings: 0,
+        }
+    }
+
+    /// Rejects only floods. On a port with TLS that also serves HTTP, etcd uses Go's HTTP/2 server, which answers all
+    /// pings. Clients rely on that, and ping while they have no call.
+    pub(super) fn against_floods() -> Self {
+        Self {
+            idle_min_ms: FLOOD_PING_MIN_MS,
+            strikes_max: FLOOD_STRIKES_MAX,
+            ..Self::new(FLOOD_PING_MIN_MS)
         }
     }
 
@@ -61,7 +80,7 @@ impl PingPolicy {
         let min_ms = if has_streams {
             self.min_ms
         } else {
-            IDLE_PING_MIN_MS
+            self.idle_min_ms
         };
         let last_ping_ms = self.last_ping_ms.replace(now_ms);
         if std::mem::take(&mut self.is_reset) {
@@ -69,13 +88,21 @@ impl PingPolicy {
         } else if last_ping_ms.is_some_and(|last| now_ms < last.saturating_add(min_ms)) {
             self.strikes += 1;
         }
-        self.strikes <= PING_STRIKES_MAX
+        self.strikes <= self.strikes_max
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_the_limits_of_grpc_only_floods_are_rejected() {
+        let mut policy = PingPolicy::against_floods();
+        assert!((0..5_000).all(|second| policy.allows_ping(second * 1_000, false)));
+        let allowed = (0..5_000).take_while(|_| policy.allows_ping(5_000_000, false));
+        assert_eq!(allowed.count(), 1_001);
+    }
 
     #[test]
     fn pings_are_allowed_as_by_grpc_go() {

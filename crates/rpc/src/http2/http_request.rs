@@ -1,0 +1,173 @@
+//! Requests other than gRPC on an HTTP/2 connection with TLS: the JSON gateway, health, version and metrics.
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body, Frame};
+use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::{Request, Response};
+use quorate_http2::{RequestHead, StreamClosed};
+
+use super::shared::StreamHandle;
+use crate::client_http::{ClientHttp, plain_error};
+use crate::connection_info::{ConnectionInfo, Traffic};
+use crate::gateway::{ClientConnection, HttpBody, RequestBody};
+use crate::http1;
+use crate::message::MessageBuilder;
+use crate::message_reader::PREFIX_BYTES;
+use crate::send_buffer::{ByteBudget, SendBuf};
+use crate::service_api::Service;
+use crate::thread_state::ThreadState;
+
+/// Returns true if a connection serves other requests than gRPC.
+pub(super) fn serves_http(client: &ConnectionInfo) -> bool {
+    client.is_tls && client.traffic != Traffic::Grpc
+}
+
+/// Returns true if a request goes to the HTTP handler, and false if it is a gRPC call.
+///
+/// Source: etcd v3.7.1 server/embed/serve.go `grpcHandlerFunc`.
+pub(super) fn is_for_http(client: &ConnectionInfo, head: &RequestHead) -> bool {
+    const GRPC: &[u8] = b"application/grpc";
+    let is_grpc = |content_type: &Bytes| content_type.windows(GRPC.len()).any(|part| part == GRPC);
+    serves_http(client)
+        && (client.traffic == Traffic::Http || !head.get("content-type").is_some_and(is_grpc))
+}
+
+/// Answers a request, until the response is complete or the client resets the stream.
+///
+/// # Cancel safety
+///
+/// Dropping it cancels the request, and leaves the stream open.
+pub(super) async fn serve<S: Service>(
+    http: Rc<ClientHttp<S>>,
+    thread: Rc<ThreadState>,
+    client: ClientConnection,
+    stream: StreamHandle,
+    head: Arc<RequestHead>,
+) {
+    let guard = thread.begin_stream();
+    let answer = async {
+        let error = |status, text| http1::respond(plain_error(status, text), false);
+        let response = match to_request(&head, &stream) {
+            None => error(400, "Bad Request"),
+            Some(_) if guard.is_none() => error(429, "Too Many Requests"),
+            Some(request) => http.respond(request, &client).await,
+        };
+        let writer = BodyWriter {
+            stream: &stream,
+            unsent: ByteBudget::for_stream(client.unsent()),
+            max_bytes: thread.options.stream_unsent_max_bytes,
+        };
+        // An error means that the client is gone.
+        let _ = writer.send(response, head.method == "HEAD").await;
+    };
+    tokio::select! {
+        biased;
+        () = answer => {}
+        () = poll_fn(|cx| stream.poll_closed(cx)) => {}
+    }
+}
+
+/// Converts a request. Returns `None` if its method or path is malformed.
+fn to_request(head: &RequestHead, stream: &StreamHandle) -> Option<Request<RequestBody>> {
+    let mut request = Request::new(RequestBody::new(StreamBody(stream.clone())));
+    *request.method_mut() = hyper::Method::from_bytes(&head.method).ok()?;
+    *request.uri_mut() = hyper::Uri::try_from(&head.path[..]).ok()?;
+    *request.version_mut() = hyper::Version::HTTP_2;
+    let headers = request.headers_mut();
+    if let Some(authority) = &head.authority {
+        headers.insert(HOST, HeaderValue::from_bytes(authority).ok()?);
+    }
+    for field in &head.fields {
+        let name = HeaderName::from_bytes(&field.name).ok()?;
+        let value = HeaderValue::from_bytes(&field.value).ok()?;
+        headers.try_append(name, value).ok()?;
+    }
+    Some(request)
+}
+
+/// Body of a request. The flow-control window opens only as it is read.
+struct StreamBody(StreamHandle);
+
+impl Body for StreamBody {
+    type Data = Bytes;
+    type Error = StreamClosed;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, StreamClosed>>> {
+        let data = ready!(self.0.poll_data(cx));
+        Poll::Ready(data.map(|data| data.map(Frame::data)))
+    }
+}
+
+/// Sender of a response, which takes the body only as fast as the client reads it.
+struct BodyWriter<'a> {
+    stream: &'a StreamHandle,
+    /// Bytes of the body that wait in the stream.
+    unsent: Rc<ByteBudget>,
+    max_bytes: usize,
+}
+
+impl BodyWriter<'_> {
+    async fn send(&self, response: Response<HttpBody>, is_head: bool) -> Result<(), StreamClosed> {
+        let (head, mut body) = response.into_parts();
+        let length = body.size_hint().exact().map(|length| length.to_string());
+        let is_end = is_head || body.is_end_stream();
+        let fields = head.headers.iter();
+        let fields = [(":status", head.status.as_str().as_bytes())]
+            .into_iter()
+            .chain(fields.map(|(name, value)| (name.as_str(), value.as_bytes())))
+            .chain(
+                length
+                    .iter()
+                    .map(|text| ("content-length", text.as_bytes())),
+            );
+        self.stream
+            .send(|http2, id| http2.send_header(id, fields, is_end))?;
+        if is_end {
+            return Ok(());
+        }
+        while let Some(frame) = body.frame().await {
+            let Ok(Ok(data)) = frame.map(Frame::into_data) else {
+                // The client must not take the part that it has for the whole body.
+                return self.stream.send(|http2, id| {
+                    http2.cancel(id);
+                    Ok(())
+                });
+            };
+            let payload = self.payload(&data);
+            self.stream.send(|http2, id| http2.send_data(id, payload))?;
+            if !body.is_end_stream() {
+                poll_fn(|cx| self.poll_room(cx)).await;
+            }
+        }
+        self.stream.send(|http2, id| http2.end_data(id))
+    }
+
+    /// Becomes ready when the stream has room for more. A paused connection must not stop it: the messages that the
+    /// body is made from may be the reason for the pause.
+    fn poll_room(&self, cx: &Context<'_>) -> Poll<()> {
+        if self.unsent.bytes() < self.max_bytes.max(1) {
+            return Poll::Ready(());
+        }
+        self.unsent.wake_on_release(cx.waker());
+        Poll::Pending
+    }
+
+    /// Returns the payload with these bytes: a message without gRPC's prefix.
+    fn payload(&self, data: &Bytes) -> SendBuf {
+        let mut message = MessageBuilder::with_capacity(0);
+        message.begin(data.len());
+        message.append_shared(data);
+        let mut payload = SendBuf::new(message.finish(), &self.unsent);
+        payload.advance(PREFIX_BYTES);
+        payload
+    }
+}

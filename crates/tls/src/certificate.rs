@@ -2,9 +2,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use x509_cert::certificate::{CertificateInner, Raw};
-use x509_cert::der::asn1::ObjectIdentifier;
-use x509_cert::der::{DateTime, Decode as _};
+use rustls::pki_types::SignatureVerificationAlgorithm;
+use x509_cert::certificate::{CertificateInner, Raw, Version};
+use x509_cert::der::asn1::{AnyRef, ObjectIdentifier};
+use x509_cert::der::{self, DateTime, Decode as _, Encode as _, Reader as _, SliceReader};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
 
@@ -51,6 +52,7 @@ impl Usage {
 #[derive(Clone, Debug)]
 pub(crate) struct Certificate {
     inner: CertificateInner<Raw>,
+    pub(crate) der: Vec<u8>,
     /// The last common name of the subject, as in Go; empty if there is none.
     pub(crate) common_name: String,
     /// True if there is an extension with alternative names of the subject.
@@ -65,7 +67,7 @@ pub(crate) struct Certificate {
 
 impl Certificate {
     /// Parses the DER form.
-    pub(crate) fn parse(der: &[u8]) -> Result<Self, x509_cert::der::Error> {
+    pub(crate) fn parse(der: &[u8]) -> der::Result<Self> {
         let inner = CertificateInner::<Raw>::from_der(der)?;
         let body = inner.tbs_certificate();
         let names = body.get_extension::<SubjectAltName>()?;
@@ -91,6 +93,7 @@ impl Certificate {
             constraints: body.get_extension()?.map(|(_, constraints)| constraints),
             may_sign: key_usage
                 .is_none_or(|(_, usage)| usage.0.is_empty() || usage.key_cert_sign()),
+            der: der.to_vec(),
             inner,
         })
     }
@@ -126,6 +129,75 @@ impl Certificate {
     pub(crate) fn names_issuer(&self, issuer: &Self) -> bool {
         self.inner.tbs_certificate().issuer() == issuer.inner.tbs_certificate().subject()
     }
+
+    /// Returns the DER form of the subject.
+    pub(crate) fn subject_der(&self) -> der::Result<Vec<u8>> {
+        self.inner.tbs_certificate().subject().to_der()
+    }
+
+    /// Returns the DER form of the public key with its algorithm.
+    pub(crate) fn public_key_der(&self) -> der::Result<Vec<u8>> {
+        let body = self.inner.tbs_certificate();
+        body.subject_public_key_info().to_der()
+    }
+
+    /// Returns the bytes of the serial number.
+    pub(crate) fn serial_number(&self) -> &[u8] {
+        self.inner.tbs_certificate().serial_number().as_bytes()
+    }
+
+    /// Returns true if the key of `issuer` has signed this certificate with one of the algorithms.
+    pub(crate) fn is_signed_by(
+        &self,
+        issuer: &Self,
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+    ) -> bool {
+        let verify = || -> der::Result<bool> {
+            let mut parts = SliceReader::new(AnyRef::from_der(&self.der)?.value())?;
+            let signed = parts.tlv_bytes()?;
+            let signature_id = AnyRef::decode(&mut parts)?;
+            let key_info = issuer.inner.tbs_certificate().subject_public_key_info();
+            let key_id = key_info.algorithm.to_der()?;
+            let key_id = AnyRef::from_der(&key_id)?;
+            let signature = self.inner.signature().as_bytes().unwrap_or_default();
+            Ok(algorithms.iter().any(|algorithm| {
+                *algorithm.signature_alg_id() == *signature_id.value()
+                    && *algorithm.public_key_alg_id() == *key_id.value()
+                    && (algorithm.verify_signature(issuer.public_key(), signed, signature)).is_ok()
+            }))
+        };
+        verify().unwrap_or(false)
+    }
+
+    /// Returns true if it may issue certificates. Version 1 cannot say so, and only a trusted one may.
+    pub(crate) fn may_issue(&self, is_trusted: bool) -> bool {
+        let is_old = self.inner.tbs_certificate().version() != Version::V3;
+        let constraints = self.constraints.as_ref();
+        self.may_sign && constraints.map_or(is_trusted && is_old, |constraints| constraints.ca)
+    }
+
+    /// Returns true if this many intermediate authorities may be between it and a leaf.
+    pub(crate) fn allows_intermediates(&self, count: usize) -> bool {
+        let constraints = self.constraints.as_ref();
+        let limit = constraints.and_then(|constraints| constraints.path_len_constraint);
+        limit.is_none_or(|limit| count <= usize::from(limit))
+    }
+
+    /// Returns true if it restricts the names of the certificates that it issues.
+    pub(crate) fn has_name_constraints(&self) -> bool {
+        self.extensions().any(|one| one.extn_id == NAME_CONSTRAINTS)
+    }
+
+    /// Returns true if it has a critical extension that verification does not know.
+    pub(crate) fn has_unknown_critical_extension(&self) -> bool {
+        let mut critical = self.extensions().filter(|one| one.critical);
+        critical.any(|one| !KNOWN_EXTENSIONS.contains(&one.extn_id))
+    }
+
+    fn extensions(&self) -> impl Iterator<Item = &x509_cert::ext::Extension> {
+        let extensions = self.inner.tbs_certificate().extensions();
+        extensions.into_iter().flatten()
+    }
 }
 
 fn address_of(bytes: &[u8]) -> Option<IpAddr> {
@@ -133,6 +205,7 @@ fn address_of(bytes: &[u8]) -> Option<IpAddr> {
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
         .ok()
+        .map(|address| address.to_canonical())
 }
 
 /// Returns a moment since the Unix epoch in the form of RFC 3339.

@@ -1,63 +1,51 @@
 //! The client side of TLS connections.
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use crate::cipher_suites::provider;
+use crate::authorities::AuthoritySource;
+use crate::credentials::{ConfigCache, Credentials};
 use crate::error::Error;
-use crate::files::{Files, read_authorities};
+use crate::go_errors::timed_out;
 use crate::identity::Identity;
 use crate::options::TlsOptions;
-
-/// Longest time of a handshake.
-///
-/// Source: etcd v3.7.1 client/pkg/transport/transport.go `TLSHandshakeTimeout`.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::server::HANDSHAKE_TIMEOUT;
+use crate::validity::Validity;
+use crate::verifier::with_reason;
 
 /// A TLS connection to a server.
 pub type ClientStream<IO> = tokio_rustls::client::TlsStream<IO>;
 
-/// The client side of TLS connections. Clones share the certificates.
+/// The client side of TLS connections. Each handshake uses the files as they are at that moment. Clones share the certificates.
 #[derive(Clone, Debug)]
-pub struct ClientTls {
-    config: Arc<ClientConfig>,
-    server_name: Option<String>,
-}
+pub struct ClientTls(Arc<ConfigCache<ClientConfig>>);
 
 impl ClientTls {
-    /// Reads the files. `alpn` are the application protocols that this side offers, the preferred one first.
+    /// Reads the files. `alpn` are the application protocols that this side offers, the preferred one first. Without a file of
+    /// trusted authorities it trusts those of the system.
     ///
     /// # Errors
     ///
     /// If a file is missing or cannot be used, or if options contradict each other.
     pub fn new(options: &TlsOptions, alpn: &[&[u8]]) -> Result<Self, Error> {
-        options.check()?;
-        let files = Files::read(&options.files())?;
-        let roots = match &options.trusted_ca_file {
-            Some(file) => read_authorities(&files, file)?,
-            None => RootCertStore::empty(),
-        };
-        let builder = ClientConfig::builder_with_provider(provider(&options.cipher_suites)?)
-            .with_protocol_versions(&options.versions()?)?
-            .with_root_certificates(roots);
-        let mut config = match options.outgoing_pair() {
-            Some((cert, key)) => {
-                let identity = Identity::new(&files, cert, key)?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)))
-            }
-            None => builder.with_no_client_auth(),
-        };
-        config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-        Ok(Self {
-            config: Arc::new(config),
-            server_name: options.server_name.clone(),
-        })
+        let mut cache = ConfigCache::new(options, alpn, build_config)?;
+        if let Some((cert_file, key_file)) = options.outgoing_pair() {
+            cache.identity = Some(Identity::watch(cert_file, key_file)?);
+        }
+        let authorities = AuthoritySource::new(options.trusted_ca_file.as_deref())?;
+        cache.authorities = (!options.skips_verification).then_some(authorities);
+        Ok(Self(Arc::new(cache)))
+    }
+
+    /// Reads changed files, and returns the validity of those with certificates.
+    #[must_use]
+    pub fn refresh(&self) -> Vec<Validity> {
+        self.0.refresh()
     }
 
     /// Performs the handshake on a connected socket. `host` is the name or the address of the server, without its port.
@@ -73,13 +61,37 @@ impl ClientTls {
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let host = self.server_name.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(host.to_owned())
+        let host = self.0.options.server_name.as_deref().unwrap_or(host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let connect = TlsConnector::from(self.config.clone()).connect(name, io);
+        let config = self.0.config().map_err(io::Error::other)?;
+        let connect = with_reason(TlsConnector::from(config).connect(name, io));
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, connect).await {
-            Ok(connected) => connected,
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
+            Ok((_, Some(reason))) => Err(io::Error::new(io::ErrorKind::InvalidData, reason.text)),
+            Ok((connected, None)) => connected,
+            Err(_) => Err(timed_out()),
         }
     }
+}
+
+fn build_config(
+    cache: &ConfigCache<ClientConfig>,
+    credentials: &Credentials,
+) -> Result<ClientConfig, Error> {
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&cache.provider))
+        .with_protocol_versions(&cache.options.versions()?)?
+        .dangerous()
+        .with_custom_certificate_verifier(cache.verifier(credentials));
+    let mut config = match &credentials.identity {
+        Some(identity) => {
+            let key = SingleCertAndKey::from(Arc::clone(&identity.key));
+            builder.with_client_cert_resolver(Arc::new(key))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols.clone_from(&cache.alpn);
+    // A resumed session would show the server the certificate of its first handshake, and would not verify the server's again.
+    // Connections between members and of the command line are few.
+    config.resumption = rustls::client::Resumption::disabled();
+    Ok(config)
 }

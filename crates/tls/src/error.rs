@@ -1,4 +1,4 @@
-//! Errors of certificate files and connections.
+//! Errors of settings and certificate files.
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,8 @@ pub struct Error {
 }
 
 impl Error {
-    pub(crate) fn new(reason: impl Into<String>) -> Self {
+    /// Creates an error that concerns no single file.
+    pub fn new(reason: impl Into<String>) -> Self {
         Self {
             file: None,
             reason: reason.into(),
@@ -40,10 +41,4 @@ impl From<rustls::Error> for Error {
     fn from(error: rustls::Error) -> Self {
         Self::new(error.to_string())
     }
-}
-
-/// Returns the text of a failed handshake or connection in the words of Go, which operators and tools search for in logs.
-#[must_use]
-pub fn go_error_text(error: &std::io::Error) -> String {
-    error.to_string()
 }

@@ -4,9 +4,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-
+use crate::certificate::Certificate;
 use crate::error::Error;
 use crate::pem::{Block, read_blocks};
 
@@ -15,7 +13,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Contents of files by their paths.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Files(BTreeMap<PathBuf, Vec<u8>>);
+pub struct Files(BTreeMap<PathBuf, Vec<u8>>);
 
 impl Files {
     /// Reads the files.
@@ -27,12 +25,18 @@ impl Files {
         Ok(Self(files))
     }
 
+    /// Returns files with these contents, without reading any.
+    pub(crate) fn with_contents(path: &Path, bytes: Vec<u8>) -> Self {
+        Self(BTreeMap::from([(path.to_owned(), bytes)]))
+    }
+
     /// Returns the contents of a file.
     ///
     /// # Panics
     ///
     /// If the file was not read.
-    pub(crate) fn bytes(&self, path: &Path) -> &[u8] {
+    #[must_use]
+    pub fn bytes(&self, path: &Path) -> &[u8] {
         &self.0[path]
     }
 
@@ -43,12 +47,16 @@ impl Files {
     }
 
     /// Returns all certificates of a file, at least one.
-    pub(crate) fn certificates(&self, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    pub(crate) fn certificates(&self, path: &Path) -> Result<Vec<Certificate>, Error> {
         let blocks = self.blocks(path)?;
         let certificates = blocks.iter().filter(|block| block.label == "CERTIFICATE");
-        let certificates: Vec<_> = certificates
-            .map(|block| CertificateDer::from(block.der.clone()))
+        let certificates: Result<Vec<_>, _> = certificates
+            .map(|block| Certificate::parse(&block.der))
             .collect();
+        let certificates = certificates.map_err(|error| {
+            let reason = format!("x509: malformed certificate: {error}; create it again");
+            Error::of_file(path, reason)
+        })?;
         if !certificates.is_empty() {
             return Ok(certificates);
         }
@@ -78,15 +86,4 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
         },
     };
     Err(Error::of_file(path, reason))
-}
-
-/// Takes the trusted authorities from their file.
-pub(crate) fn read_authorities(files: &Files, path: &Path) -> Result<RootCertStore, Error> {
-    let mut roots = RootCertStore::empty();
-    for certificate in files.certificates(path)? {
-        roots
-            .add(certificate)
-            .map_err(|error| Error::of_file(path, error.to_string()))?;
-    }
-    Ok(roots)
 }

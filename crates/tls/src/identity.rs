@@ -1,51 +1,39 @@
 //! The certificate of this side with its private key.
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SigningKey};
 use x509_cert::der::Decode as _;
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
-use crate::certificate::{Certificate, date_text};
+use crate::certificate::Certificate;
 use crate::error::Error;
 use crate::files::Files;
-
-/// Time before the expiry from which on warnings are logged.
-const WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+use crate::validity::Validity;
+use crate::watched::Watched;
 
 /// The certificate of this side with its private key.
 #[derive(Debug)]
 pub(crate) struct Identity {
-    file: PathBuf,
     /// The certificate, then its issuers as far as the file has them.
     pub(crate) key: Arc<CertifiedKey>,
-    valid_from: Duration,
-    /// The first expiry of a certificate in the chain.
-    valid_until: Duration,
+    pub(crate) validity: Validity,
 }
 
 impl Identity {
     /// Takes certificate and key from their files, which can be the same.
     pub(crate) fn new(files: &Files, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
         let key = private_key(files, key_file)?;
-        let mut rest = Vec::new();
-        for der in files.certificates(cert_file)? {
-            let certificate = Certificate::parse(&der).map_err(|error| {
-                let reason = format!("x509: malformed certificate: {error}; create it again");
-                Error::of_file(cert_file, reason)
-            })?;
-            rest.push((certificate, der));
-        }
+        let rest = files.certificates(cert_file)?;
         let public = public_key(&*key).ok_or_else(|| {
             Error::of_file(
                 key_file,
                 "tls: unknown public key algorithm; use RSA, ECDSA or Ed25519",
             )
         })?;
-        let leaf = rest.iter().position(|(one, _)| one.public_key() == public);
+        let leaf = rest.iter().position(|one| one.public_key() == public);
         let Some(leaf) = leaf else {
             let reason = format!(
                 "tls: private key does not match public key; name the key of this certificate instead of {}",
@@ -54,56 +42,27 @@ impl Identity {
             return Err(Error::of_file(cert_file, reason));
         };
         let chain = sorted_chain(rest, leaf);
-        let (valid_from, valid_until) = chain.iter().map(|(one, _)| one.validity()).fold(
-            (Duration::ZERO, Duration::MAX),
-            |(from, until), (begin, end)| (from.max(begin), until.min(end)),
-        );
-        let chain = chain.into_iter().map(|(_, der)| der).collect();
+        let validity = Validity::of(cert_file, &chain);
+        let chain = chain.into_iter().map(|one| one.der.into()).collect();
         Ok(Self {
-            file: cert_file.to_owned(),
             key: Arc::new(CertifiedKey::new(chain, key)),
-            valid_from,
-            valid_until,
+            validity,
         })
     }
 
-    /// Returns the first expiry of a certificate in the chain.
-    pub(crate) fn expiry(&self) -> SystemTime {
-        UNIX_EPOCH
-            + self
-                .valid_until
-                .min(Duration::from_secs(u32::MAX.into()) * 64)
-    }
-
-    /// Logs a warning if the chain is not valid, or not for much longer.
-    pub(crate) fn warn_before_expiry(&self, now: SystemTime) {
-        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let message = if now < self.valid_from {
-            "certificate is not yet valid"
-        } else if now > self.valid_until {
-            "certificate has expired"
-        } else if now + WARNING_TIME > self.valid_until {
-            "certificate expires soon"
-        } else {
-            return;
-        };
-        tracing::warn!(
-            "cert-file" = %self.file.display(),
-            "not-before" = date_text(self.valid_from),
-            "not-after" = date_text(self.valid_until),
-            "{message}"
-        );
+    /// Reads the files, and again whenever they change.
+    pub(crate) fn watch(cert_file: &Path, key_file: &Path) -> Result<Watched<Self>, Error> {
+        let (cert_file, key_file) = (cert_file.to_owned(), key_file.to_owned());
+        let paths = vec![cert_file.clone(), key_file.clone()];
+        Watched::new(paths, move |files| Self::new(files, &cert_file, &key_file))
     }
 }
 
 /// Returns the certificate at the position `leaf`, then its issuer, then the issuer of that, and at the end the others.
-fn sorted_chain(
-    mut rest: Vec<(Certificate, CertificateDer<'static>)>,
-    leaf: usize,
-) -> Vec<(Certificate, CertificateDer<'static>)> {
+fn sorted_chain(mut rest: Vec<Certificate>, leaf: usize) -> Vec<Certificate> {
     let mut chain = vec![rest.remove(leaf)];
-    while let Some((last, _)) = chain.last() {
-        let Some(issuer) = rest.iter().position(|(one, _)| last.names_issuer(one)) else {
+    while let Some(last) = chain.last() {
+        let Some(issuer) = rest.iter().position(|one| last.names_issuer(one)) else {
             break;
         };
         chain.push(rest.remove(issuer));

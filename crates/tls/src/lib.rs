@@ -15,23 +15,35 @@
 //! # Ok(())
 //! # }
 //! ```
-#[expect(
-    dead_code,
-    reason = "the verification of certificates will use the rest"
-)]
+
+mod authorities;
 mod certificate;
 mod cipher_suites;
 mod client;
+mod client_address;
+mod credentials;
 mod error;
 mod files;
-#[expect(dead_code, reason = "the warnings about expiry will use the rest")]
+pub mod fuzz;
+mod go_errors;
+mod host_name;
 mod identity;
 mod options;
 mod pem;
+mod revocations;
+mod self_signed;
 mod server;
+mod validity;
+mod verifier;
+mod watched;
 
 pub use cipher_suites::check_cipher_suites;
 pub use client::{ClientStream, ClientTls};
-pub use error::{Error, go_error_text};
+pub use error::Error;
+pub use files::Files;
+pub use go_errors::go_error_text;
 pub use options::{TlsOptions, TlsVersion};
-pub use server::{ServerStream, ServerTls, common_name};
+pub use self_signed::self_signed;
+pub use server::{HANDSHAKE_TIMEOUT, Rejection, ServerStream, ServerTls, common_name};
+pub use validity::Validity;
+pub use watched::Watched;

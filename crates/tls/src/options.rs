@@ -64,10 +64,6 @@ impl TlsOptions {
     ///
     /// Source: etcd v3.7.1 client/pkg/transport/listener.go `baseConfig`.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let text = |file: &Option<PathBuf>| {
-            let file = file.as_deref().unwrap_or("".as_ref());
-            file.display().to_string()
-        };
         if self.cert_file.is_none() != self.key_file.is_none() {
             return Err(Error::new(format!(
                 "KeyFile and CertFile must both be present[key: {}, cert: {}]",
@@ -101,19 +97,6 @@ impl TlsOptions {
         own.or_else(|| self.cert_file.as_ref().zip(self.key_file.as_ref()))
     }
 
-    /// Returns all files that the options name.
-    pub(crate) fn files(&self) -> Vec<PathBuf> {
-        let files = [
-            &self.cert_file,
-            &self.key_file,
-            &self.client_cert_file,
-            &self.client_key_file,
-            &self.trusted_ca_file,
-            &self.crl_file,
-        ];
-        files.into_iter().flatten().cloned().collect()
-    }
-
     /// Returns the accepted versions of TLS.
     pub(crate) fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
         let min = self.min_version.unwrap_or(TlsVersion::Tls12);
@@ -129,6 +112,29 @@ impl TlsOptions {
             .filter(|(version, _)| (min..=max).contains(version));
         Ok(accepted.map(|(_, version)| version).collect())
     }
+}
+
+/// Formats the options as etcd logs them.
+///
+/// Source: etcd v3.7.1 client/pkg/transport/listener.go `TLSInfo.String`.
+impl fmt::Display for TlsOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, client-cert-auth = {}, crl-file = {}",
+            text(&self.cert_file),
+            text(&self.key_file),
+            text(&self.client_cert_file),
+            text(&self.client_key_file),
+            text(&self.trusted_ca_file),
+            self.client_cert_auth,
+            text(&self.crl_file),
+        )
+    }
+}
+
+fn text(file: &Option<PathBuf>) -> std::path::Display<'_> {
+    file.as_deref().unwrap_or("".as_ref()).display()
 }
 
 /// Returns the list as `%q` of Go prints it.

@@ -1,35 +1,75 @@
 //! The server side of TLS connections.
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use rustls::server::{NoClientAuth, WebPkiClientVerifier};
+use rustls::crypto::aws_lc_rs::Ticketer;
+use rustls::server::Acceptor;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ServerConfig, ServerConnection};
+use rustls::{HandshakeKind, ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsAcceptor;
-use x509_cert::certificate::{CertificateInner, Raw};
-use x509_cert::der::Decode as _;
+use tokio_rustls::LazyConfigAcceptor;
 
-use crate::cipher_suites::provider;
+use crate::authorities::{AuthoritySource, ChainError};
+use crate::certificate::Certificate;
+use crate::client_address::verify_address;
+use crate::credentials::{ConfigCache, Credentials};
 use crate::error::Error;
-use crate::files::{Files, read_authorities};
+use crate::go_errors::timed_out;
 use crate::identity::Identity;
 use crate::options::TlsOptions;
+use crate::revocations::Revocations;
+use crate::validity::{Validity, since_epoch};
+use crate::verifier::{Reason, with_reason};
 
 /// Longest time of a handshake.
 ///
-/// Source: etcd v3.7.1 client/pkg/transport/listener_tls.go `tlsHandshakeTimeout`.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Source: etcd v3.7.1 client/pkg/transport/listener_tls.go `tlsHandshakeTimeout`, transport.go `TLSHandshakeTimeout`.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An accepted TLS connection.
 pub type ServerStream<IO> = tokio_rustls::server::TlsStream<IO>;
 
-/// The server side of TLS connections. Clones share the certificates.
-#[derive(Clone, Debug)]
-pub struct ServerTls {
-    config: Arc<ServerConfig>,
+/// A connection that was not accepted, with the facts that etcd logs.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Rejection {
+    /// Reason. [`go_error_text`](crate::go_error_text) has its text for the log.
+    pub error: io::Error,
+    /// Name that the client asked for; empty if there is none.
+    pub server_name: String,
+    /// Addresses in the client's certificate.
+    pub ip_addresses: Vec<IpAddr>,
+    /// Host names in the client's certificate.
+    pub dns_names: Vec<String>,
 }
+
+impl From<io::Error> for Rejection {
+    fn from(error: io::Error) -> Self {
+        Self {
+            error,
+            server_name: String::new(),
+            ip_addresses: Vec::new(),
+            dns_names: Vec::new(),
+        }
+    }
+}
+
+impl From<Reason> for Rejection {
+    fn from(reason: Reason) -> Self {
+        let mut rejection = Self::from(io::Error::new(io::ErrorKind::InvalidData, reason.text));
+        if let Some(certificate) = reason.certificate {
+            rejection.ip_addresses = certificate.addresses;
+            rejection.dns_names = certificate.dns_names;
+        }
+        rejection
+    }
+}
+
+/// The server side of TLS connections. Each handshake uses the files as they are at that moment. Clones share the certificates.
+#[derive(Clone, Debug)]
+pub struct ServerTls(Arc<ConfigCache<ServerConfig>>);
 
 impl ServerTls {
     /// Reads the files. `alpn` are the application protocols that a client may choose, the preferred one first. Clients that
@@ -39,33 +79,27 @@ impl ServerTls {
     ///
     /// If a file is missing or cannot be used, or if options contradict each other.
     pub fn new(options: &TlsOptions, alpn: &[&[u8]]) -> Result<Self, Error> {
-        options.check()?;
+        let mut cache = ConfigCache::new(options, alpn, build_config)?;
         let (Some(cert_file), Some(key_file)) = (&options.cert_file, &options.key_file) else {
             return Err(Error::new("KeyFile and CertFile are not presented"));
         };
-        let provider = provider(&options.cipher_suites)?;
-        let files = Files::read(&options.files())?;
-        let identity = Identity::new(&files, cert_file, key_file)?;
-        let verifier = match &options.trusted_ca_file {
-            None => Arc::new(NoClientAuth),
-            Some(file) => {
-                let roots = Arc::new(read_authorities(&files, file)?);
-                WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-                    .build()
-                    .map_err(|error| Error::of_file(file, error.to_string()))?
-            }
-        };
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&options.versions()?)?
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)));
-        config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-        Ok(Self {
-            config: Arc::new(config),
-        })
+        cache.identity = Some(Identity::watch(cert_file, key_file)?);
+        if options.demands_client_certificate() {
+            cache.authorities = Some(AuthoritySource::new(options.trusted_ca_file.as_deref())?);
+            cache.revocations =
+                (options.crl_file.as_deref().map(Revocations::watch)).transpose()?;
+        }
+        cache.config()?;
+        Ok(Self(Arc::new(cache)))
     }
 
-    /// Performs the handshake of an accepted socket.
+    /// Reads changed files, and returns the validity of those with certificates.
+    #[must_use]
+    pub fn refresh(&self) -> Vec<Validity> {
+        self.0.refresh()
+    }
+
+    /// Performs the handshake of an accepted socket whose client has no IP address.
     ///
     /// # Errors
     ///
@@ -78,19 +112,102 @@ impl ServerTls {
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let accept = TlsAcceptor::from(self.config.clone()).accept(io);
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, accept).await {
-            Ok(accepted) => accepted,
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-        }
+        let accepted = self.accept_from(io, None).await;
+        accepted.map_err(|rejection| rejection.error)
     }
+
+    /// Performs the handshake of an accepted socket, and compares the client's certificate with its address if the options say so.
+    ///
+    /// # Errors
+    ///
+    /// If the handshake fails or takes longer than 10 seconds.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping it closes the connection.
+    pub async fn accept_from<IO>(
+        &self,
+        io: IO,
+        address: Option<IpAddr>,
+    ) -> Result<ServerStream<IO>, Rejection>
+    where
+        IO: AsyncRead + AsyncWrite + Unpin,
+    {
+        let mut server_name = String::new();
+        let accept = async {
+            let start = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
+            server_name.push_str(start.client_hello().server_name().unwrap_or(""));
+            let config = self.0.config().map_err(io::Error::other)?;
+            let stream = match with_reason(start.into_stream(config)).await {
+                (_, Some(reason)) => return Err(Rejection::from(reason)),
+                (stream, None) => stream?,
+            };
+            self.check_client(stream.get_ref().1, address).await?;
+            Ok(stream)
+        };
+        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept).await;
+        let accepted = accepted.unwrap_or_else(|_| Err(timed_out().into()));
+        accepted.map_err(|rejection| Rejection {
+            server_name,
+            ..rejection
+        })
+    }
+
+    /// Makes the checks that the verifier cannot make: it does not run for resumed sessions, and it cannot wait for DNS.
+    async fn check_client(
+        &self,
+        connection: &ServerConnection,
+        address: Option<IpAddr>,
+    ) -> Result<(), Reason> {
+        let address = address.filter(|_| self.0.options.verifies_client_address);
+        let is_resumed = connection.handshake_kind() == Some(HandshakeKind::Resumed);
+        let leaf = (is_resumed || address.is_some()).then(|| leaf(connection));
+        let Some(leaf) = leaf.flatten() else {
+            return Ok(());
+        };
+        let checked = match (leaf.invalidity(since_epoch(SystemTime::now())), address) {
+            (Some(dates), _) => {
+                // Without new keys for the tickets, the client would resume this session again instead of showing its renewed
+                // certificate.
+                self.0.invalidate();
+                Err(ChainError::Expired(dates).text())
+            }
+            (None, Some(address)) => verify_address(&leaf, address.to_canonical()).await,
+            (None, None) => Ok(()),
+        };
+        checked.map_err(|text| Reason {
+            text,
+            certificate: Some(leaf),
+        })
+    }
+}
+
+/// Builds a configuration with its own keys for session tickets, so that no session is resumed under rules that have changed.
+fn build_config(
+    cache: &ConfigCache<ServerConfig>,
+    credentials: &Credentials,
+) -> Result<ServerConfig, Error> {
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&cache.provider))
+        .with_protocol_versions(&cache.options.versions()?)?;
+    let builder = match credentials.authorities {
+        Some(_) => builder.with_client_cert_verifier(cache.verifier(credentials)),
+        None => builder.with_no_client_auth(),
+    };
+    let identity = credentials.identity.as_ref();
+    let key = Arc::clone(&identity.expect("a server has a certificate").key);
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+    config.alpn_protocols.clone_from(&cache.alpn);
+    config.ticketer = Ticketer::new()?;
+    config.send_tls13_tickets = 1;
+    Ok(config)
+}
+
+fn leaf(connection: &ServerConnection) -> Option<Certificate> {
+    Certificate::parse(connection.peer_certificates()?.first()?).ok()
 }
 
 /// Returns the common name of the client's certificate, or `None` if the client has shown no certificate.
 #[must_use]
 pub fn common_name(connection: &ServerConnection) -> Option<String> {
-    let leaf = connection.peer_certificates()?.first()?;
-    let leaf = CertificateInner::<Raw>::from_der(leaf).ok()?;
-    let name = leaf.tbs_certificate().subject().common_name().ok()?;
-    Some(name.map(String::from).unwrap_or_default())
+    leaf(connection).map(|leaf| leaf.common_name)
 }

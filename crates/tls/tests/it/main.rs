@@ -4,4 +4,7 @@
     reason = "a failure of a test's own set-up may panic"
 )]
 
+mod authority;
 mod formats;
+mod rotation;
+mod verification;

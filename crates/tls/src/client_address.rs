@@ -1,0 +1,88 @@
+//! Comparison of a member's certificate with the address from which it connects.
+use std::io;
+use std::net::IpAddr;
+
+use tokio::task::JoinSet;
+
+use crate::certificate::Certificate;
+use crate::host_name::verify_host;
+use crate::options::go_list;
+
+/// Largest number of names of one certificate that are resolved at once.
+const LOOKUPS_MAX: usize = 16;
+
+/// Returns etcd's text unless the certificate has no names at all, has the address, or has a name that belongs to the address.
+///
+/// Source: etcd v3.7.1 client/pkg/transport/listener_tls.go `checkCertSAN`, `isHostInDNS`. Differs from etcd, where a slow look-up
+/// delays those after it.
+///
+/// # Cancel safety
+///
+/// Cancel safe.
+pub(crate) async fn verify_address(
+    certificate: &Certificate,
+    address: IpAddr,
+) -> Result<(), String> {
+    let names = &certificate.dns_names;
+    if !certificate.addresses.is_empty() {
+        let result = verify_host(certificate, &address.to_string());
+        if result.is_ok() || names.is_empty() {
+            return result;
+        }
+    }
+    if names.is_empty() {
+        return Ok(());
+    }
+    let mut lookups = JoinSet::new();
+    lookups.spawn(has_reverse_name(names.clone(), address));
+    let mut waiting = names.iter().filter(|name| !name.starts_with("*."));
+    let mut failure = String::new();
+    loop {
+        for name in waiting.by_ref().take(LOOKUPS_MAX - lookups.len()) {
+            lookups.spawn(resolves_to(name.clone(), address));
+        }
+        match lookups.join_next().await {
+            Some(Ok(Ok(true))) => return Ok(()),
+            Some(Ok(Err(error))) => failure = format!(" ({error})"),
+            Some(_) => {}
+            None => break,
+        }
+    }
+    let names = go_list(names);
+    Err(format!(
+        "tls: \"{address}\" does not match any of DNSNames {names}{failure}"
+    ))
+}
+
+async fn has_reverse_name(patterns: Vec<String>, address: IpAddr) -> io::Result<bool> {
+    let names = quorate_dns::lookup_addr(address).await?;
+    let is_named = |name: &String| patterns.iter().any(|pattern| covers(pattern, name));
+    Ok(names.iter().any(is_named))
+}
+
+async fn resolves_to(name: String, address: IpAddr) -> io::Result<bool> {
+    let found = tokio::net::lookup_host((name.as_str(), 0)).await;
+    let mut found = found.map_err(|error| io::Error::other(format!("lookup {name}: {error}")))?;
+    Ok(found.any(|one| one.ip().to_canonical() == address))
+}
+
+/// Returns true if the name of a certificate stands for the name of an address. Here a `*` stands for any number of labels.
+fn covers(pattern: &str, name: &str) -> bool {
+    match pattern.strip_prefix('*') {
+        Some(suffix) if suffix.starts_with('.') => name.ends_with(suffix),
+        _ => pattern == name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcard_covers_all_names_of_its_domain() {
+        assert!(covers("*.svc.local", "m0.etcd.svc.local"));
+        assert!(covers("m0.local", "m0.local"));
+        assert!(!covers("*.svc.local", "svc.local"));
+        assert!(!covers("*svc.local", "evilsvc.local"));
+    }
+}

@@ -1,0 +1,71 @@
+//! Comparison of a host with the names of a certificate.
+use std::net::IpAddr;
+
+use crate::certificate::Certificate;
+
+/// Largest number of names that an error lists.
+const LISTED_NAMES_MAX: usize = 100;
+
+/// Returns Go's text if the certificate is not valid for the host, which is a name or an address.
+///
+/// Source: Go 1.26 crypto/x509/verify.go `VerifyHostname`, `HostnameError`.
+pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), String> {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    let is_valid = match address {
+        Some(address) => certificate.addresses.contains(&address.to_canonical()),
+        None => certificate.dns_names.iter().any(|name| matches(name, host)),
+    };
+    if is_valid {
+        return Ok(());
+    }
+    let names: Vec<String> = match address {
+        Some(_) => (certificate.addresses.iter().map(IpAddr::to_string)).collect(),
+        None => certificate.dns_names.clone(),
+    };
+    let is_legacy = !certificate.has_alternative_names && matches(&certificate.common_name, host);
+    Err(match (names.len(), address) {
+        _ if is_legacy => {
+            "x509: certificate relies on legacy Common Name field, use SANs instead".to_owned()
+        }
+        (0, Some(_)) => format!(
+            "x509: cannot validate certificate for {host} because it doesn't contain any IP SANs"
+        ),
+        (0, None) => {
+            format!("x509: certificate is not valid for any names, but wanted to match {host}")
+        }
+        (count @ LISTED_NAMES_MAX.., _) => {
+            format!("x509: certificate is valid for {count} names, but none matched {host}")
+        }
+        _ => format!(
+            "x509: certificate is valid for {}, not {host}",
+            names.join(", ")
+        ),
+    })
+}
+
+/// Returns true if the name of a certificate stands for the host. A `*` as its first label stands for one label.
+fn matches(pattern: &str, host: &str) -> bool {
+    let host = host.strip_suffix('.').unwrap_or(host);
+    match (pattern.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((label, rest))) => {
+            !label.is_empty() && domain.eq_ignore_ascii_case(rest)
+        }
+        _ => !host.is_empty() && pattern.eq_ignore_ascii_case(host),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcard_stands_for_exactly_one_label() {
+        assert!(matches("*.etcd.svc", "M0.Etcd.svc."));
+        assert!(matches("localhost", "LOCALHOST"));
+        for host in ["etcd.svc", "a.b.etcd.svc", ".etcd.svc", "m0.etcd.svcx", ""] {
+            assert!(!matches("*.etcd.svc", host), "{host}");
+        }
+        assert!(!matches("m*.etcd.svc", "m0.etcd.svc"));
+        assert!(!matches("", ""));
+    }
+}

@@ -112,6 +112,7 @@ mod service;
 mod service_api;
 mod status;
 mod thread_state;
+mod trace_headers;
 mod watch_merge;
 
 // Public signatures use types of these crates.
@@ -138,3 +139,4 @@ pub use service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
 pub use status::{Code, Status};
+pub use trace_headers::TraceHeaders;

@@ -21,6 +21,7 @@ use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, Service, UnaryResponse};
 use crate::status::Status;
 use crate::thread_state::{StreamGuard, ThreadState};
+use crate::trace_headers::{TraceHeaders, with_trace_headers};
 
 /// Running call. Ready when it has ended.
 pub(crate) enum Call<S> {
@@ -53,6 +54,8 @@ impl<S> Call<S> {
 
 /// Data of any kind of call.
 pub(crate) struct CallContext {
+    /// Trace context of the client, until the service is called.
+    pub(crate) trace: Option<Box<TraceHeaders>>,
     pub(crate) deadline: Option<Deadline>,
     pub(crate) client: Rc<ConnectionInfo>,
     pub(crate) thread: StreamGuard,
@@ -186,7 +189,9 @@ impl<S: Service> Unary<S> {
         }
         let metadata = std::mem::take(&mut self.metadata);
         with_certificate(self.certificate.take(), || {
-            self.service.unary(self.method, metadata, body)
+            with_trace_headers(self.context.trace.take(), || {
+                self.service.unary(self.method, metadata, body)
+            })
         })
     }
 

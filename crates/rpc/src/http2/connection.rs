@@ -30,6 +30,7 @@ use crate::send_buffer::{BudgetPermit, ByteBudget};
 use crate::service_api::{RequestStream, ResponseSink, Service};
 use crate::status::Status;
 use crate::thread_state::{ConnectionGuard, ThreadState};
+use crate::trace_headers::{TraceHeaders, with_trace_headers};
 
 /// Most calls that one poll of the task starts, so that other connections are served too.
 const STARTS_MAX: usize = 256;
@@ -328,7 +329,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         while total < WRITE_BYTES_MAX {
             let output = http2.output();
             if output.is_empty() {
-                return Poll::Ready(Ok(()));
+                // TLS may still hold records that the socket has not accepted.
+                return Pin::new(&mut self.io).poll_flush(cx);
             }
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let count = output.slices(&mut slices);
@@ -405,12 +407,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if thread.is_draining() && method.kind() == MethodKind::BidiStream {
             return response.finish(Err(Status::STOPPED));
         }
-        let deadline = accepted.timeout_ms.map(|timeout_ms| {
-            thread
-                .deadlines
-                .add(thread.clock.now_ms().saturating_add(timeout_ms))
-        });
-        let context = CallContext {
+        let ends_ms = |timeout_ms| thread.clock.now_ms().saturating_add(timeout_ms);
+        let deadline = (accepted.timeout_ms).map(|ms| thread.deadlines.add(ends_ms(ms)));
+        let mut context = CallContext {
+            trace: TraceHeaders::of(head),
             deadline,
             client: self.client.clone(),
             thread: guard,
@@ -442,8 +442,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         );
         let inbound = RequestStream::new(inbound);
         let handler = with_certificate(certificate, || {
-            self.service
-                .stream(method, accepted.metadata, inbound, outbound)
+            with_trace_headers(context.trace.take(), || {
+                self.service
+                    .stream(method, accepted.metadata, inbound, outbound)
+            })
         });
         let stream = Stream::new(context, method, response, handler);
         self.calls.push(Call::Stream(Box::new(stream)));

@@ -94,6 +94,10 @@ impl<S: Service> ClientHttp<S> {
         }
     }
 
+    pub(crate) fn gateway(&self) -> &Gateway<S> {
+        &self.gateway
+    }
+
     /// Answers a request.
     ///
     /// Source: etcd v3.7.1 server/embed/serve.go `accessController.ServeHTTP`.
@@ -123,9 +127,16 @@ impl<S: Service> ClientHttp<S> {
             Response::new(HttpBody::full(""))
         } else if let Some(redirection) = self.redirect(&request) {
             http1::respond(redirection, false)
+        } else if is_gateway && gateway::is_websocket(&head.headers) {
+            return gateway::accept_websocket(&request.path, &head);
         } else if is_gateway {
             self.gateway
-                .respond(&request.path, &head, body, client)
+                .respond(
+                    (&request.method, &request.path),
+                    &head.headers,
+                    body,
+                    client,
+                )
                 .await
         } else {
             let may_compress = http1::may_compress(&head);

@@ -1,6 +1,8 @@
-//! HTTP/1.1 connections: health, version, metrics, and the JSON gateway.
+//! HTTP/1.1 connections: health, version, metrics, and the JSON gateway with its websockets.
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::Future;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
-use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo};
+use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};
 use crate::gzip;
 use crate::service_api::{HttpRequest, HttpResponse, Service};
 use crate::thread_state::ThreadState;
@@ -60,12 +62,26 @@ pub(crate) async fn serve_client<S, T>(
 {
     let io = SharedIo::new(io);
     let client = ClientConnection::new(&io, client, &thread);
-    let answer = |request: hyper::Request<Incoming>| {
-        let (http, client) = (http.clone(), client.clone());
-        async move { http.respond(request.map(RequestBody::new), &client).await }
+    let websocket = Cell::new(None);
+    let answer = async |request: hyper::Request<Incoming>| {
+        let mut response = http.respond(request.map(RequestBody::new), &client).await;
+        websocket.set(response.extensions_mut().remove::<WebSocketCall>());
+        response
+    };
+    let served = async {
+        let read_ahead = serve_with(io.clone(), &answer, stop.clone()).await;
+        if let (Some(call), Some(read_ahead)) = (websocket.take(), read_ahead) {
+            // The box keeps the tasks of all other connections small.
+            Box::pin(
+                http.gateway()
+                    .serve_websocket(call, io.clone(), read_ahead.into(), &client),
+            )
+            .await;
+        }
+        linger(io, stop).await;
     };
     tokio::select! {
-        () = serve_with(io, answer, stop) => {}
+        () = served => {}
         () = client.too_slow(thread.options.stall_ms) => {}
     }
 }
@@ -75,7 +91,7 @@ pub(crate) async fn serve_client<S, T>(
 /// # Cancel safety
 ///
 /// Dropping it drops the connection.
-pub(crate) async fn serve<S, T>(io: T, service: Rc<S>, stop: watch::Receiver<bool>)
+pub(crate) async fn serve<S, T>(mut io: T, service: Rc<S>, stop: watch::Receiver<bool>)
 where
     S: Service,
     T: AsyncRead + AsyncWrite + Unpin + 'static,
@@ -90,14 +106,18 @@ where
             )
         }
     };
-    serve_with(io, answer, stop).await;
+    serve_with(&mut io, answer, stop.clone()).await;
+    linger(io, stop).await;
 }
 
+/// Answers requests until the connection ends or switches to another protocol. Returns the bytes that were read after
+/// the last request, or `None` after an error, which the client has caused.
 async fn serve_with<T, F>(
-    mut io: T,
+    io: T,
     answer: impl Fn(hyper::Request<Incoming>) -> F,
     mut stop: watch::Receiver<bool>,
-) where
+) -> Option<Bytes>
+where
     T: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = hyper::Response<HttpBody>>,
 {
@@ -113,24 +133,29 @@ async fn serve_with<T, F>(
             })
         }
     });
-    {
-        let connection = hyper::server::conn::http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEADER_READ_TIMEOUT)
-            .max_buf_size(BUFFER_MAX_BYTES)
-            .max_headers(HEADERS_MAX)
-            .half_close(true)
-            .serve_connection(TokioIo::new(&mut io), handler);
-        let mut connection = std::pin::pin!(connection);
-        tokio::select! {
-            // Errors that the client caused are ignored.
-            _ = connection.as_mut() => {}
-            _ = stop.wait_for(|stop| *stop) => {
-                connection.as_mut().graceful_shutdown();
-                let _ = connection.await;
-            }
+    let mut connection = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_READ_TIMEOUT)
+        .max_buf_size(BUFFER_MAX_BYTES)
+        .max_headers(HEADERS_MAX)
+        .half_close(true)
+        .serve_connection(TokioIo::new(io), handler);
+    let ended = tokio::select! {
+        ended = &mut connection => Some(ended),
+        _ = stop.wait_for(|stop| *stop) => None,
+    };
+    let ended = match ended {
+        Some(ended) => ended,
+        None => {
+            Pin::new(&mut connection).graceful_shutdown();
+            (&mut connection).await
         }
-    }
+    };
+    ended.ok().map(|()| connection.into_parts().read_buf)
+}
+
+/// Closes a connection, after at most [`LINGER`].
+async fn linger(mut io: impl AsyncRead + AsyncWrite + Unpin, mut stop: watch::Receiver<bool>) {
     tokio::select! {
         _ = tokio::time::timeout(LINGER, drain(&mut io)) => {}
         _ = stop.wait_for(|stop| *stop) => {}

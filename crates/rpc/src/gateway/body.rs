@@ -22,7 +22,10 @@ impl fmt::Display for BodyError {
 impl std::error::Error for BodyError {}
 
 /// Body of a request, of any HTTP version.
-pub(crate) struct RequestBody(Pin<Box<dyn Body<Data = Bytes, Error = BodyError>>>);
+pub(crate) struct RequestBody {
+    body: Pin<Box<dyn Body<Data = Bytes, Error = BodyError>>>,
+    is_endless: bool,
+}
 
 impl fmt::Debug for RequestBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -32,16 +35,34 @@ impl fmt::Debug for RequestBody {
 
 impl RequestBody {
     pub(crate) fn new(body: impl Body<Data = Bytes> + 'static) -> Self {
-        Self(Box::pin(body.map_err(|_| BodyError)))
+        Self {
+            body: Box::pin(body.map_err(|_| BodyError)),
+            is_endless: false,
+        }
+    }
+
+    /// Creates a body that the client cannot end without canceling its call.
+    pub(super) fn endless(body: impl Body<Data = Bytes> + 'static) -> Self {
+        Self {
+            is_endless: true,
+            ..Self::new(body)
+        }
+    }
+
+    /// Ends the body now, if the client cannot.
+    pub(super) fn end_if_endless(&mut self) {
+        if self.is_endless {
+            *self = Self::new(Full::<Bytes>::default());
+        }
     }
 
     /// Returns the next data, or `None` at the end.
-    pub(super) fn poll_data(
+    pub(crate) fn poll_data(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, BodyError>>> {
         loop {
-            match ready!(self.0.as_mut().poll_frame(cx)) {
+            match ready!(self.body.as_mut().poll_frame(cx)) {
                 None => return Poll::Ready(None),
                 Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                 Some(Ok(frame)) => {

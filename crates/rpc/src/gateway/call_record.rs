@@ -15,6 +15,8 @@ pub(super) struct CallRecord {
     started: CallStart,
     /// True when the body of the request was read to its end.
     pub(super) is_body_ended: Cell<bool>,
+    /// True if a request could not be converted.
+    pub(super) is_json_wrong: Cell<bool>,
     is_ended: Cell<bool>,
 }
 
@@ -27,6 +29,7 @@ impl CallRecord {
             method,
             started,
             is_body_ended: Cell::new(false),
+            is_json_wrong: Cell::new(false),
             is_ended: Cell::new(false),
         })
     }

@@ -29,6 +29,8 @@ struct Shared<T> {
     io: T,
     /// Byte that was read while the call waited.
     ahead: Option<u8>,
+    /// Number of bytes read since [`SharedIo::take_read_bytes`].
+    read_bytes: usize,
 }
 
 impl<T> Clone for SharedIo<T> {
@@ -39,7 +41,16 @@ impl<T> Clone for SharedIo<T> {
 
 impl<T> SharedIo<T> {
     pub(crate) fn new(io: T) -> Self {
-        Self(Rc::new(RefCell::new(Shared { io, ahead: None })))
+        Self(Rc::new(RefCell::new(Shared {
+            io,
+            ahead: None,
+            read_bytes: 0,
+        })))
+    }
+
+    /// Returns the number of bytes that were read since the last call.
+    pub(super) fn take_read_bytes(&self) -> usize {
+        std::mem::take(&mut self.0.borrow_mut().read_bytes)
     }
 }
 
@@ -56,7 +67,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for SharedIo<T> {
             buf.put_slice(&[byte]);
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut shared.io).poll_read(cx, buf)
+        let before = buf.filled().len();
+        let read = Pin::new(&mut shared.io).poll_read(cx, buf);
+        shared.read_bytes = shared.read_bytes.wrapping_add(buf.filled().len() - before);
+        read
     }
 }
 
@@ -140,13 +154,21 @@ impl ClientConnection {
         }
     }
 
-    /// Creates the state for one stream of an HTTP/2 connection, or for a websocket.
+    /// Creates the state for one stream of an HTTP/2 connection.
     pub(crate) fn for_stream(info: Rc<ConnectionInfo>, unsent: Rc<ByteBudget>) -> Self {
         Self {
             io: None,
             info,
             unsent,
             long_response: Rc::default(),
+        }
+    }
+
+    /// Returns the state for the call of a websocket, which reads the connection itself.
+    pub(super) fn for_websocket(&self) -> Self {
+        Self {
+            io: None,
+            ..self.clone()
         }
     }
 

@@ -5,16 +5,20 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::Response;
-use hyper::http::request::Parts;
+use hyper::{HeaderMap, Response};
 use quorate_proto::MethodDescriptor;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
 use super::call::{CallBody, RunningCall};
 use super::call_record::CallRecord;
 use super::metadata::{collect_metadata, timeout};
 use super::response::{error_response, ok_response};
-use super::{ClientConnection, HttpBody, JsonRequests, PendingResponses, RequestBody, routes};
+use super::{
+    ClientConnection, HttpBody, JsonRequests, PendingResponses, RequestBody, SharedIo, WebSocket,
+    WebSocketCall, routes,
+};
 use crate::http2::slow;
 use crate::metadata::Metadata;
 use crate::method::{Method, MethodKind};
@@ -22,6 +26,9 @@ use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, RequestStream, ResponseSink, Service};
 use crate::status::{Code, Status};
 use crate::thread_state::ThreadState;
+
+/// Time that the close frame of a websocket waits for a client that does not read.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// JSON gateway of one connection thread.
 pub(crate) struct Gateway<S> {
@@ -51,22 +58,25 @@ impl<S: Service> Gateway<S> {
     /// Dropping it cancels the call, as does dropping the body of the response.
     pub(crate) async fn respond(
         &self,
-        path: &str,
-        head: &Parts,
+        (http_method, path): (&str, &str),
+        headers: &HeaderMap,
         body: RequestBody,
         client: &ClientConnection,
     ) -> Response<HttpBody> {
-        let method = match routes::find(head.method.as_str(), path) {
+        let method = match routes::find(http_method, path) {
             Ok(method) => method,
             Err(status) => return error_response(&status, false),
         };
         let is_stream = method.kind() != MethodKind::Unary;
-        let mut call = match self.start(method, head, body, client) {
-            Ok(call) => call,
+        let (mut call, record) = match self.start(method, headers, body, client) {
+            Ok(started) => started,
             Err(status) => return error_response(&status, false),
         };
         if let Err(status) = poll_fn(|cx| call.poll_begin(cx)).await {
-            return error_response(&status, is_stream);
+            // In etcd, a stream with a single request only begins after that request is converted.
+            let is_rejected =
+                method.kind() == MethodKind::ServerStream && record.is_json_wrong.get();
+            return error_response(&status, is_stream && !is_rejected);
         }
         match poll_fn(|cx| Poll::Ready(call.take_short_text(cx))).await {
             // A stream without any response.
@@ -80,16 +90,54 @@ impl<S: Service> Gateway<S> {
         }
     }
 
+    /// Serves the call of an accepted websocket. `read_ahead` has the bytes that were read together with the handshake.
+    ///
+    /// Differs from etcd: a method with a single request is called when it has that request. etcd waits until the
+    /// websocket is closed, and so never responds.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping it cancels the call.
+    pub(crate) async fn serve_websocket<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        call: WebSocketCall,
+        io: SharedIo<T>,
+        read_ahead: Vec<u8>,
+        client: &ClientConnection,
+    ) {
+        let (thread, client) = (&self.thread, client.for_websocket());
+        let socket =
+            WebSocket::new(io, read_ahead, &thread.options, thread.unfinished.clone()).await;
+        let respond = async |body| {
+            let response = self.respond(("POST", &call.path), &call.headers, body, &client);
+            response.await.into_body()
+        };
+        let mut stop = self.stop.clone();
+        let stopped_while_idle = async {
+            // An error means that the API server is gone.
+            drop(stop.wait_for(|stop| *stop).await);
+            if socket.has_received() {
+                std::future::pending::<()>().await;
+            }
+        };
+        let code = tokio::select! {
+            biased;
+            code = socket.run(respond) => code,
+            () = stopped_while_idle => CloseCode::Away,
+        };
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.close(code)).await;
+    }
+
     fn start(
         &self,
         method: Method,
-        head: &Parts,
+        headers: &HeaderMap,
         body: RequestBody,
         client: &ClientConnection,
-    ) -> Result<CallBody, Status> {
+    ) -> Result<(CallBody, Rc<CallRecord>), Status> {
         let thread = &self.thread;
-        let timeout = timeout(&head.headers)?;
-        let metadata = collect_metadata(&head.headers);
+        let timeout = timeout(headers)?;
+        let metadata = collect_metadata(headers);
         let types = MethodDescriptor::find(method.path()).ok_or_else(|| {
             // Each method has a descriptor: see the test of the routes.
             Status::unknown_method(method.service(), method.name())
@@ -101,8 +149,11 @@ impl<S: Service> Gateway<S> {
         let handler = self.handle(&record, metadata, requests, responses.clone(), client);
         let is_endless = method.kind() == MethodKind::BidiStream;
         let end = end_of_call(timeout, is_endless.then(|| self.stop.clone()));
-        let call = RunningCall::new(record, client.clone(), handler, end);
-        Ok(CallBody::new(call, responses, types.output, client.clone()))
+        let call = RunningCall::new(record.clone(), client.clone(), handler, end);
+        Ok((
+            CallBody::new(call, responses, types.output, client.clone()),
+            record,
+        ))
     }
 
     fn handle(

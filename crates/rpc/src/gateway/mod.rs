@@ -2,7 +2,7 @@
 //!
 //! A call goes to the services directly. Its request is converted to a Protobuf message when it is complete, and its
 //! responses are converted to JSON as the client reads them. A stream has one JSON object for each message, in both
-//! directions.
+//! directions. A websocket carries one call, with one object in each message.
 //!
 //! | resource | limit |
 //! |---|---|
@@ -16,6 +16,7 @@ mod call;
 mod call_record;
 mod client;
 mod handler;
+mod handshake;
 mod json_reader;
 mod json_writer;
 mod metadata;
@@ -24,16 +25,19 @@ mod pending_responses;
 mod request_stream;
 mod response;
 mod routes;
+mod websocket;
 
 pub(crate) use body::{HttpBody, RequestBody};
 pub(crate) use client::{ClientConnection, SharedIo};
 pub(crate) use handler::Gateway;
+pub(crate) use handshake::{WebSocketCall, accept_websocket, is_websocket};
 pub(crate) use json_reader::read_message;
 pub(crate) use json_writer::JsonWriter;
 pub(crate) use object_splitter::ObjectSplitter;
 pub(crate) use pending_responses::PendingResponses;
 pub(crate) use request_stream::JsonRequests;
 pub(crate) use routes::PREFIX;
+pub(crate) use websocket::WebSocket;
 
 /// Maximum number of bytes of JSON for each byte that a request message may have.
 const JSON_BYTES_PER_BYTE: usize = 2;

@@ -93,6 +93,7 @@ impl JsonRequests {
 
     /// Reads the rest of the body, so that the connection can be used again.
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.body.end_if_endless();
         while !self.record.is_body_ended.get() {
             let data = ready!(self.body.poll_data(cx));
             let is_ended = !matches!(data, Some(Ok(_)));
@@ -102,7 +103,8 @@ impl JsonRequests {
     }
 
     fn convert(&self, json: &[u8]) -> Result<Bytes, Status> {
-        let message = read_message(json, self.input)?;
+        let message =
+            read_message(json, self.input).inspect_err(|_| self.record.is_json_wrong.set(true))?;
         let thread = self.record.thread();
         let max = thread.options.max_message_bytes();
         if message.len() > max {

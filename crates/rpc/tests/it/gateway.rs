@@ -215,7 +215,7 @@ fn watch_accepts_requests_while_it_sends_events_and_ends_with_its_client() {
 }
 
 /// Waits until the metrics of a member show this number of watchers.
-async fn wait_for_watchers(addr: SocketAddr, expected: &str) {
+pub(crate) async fn wait_for_watchers(addr: SocketAddr, expected: &str) {
     let line = format!("\netcd_debugging_mvcc_watcher_total {expected}\n");
     let mut client = connect(addr).await;
     loop {

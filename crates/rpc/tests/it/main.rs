@@ -25,3 +25,4 @@ mod reports;
 mod snapshot;
 mod stop;
 mod watch;
+mod websocket;

@@ -1,0 +1,248 @@
+//! A call over a websocket. The client's messages are the body of the request, and each line of the response is a
+//! message.
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{SinkExt as _, StreamExt as _};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body, Frame as BodyFrame};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message};
+
+use super::body::BodyError;
+use super::{HttpBody, JSON_BYTES_PER_BYTE, RequestBody, SharedIo};
+use crate::options::Options;
+use crate::send_buffer::{BudgetPermit, ByteBudget};
+
+/// Size of a read, in bytes.
+const READ_BYTES: usize = 4 * 1024;
+
+/// Size from which on a line is sent in several frames, in bytes. A frame has less than twice as many.
+const FRAME_BYTES: usize = 64 * 1024;
+
+/// Size from which on frames are written although more follow, in bytes.
+const WRITE_BYTES: usize = 16 * 1024;
+
+/// Maximum size of the frames that wait for the socket, in bytes. Only the answers to a flood of pings reach it.
+const UNWRITTEN_MAX_BYTES: usize = 4 * FRAME_BYTES;
+
+/// Size of the header of a client's ping or pong, in bytes.
+const CONTROL_HEADER_BYTES: usize = 6;
+
+/// Message of the client, counted as an incomplete request until the call takes it.
+type Received = (Bytes, BudgetPermit);
+
+/// Server side of a websocket.
+pub(crate) struct WebSocket<T> {
+    /// Shared by the reading and the writing half of one task. Never borrowed over an `await`.
+    socket: RefCell<WebSocketStream<SharedIo<T>>>,
+    io: SharedIo<T>,
+    /// Bytes of the thread's incomplete requests.
+    unfinished: Rc<ByteBudget>,
+    unfinished_max_bytes: usize,
+    has_received: Cell<bool>,
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
+    /// Takes a connection after the handshake. `read_ahead` has the bytes that were read together with the handshake.
+    pub(crate) async fn new(
+        io: SharedIo<T>,
+        read_ahead: Vec<u8>,
+        options: &Options,
+        unfinished: Rc<ByteBudget>,
+    ) -> Self {
+        let message_max = options
+            .max_message_bytes()
+            .saturating_mul(JSON_BYTES_PER_BYTE);
+        let config = WebSocketConfig::default()
+            .read_buffer_size(READ_BYTES)
+            .write_buffer_size(WRITE_BYTES)
+            .max_write_buffer_size(UNWRITTEN_MAX_BYTES)
+            .max_message_size(Some(message_max))
+            .max_frame_size(Some(message_max));
+        io.take_read_bytes();
+        let socket = WebSocketStream::from_partially_read(
+            io.clone(),
+            read_ahead,
+            Role::Server,
+            Some(config),
+        );
+        Self {
+            socket: RefCell::new(socket.await),
+            io,
+            unfinished,
+            unfinished_max_bytes: options.thread_unfinished_max_bytes,
+            has_received: Cell::new(false),
+        }
+    }
+
+    /// Runs the call that `respond` starts, until it or the client ends. Returns the code for [`WebSocket::close`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping it cancels the call.
+    pub(crate) async fn run(
+        &self,
+        respond: impl AsyncFnOnce(RequestBody) -> HttpBody,
+    ) -> CloseCode {
+        let (requests, received) = mpsc::channel(1);
+        let body = RequestBody::endless(MessageBody(received));
+        let write = async { self.write(respond(body).await).await };
+        tokio::select! {
+            biased;
+            written = write => written.map_or(CloseCode::Error, |()| CloseCode::Normal),
+            code = self.read(&requests) => code,
+        }
+    }
+
+    /// Returns true if the client has sent a message.
+    pub(super) fn has_received(&self) -> bool {
+        self.has_received.get()
+    }
+
+    /// Sends a close frame, or answers that of the client.
+    ///
+    /// Differs from etcd: etcd closes the connection without that frame, which clients report as an error.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe, if the connection is closed afterwards.
+    pub(crate) async fn close(&self, code: CloseCode) {
+        let reason = "".into();
+        // Errors mean that the client has closed the websocket, or is gone.
+        let _ = self
+            .send(Message::Close(Some(CloseFrame { code, reason })))
+            .await;
+        let _ = self.flush().await;
+    }
+
+    /// Passes the client's messages to the call, as fast as it takes them. The library answers pings.
+    async fn read(&self, requests: &mpsc::Sender<Received>) -> CloseCode {
+        let mut unfinished = self.unfinished.hold(0);
+        let mut bytes = 0;
+        loop {
+            // A call that has its only request takes no more messages. They are dropped.
+            let room = requests.reserve().await;
+            let next = poll_fn(|cx| {
+                let next = self.socket.borrow_mut().poll_next_unpin(cx);
+                bytes += self.io.take_read_bytes();
+                unfinished.resize(bytes);
+                if bytes > READ_BYTES && self.unfinished.bytes() > self.unfinished_max_bytes {
+                    return Poll::Ready(Err(CloseCode::Again));
+                }
+                let next = ready!(next).ok_or(CloseCode::Normal)?;
+                Poll::Ready(next.map_err(|error| close_code(&error)))
+            });
+            match next.await {
+                Err(code) => return code,
+                Ok(Message::Close(_)) => return CloseCode::Normal,
+                Ok(Message::Ping(data) | Message::Pong(data)) => {
+                    bytes = bytes.saturating_sub(CONTROL_HEADER_BYTES + data.len());
+                }
+                Ok(message) => {
+                    self.has_received.set(true);
+                    bytes = 0;
+                    if let Ok(room) = room {
+                        let permit = self.unfinished.hold(message.len());
+                        room.send((message.into_data(), permit));
+                    }
+                }
+            }
+            unfinished.resize(bytes);
+        }
+    }
+
+    /// Sends each line of a body as a text message, as fast as the client reads them.
+    async fn write(&self, mut body: HttpBody) -> Result<(), BodyError> {
+        let mut line = Line::default();
+        while let Some(part) = body.frame().await {
+            let text = part?.into_data().map_err(|_| BodyError)?;
+            let chunks = text.chunks(FRAME_BYTES);
+            for piece in chunks.flat_map(|chunk| chunk.split_inclusive(|byte| *byte == b'\n')) {
+                if let Some(frame) = line.push(piece) {
+                    self.send(Message::Frame(frame)).await?;
+                }
+            }
+            self.flush().await?;
+        }
+        if let Some(frame) = line.push(b"\n") {
+            self.send(Message::Frame(frame)).await?;
+        }
+        self.flush().await
+    }
+
+    async fn send(&self, message: Message) -> Result<(), BodyError> {
+        let ready = poll_fn(|cx| self.socket.borrow_mut().poll_ready_unpin(cx)).await;
+        let sent = ready.and_then(|()| self.socket.borrow_mut().start_send_unpin(message));
+        sent.map_err(|_| BodyError)
+    }
+
+    async fn flush(&self) -> Result<(), BodyError> {
+        let flushed = poll_fn(|cx| self.socket.borrow_mut().poll_flush_unpin(cx)).await;
+        flushed.map_err(|_| BodyError)
+    }
+}
+
+/// Returns the code that tells a client what was wrong with its frames.
+fn close_code(error: &Error) -> CloseCode {
+    match error {
+        Error::Capacity(_) => CloseCode::Size,
+        Error::Utf8(_) => CloseCode::Invalid,
+        _ => CloseCode::Protocol,
+    }
+}
+
+/// Part of a line that was not sent yet.
+#[derive(Default)]
+struct Line {
+    text: BytesMut,
+    /// True if a frame with the beginning of the line was sent.
+    is_begun: bool,
+}
+
+impl Line {
+    /// Adds text that has no line end before its last byte. Returns a frame if the line is complete or long. Empty
+    /// lines have no frame.
+    fn push(&mut self, piece: &[u8]) -> Option<Frame> {
+        let last = piece.strip_suffix(b"\n");
+        self.text.extend_from_slice(last.unwrap_or(piece));
+        let is_final = last.is_some();
+        let is_empty = self.text.is_empty() && !self.is_begun;
+        if is_empty || (!is_final && self.text.len() < FRAME_BYTES) {
+            return None;
+        }
+        let was_begun = std::mem::replace(&mut self.is_begun, !is_final);
+        let kind = if was_begun {
+            Data::Continue
+        } else {
+            Data::Text
+        };
+        let text = std::mem::take(&mut self.text).freeze();
+        Some(Frame::message(text, OpCode::Data(kind), is_final))
+    }
+}
+
+/// Messages of the client as the body of a request.
+struct MessageBody(mpsc::Receiver<Received>);
+
+impl Body for MessageBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<BodyFrame<Bytes>, BodyError>>> {
+        let received = ready!(self.0.poll_recv(cx));
+        Poll::Ready(received.map(|(data, _)| Ok(BodyFrame::data(data))))
+    }
+}

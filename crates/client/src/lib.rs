@@ -1,1 +1,38 @@
-//! gRPC connections to etcd endpoints, over TCP or Unix sockets, with or without TLS.
+//! A gRPC client for the etcd API, over TCP or Unix sockets, with or without TLS.
+//!
+//! | endpoint | socket | TLS |
+//! |---|---|---|
+//! | `host:port` | TCP | if [`Settings::tls`] is set |
+//! | `http://host:port` | TCP | no |
+//! | `https://host:port` | TCP | yes |
+//! | `unix:path`, `unix://path`, `unix:///absolute/path` | Unix | if [`Settings::tls`] is set |
+//! | `unixs:path`, `unixs://path`, `unixs:///absolute/path` | Unix | yes |
+//!
+//! The first of several endpoints decides for all, as in etcd, except that `https` and `unixs` always use TLS.
+//!
+//! ```no_run
+//! use quorate_client::{Client, RetryPolicy, Settings};
+//! use quorate_proto::etcdserverpb::{StatusRequest, StatusResponse};
+//!
+//! # async fn example() -> Result<(), quorate_client::CallError> {
+//! let mut settings = Settings::default();
+//! settings.endpoints = vec!["https://etcd.example.com:2379".into()];
+//! let client = Client::new(settings).await?;
+//! let status: StatusResponse = client.call("Maintenance/Status", &StatusRequest {}, None, RetryPolicy::Repeatable).await?;
+//! # Ok(())
+//! # }
+//! ```
+
+mod call_error;
+mod channel;
+mod client;
+mod endpoint;
+mod http_get;
+mod settings;
+mod socket;
+
+pub use call_error::{CallError, is_known, rpc_text};
+pub use channel::ConnectError;
+pub use client::{Client, Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached, with_deadline};
+pub use http_get::http_get;
+pub use settings::{Credentials, Security, Settings, Tls, Warning};

@@ -1,0 +1,170 @@
+//! Errors of calls, with the texts of etcd's Go client.
+
+use tonic::{Code, Status};
+
+use crate::channel::ConnectError;
+
+/// Error of a failed call.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum CallError {
+    /// The settings name no endpoint.
+    NoEndpoints,
+    /// The deadline has passed, and every attempt to connect has failed.
+    NotConnected(ConnectError),
+    /// The deadline has passed.
+    DeadlineExceeded,
+    /// The server rejected the call, or could not be reached.
+    Status(Status),
+}
+
+impl CallError {
+    /// Returns true if the server sent exactly this message.
+    pub fn is(&self, message: &str) -> bool {
+        matches!(self, CallError::Status(status) if status.message() == message)
+    }
+}
+
+impl std::fmt::Display for CallError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            CallError::NoEndpoints => f.write_str("etcdclient: no available endpoints"),
+            // Differs from etcd, which has the reason only in its log.
+            CallError::NotConnected(error) if error.is_handshake() => {
+                write!(f, "context deadline exceeded: {error}")
+            }
+            CallError::DeadlineExceeded | CallError::NotConnected(_) => {
+                f.write_str("context deadline exceeded")
+            }
+            CallError::Status(status) if is_known(status.message()) => {
+                f.write_str(status.message())
+            }
+            CallError::Status(status) => f.write_str(&rpc_text(status)),
+        }
+    }
+}
+
+impl std::error::Error for CallError {}
+
+/// Formats a status as Go's gRPC library does.
+pub fn rpc_text(status: &Status) -> String {
+    format!(
+        "rpc error: code = {} desc = {}",
+        code_name(status.code()),
+        status.message()
+    )
+}
+
+fn code_name(code: Code) -> &'static str {
+    match code {
+        Code::Ok => "OK",
+        Code::Cancelled => "Canceled",
+        Code::Unknown => "Unknown",
+        Code::InvalidArgument => "InvalidArgument",
+        Code::DeadlineExceeded => "DeadlineExceeded",
+        Code::NotFound => "NotFound",
+        Code::AlreadyExists => "AlreadyExists",
+        Code::PermissionDenied => "PermissionDenied",
+        Code::ResourceExhausted => "ResourceExhausted",
+        Code::FailedPrecondition => "FailedPrecondition",
+        Code::Aborted => "Aborted",
+        Code::OutOfRange => "OutOfRange",
+        Code::Unimplemented => "Unimplemented",
+        Code::Internal => "Internal",
+        Code::Unavailable => "Unavailable",
+        Code::DataLoss => "DataLoss",
+        Code::Unauthenticated => "Unauthenticated",
+    }
+}
+
+/// Returns true if the message is one of etcd's own errors, which are shown without their code.
+pub fn is_known(message: &str) -> bool {
+    KNOWN.binary_search(&message).is_ok()
+}
+
+/// Messages of etcd's own errors, in byte order.
+///
+/// Source: etcd v3.7.1 `api/v3rpc/rpctypes/error.go` `errStringToError`.
+const KNOWN: &[&str] = &[
+    "etcdserver: Peer URLs already exists",
+    "etcdserver: authentication failed, invalid user ID or password",
+    "etcdserver: authentication is not enabled",
+    "etcdserver: bad leader transferee",
+    "etcdserver: can only promote a learner member",
+    "etcdserver: can only promote a learner member which is in sync with leader",
+    "etcdserver: cluster ID mismatch",
+    "etcdserver: cluster has a downgrade job in progress",
+    "etcdserver: cluster version not found during downgrade",
+    "etcdserver: corrupt cluster",
+    "etcdserver: duplicate key given in txn request",
+    "etcdserver: given member URLs are invalid",
+    "etcdserver: invalid auth management",
+    "etcdserver: invalid auth token",
+    "etcdserver: invalid downgrade target version",
+    "etcdserver: invalid sort option",
+    "etcdserver: key is not provided",
+    "etcdserver: key not found",
+    "etcdserver: leader changed",
+    "etcdserver: lease already exists",
+    "etcdserver: lease is provided",
+    "etcdserver: member ID already exist",
+    "etcdserver: member not found",
+    "etcdserver: mvcc: database space exceeded",
+    "etcdserver: mvcc: required revision has been compacted",
+    "etcdserver: mvcc: required revision is a future revision",
+    "etcdserver: no inflight downgrade job",
+    "etcdserver: no leader",
+    "etcdserver: not capable",
+    "etcdserver: not leader",
+    "etcdserver: permission denied",
+    "etcdserver: permission is not granted to the role",
+    "etcdserver: re-configuration failed due to not enough started members",
+    "etcdserver: request is too large",
+    "etcdserver: request timed out",
+    "etcdserver: request timed out, possibly due to connection lost",
+    "etcdserver: request timed out, possibly due to previous leader failure",
+    "etcdserver: requested lease not found",
+    "etcdserver: revision of auth store is old",
+    "etcdserver: role is not granted to the user",
+    "etcdserver: role name already exists",
+    "etcdserver: role name is empty",
+    "etcdserver: role name not found",
+    "etcdserver: root user does not exist",
+    "etcdserver: root user does not have root role",
+    "etcdserver: rpc not supported for learner",
+    "etcdserver: server stopped",
+    "etcdserver: too large lease TTL",
+    "etcdserver: too many learner members in cluster",
+    "etcdserver: too many operations in txn request",
+    "etcdserver: too many requests",
+    "etcdserver: unhealthy cluster",
+    "etcdserver: user name already exists",
+    "etcdserver: user name is empty",
+    "etcdserver: user name not found",
+    "etcdserver: value is provided",
+    "etcdserver: wrong downgrade target version format",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_messages_are_sorted_for_binary_search() {
+        assert!(KNOWN.is_sorted());
+    }
+
+    #[test]
+    fn known_messages_are_printed_without_grpc_code() {
+        let known = Status::not_found("etcdserver: requested lease not found");
+        assert_eq!(
+            CallError::Status(known).to_string(),
+            "etcdserver: requested lease not found"
+        );
+        let other = Status::unimplemented("unknown service x");
+        assert_eq!(
+            CallError::Status(other).to_string(),
+            "rpc error: code = Unimplemented desc = unknown service x"
+        );
+    }
+}

@@ -1,0 +1,257 @@
+//! Opens a gRPC channel to one endpoint.
+//!
+//! A channel counts as open once the server has sent its first frame. An open socket proves less: the kernel also accepts
+//! connections for a process that is stopped, and with TLS 1.3 a server rejects a certificate after the client's handshake has ended.
+
+use std::fmt;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use http::Uri;
+use hyper_util::rt::TokioIo;
+use quorate_tls::{ClientTls, go_error_text};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
+use tonic::transport::Channel;
+
+use crate::endpoint::Endpoint;
+use crate::settings::Settings;
+use crate::socket::{self, Socket};
+
+/// Reason why an endpoint could not be connected, in the words of Go's gRPC library.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConnectError {
+    reason: String,
+    is_handshake: bool,
+}
+
+impl ConnectError {
+    /// Returns true if a server was reached, and the handshake of TLS or HTTP/2 failed. Waiting rarely helps then.
+    pub fn is_handshake(&self) -> bool {
+        self.is_handshake
+    }
+
+    pub(crate) fn unreachable(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            is_handshake: false,
+        }
+    }
+
+    pub(crate) fn handshake(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            is_handshake: true,
+        }
+    }
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "transport: {}", self.reason)
+    }
+}
+
+impl std::error::Error for ConnectError {}
+
+/// Opens a channel, and waits at most `timeout` for the first frame of the server.
+pub(crate) async fn open(
+    endpoint: Endpoint,
+    settings: &Settings,
+    timeout: Duration,
+) -> Result<Channel, ConnectError> {
+    let tls = endpoint
+        .tls(settings.tls.as_ref())
+        .map_err(|error| ConnectError::handshake(error.to_string()))?;
+    let tls = tls.map(|tls| tls.grpc);
+    let socket = socket::open(&endpoint, tls.as_ref(), settings.dial_timeout).await?;
+    let (report, first_read) = oneshot::channel();
+    let (uses_tls, builder) = (tls.is_some(), builder(&endpoint, settings, tls.is_some()));
+    let connector = Connector {
+        first: Some(Box::new(Observed {
+            socket,
+            report: Some(report),
+        })),
+        endpoint,
+        tls,
+        dial_timeout: settings.dial_timeout,
+    };
+    let connected = builder.connect_with_connector(connector).await;
+    let reason = match (tokio::time::timeout(timeout, first_read).await, connected) {
+        (Ok(Ok(Ok(()))), Ok(channel)) => return Ok(channel),
+        (Ok(Ok(Err(reason))), _) => reason,
+        (Ok(_), _) => "EOF".to_owned(),
+        (Err(_), _) => {
+            return Err(ConnectError::unreachable(
+                "error reading server preface: i/o timeout",
+            ));
+        }
+    };
+    let hint = if uses_tls {
+        ""
+    } else {
+        " (the server may expect TLS)"
+    };
+    Err(ConnectError::handshake(format!(
+        "error reading server preface: {reason}{hint}"
+    )))
+}
+
+fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::transport::Endpoint {
+    let uri = Uri::builder()
+        .scheme(if uses_tls { "https" } else { "http" })
+        .authority(endpoint.authority());
+    let uri = uri
+        .path_and_query("/")
+        .build()
+        .expect("all parts are valid");
+    let builder = tonic::transport::Endpoint::from(uri);
+    match ping_interval(settings.keepalive_time) {
+        None => builder,
+        Some(interval) => builder
+            .http2_keep_alive_interval(interval)
+            .keep_alive_timeout(ping_timeout(settings.keepalive_timeout))
+            .keep_alive_while_idle(false),
+    }
+}
+
+/// Gives tonic the first socket, and a new one whenever a connection has ended.
+struct Connector {
+    first: Option<Box<dyn Socket>>,
+    endpoint: Endpoint,
+    tls: Option<ClientTls>,
+    dial_timeout: Duration,
+}
+
+impl tower_service::Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Socket>>;
+    type Error = ConnectError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, ConnectError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ConnectError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let (first, endpoint, tls, timeout) = (
+            self.first.take(),
+            self.endpoint.clone(),
+            self.tls.clone(),
+            self.dial_timeout,
+        );
+        Box::pin(async move {
+            match first {
+                Some(socket) => Ok(TokioIo::new(socket)),
+                None => socket::open(&endpoint, tls.as_ref(), timeout)
+                    .await
+                    .map(TokioIo::new),
+            }
+        })
+    }
+}
+
+/// A socket that reports the result of its first read.
+struct Observed {
+    socket: Box<dyn Socket>,
+    report: Option<oneshot::Sender<Result<(), String>>>,
+}
+
+impl Observed {
+    /// Passes on the result of a write. A server that has closed the connection may have sent the reason before, so that is read.
+    fn after_write<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        if result.is_err() && self.report.is_some() {
+            let _ = ready!(Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0; 1])));
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl AsyncRead for Observed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
+        if let Some(report) = self.report.take() {
+            // The receiver is gone if the caller has given up.
+            let _ = report.send(match (&result, buffer.filled().get(before)) {
+                (Err(error), _) => Err(go_error_text(error)),
+                (Ok(()), None) => Err("EOF".to_owned()),
+                // The first frame has the settings. It is shorter than 64 KiB, so the first byte of its length is zero.
+                (Ok(()), Some(0)) => Ok(()),
+                (Ok(()), Some(_)) => Err("the response is not HTTP/2".to_owned()),
+            });
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl AsyncWrite for Observed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let result = ready!(Pin::new(&mut self.socket).poll_write(cx, bytes));
+        self.after_write(cx, result)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let result = ready!(Pin::new(&mut self.socket).poll_flush(cx));
+        self.after_write(cx, result)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+/// Minimum interval between two pings. Servers disconnect a client that pings more often than every 5 s while they are
+/// silent.
+///
+/// Source: grpc-go v1.82.1 internal/internal.go `KeepaliveMinPingTime`.
+const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// Returns the interval between two pings to a silent server, or `None` for no pings.
+fn ping_interval(configured: Duration) -> Option<Duration> {
+    (!configured.is_zero()).then(|| configured.max(PING_INTERVAL_MIN))
+}
+
+/// Default time to wait for the response to a ping.
+///
+/// Source: grpc-go v1.82.1 internal/transport/defaults.go `defaultClientKeepaliveTimeout`.
+const PING_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
+
+/// Returns the time to wait for the response to a ping.
+fn ping_timeout(configured: Duration) -> Duration {
+    if configured.is_zero() {
+        PING_TIMEOUT_DEFAULT
+    } else {
+        configured
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ping_interval_is_at_least_10_seconds() {
+        let of = |seconds| ping_interval(Duration::from_secs(seconds)).map(|d| d.as_secs());
+        assert_eq!([0, 2, 10, 60].map(of), [None, Some(10), Some(10), Some(60)]);
+    }
+
+    #[test]
+    fn ping_timeout_defaults_to_20_seconds() {
+        let of = |seconds| ping_timeout(Duration::from_secs(seconds)).as_secs();
+        assert_eq!([0, 1, 60].map(of), [20, 1, 60]);
+    }
+}

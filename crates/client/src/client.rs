@@ -1,0 +1,461 @@
+//! Client for calls to the servers: connects to an endpoint that responds, logs in, and retries.
+//!
+//! Source: the behaviour of etcd v3.7.1's Go client. A call waits until an endpoint can be connected or its deadline
+//! passes. Reads are retried if the server was not reached; writes are not. An expired token is replaced by a new
+//! login.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use prost::Message;
+use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+
+use crate::call_error::{CallError, rpc_text};
+use crate::channel::{self, ConnectError};
+use crate::endpoint::Endpoint;
+use crate::settings::{Credentials, Settings, Warning};
+
+/// Shortest and longest pause after all endpoints have failed. It doubles each time.
+const RECONNECT_MIN: Duration = Duration::from_millis(50);
+const RECONNECT_MAX: Duration = Duration::from_secs(1);
+/// Time after which the next endpoint is dialed in parallel, if the current one has not connected.
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Time that one of several endpoints has for its first response. After it, the others are dialed again.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that the only endpoint has for its first response.
+///
+/// Source: grpc-go v1.82.1 clientconn.go `minConnectTimeout`.
+const ONLY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of times that a call is sent.
+const ATTEMPTS_MAX: u32 = 100;
+/// Pause before a call is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// Maximum number of requests queued for one stream.
+pub const STREAM_QUEUE_MAX: usize = 64;
+
+const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
+const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
+const USER_EMPTY: &str = "etcdserver: user name is empty";
+const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+
+/// Decides whether a call may be sent again if it is unknown whether the first one arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetryPolicy {
+    /// The call only reads, or may run twice without harm.
+    Repeatable,
+    /// The call changes something.
+    NonRepeatable,
+}
+
+/// Client of one cluster, for the tasks of one thread.
+#[derive(Debug)]
+pub struct Client {
+    settings: Settings,
+    /// Current channel, and the index of its endpoint.
+    channel: RefCell<Option<(usize, Channel)>>,
+    /// Index of the endpoint to try first if there is no channel.
+    next: RefCell<usize>,
+    token: RefCell<Option<MetadataValue<Ascii>>>,
+    /// Reason why there is no channel.
+    connect_error: RefCell<Option<ConnectError>>,
+}
+
+/// Time at which a call must be finished; `None` for no limit.
+pub type Deadline = Option<Instant>;
+
+impl Client {
+    /// Creates a client, and logs in if there are credentials.
+    ///
+    /// # Errors
+    /// If there is no endpoint, or if the login fails or takes longer than the dial timeout.
+    ///
+    /// # Cancel safety
+    /// It can be dropped at any time.
+    pub async fn new(settings: Settings) -> Result<Client, CallError> {
+        if settings.endpoints.is_empty() {
+            return Err(CallError::NoEndpoints);
+        }
+        let client = Client {
+            connect_error: RefCell::new(None),
+            channel: RefCell::new(None),
+            next: RefCell::new(0),
+            token: RefCell::new(None),
+            settings,
+        };
+        let timeout = Some(client.settings.dial_timeout).filter(|timeout| !timeout.is_zero());
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        client.log_in(deadline).await?;
+        Ok(client)
+    }
+
+    /// Calls a unary method of the etcd API. `method` has the form `KV/Put`.
+    ///
+    /// # Errors
+    /// If the deadline passes, or if the server rejects the call.
+    ///
+    /// # Cancel safety
+    /// If it is dropped, the request may or may not have reached the server.
+    pub async fn call<Q, A>(
+        &self,
+        method: &str,
+        request: &Q,
+        deadline: Deadline,
+        retry: RetryPolicy,
+    ) -> Result<A, CallError>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut attempt = 0;
+        loop {
+            let error = match self.call_once(method, request, deadline).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            self.warn(method, attempt, &error);
+            attempt += 1;
+            let CallError::Status(status) = &error else {
+                return Err(error);
+            };
+            if attempt >= ATTEMPTS_MAX {
+                return Err(error);
+            }
+            if self.is_stale_token(status) {
+                self.log_in(deadline).await?;
+            } else if retry == RetryPolicy::Repeatable && is_unreached(status) {
+                self.drop_channel();
+            } else {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Calls a method that returns a stream of responses.
+    ///
+    /// # Errors
+    /// If the deadline passes, or if the server rejects the call.
+    ///
+    /// # Cancel safety
+    /// If it is dropped, the request may or may not have reached the server.
+    pub async fn server_stream<Q, A>(
+        &self,
+        method: &str,
+        request: Q,
+        deadline: Deadline,
+    ) -> Result<Streaming<A>, CallError>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut grpc = self.grpc(deadline).await?;
+        let request = self.request(request, deadline);
+        let call = grpc.server_streaming(request, path(method), ProstCodec::<Q, A>::default());
+        let answer = with_deadline(deadline, call).await?;
+        Ok(answer.into_inner())
+    }
+
+    /// Opens a stream in both directions. If `needs_leader` is true, the server ends it when the cluster has no leader.
+    /// It waits for an endpoint without a time limit.
+    ///
+    /// # Errors
+    /// If the server rejects the call.
+    ///
+    /// # Cancel safety
+    /// If it is dropped, the request may or may not have reached the server.
+    pub async fn stream<Q, A>(
+        &self,
+        method: &str,
+        requests: mpsc::Receiver<Q>,
+        needs_leader: bool,
+    ) -> Result<Streaming<A>, CallError>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut grpc = self.grpc(None).await?;
+        let mut request = self.request(ReceiverStream(requests), None);
+        if needs_leader {
+            request
+                .metadata_mut()
+                .insert("hasleader", MetadataValue::from_static("true"));
+        }
+        let call = grpc.streaming(request, path(method), ProstCodec::<Q, A>::default());
+        let answer = call.await.map_err(CallError::Status)?;
+        Ok(answer.into_inner())
+    }
+
+    /// Drops the connection, so that the next call tries the next endpoint.
+    pub fn drop_channel(&self) {
+        if let Some((at, _)) = self.channel.borrow_mut().take() {
+            *self.next.borrow_mut() = (at + 1) % self.settings.endpoints.len();
+        }
+    }
+
+    async fn call_once<Q, A>(
+        &self,
+        method: &str,
+        request: &Q,
+        deadline: Deadline,
+    ) -> Result<A, CallError>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let (len, max) = (request.encoded_len(), self.settings.max_request_bytes);
+        if len > max {
+            let text = format!("trying to send message larger than max ({len} vs. {max})");
+            return Err(CallError::Status(Status::resource_exhausted(text)));
+        }
+        let mut grpc = self.grpc(deadline).await?;
+        let request = self.request(request.clone(), deadline);
+        let call = grpc.unary(request, path(method), ProstCodec::<Q, A>::default());
+        Ok(with_deadline(deadline, call).await?.into_inner())
+    }
+
+    /// Returns a gRPC client on a channel that is ready.
+    async fn grpc(&self, deadline: Deadline) -> Result<tonic::client::Grpc<Channel>, CallError> {
+        let channel = self.connect(deadline).await?;
+        let mut grpc = tonic::client::Grpc::new(channel)
+            .max_decoding_message_size(self.settings.max_response_bytes)
+            .max_encoding_message_size(self.settings.max_request_bytes);
+        if let Err(error) = grpc.ready().await {
+            self.drop_channel();
+            return Err(CallError::Status(Status::unavailable(error.to_string())));
+        }
+        Ok(grpc)
+    }
+
+    /// Returns the current channel, or connects to an endpoint. Retries until one can be connected.
+    async fn connect(&self, deadline: Deadline) -> Result<Channel, CallError> {
+        if let Some((_, channel)) = self.channel.borrow().as_ref() {
+            return Ok(channel.clone());
+        }
+        let dial = async {
+            let mut pause = RECONNECT_MIN;
+            loop {
+                if let Some(dialed) = self.dial(deadline.is_none()).await {
+                    return Ok(dialed);
+                }
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(RECONNECT_MAX);
+            }
+        };
+        let dialed = with_deadline(deadline, dial).await;
+        let (at, channel) = dialed.map_err(|error| {
+            self.connect_error
+                .borrow()
+                .clone()
+                .map_or(error, CallError::NotConnected)
+        })?;
+        *self.connect_error.borrow_mut() = None;
+        *self.channel.borrow_mut() = Some((at, channel.clone()));
+        Ok(channel)
+    }
+
+    /// Tries every endpoint once, and returns the first that responds. A slow endpoint does not keep the others from
+    /// being tried.
+    async fn dial(&self, waits_forever: bool) -> Option<(usize, Channel)> {
+        let endpoints = &self.settings.endpoints;
+        let first = *self.next.borrow();
+        let mut order = (0..endpoints.len()).map(|turn| (first + turn) % endpoints.len());
+        let mut dials = JoinSet::new();
+        loop {
+            match order.next() {
+                Some(at) => {
+                    let endpoint =
+                        Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
+                    let timeout = if endpoints.len() == 1 {
+                        ONLY_RESPONSE_TIMEOUT
+                    } else {
+                        FIRST_RESPONSE_TIMEOUT
+                    };
+                    let settings = self.settings.clone();
+                    dials.spawn(
+                        async move { (at, channel::open(endpoint, &settings, timeout).await) },
+                    );
+                }
+                None if dials.is_empty() => return None,
+                None => {}
+            }
+            let ended = if order.len() == 0 {
+                dials.join_next().await
+            } else {
+                let turn = tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
+                turn.await.unwrap_or_default()
+            };
+            match ended {
+                Some(Ok((at, Ok(channel)))) => return Some((at, channel)),
+                Some(Ok((_, Err(error)))) => self.record(error, waits_forever),
+                _ => {}
+            }
+        }
+    }
+
+    /// Keeps the reason of a failed connection. A failed handshake says more than an endpoint that is down, so it stays.
+    fn record(&self, error: ConnectError, waits_forever: bool) {
+        let mut known = self.connect_error.borrow_mut();
+        if known.as_ref().is_some_and(ConnectError::is_handshake) {
+            return;
+        }
+        // A call without a deadline never fails, so the user would not learn why nothing happens.
+        if waits_forever && error.is_handshake() {
+            (self.settings.warn)(&Warning {
+                message: "retrying to connect",
+                fields: &[
+                    ("target", &self.settings.endpoints.join(",")),
+                    ("error", &error.to_string()),
+                ],
+            });
+        }
+        *known = Some(error);
+    }
+
+    fn request<T>(&self, message: T, deadline: Deadline) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(deadline) = deadline {
+            request.set_timeout(deadline.saturating_duration_since(Instant::now()));
+        }
+        let metadata = request.metadata_mut();
+        metadata.insert("client-api-version", MetadataValue::from_static("3.7"));
+        if let Some(token) = self.token.borrow().as_ref() {
+            metadata.insert("token", token.clone());
+        }
+        request
+    }
+
+    /// Gets a new token, if there are credentials. Unary calls do that by themselves when their token has expired.
+    ///
+    /// # Errors
+    /// If the deadline passes, or if the server rejects the credentials.
+    ///
+    /// # Cancel safety
+    /// If it is dropped, the next unary call logs in.
+    pub async fn log_in(&self, deadline: Deadline) -> Result<(), CallError> {
+        let token = match &self.settings.credentials {
+            None => return Ok(()),
+            Some(Credentials::Token(token)) => token.clone(),
+            Some(Credentials::Password { name, password })
+                if name.is_empty() || password.is_empty() =>
+            {
+                return Ok(());
+            }
+            Some(Credentials::Password { name, password }) => {
+                let request = AuthenticateRequest {
+                    name: name.clone(),
+                    password: password.clone(),
+                };
+                *self.token.borrow_mut() = None;
+                let answer: Result<AuthenticateResponse, CallError> = self
+                    .call_once("Auth/Authenticate", &request, deadline)
+                    .await;
+                match answer {
+                    Ok(answer) => answer.token,
+                    Err(error) if error.is(AUTH_NOT_ENABLED) => return Ok(()),
+                    Err(error) => {
+                        self.warn("Auth/Authenticate", 0, &error);
+                        return Err(error);
+                    }
+                }
+            }
+        };
+        let mut token: MetadataValue<Ascii> = token
+            .parse()
+            .map_err(|_| CallError::Status(Status::internal("the token is not valid metadata")))?;
+        token.set_sensitive(true);
+        *self.token.borrow_mut() = Some(token);
+        Ok(())
+    }
+
+    /// Returns true if a new login may help.
+    fn is_stale_token(&self, status: &Status) -> bool {
+        matches!(&self.settings.credentials, Some(Credentials::Password { password, .. }) if !password.is_empty())
+            && matches!(status.message(), INVALID_TOKEN | OLD_REVISION | USER_EMPTY)
+    }
+
+    fn warn(&self, method: &str, attempt: u32, error: &CallError) {
+        let text = match error {
+            CallError::DeadlineExceeded => {
+                rpc_text(&Status::deadline_exceeded("no endpoint answered in time"))
+            }
+            CallError::NotConnected(error) => rpc_text(&Status::deadline_exceeded(format!(
+                "latest balancer error: last connection error: connection error: desc = \"{error}\""
+            ))),
+            CallError::Status(status) => rpc_text(status),
+            CallError::NoEndpoints => error.to_string(),
+        };
+        (self.settings.warn)(&Warning {
+            message: "retrying of unary invoker failed",
+            fields: &[
+                ("target", &self.settings.endpoints.join(",")),
+                ("method", path(method).as_str()),
+                ("attempt", &attempt.to_string()),
+                ("error", &text),
+            ],
+        });
+    }
+}
+
+/// Stream of requests from a queue. It ends when the sender is dropped.
+struct ReceiverStream<T>(mpsc::Receiver<T>);
+
+impl<T> futures_core::Stream for ReceiverStream<T> {
+    type Item = T;
+
+    fn poll_next(
+        mut self: std::pin::Pin<&mut Self>,
+        cx: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Option<T>> {
+        self.0.poll_recv(cx)
+    }
+}
+
+/// Returns true if the server was not reached or could not accept the call.
+pub fn is_unreached(status: &Status) -> bool {
+    status.code() == Code::Unavailable
+        || (matches!(status.code(), Code::Unknown | Code::Internal)
+            && std::error::Error::source(status).is_some())
+}
+
+/// Runs `call` until `deadline`.
+///
+/// # Errors
+/// If the deadline passes, or if the call fails.
+///
+/// # Cancel safety
+/// The call is dropped, as it is when the deadline passes.
+pub async fn with_deadline<T>(
+    deadline: Deadline,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, CallError> {
+    let Some(deadline) = deadline else {
+        return call.await.map_err(CallError::Status);
+    };
+    match tokio::time::timeout_at(deadline, call).await {
+        Ok(result) => result.map_err(|status| to_call_error(deadline, status)),
+        Err(_) => Err(CallError::DeadlineExceeded),
+    }
+}
+
+/// Converts a status to an error. A timeout status after the deadline becomes [`CallError::DeadlineExceeded`].
+fn to_call_error(deadline: Instant, status: Status) -> CallError {
+    let is_timeout = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
+    if is_timeout && Instant::now() >= deadline {
+        return CallError::DeadlineExceeded;
+    }
+    CallError::Status(status)
+}
+
+fn path(method: &str) -> PathAndQuery {
+    let path = Bytes::from(format!("/etcdserverpb.{method}"));
+    PathAndQuery::from_maybe_shared(path).expect("method names are plain ASCII")
+}

@@ -1,12 +1,10 @@
 //! The command line `quoratectl`: etcdctl's commands, flags, exit codes and output.
 //!
-//! [`cli`] parses the arguments into a command and its flags. [`run`] executes the command through [`client`].
+//! [`cli`] parses the arguments into a command and its flags. [`run`] executes the command through [`quorate_client`].
 //! [`print`](mod@print) formats responses as etcdctl does, and [`go`] implements the text functions of Go's standard
 //! library that etcdctl uses. If the program is started as `etcdctl`, its texts use that name.
 
-mod call_error;
 mod cli;
-mod client;
 mod failure;
 mod go;
 mod log;

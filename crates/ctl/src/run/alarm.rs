@@ -1,12 +1,11 @@
 //! Commands `alarm list` and `alarm disarm`.
 
+use quorate_client::{CallError, Deadline, RetryPolicy};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
 use super::Session;
 use super::session::Connected;
-use crate::call_error::CallError;
-use crate::client::{Deadline, RetryPolicy};
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 

@@ -1,5 +1,6 @@
 //! Commands `auth enable`, `disable` and `status`.
 
+use quorate_client::{CallError, RetryPolicy};
 use quorate_proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthStatusRequest, AuthUserGrantRoleRequest,
@@ -8,8 +9,6 @@ use quorate_proto::etcdserverpb::{
 
 use super::Session;
 use super::session::to_failure;
-use crate::call_error::CallError;
-use crate::client::RetryPolicy;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_client::{CallError, Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
@@ -16,8 +17,6 @@ use tokio::sync::mpsc;
 
 use super::lease;
 use super::session::{Connected, to_failure};
-use crate::call_error::CallError;
-use crate::client::{Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached};
 use crate::failure::{Failure, Outcome};
 
 /// Pause before the queue is read again after its watch broke.

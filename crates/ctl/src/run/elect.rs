@@ -1,6 +1,7 @@
 //! Command `elect`.
 
 use bytes::Bytes;
+use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::{
     RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
 };
@@ -12,7 +13,6 @@ use super::Session;
 use super::candidate::{Holder, Interrupt, watch_until};
 use super::lock::TTL_DEFAULT_S;
 use super::session::Connected;
-use crate::client::RetryPolicy;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_backend::{Backend, DefragmentOptions, Options};
+use quorate_client::{CallError, Client, Deadline, RetryPolicy, Settings};
 use quorate_core::backend_path;
 use quorate_disk::RealDisk;
 use quorate_proto::etcdserverpb::{
@@ -19,8 +20,6 @@ use tokio::time::Instant;
 
 use super::Session;
 use super::session::Connected;
-use crate::call_error::CallError;
-use crate::client::{Client, Deadline, RetryPolicy, Settings};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::go::number::parse_uint;
@@ -58,10 +57,8 @@ async fn endpoints(s: &Connected) -> Outcome<Vec<String>> {
 
 /// Creates a client for a single endpoint.
 async fn client_for_endpoint(settings: &Settings, endpoint: &str) -> Result<Client, CallError> {
-    let settings = Settings {
-        endpoints: vec![endpoint.to_owned()],
-        ..settings.clone()
-    };
+    let mut settings = settings.clone();
+    settings.endpoints = vec![endpoint.to_owned()];
     Client::new(settings).await
 }
 

@@ -1,12 +1,12 @@
 //! Commands `get`, `put`, `del` and `compaction`.
 
+use quorate_client::{Deadline, RetryPolicy, with_deadline};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, RangeStreamResponse,
 };
 
 use super::session::{Connected, to_failure};
 use super::{Session, kv_requests};
-use crate::client::{Deadline, RetryPolicy, with_deadline};
 use crate::failure::{Failure, Outcome};
 use crate::go::number::parse_int;
 use crate::print::Format;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_client::{CallError, RetryPolicy, STREAM_QUEUE_MAX, is_unreached};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest,
@@ -11,8 +12,6 @@ use tokio::time::Instant;
 
 use super::Session;
 use super::session::Connected;
-use crate::call_error::CallError;
-use crate::client::{RetryPolicy, STREAM_QUEUE_MAX, is_unreached};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::number::parse_int;
 use crate::print::Format;

@@ -7,11 +7,11 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus, Stdio};
 
 use bytes::Bytes;
+use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::Session;
 use super::candidate::{Holder, Interrupt};
-use crate::client::RetryPolicy;
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
 use crate::terminal::print;

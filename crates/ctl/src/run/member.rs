@@ -1,6 +1,7 @@
 //! Commands `member list`, `add`, `remove`, `update`, `promote`, and `downgrade`.
 
 use prost::Message;
+use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, MemberAddRequest, MemberAddResponse, MemberListRequest,
@@ -12,7 +13,6 @@ use super::Session;
 use super::kv_requests::is_serializable;
 use super::session::Connected;
 use crate::cli::command::Action;
-use crate::client::RetryPolicy;
 use crate::failure::{Failure, Outcome};
 use crate::go::number::parse_uint;
 use crate::go::quote::quote;

@@ -2,24 +2,22 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
+use std::path::PathBuf;
 
 use prost::Message;
+use quorate_client::Security;
+use quorate_client::{CallError, Client, Credentials, Deadline, RetryPolicy, Settings};
+use quorate_discovery::client_endpoints;
+use quorate_dns::Resolver;
 use tokio::time::Instant;
 
-use crate::call_error::CallError;
 use crate::cli::command::{Action, Chosen};
 use crate::cli::env;
 use crate::cli::flags::Flags;
-use crate::client::{Client, Credentials, Deadline, RetryPolicy, Settings};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::log;
 use crate::print::Printer;
 use crate::terminal::{ask_secret, print_error};
-
-/// Default maximum size of a request, in bytes.
-const MAX_REQUEST_BYTES: usize = 2 << 20;
-/// Default maximum size of a response, in bytes.
-const MAX_RESPONSE_BYTES: usize = 0x7fff_ffff;
 
 /// Arguments and flags of a command.
 #[derive(Debug)]
@@ -52,7 +50,7 @@ impl Session {
     /// Reads flags from the environment, selects the output format and creates a client.
     pub(crate) async fn connect(mut self) -> Outcome<Connected> {
         self.read_environment()?;
-        let settings = self.settings()?;
+        let settings = self.settings(&Resolver::default()).await?;
         let printer = Printer::new(&self.flags.string("write-out"), self.flags.bool("hex"))?;
         let client = Client::new(settings.clone()).await;
         Ok(Connected {
@@ -89,66 +87,82 @@ impl Session {
         Ok(())
     }
 
-    fn settings(&self) -> Outcome<Settings> {
-        let endpoints = self.flags.list("endpoints");
-        let endpoints: Vec<String> = endpoints
-            .iter()
-            .map(|e| strip_credentials(e.trim()))
-            .collect();
-        self.reject_tls(&endpoints)?;
-        let credentials = self.credentials()?;
-        if endpoints.is_empty() {
-            return Err(Failure::new(
-                exit_status::BAD_CONNECTION,
-                "etcdclient: no available endpoints",
-            ));
-        }
-        let limit = |flag: &str, default: usize| match usize::try_from(self.flags.int(flag)) {
-            Ok(0) | Err(_) => default,
-            Ok(limit) => limit,
+    async fn settings(&self, resolver: &Resolver) -> Outcome<Settings> {
+        let mut settings = Settings::default();
+        settings.endpoints = self.endpoints(resolver).await?;
+        let security = self.security()?;
+        settings.credentials = self.credentials()?;
+        settings.tls = security
+            .load()
+            .map_err(|error| Failure::bad_args(error.to_string()))?;
+        settings.dial_timeout = self.flags.duration("dial-timeout");
+        settings.keepalive_time = self.flags.duration("keepalive-time");
+        settings.keepalive_timeout = self.flags.duration("keepalive-timeout");
+        let limit = |flag: &str| {
+            usize::try_from(self.flags.int(flag))
+                .ok()
+                .filter(|limit| *limit > 0)
         };
-        Ok(Settings {
-            endpoints,
-            dial_timeout: self.flags.duration("dial-timeout"),
-            keepalive_time: self.flags.duration("keepalive-time"),
-            keepalive_timeout: self.flags.duration("keepalive-timeout"),
-            max_request_bytes: limit("max-request-bytes", MAX_REQUEST_BYTES),
-            max_response_bytes: limit("max-recv-bytes", MAX_RESPONSE_BYTES),
-            credentials,
-        })
+        settings.max_request_bytes =
+            limit("max-request-bytes").unwrap_or(settings.max_request_bytes);
+        settings.max_response_bytes =
+            limit("max-recv-bytes").unwrap_or(settings.max_response_bytes);
+        settings.warn = |warning| log::write("warn", warning.message, warning.fields);
+        Ok(settings)
     }
 
-    /// Rejects settings that need TLS or DNS, which are not supported yet. Otherwise data that must be encrypted would
-    /// be sent in plain text.
-    fn reject_tls(&self, endpoints: &[String]) -> Outcome {
-        for flag in ["cert", "key", "cacert"] {
-            if !self.flags.is_given(flag) {
-                continue;
+    /// Returns the endpoints from DNS, or else those of `--endpoints`.
+    ///
+    /// Source: etcd v3.7.1 etcdctl/ctlv3/command/global.go `endpointsFromCmd`.
+    async fn endpoints(&self, resolver: &Resolver) -> Outcome<Vec<String>> {
+        let domain = self.flags.string("discovery-srv");
+        let mut found = Vec::new();
+        if !domain.is_empty() {
+            let name = self.flags.string("discovery-srv-name");
+            let endpoints = client_endpoints(resolver, &domain, &name).await;
+            found = endpoints.map_err(|error| Failure::error(error.to_string()))?;
+        }
+        found.retain(|endpoint| {
+            let is_ignored =
+                endpoint.starts_with("http://") && !self.flags.bool("insecure-discovery");
+            if is_ignored {
+                print_error(&format!(
+                    "ignoring discovered insecure endpoint {endpoint:?}"
+                ));
             }
-            if self.flags.bytes(flag).is_empty() {
-                return Err(Failure::bad_args(format!(
-                    "empty string is passed to --{flag} option"
-                )));
-            }
-            return Err(Failure::bad_args(format!(
-                "--{flag} needs TLS, which is not built yet"
-            )));
+            !is_ignored
+        });
+        if found.is_empty() {
+            let given = self.flags.list("endpoints");
+            found.extend(
+                given
+                    .iter()
+                    .map(|endpoint| strip_credentials(endpoint.trim())),
+            );
         }
-        if !self.flags.bool("insecure-transport") || self.flags.bool("insecure-skip-tls-verify") {
-            return Err(Failure::bad_args(
-                "the flags ask for TLS, which is not built yet",
-            ));
+        Ok(found)
+    }
+
+    /// Source: etcd v3.7.1 etcdctl/ctlv3/command/global.go `secureCfgFromCmd`.
+    fn security(&self) -> Outcome<Security> {
+        let file = |flag: &str| match file_flag(&self.flags, flag) {
+            None if self.flags.is_given(flag) => Err(Failure::bad_args(format!(
+                "empty string is passed to --{flag} option"
+            ))),
+            file => Ok(file),
+        };
+        let mut security = Security::default();
+        security.cert = file("cert")?;
+        security.key = file("key")?;
+        security.cacert = file("cacert")?;
+        security.insecure_transport = self.flags.bool("insecure-transport");
+        security.insecure_skip_tls_verify = self.flags.bool("insecure-skip-tls-verify");
+        // Anyone who can forge a record can name a host with a valid certificate. So the domain itself must be in it.
+        let domain = self.flags.string("discovery-srv");
+        if !self.flags.bool("insecure-discovery") && !domain.is_empty() {
+            security.server_name = Some(domain);
         }
-        let secure = |e: &&String| e.starts_with("https:") || e.starts_with("unixs:");
-        if let Some(endpoint) = endpoints.iter().find(secure) {
-            return Err(Failure::bad_args(format!(
-                "{endpoint} needs TLS, which is not built yet"
-            )));
-        }
-        if !self.flags.bytes("discovery-srv").is_empty() {
-            return Err(Failure::bad_args("--discovery-srv is not built yet"));
-        }
-        Ok(())
+        Ok(security)
     }
 
     fn credentials(&self) -> Outcome<Option<Credentials>> {
@@ -203,6 +217,12 @@ impl Connected {
     }
 }
 
+/// Returns the path in a flag, or `None` if it is empty.
+pub(crate) fn file_flag(flags: &Flags, name: &str) -> Option<PathBuf> {
+    let path = flags.bytes(name);
+    (!path.is_empty()).then(|| OsString::from_vec(path).into())
+}
+
 /// Converts the error of a call to a failure of the command.
 pub(crate) fn to_failure(error: CallError) -> Failure {
     Failure::error(error.to_string())
@@ -253,6 +273,63 @@ mod tests {
     use super::*;
     use crate::cli::commands::GLOBAL;
     use crate::cli::flags::Flag;
+
+    fn session(line: &str) -> Session {
+        let args: Vec<Vec<u8>> = line.split(' ').map(|word| word.into()).collect();
+        let chosen =
+            crate::cli::command::choose(&crate::cli::commands::ROOT, "etcdctl", &args).unwrap();
+        let mut flags = Flags::new(chosen.flags());
+        let left = flags.parse(&chosen.args).unwrap();
+        Session::new(chosen, flags, left)
+    }
+
+    #[tokio::test]
+    async fn endpoints_come_from_srv_records() {
+        let zone = "_etcd-client._tcp.test SRV 0 0 1 a.test
+            _etcd-client-ssl._tcp.test SRV 0 0 2 b.test
+            _etcd-client-old._tcp.test SRV 0 0 3 c.test";
+        let server = quorate_dns::MockServer::parse(zone)
+            .unwrap()
+            .start()
+            .await
+            .unwrap();
+        let resolver = Resolver::new(server, "");
+        for (flags, endpoints, server_name) in [
+            ("-d test", "https://b.test.:2,http://a.test.:1", None),
+            (
+                "-d test --insecure-discovery=false",
+                "https://b.test.:2",
+                Some("test"),
+            ),
+            ("-d test --discovery-srv-name old", "http://c.test.:3", None),
+            (
+                "-d test --discovery-srv-name old --insecure-discovery=false --endpoints x:4",
+                "x:4",
+                Some("test"),
+            ),
+        ] {
+            let session = session(&format!("get k {flags}"));
+            assert_eq!(
+                session.endpoints(&resolver).await.unwrap().join(","),
+                endpoints
+            );
+            assert_eq!(
+                session.security().unwrap().server_name.as_deref(),
+                server_name
+            );
+        }
+        let failure = session("get k -d other")
+            .endpoints(&resolver)
+            .await
+            .unwrap_err();
+        assert_eq!(failure.status, 1);
+        assert!(
+            failure
+                .message
+                .unwrap()
+                .starts_with("dns lookup errors: lookup _etcd-client-ssl._tcp.other on ")
+        );
+    }
 
     #[test]
     fn debug_output_hides_passwords() {

@@ -1,6 +1,7 @@
 //! Command `txn`: runs a transaction that is read line by line.
 
 use bytes::Bytes;
+use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
@@ -9,7 +10,6 @@ use super::{Session, kv_requests};
 use crate::cli::command::{Action, Command, choose};
 use crate::cli::commands::{DEL, GET, PUT};
 use crate::cli::flags::Flags;
-use crate::client::RetryPolicy;
 use crate::failure::{Failure, Outcome};
 use crate::go::number::parse_int;
 use crate::go::quote::{quote, scan};

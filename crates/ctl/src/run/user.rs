@@ -1,5 +1,6 @@
 //! Commands `user add`, `delete`, `get`, `list`, `passwd`, `grant-role` and `revoke-role`.
 
+use quorate_client::RetryPolicy;
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleGetResponse, AuthUserAddRequest, AuthUserAddResponse,
@@ -10,7 +11,6 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::Session;
-use crate::client::RetryPolicy;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::{ask_secret, escape_name_text, print, read_word};
 

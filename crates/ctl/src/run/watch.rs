@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_client::{STREAM_QUEUE_MAX, is_known, is_unreached, rpc_text};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -15,10 +16,8 @@ use tonic::{Status, Streaming};
 
 use super::Session;
 use super::session::Connected;
-use crate::call_error::{is_known, rpc_text};
 use crate::cli::commands::WATCH;
 use crate::cli::flags::{Flags, ParseError};
-use crate::client::{STREAM_QUEUE_MAX, is_unreached};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::quote::{quote, quote_list};
 use crate::print::{WatchOutput, event_type};
@@ -311,7 +310,7 @@ impl<'a> Watches<'a> {
             }
             match self.s.client.stream("Watch/Watch", requests, true).await {
                 Ok(answers) => self.stream = Some((sender, answers)),
-                Err(crate::call_error::CallError::Status(status)) => {
+                Err(quorate_client::CallError::Status(status)) => {
                     self.handle_broken_stream(&status).await?
                 }
                 Err(error) => return Err(super::session::to_failure(error)),

@@ -10,13 +10,13 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_client::{Deadline, with_deadline};
 use quorate_core::humanized;
 use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use quorate_snap::{IMAGE_HASH_BYTES, ImageHash};
 use tokio::time::Instant;
 
 use super::target::{StdStreams, Target};
-use crate::client::{Deadline, with_deadline};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::log;

@@ -47,13 +47,14 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-dns", uses: &[], tokio: Tokio::May },
     Layer { name: "quorate-tls", uses: &["quorate-go-std", "quorate-random", "quorate-dns"], tokio: Tokio::Must },
+    Layer { name: "quorate-net", uses: &["quorate-tls"], tokio: Tokio::Must },
     Layer { name: "quorate-client", uses: &["quorate-go-std", "quorate-proto", "quorate-tls"], tokio: Tokio::May },
     Layer { name: "quorate-discovery", uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client"], tokio: Tokio::May },
     Layer { name: "quorate-trace", uses: &["quorate-random", "quorate-proto"], tokio: Tokio::May },
     Layer { name: "quorate-profile", uses: &["quorate-random", "quorate-proto"], tokio: Tokio::Never },
-    Layer { name: "quorate-transport", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-tls"], tokio: Tokio::May },
+    Layer { name: "quorate-transport", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-tls", "quorate-net"], tokio: Tokio::May },
     Layer { name: "quorate-rpc",
-        uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background"],
+        uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background"],
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
@@ -62,7 +63,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log"], tokio: Tokio::Never },
     Layer { name: "quorate-server",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-tls", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
+        uses: &["quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-tls", "quorate-net", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
         tokio: Tokio::Must },
 ];
 

@@ -7,10 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_net::{Incoming, Listener};
 use quorate_proto::TXN_STACK_BYTES;
-use rustix::net::sockopt;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::LocalSet;
@@ -43,19 +41,14 @@ const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// TCP keep-alive: idle time before the first probe, interval between probes, and number of probes.
-const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-const TCP_KEEPALIVE_COUNT: u32 = 9;
-
 /// Interval at which a stopping thread checks whether its connections are closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Maximum number of connection threads: a request's token has eight bits for its thread.
 pub const THREADS_MAX: usize = 256;
 
-/// Accepted socket on its way to its thread, with its permit from the connection limit.
-type Accepted = (std::net::TcpStream, OwnedSemaphorePermit);
+/// Accepted socket on its way to its thread, with the requests that it may send and its permit from the connection limit.
+type Accepted = (Incoming, Traffic, OwnedSemaphorePermit);
 
 /// Connections whose protocol is not known yet, oldest first, each with its start time. The oldest is closed if there
 /// is no room for another connection.
@@ -128,14 +121,14 @@ pub struct ConnectionThread {
 
 #[derive(Debug)]
 struct Acceptor {
-    listeners: Vec<TcpListener>,
+    listeners: Vec<(Listener, Traffic)>,
     queues: Vec<mpsc::Sender<Accepted>>,
     limit: Arc<Semaphore>,
     pending_handshakes: Arc<PendingHandshakes>,
 }
 
 impl ApiServer {
-    /// Prepares the API server for sockets that already listen.
+    /// Prepares the API server for TCP sockets that already listen, and that serve all requests without TLS.
     ///
     /// `registry` must have as many threads as `options`.
     ///
@@ -145,21 +138,39 @@ impl ApiServer {
     ///
     /// # Panics
     ///
-    /// If the number of threads is 0, above [`THREADS_MAX`], or different from the registry's.
+    /// As [`ApiServer::with_listeners`].
     pub fn new(
         listeners: Vec<TcpListener>,
         options: &Options,
         clock: Clock,
         registry: &Arc<Registry>,
     ) -> io::Result<Self> {
+        let mut converted = Vec::new();
+        for listener in listeners {
+            listener.set_nonblocking(true)?;
+            converted.push((listener.into(), Traffic::GrpcAndHttp));
+        }
+        Ok(Self::with_listeners(converted, options, clock, registry))
+    }
+
+    /// Prepares the API server for listeners of any kind, each with the requests that it serves.
+    ///
+    /// `registry` must have as many threads as `options`.
+    ///
+    /// # Panics
+    ///
+    /// If the number of threads is 0, above [`THREADS_MAX`], or different from the registry's.
+    pub fn with_listeners(
+        listeners: Vec<(Listener, Traffic)>,
+        options: &Options,
+        clock: Clock,
+        registry: &Arc<Registry>,
+    ) -> Self {
         let threads = options.threads;
         assert!(
             (1..=THREADS_MAX).contains(&threads),
             "the number of threads is within its limits"
         );
-        for listener in &listeners {
-            listener.set_nonblocking(true)?;
-        }
         let (stop, stopped) = watch::channel(false);
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..threads)
             .map(|_| mpsc::channel(ACCEPTED_QUEUE_MAX))
@@ -189,10 +200,10 @@ impl ApiServer {
                 stop: stopped.clone(),
             })
             .collect();
-        Ok(Self {
+        Self {
             workers,
             stop: Stop::new(stop),
-        })
+        }
     }
 
     /// Sets the options for HTTP requests other than gRPC. By default, the JSON gateway is served, for all origins and
@@ -251,27 +262,19 @@ impl ConnectionThread {
             stop.clone(),
         ));
         loop {
-            let (socket, permit) = tokio::select! {
+            let (incoming, traffic, permit) = tokio::select! {
                 accepted = self.sockets.recv() => match accepted {
                     Some(accepted) => accepted,
                     None => break,
                 },
                 _ = stop.wait_for(|stop| *stop) => break,
             };
-            // A socket is closed by dropping it if the runtime rejects it or its client is gone.
-            let Ok(socket) = TcpStream::from_std(socket) else {
-                continue;
-            };
-            let Ok(remote) = socket.peer_addr() else {
-                continue;
-            };
-            let client = Rc::new(ConnectionInfo::plain(remote));
             let (thread, service, stop) = (thread.clone(), service.clone(), self.stop.clone());
             let http = http.clone();
             let evicted = self.pending_handshakes.add();
             tokio::task::spawn_local(async move {
                 let _permit = permit;
-                serve_connection(socket, client, thread, (service, http), stop, evicted).await;
+                serve_connection(incoming, traffic, thread, (service, http), stop, evicted).await;
             });
         }
         service.stop();
@@ -301,32 +304,37 @@ async fn drain(thread: &Rc<ThreadState>) {
     }
 }
 
-/// Detects the protocol of a connection and serves it. Until the protocol is known, the connection may be closed to make
-/// room for another.
+/// Performs the TLS handshake of a connection if it has one, detects its protocol, and serves it. Until the protocol is known, the
+/// connection may be closed to make room for another.
 ///
 /// # Cancel safety
 ///
 /// Dropping it drops the connection.
-pub(crate) async fn serve_connection<S, T>(
-    mut io: T,
-    client: Rc<ConnectionInfo>,
+async fn serve_connection<S: Service>(
+    incoming: Incoming,
+    traffic: Traffic,
     thread: Rc<ThreadState>,
     (service, http): (Rc<S>, Rc<ClientHttp<S>>),
     mut stop: watch::Receiver<bool>,
     evicted: Arc<Notify>,
-) where
-    S: Service,
-    T: AsyncRead + AsyncWrite + Unpin + std::fmt::Debug + 'static,
-{
+) {
+    let remote = incoming.remote();
+    // The box frees the memory of the handshake for the rest of the connection's life.
+    let greeting = Box::pin(async {
+        let mut io = incoming.establish().await?;
+        let detected = detect(&mut io).await.ok()??;
+        Some((io, detected))
+    });
     let detected = tokio::select! {
-        greeting = tokio::time::timeout(HANDSHAKE_TIMEOUT, detect(&mut io)) => greeting,
+        greeting = tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting) => greeting,
         () = evicted.notified() => return,
         _ = stop.wait_for(|stop| *stop) => return,
     };
     drop(evicted);
-    let Ok(Ok(Some((protocol, first)))) = detected else {
+    let Ok(Some((io, (protocol, first)))) = detected else {
         return;
     };
+    let client = Rc::new(ConnectionInfo::new(&io, remote, traffic));
     let io = Rewind::new(first.freeze(), io);
     match protocol {
         Protocol::Http1 if client.traffic == Traffic::Grpc => {}
@@ -351,12 +359,12 @@ pub(crate) async fn serve_connection<S, T>(
 impl Acceptor {
     /// Spawns a task for each listening socket. The tasks end and close their sockets when `stop` becomes true.
     fn start(self, stop: &watch::Receiver<bool>) {
-        for listener in self.listeners {
+        for (listener, traffic) in self.listeners {
             let (workers, limit) = (self.queues.clone(), self.limit.clone());
             let (pending_handshakes, mut stop) = (self.pending_handshakes.clone(), stop.clone());
             tokio::task::spawn_local(async move {
                 tokio::select! {
-                    () = accept(listener, workers, limit, pending_handshakes) => {}
+                    () = accept(listener, traffic, workers, limit, pending_handshakes) => {}
                     _ = stop.wait_for(|stop| *stop) => {}
                 }
             });
@@ -366,19 +374,20 @@ impl Acceptor {
 
 /// Accepts connections forever and distributes them to the threads in turn.
 async fn accept(
-    listener: TcpListener,
+    listener: Listener,
+    traffic: Traffic,
     queues: Vec<mpsc::Sender<Accepted>>,
     limit: Arc<Semaphore>,
     pending_handshakes: Arc<PendingHandshakes>,
 ) {
-    let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
+    let Ok(listener) = listener.register() else {
         return;
     };
     let mut pause = ACCEPT_PAUSE_MIN;
     let mut next: usize = 0;
     loop {
-        let socket = match listener.accept().await {
-            Ok((socket, _)) => socket,
+        let incoming = match listener.accept().await {
+            Ok(incoming) => incoming,
             Err(_) => {
                 pending_handshakes.close_oldest();
                 tokio::time::sleep(pause).await;
@@ -397,12 +406,8 @@ async fn accept(
                 Err(_) => {}
             }
         };
-        set_socket_options(&socket);
-        let Ok(socket) = socket.into_std() else {
-            continue;
-        };
         next = next.wrapping_add(1);
-        dispatch(&queues, next, (socket, permit));
+        dispatch(&queues, next, (incoming, traffic, permit));
     }
 }
 
@@ -417,71 +422,27 @@ fn dispatch(queues: &[mpsc::Sender<Accepted>], next: usize, mut accepted: Accept
     }
 }
 
-/// Sets the socket options that etcd sets on every connection. Errors are ignored: such a socket is broken, and fails
-/// again when it is served.
-///
-/// Source: etcd v3.7.1 client/pkg/transport/keepalive_listener.go; interval and count are Go's defaults.
-fn set_socket_options(socket: &TcpStream) {
-    let _ = socket.set_nodelay(true);
-    let _ = sockopt::set_socket_keepalive(socket, true);
-    let _ = sockopt::set_tcp_keepidle(socket, TCP_KEEPALIVE_IDLE);
-    let _ = sockopt::set_tcp_keepintvl(socket, TCP_KEEPALIVE_INTERVAL);
-    let _ = sockopt::set_tcp_keepcnt(socket, TCP_KEEPALIVE_COUNT);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn socket_goes_to_thread_with_queue_space_or_is_closed() {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
-        runtime.block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            let addr = listener.local_addr().unwrap();
-            let limit = Arc::new(Semaphore::new(10));
-            let accepted = || {
-                let socket = std::net::TcpStream::connect(addr).unwrap();
-                (socket, limit.clone().try_acquire_owned().unwrap())
-            };
-            let (first, mut at_first) = mpsc::channel(1);
-            let (second, mut at_second) = mpsc::channel(1);
-            let queues = [first, second];
-            for _ in 0..3 {
-                dispatch(&queues, 0, accepted());
-            }
-            assert!(at_first.try_recv().is_ok() && at_first.try_recv().is_err());
-            assert!(at_second.try_recv().is_ok() && at_second.try_recv().is_err());
-            assert_eq!(limit.available_permits(), 10, "the third is closed");
-        });
-    }
-
-    #[test]
-    fn tcp_nodelay_and_keepalive_match_etcd() {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
-        runtime.block_on(async {
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let socket = TcpStream::connect(listener.local_addr().unwrap())
-                .await
-                .unwrap();
-            set_socket_options(&socket);
-            assert!(socket.nodelay().unwrap());
-            assert!(sockopt::socket_keepalive(&socket).unwrap());
-            assert_eq!(
-                sockopt::tcp_keepidle(&socket).unwrap(),
-                Duration::from_secs(30)
-            );
-            assert_eq!(
-                sockopt::tcp_keepintvl(&socket).unwrap(),
-                Duration::from_secs(15)
-            );
-            assert_eq!(sockopt::tcp_keepcnt(&socket).unwrap(), 9);
-        });
+    #[tokio::test]
+    async fn socket_goes_to_thread_with_queue_space_or_is_closed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let listener = Listener::from(listener).register().unwrap();
+        let limit = Arc::new(Semaphore::new(10));
+        let (first, mut at_first) = mpsc::channel(1);
+        let (second, mut at_second) = mpsc::channel(1);
+        let queues = [first, second];
+        for _ in 0..3 {
+            let _client = std::net::TcpStream::connect(address).unwrap();
+            let incoming = listener.accept().await.unwrap();
+            let permit = limit.clone().try_acquire_owned().unwrap();
+            dispatch(&queues, 0, (incoming, Traffic::GrpcAndHttp, permit));
+        }
+        assert!(at_first.try_recv().is_ok() && at_first.try_recv().is_err());
+        assert!(at_second.try_recv().is_ok() && at_second.try_recv().is_err());
+        assert_eq!(limit.available_permits(), 10, "the third is closed");
     }
 }

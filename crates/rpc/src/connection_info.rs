@@ -1,11 +1,13 @@
 //! The client of a connection.
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+
+use quorate_net::Stream;
 
 /// Facts about the client of a connection, which all of its calls share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionInfo {
-    /// Address of the client.
+    /// Address of the client; unspecified on a Unix socket.
     pub(crate) remote: SocketAddr,
     /// True if the connection uses TLS.
     pub(crate) is_tls: bool,
@@ -42,7 +44,18 @@ impl Traffic {
 }
 
 impl ConnectionInfo {
+    /// Returns the facts about the client of an established connection.
+    pub(crate) fn new(stream: &Stream, remote: Option<SocketAddr>, traffic: Traffic) -> Self {
+        Self {
+            remote: remote.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into()),
+            is_tls: stream.is_tls(),
+            common_name: stream.common_name().map(Arc::from),
+            traffic,
+        }
+    }
+
     /// Returns the facts about a client without TLS.
+    #[cfg(test)]
     pub(crate) fn plain(remote: SocketAddr) -> Self {
         Self {
             remote,

@@ -1,7 +1,8 @@
 //! The API server: gRPC services, their JSON gateway, health and metrics on one port.
 //!
 //! ```text
-//! socket -> net: detects HTTP/2 or HTTP/1.1 -> http2: one task per connection polls its calls
+//! socket -> TLS, if the listener has it
+//!        -> net: detects HTTP/2 or HTTP/1.1 -> http2: one task per connection polls its calls
 //!                                                     gateway: converts JSON requests of HTTP/1.1
 //!        -> service_api: method, metadata, bytes -> service: validates, authenticates, checks limits
 //!        -> raft_client: batches of submissions, one wake-up of the raft loop
@@ -116,7 +117,7 @@ mod trace_headers;
 mod watch_merge;
 
 // Public signatures use types of these crates.
-pub use {bytes, quorate_core, quorate_proto};
+pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
 pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX};
 pub use client_http::HttpOptions;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::Listener;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::LocalSet;
 
@@ -33,7 +34,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Listener for metrics and health checks, served by a thread of its own.
 #[derive(Debug)]
 pub struct MetricsListener {
-    listeners: Vec<TcpListener>,
+    listeners: Vec<Listener>,
     clock: Clock,
     stopped: watch::Receiver<bool>,
     connections_max: usize,
@@ -49,6 +50,12 @@ impl MetricsListener {
         for listener in &listeners {
             listener.set_nonblocking(true)?;
         }
+        let listeners = listeners.into_iter().map(Listener::from).collect();
+        Ok(Self::with_listeners(listeners, clock))
+    }
+
+    /// Does the same as [`MetricsListener::new`] for listeners of any kind.
+    pub fn with_listeners(listeners: Vec<Listener>, clock: Clock) -> (Self, Stop) {
         let (stop, stopped) = watch::channel(false);
         let listener = Self {
             listeners,
@@ -56,7 +63,7 @@ impl MetricsListener {
             stopped,
             connections_max: CONNECTIONS_MAX,
         };
-        Ok((listener, Stop::new(stop)))
+        (listener, Stop::new(stop))
     }
 
     /// Sets the maximum number of open connections on all listeners together; the default is 256. One more closes the
@@ -127,12 +134,12 @@ impl OpenConnections {
 }
 
 /// Accepts connections forever.
-async fn accept<S: Service>(listener: TcpListener, service: Rc<S>, open: Rc<OpenConnections>) {
-    let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
+async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenConnections>) {
+    let Ok(listener) = listener.register() else {
         return;
     };
     loop {
-        let Ok((socket, _)) = listener.accept().await else {
+        let Ok(incoming) = listener.accept().await else {
             open.close_oldest();
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
@@ -153,8 +160,13 @@ async fn accept<S: Service>(listener: TcpListener, service: Rc<S>, open: Rc<Open
                 let _ = must_end.wait_for(|end| *end).await;
                 tokio::time::sleep(EVICTION_GRACE).await;
             };
+            let serve = async {
+                if let Some(stream) = incoming.establish().await {
+                    http1::serve(stream, service, ended).await;
+                }
+            };
             tokio::select! {
-                () = http1::serve(socket, service, ended) => {}
+                () = serve => {}
                 () = eviction => {}
             }
             open.permits.add_permits(1);

@@ -1,4 +1,5 @@
 //! Errors of the communication between members.
+use std::error::Error as _;
 use std::{fmt, io};
 
 /// Error of a connection or of a request.
@@ -116,7 +117,12 @@ impl fmt::Display for Error {
             Error::TimedOut(what) => write!(f, "timed out: {what}"),
             Error::Closed => f.write_str("closed by the remote"),
             Error::Stopped => f.write_str("stopped"),
-            Error::Http(source) => write!(f, "http: {source}"),
+            Error::Http(source) => {
+                // The cause has the alert of a member that rejects this one's certificate.
+                let cause = std::iter::successors(source.source(), |&cause| cause.source()).last();
+                write!(f, "http: {source}")?;
+                cause.map_or(Ok(()), |cause| write!(f, ": {cause}"))
+            }
             Error::Io(source) => write!(f, "{source}"),
         }
     }

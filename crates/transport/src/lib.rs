@@ -143,12 +143,12 @@ mod url;
 mod version;
 
 // Re-exported because their types appear in public signatures.
-pub use {bytes, hyper, quorate_proto, tokio};
+pub use {bytes, hyper, quorate_net, quorate_proto, tokio};
 
 pub use config::Config;
 pub use error::{Error, RejectReason};
 pub use image_directory::ImageDirectory;
-pub use inbound::answer_while_starting;
+pub use inbound::{answer_while_starting, serve_while_starting};
 pub use metrics::{Histogram, PeerMetrics};
 pub use outbound::PeerClient;
 pub use renamed::*;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use quorate_proto::MemberId;
+use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
@@ -51,12 +52,19 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(config: Config, identity: Identity, parts: Parts, handle: Handle) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        identity: Identity,
+        parts: Parts,
+        handle: Handle,
+        tls: Option<ClientTls>,
+    ) -> Self {
         Self {
             pool: Arc::new(Pool::new(DialOptions {
                 connect_timeout: config.election_timeout,
                 write_timeout: config.write_timeout,
                 local_address: config.local_address,
+                tls,
             })),
             registry: Registry::new(),
             peers: RwLock::new(BTreeMap::new()),

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_net::Listener;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_proto::{LeaseId, MemberId};
+use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 
 use crate::headers::Identity;
@@ -52,8 +54,22 @@ impl Transport {
     ///
     /// [`Error::Malformed`] if a version or URL in the configuration is invalid.
     pub fn start(config: Config, parts: Parts, handle: Handle) -> Result<Self, Error> {
+        Self::start_with_tls(config, parts, handle, None)
+    }
+
+    /// Creates a transport as [`Transport::start`] does, with settings for URLs with TLS.
+    ///
+    /// # Errors
+    ///
+    /// As [`Transport::start`].
+    pub fn start_with_tls(
+        config: Config,
+        parts: Parts,
+        handle: Handle,
+        tls: Option<ClientTls>,
+    ) -> Result<Self, Error> {
         let identity = Identity::new(&config)?;
-        let shared = Arc::new(Shared::new(config, identity, parts, handle));
+        let shared = Arc::new(Shared::new(config, identity, parts, handle, tls));
         Ok(Self { shared })
     }
 
@@ -63,13 +79,21 @@ impl Transport {
     ///
     /// If the listener cannot be registered with the runtime.
     pub fn listen(&self, listener: std::net::TcpListener) -> Result<SocketAddr, Error> {
-        listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        let _context = self.shared.handle.enter();
-        let listener = tokio::net::TcpListener::from_std(listener)?;
-        let serving = inbound::serve(Arc::clone(&self.shared), listener);
-        self.shared.handle.spawn(serving);
+        self.serve(listener.into())?;
         Ok(address)
+    }
+
+    /// Does the same as [`Transport::listen`] for a listener of any kind.
+    ///
+    /// # Errors
+    ///
+    /// If the listener cannot be registered with the runtime.
+    pub fn serve(&self, listener: Listener) -> Result<(), Error> {
+        let _context = self.shared.handle.enter();
+        let serving = inbound::serve(Arc::clone(&self.shared), listener.register()?);
+        self.shared.handle.spawn(serving);
+        Ok(())
     }
 
     /// Sets the maximum number of incoming connections over all listeners. The default is 1024. When all are in use, the

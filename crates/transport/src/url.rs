@@ -8,37 +8,45 @@ use crate::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerUrl {
     text: String,
-    /// `host:port`, used for the connection and for the `Host` header.
+    /// `host:port`, used for a TCP connection and for the `Host` header.
     authority: String,
+    /// Path of the Unix socket, if it is one.
+    socket_path: Option<String>,
+    is_tls: bool,
 }
 
 impl PeerUrl {
-    /// Parses `http://host:port`. Ignores a user name, a query and a fragment: members of etcd accept URLs with these parts.
+    /// Parses `http://host:port`, `https://host:port`, or a socket after `unix:` or `unixs:`. Ignores a user name, a query and a
+    /// fragment: members of etcd accept URLs with these parts.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let wrong = |what| Error::Url {
             url: text.to_owned(),
             what,
         };
         let url = Url::parse(text).map_err(|_| wrong("is invalid"))?;
-        match url.scheme() {
-            "http" => {}
-            "" => return Err(wrong("has no scheme")),
-            "https" => return Err(wrong("wants TLS, which is not offered between members yet")),
-            _ => return Err(wrong("has a scheme that is not http")),
-        }
-        if !matches!(url.path(), "" | "/") {
-            return Err(wrong("is more than scheme, host and port"));
-        }
         let authority = url.host();
         // A connection needs what the URL of a member may lack: a host, and a port that exists.
         let is_complete = split_host_port(authority)
-            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-        if !is_complete || authority.parse::<http::uri::Authority>().is_err() {
-            return Err(wrong("has no host and port"));
+            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+            && authority.parse::<http::uri::Authority>().is_ok();
+        let socket_path = match url.scheme() {
+            "http" | "https" if !matches!(url.path(), "" | "/") => {
+                return Err(wrong("is more than scheme, host and port"));
+            }
+            "http" | "https" if !is_complete => return Err(wrong("has no host and port")),
+            "http" | "https" => None,
+            "unix" | "unixs" => Some(format!("{}{authority}{}", url.opaque(), url.path())),
+            "" => return Err(wrong("has no scheme")),
+            _ => return Err(wrong("has a scheme that is not http, https, unix or unixs")),
+        };
+        if socket_path.as_ref().is_some_and(String::is_empty) {
+            return Err(wrong("names no socket"));
         }
         Ok(Self {
             text: text.to_owned(),
-            authority: authority.to_owned(),
+            authority: if is_complete { authority } else { "localhost" }.to_owned(),
+            socket_path,
+            is_tls: url.scheme().ends_with('s'),
         })
     }
 
@@ -53,8 +61,22 @@ impl PeerUrl {
         texts.iter().map(|text| Self::parse(text)).collect()
     }
 
+    pub(crate) fn as_str(&self) -> &str {
+        &self.text
+    }
+
     pub(crate) fn authority(&self) -> &str {
         &self.authority
+    }
+
+    pub(crate) fn socket_path(&self) -> Option<&str> {
+        self.socket_path.as_deref()
+    }
+
+    /// Returns the host that the member's certificate must name; `None` without TLS.
+    pub(crate) fn tls_host(&self) -> Option<&str> {
+        let host = split_host_port(&self.authority).map_or(self.authority(), |(host, _)| host);
+        self.is_tls.then_some(host)
     }
 }
 
@@ -124,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peer_urls_need_http_scheme_host_and_port() {
+    fn peer_urls_need_a_known_scheme_and_an_address() {
         for good in [
             "http://127.0.0.1:2380",
             "http://[::1]:2380",
@@ -141,13 +163,28 @@ mod tests {
             "http://host",
             "http://:2380",
             "http://h:99999",
-            "https://h:1",
-            "unix://a:1",
+            "ftp://h:1",
+            "unix://",
             "http://u@h:1/path",
             "http://h:1/path",
             "http://h h:1",
         ] {
             assert!(PeerUrl::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn scheme_decides_on_socket_and_tls() {
+        for (text, path, host) in [
+            ("http://h:1", None, None),
+            ("https://[::1]:1", None, Some("::1")),
+            ("unix://localhost:1", Some("localhost:1"), None),
+            ("unixs://h:1", Some("h:1"), Some("h")),
+            ("unixs:///run/peer", Some("/run/peer"), Some("localhost")),
+            ("unix:peer.sock", Some("peer.sock"), None),
+        ] {
+            let url = PeerUrl::parse(text).unwrap();
+            assert_eq!((url.socket_path(), url.tls_host()), (path, host), "{text}");
         }
     }
 

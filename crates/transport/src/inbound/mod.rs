@@ -11,10 +11,9 @@ mod starting;
 
 pub(crate) use connection_slots::ConnectionSlots;
 pub(crate) use snapshot::{INCOMING_SNAPSHOTS_MAX, has_valid_checksum};
-pub use starting::answer_while_starting;
+pub use starting::{answer_while_starting, serve_while_starting};
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::net::{TcpListener, TcpStream};
+use quorate_net::ActiveListener;
 use tokio::sync::watch;
 
 use self::connection_slots::ConnectionSlot;
@@ -51,7 +50,7 @@ const ACCEPT_FAILURES_PER_LOG: u32 = 1_200;
 /// # Cancel safety
 ///
 /// Cancel safe: each connection has its own task.
-pub(crate) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
+pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
     let mut stopped = shared.stopped.subscribe();
     let mut failures = 0_u32;
     loop {
@@ -60,15 +59,13 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
             () = wait_until_stopped(&mut stopped) => return,
         };
         match accepted {
-            Ok((socket, address)) => {
+            Ok(incoming) => {
                 failures = 0;
-                // A dual-stack listener reports IPv4 addresses as mapped IPv6 addresses.
-                let address = SocketAddr::new(address.ip().to_canonical(), address.port());
                 let slot = tokio::select! {
                     place = shared.connection_slots.acquire() => place,
                     () = wait_until_stopped(&mut stopped) => return,
                 };
-                tokio::spawn(serve_connection(Arc::clone(&shared), socket, address, slot));
+                tokio::spawn(serve_connection(Arc::clone(&shared), incoming, slot));
             }
             Err(error) => {
                 if failures.is_multiple_of(ACCEPT_FAILURES_PER_LOG) {
@@ -82,17 +79,23 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-/// Serves one connection until it closes. All incoming connections pass through here, so TLS will be added here.
+/// Serves one connection until it closes. All incoming connections pass through here.
 async fn serve_connection(
     shared: Arc<Shared>,
-    socket: TcpStream,
-    address: SocketAddr,
+    incoming: quorate_net::Incoming,
     slot: ConnectionSlot,
 ) {
-    let Ok(socket) = TimeoutStream::new(socket, shared.config.write_timeout) else {
+    let address = incoming.remote().map(tracing::field::display);
+    let mut stopped = shared.stopped.subscribe();
+    let established = tokio::select! {
+        established = incoming.establish() => established,
+        () = slot.wait_for_eviction() => None,
+        () = wait_until_stopped(&mut stopped) => None,
+    };
+    let Some(stream) = established else {
         return;
     };
-    let mut stopped = shared.stopped.subscribe();
+    let socket = TimeoutStream::new(stream, shared.config.write_timeout);
     let handler_shared = Arc::clone(&shared);
     let (shared_writer, deferred_eof) = (socket.shared_writer(), socket.deferred_eof());
     let service = service_fn(|mut request: Request<Incoming>| {
@@ -120,7 +123,7 @@ async fn serve_connection(
     let mut serving = std::pin::pin!(serving);
     let ended = tokio::select! {
         ended = &mut serving => Some(ended),
-        () = slot.wait_for_eviction() => return tracing::debug!(%address, "a silent connection makes room for another"),
+        () = slot.wait_for_eviction() => return tracing::debug!(address, "a silent connection makes room for another"),
         () = wait_until_stopped(&mut stopped) => None,
     };
     let ended = match ended {
@@ -133,7 +136,7 @@ async fn serve_connection(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%address, error = %error, "a connection of a peer broke off");
+        tracing::debug!(address, error = %error, "a connection of a peer broke off");
     }
 }
 

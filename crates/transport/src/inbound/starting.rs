@@ -10,6 +10,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_net::Listener;
 
 use super::ACCEPT_PAUSE;
 use crate::Error;
@@ -35,12 +36,27 @@ pub async fn answer_while_starting(
     listener: TcpListener,
     server_version: &str,
 ) -> Result<Infallible, Error> {
+    serve_while_starting(listener.into(), server_version).await
+}
+
+/// Does the same as [`answer_while_starting`] for a listener of any kind.
+///
+/// # Errors
+///
+/// If the listener cannot be registered with the runtime.
+///
+/// # Cancel safety
+///
+/// Cancel safe: later connections wait for the next server on the listener.
+pub async fn serve_while_starting(
+    listener: Listener,
+    server_version: &str,
+) -> Result<Infallible, Error> {
     let version = HeaderValue::from_str(server_version)
         .map_err(|_| Error::Malformed("setting fits no header"))?;
-    listener.set_nonblocking(true)?;
-    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let listener = listener.register()?;
     loop {
-        let Ok((socket, _)) = listener.accept().await else {
+        let Ok(incoming) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
@@ -61,6 +77,9 @@ pub async fn answer_while_starting(
             .header_read_timeout(REQUEST_TIME_MAX)
             .title_case_headers(true);
         tokio::spawn(async move {
+            let Some(socket) = incoming.establish().await else {
+                return;
+            };
             // If the connection fails, the client repeats its request.
             let _ = serving.serve_connection(TokioIo::new(socket), answer).await;
         });

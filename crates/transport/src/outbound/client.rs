@@ -13,6 +13,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use quorate_proto::{ClusterId, LeaseId, MemberId};
+use quorate_tls::ClientTls;
 use tokio::task::JoinSet;
 
 use super::pool::{DialOptions, PeerRequest, PeerResponse, Pool};
@@ -44,7 +45,14 @@ impl PeerClient {
     /// address; the system chooses one if it is `None`.
     #[must_use]
     pub fn new(timeout: Duration, from: Option<IpAddr>) -> Self {
+        Self::with_tls(timeout, from, None)
+    }
+
+    /// Creates a client as [`PeerClient::new`] does, with settings for URLs with TLS.
+    #[must_use]
+    pub fn with_tls(timeout: Duration, from: Option<IpAddr>, tls: Option<ClientTls>) -> Self {
         let dial = DialOptions {
+            tls,
             connect_timeout: timeout,
             write_timeout: timeout,
             local_address: from,

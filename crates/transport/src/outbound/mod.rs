@@ -1,6 +1,7 @@
 //! Outgoing connections: streams that this member reads, posted messages and snapshots, probes and other requests.
 mod body;
 mod client;
+mod connect;
 mod extensions;
 mod heartbeat_monitor;
 mod identify;

@@ -10,17 +10,19 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use quorate_tls::ClientTls;
 
 use super::body::RequestBody;
+use super::connect::connect;
 use crate::Error;
-use crate::io::connect;
+use crate::io::TimeoutStream;
 use crate::timeout::timeout;
 use crate::url::PeerUrl;
 
 /// Maximum idle time of a pooled connection. Peers close it after their read timeout of 5 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Maximum number of idle connections to one address.
+/// Maximum number of idle connections to one URL.
 const IDLE_CONNECTIONS_MAX: usize = 32;
 
 /// Maximum length of an error text in bytes.
@@ -65,14 +67,14 @@ impl PeerResponse {
     }
 }
 
-/// Idle connections by address.
+/// Idle connections by URL.
 pub(crate) struct Pool {
     idle: Mutex<BTreeMap<String, Vec<IdleConnection>>>,
     dial: DialOptions,
 }
 
 /// Options for new connections.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DialOptions {
     /// Maximum time for connecting.
     pub(crate) connect_timeout: Duration,
@@ -80,6 +82,8 @@ pub(crate) struct DialOptions {
     pub(crate) write_timeout: Duration,
     /// Local address. The system chooses one if this is `None`.
     pub(crate) local_address: Option<IpAddr>,
+    /// Settings for URLs with TLS. Without them, such URLs cannot be reached.
+    pub(crate) tls: Option<ClientTls>,
 }
 
 struct IdleConnection {
@@ -132,7 +136,7 @@ impl Pool {
     ///
     /// Cancel safe.
     pub(crate) async fn dial(&self, url: &PeerUrl) -> Result<SendRequest<RequestBody>, Error> {
-        dial(url, self.dial).await
+        dial(url, &self.dial).await
     }
 
     /// Same as [`Self::dial`], but with another write timeout.
@@ -147,9 +151,9 @@ impl Pool {
     ) -> Result<SendRequest<RequestBody>, Error> {
         let options = DialOptions {
             write_timeout: stall_max,
-            ..self.dial
+            ..self.dial.clone()
         };
-        dial(url, options).await
+        dial(url, &options).await
     }
 
     async fn call_on(
@@ -180,11 +184,11 @@ impl Pool {
 
     fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<RequestBody>> {
         let mut idle = self.idle.lock();
-        let kept = idle.get_mut(url.authority())?;
+        let kept = idle.get_mut(url.as_str())?;
         kept.retain(|one| one.since.elapsed() < IDLE_TIMEOUT && !one.sender.is_closed());
         let newest = kept.pop();
         if kept.is_empty() {
-            idle.remove(url.authority());
+            idle.remove(url.as_str());
         }
         newest.map(|one| one.sender)
     }
@@ -195,7 +199,7 @@ impl Pool {
             kept.retain(|one| one.since.elapsed() < IDLE_TIMEOUT);
             !kept.is_empty()
         });
-        let kept = idle.entry(url.authority().to_owned()).or_default();
+        let kept = idle.entry(url.as_str().to_owned()).or_default();
         if kept.len() < IDLE_CONNECTIONS_MAX {
             kept.push(IdleConnection {
                 sender,
@@ -215,14 +219,17 @@ impl Pool {
 /// # Cancel safety
 ///
 /// Cancel safe.
-async fn dial(url: &PeerUrl, options: DialOptions) -> Result<SendRequest<RequestBody>, Error> {
-    let connecting = connect(url, options.local_address, options.write_timeout);
+async fn dial(url: &PeerUrl, options: &DialOptions) -> Result<SendRequest<RequestBody>, Error> {
+    let connecting = connect(url, options.local_address, options.tls.as_ref());
     let socket = timeout(options.connect_timeout, connecting)
         .await
         .unwrap_or(Err(Error::TimedOut("no connection")))?;
     let (sender, connection) = http1::Builder::new()
         .title_case_headers(true)
-        .handshake(TokioIo::new(socket))
+        .handshake(TokioIo::new(TimeoutStream::new(
+            socket,
+            options.write_timeout,
+        )))
         .await?;
     // The task ends when the sender and the response body are dropped, or when the socket fails.
     tokio::spawn(connection);

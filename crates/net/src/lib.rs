@@ -1,0 +1,39 @@
+//! Listeners and connections of a member: TCP and Unix sockets, with or without TLS.
+//!
+//! ```text
+//! Listener -> register -> ActiveListener -> accept -> Incoming -> establish (TlsAcceptor) -> Stream
+//! ```
+//!
+//! A [`Listener`] is bound before any runtime exists. An [`Incoming`] connection belongs to no runtime, so it can be sent to the
+//! thread that will serve it.
+//!
+//! ```no_run
+//! use quorate_net::{Listener, SocketOptions};
+//!
+//! # async fn serve() -> std::io::Result<()> {
+//! let listener = Listener::bind_tcp("127.0.0.1", 2379, SocketOptions::default())?.register()?;
+//! if let Some(stream) = listener.accept().await?.establish().await {
+//!     assert!(!stream.is_tls());
+//! }
+//! # Ok(())
+//! # }
+//! ```
+
+mod incoming;
+mod listener;
+mod read_ahead;
+mod socket;
+mod stream;
+mod tls_acceptor;
+
+// Public signatures contain types of this crate.
+pub use quorate_tls;
+
+pub use incoming::Incoming;
+pub use listener::{ActiveListener, Listener, SocketOptions};
+pub use socket::Socket;
+pub use stream::Stream;
+pub use tls_acceptor::TlsAcceptor;
+
+#[cfg(test)]
+mod tests;

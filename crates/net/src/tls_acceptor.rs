@@ -1,0 +1,167 @@
+//! TLS handshakes of accepted connections: their limits, their threads, and the log of rejections.
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_tls::{HANDSHAKE_TIMEOUT, Rejection, ServerTls, go_error_text};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use crate::read_ahead::ReadAhead;
+use crate::socket::Socket;
+use crate::stream::Stream;
+
+/// Largest number of unfinished handshakes. One more closes the oldest. Each can hold a message of up to 64 KiB.
+const UNFINISHED_MAX: usize = 8_192;
+
+/// First byte of a TLS connection: the content type of a handshake record.
+const HANDSHAKE_RECORD: u8 = 22;
+
+/// Performs the TLS handshakes of listeners. Clones share the limit of unfinished handshakes.
+///
+/// A connection gets no memory for TLS before its first byte. Its handshake then runs on another thread, since a signature takes
+/// as long as hundreds of requests.
+#[derive(Clone, Debug)]
+pub struct TlsAcceptor(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    tls: ServerTls,
+    endpoint: &'static str,
+    runtimes: Vec<Handle>,
+    unfinished_max: usize,
+    unfinished: Mutex<Unfinished>,
+}
+
+#[derive(Debug, Default)]
+struct Unfinished {
+    started: usize,
+    /// Handshakes by the order of their start. Dropping the sender closes the connection.
+    handshakes: BTreeMap<usize, oneshot::Sender<()>>,
+}
+
+/// Removes a handshake from the unfinished ones when it is dropped.
+struct UnfinishedGuard<'a>(&'a Shared, usize);
+
+impl Drop for UnfinishedGuard<'_> {
+    fn drop(&mut self) {
+        self.0.unfinished.lock().handshakes.remove(&self.1);
+    }
+}
+
+impl TlsAcceptor {
+    /// Creates an acceptor. `endpoint` is `client`, `peer` or `metrics` in the log. The handshakes run on `runtimes` in turn, which
+    /// need time and I/O.
+    ///
+    /// # Panics
+    ///
+    /// If there is no runtime.
+    #[must_use]
+    pub fn new(tls: ServerTls, endpoint: &'static str, runtimes: Vec<Handle>) -> Self {
+        Self::with_limit(tls, endpoint, runtimes, UNFINISHED_MAX)
+    }
+
+    pub(crate) fn with_limit(
+        tls: ServerTls,
+        endpoint: &'static str,
+        runtimes: Vec<Handle>,
+        unfinished_max: usize,
+    ) -> Self {
+        assert!(!runtimes.is_empty(), "handshakes need a runtime");
+        Self(Arc::new(Shared {
+            tls,
+            endpoint,
+            runtimes,
+            unfinished_max,
+            unfinished: Mutex::default(),
+        }))
+    }
+
+    /// Returns the established connection, or logs why there is none.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping it closes the connection.
+    pub(crate) async fn accept(
+        &self,
+        socket: Socket,
+        remote: Option<SocketAddr>,
+        allows_plain: bool,
+    ) -> Option<Stream> {
+        let (guard, evicted) = self.0.begin();
+        let handshake = self.0.handshake(guard.1, socket, remote, allows_plain);
+        let failed = |kind, text| Err(io::Error::new(kind, text).into());
+        let result = tokio::select! {
+            result = handshake => result,
+            () = tokio::time::sleep(HANDSHAKE_TIMEOUT) => failed(ErrorKind::TimedOut, "TLS handshake timeout"),
+            _ = evicted => failed(ErrorKind::Other, "too many unfinished TLS handshakes"),
+        };
+        result.map_err(|why| self.0.log(remote, &why)).ok()
+    }
+}
+
+impl Shared {
+    /// Counts a new handshake. The receiver is ready when it must make room for another.
+    fn begin(&self) -> (UnfinishedGuard<'_>, oneshot::Receiver<()>) {
+        let (sender, evicted) = oneshot::channel();
+        let mut unfinished = self.unfinished.lock();
+        if unfinished.handshakes.len() >= self.unfinished_max {
+            unfinished.handshakes.pop_first();
+        }
+        let number = unfinished.started;
+        unfinished.started += 1;
+        unfinished.handshakes.insert(number, sender);
+        (UnfinishedGuard(self, number), evicted)
+    }
+
+    async fn handshake(
+        &self,
+        number: usize,
+        socket: Socket,
+        remote: Option<SocketAddr>,
+        allows_plain: bool,
+    ) -> Result<Stream, Rejection> {
+        if socket.peek().await? != HANDSHAKE_RECORD && allows_plain {
+            return Ok(socket.into());
+        }
+        // The socket stays registered with this thread's runtime, which wakes the task on the other one.
+        let (tls, address) = (self.tls.clone(), remote.map(|remote| remote.ip()));
+        let handshake = async move {
+            let stream = tls.accept_from(ReadAhead::new(socket), address).await;
+            stream.map(Stream::tls)
+        };
+        // A set ends its task when it is dropped.
+        let mut task = JoinSet::new();
+        task.spawn_on(handshake, &self.runtimes[number % self.runtimes.len()]);
+        let joined = task.join_next().await.expect("the set has a task");
+        joined.map_err(io::Error::other)?
+    }
+
+    /// Logs a rejection. A client that just closes its connection, as port probes do, is no reason for a warning.
+    ///
+    /// Source: etcd v3.7.1 server/embed/config_logging.go `logTLSHandshakeFailureFunc`.
+    fn log(&self, remote: Option<SocketAddr>, rejection: &Rejection) {
+        let remote = remote.map_or_else(|| "@".to_owned(), |remote| remote.to_string());
+        let (error, endpoint) = (go_error_text(&rejection.error), self.endpoint);
+        if rejection.error.kind() == ErrorKind::UnexpectedEof {
+            return tracing::debug!(
+                "remote-addr" = remote,
+                error,
+                "rejected connection on {endpoint} endpoint"
+            );
+        }
+        let addresses: Vec<_> = (rejection.ip_addresses.iter().map(ToString::to_string)).collect();
+        let joined = |list: &[String]| (!list.is_empty()).then(|| list.join(","));
+        tracing::warn!(
+            "remote-addr" = remote,
+            "server-name" = rejection.server_name,
+            "ip-addresses" = joined(&addresses),
+            "dns-names" = joined(&rejection.dns_names),
+            error,
+            "rejected connection on {endpoint} endpoint"
+        );
+    }
+}

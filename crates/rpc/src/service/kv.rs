@@ -1,5 +1,4 @@
 //! The service `KV`.
-use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,19 +9,19 @@ use quorate_core::{
     ApplyResult, MemberStatus, OpCounts, Request, put_cost, response_limit, txn_cost,
 };
 use quorate_mvcc::{
-    Error, RangeStream, RangeStreamOptions, ReadLimit, Reader, is_read_only,
-    is_serializable as is_txn_serializable, may_read_much, validate,
+    Error, ReadLimit, Reader, is_read_only, is_serializable as is_txn_serializable, may_read_much,
+    validate,
 };
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, decode_ref, header};
 use super::credentials::Credentials;
 use super::read_metrics;
-use crate::blocking::{SMALL_READ, read_chunk_on_pool, read_on_pool, read_with_growing_budget};
+use crate::blocking::{SMALL_READ, read_on_pool, read_with_growing_budget};
 use crate::encode;
 use crate::memory_budget::{MemoryPermit, kib};
 use crate::message::Message;
-use crate::service_api::{RequestStream, ResponseSink, UnaryResponse};
+use crate::service_api::UnaryResponse;
 use crate::status::Status;
 
 /// Returns true if a range request can be answered without a quorum.
@@ -135,60 +134,6 @@ fn read_inline_or_on_pool<R: Send + Sync + 'static, M: Send + 'static>(
 fn recheck_auth<T>(context: &Context, identity: &Identity, value: T) -> Result<T, Status> {
     context.auth().recheck(identity)?;
     Ok(value)
-}
-
-/// Streams a range.
-pub(super) async fn range_stream(
-    context: Rc<Context>,
-    credentials: Credentials,
-    mut inbound: RequestStream,
-    outbound: ResponseSink,
-) -> Result<(), Status> {
-    let request: pb::RangeRequest = decode(inbound.only().await?)?;
-    validate::range_stream(&request)?;
-    if !request.serializable {
-        context.read_index().await?;
-    }
-    let identity = context.identity(&credentials).await?;
-    context.authorize(&identity, &Operation::Range(&request))?;
-    let options = RangeStreamOptions {
-        chunk_bytes: context.options.max_request_bytes,
-    };
-    let mut stream = context.reader().range_stream(&request, options)?;
-    // The first chunk has few keys, so it is read on this thread.
-    let mut chunk = read_next_chunk(&mut stream, &context.handles.view)?;
-    while let Some(message) = chunk {
-        outbound.send_now(message)?;
-        // A chunk is only read from the store when the client has room for it.
-        poll_fn(|cx| outbound.poll_ready(cx)).await;
-        if stream.has_ended() {
-            break;
-        }
-        let view = context.handles.view.clone();
-        (stream, chunk) = read_chunk_on_pool(options.chunk_bytes.saturating_mul(2), move || {
-            let piece = read_next_chunk(&mut stream, &view);
-            (stream, piece)
-        })
-        .await?;
-    }
-    Ok(context.auth().recheck(&identity)?)
-}
-
-/// Reads and encodes the next chunk of a streamed range.
-fn read_next_chunk(
-    stream: &mut RangeStream,
-    view: &MemberStatus,
-) -> Result<Option<Message>, Error> {
-    let Some(chunk) = stream.next_chunk()? else {
-        return Ok(None);
-    };
-    let header = chunk.end.map(|end| header(view, end.revision));
-    let last = chunk
-        .end
-        .as_ref()
-        .zip(header.as_ref())
-        .map(|(end, header)| (header, end.more, end.count));
-    Ok(Some(encode::range_chunk(last, &chunk.kvs)))
 }
 
 /// Rejects a request that exceeds the quota, after raising the `NOSPACE` alarm.

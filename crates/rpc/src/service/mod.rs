@@ -13,6 +13,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod queue_caller;
+mod range_stream;
 mod read_metrics;
 mod reflection;
 mod snapshot;
@@ -228,7 +229,7 @@ async fn serve_stream(
     outbound: ResponseSink,
 ) -> Result<(), Status> {
     match method {
-        Method::KvRangeStream => kv::range_stream(context, credentials, inbound, outbound).await,
+        Method::KvRangeStream => range_stream::serve(context, credentials, inbound, outbound).await,
         Method::WatchWatch => watch::serve(context, credentials, inbound, outbound).await,
         Method::LeaseKeepAlive => lease::keep_alive(context, credentials, inbound, outbound).await,
         Method::MaintenanceSnapshot => {

@@ -20,6 +20,7 @@ use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};
 use crate::gzip;
+use crate::http2::ConnectionState;
 use crate::service_api::{HttpRequest, HttpResponse, Service};
 use crate::thread_state::ThreadState;
 
@@ -62,6 +63,9 @@ pub(crate) async fn serve_client<S, T>(
 {
     let io = SharedIo::new(io);
     let client = ClientConnection::new(&io, client, &thread);
+    let (state, too_slow) =
+        ConnectionState::for_http1(client.unsent().clone(), thread.now_ms.get());
+    thread.register(&state);
     let websocket = Cell::new(None);
     let answer = async |request: hyper::Request<Incoming>| {
         let mut response = http.respond(request.map(RequestBody::new), &client).await;
@@ -82,7 +86,7 @@ pub(crate) async fn serve_client<S, T>(
     };
     tokio::select! {
         () = served => {}
-        () = client.too_slow(thread.options.stall_ms) => {}
+        () = too_slow => {}
     }
 }
 

@@ -175,13 +175,6 @@ impl CallBody {
         while self.text.len() < PART_BYTES {
             if self.current.is_none() {
                 self.current = self.responses.take();
-                if self
-                    .current
-                    .as_ref()
-                    .is_some_and(|source| source.remaining() > PART_BYTES)
-                {
-                    self.client.begin_long_response();
-                }
             }
             let Some(source) = &mut self.current else {
                 if let Some(status) = self.error.take() {

@@ -4,21 +4,12 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::Notify;
 
 use crate::connection_info::ConnectionInfo;
-use crate::memory_budget::{is_memory_low, slow_reader_limit};
 use crate::send_buffer::ByteBudget;
 use crate::thread_state::ThreadState;
-
-/// Interval at which the progress of a slow reader is checked.
-const INSPECT_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Minimum speed of a client that reads large responses, while others wait for memory.
-const PACE_BYTES_PER_S: u64 = 1024 * 1024;
 
 /// Connection that the HTTP library and a running call share, so that the call notices when the client closes it.
 #[derive(Debug)]
@@ -138,7 +129,6 @@ pub(crate) struct ClientConnection {
     info: Rc<ConnectionInfo>,
     /// Response bytes that the client has not read.
     unsent: Rc<ByteBudget>,
-    long_response: Rc<Notify>,
 }
 
 impl ClientConnection {
@@ -150,7 +140,6 @@ impl ClientConnection {
             io: Some(io.0.clone()),
             info,
             unsent: thread.new_connection_budget(),
-            long_response: Rc::default(),
         }
     }
 
@@ -160,7 +149,6 @@ impl ClientConnection {
             io: None,
             info,
             unsent,
-            long_response: Rc::default(),
         }
     }
 
@@ -185,56 +173,6 @@ impl ClientConnection {
     /// Source: Go 1.26 net/http/server.go `backgroundRead`, which then cancels the request.
     pub(super) fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.io.as_ref().map_or(Poll::Pending, |io| io.poll_end(cx))
-    }
-
-    /// Starts to watch how fast the client reads.
-    pub(super) fn begin_long_response(&self) {
-        self.long_response.notify_one();
-    }
-
-    /// Waits until the client reads its responses so slowly that the connection must be closed to free memory.
-    pub(crate) async fn too_slow(&self, stall_ms: u64) {
-        loop {
-            self.long_response.notified().await;
-            let mut pace = Pace::new(self.unsent.sent());
-            while self.unsent.bytes() > 0 {
-                tokio::time::sleep(INSPECT_INTERVAL).await;
-                let slow = pace.slow_for(self.unsent.sent(), Instant::now());
-                let is_stalled = is_memory_low() && slow >= Duration::from_millis(stall_ms);
-                if is_stalled || slow_reader_limit().is_some_and(|max| slow >= max) {
-                    return;
-                }
-            }
-        }
-    }
-}
-
-/// Measures for how long a client has read too slowly.
-struct Pace {
-    since: Instant,
-    /// Bytes sent until then.
-    sent: u64,
-}
-
-impl Pace {
-    fn new(sent: u64) -> Self {
-        Self {
-            since: Instant::now(),
-            sent,
-        }
-    }
-
-    /// Returns for how long fewer than [`PACE_BYTES_PER_S`] were sent.
-    fn slow_for(&mut self, sent: u64, now: Instant) -> Duration {
-        let elapsed = now.saturating_duration_since(self.since);
-        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        let expected = elapsed_ms.saturating_mul(PACE_BYTES_PER_S) / 1_000;
-        if sent.wrapping_sub(self.sent) <= expected {
-            return elapsed;
-        }
-        self.since = now;
-        self.sent = sent;
-        Duration::ZERO
     }
 }
 
@@ -261,18 +199,5 @@ mod tests {
         assert_eq!(&read, b"abc");
         client.shutdown().await.unwrap();
         poll_fn(|cx| end.poll_end(cx)).await;
-    }
-
-    #[test]
-    fn pace_is_measured_since_the_client_was_last_fast_enough() {
-        let mut pace = Pace::new(0);
-        let start = pace.since;
-        let mut slow = |sent, s| {
-            let now = start + Duration::from_secs(s);
-            pace.slow_for(sent, now).as_secs()
-        };
-        assert_eq!(slow(PACE_BYTES_PER_S - 1, 1), 1);
-        assert_eq!(slow(3 * PACE_BYTES_PER_S, 2), 0);
-        assert_eq!(slow(4 * PACE_BYTES_PER_S, 3), 1);
     }
 }

@@ -1,6 +1,8 @@
-//! Control of a connection from outside its task.
+//! Control of a connection from outside its task. Of an HTTP/1.1 connection, only slow reading is watched.
 use std::cell::Cell;
 use std::rc::Rc;
+
+use tokio::sync::Notify;
 
 use super::shared::SharedConnection;
 use crate::options::Options;
@@ -16,7 +18,7 @@ pub(super) const CLOSE_MS: u64 = 5_000;
 /// Flags for a connection's task, and times at which its client was active.
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
-    connection: Rc<SharedConnection>,
+    task: Task,
     last_read_ms: Cell<u64>,
     ping_sent_ms: Cell<Option<u64>>,
     closing_since_ms: Cell<Option<u64>>,
@@ -38,14 +40,52 @@ pub(crate) struct ConnectionState {
     paced_ms: Cell<u64>,
 }
 
+/// Task that serves a connection.
+#[derive(Debug)]
+enum Task {
+    Http2(Rc<SharedConnection>),
+    Http1(Rc<Notify>),
+}
+
+impl Task {
+    fn wake(&self) {
+        match self {
+            Self::Http2(connection) => connection.wake(),
+            Self::Http1(changed) => changed.notify_one(),
+        }
+    }
+}
+
 impl ConnectionState {
     pub(super) fn new(
         connection: Rc<SharedConnection>,
         unsent: Rc<ByteBudget>,
         now_ms: u64,
     ) -> Self {
+        Self::with_task(Task::Http2(connection), unsent, now_ms)
+    }
+
+    /// Creates the state of an HTTP/1.1 connection, and a future that is ready when the connection must be closed.
+    pub(crate) fn for_http1(
+        unsent: Rc<ByteBudget>,
+        now_ms: u64,
+    ) -> (Rc<Self>, impl Future<Output = ()>) {
+        let changed = Rc::new(Notify::new());
+        let state = Rc::new(Self::with_task(
+            Task::Http1(changed.clone()),
+            unsent,
+            now_ms,
+        ));
+        (state.clone(), async move {
+            while !state.is_dead() {
+                changed.notified().await;
+            }
+        })
+    }
+
+    fn with_task(task: Task, unsent: Rc<ByteBudget>, now_ms: u64) -> Self {
         Self {
-            connection,
+            task,
             last_read_ms: Cell::new(now_ms),
             ping_sent_ms: Cell::new(None),
             closing_since_ms: Cell::new(None),
@@ -73,7 +113,7 @@ impl ConnectionState {
         if is_closing_late || (self.is_stalled(now_ms, options) && is_memory_short) {
             return self.close();
         }
-        if options.keepalive_interval_ms == 0 {
+        if options.keepalive_interval_ms == 0 || matches!(self.task, Task::Http1(_)) {
             return;
         }
         let last_read_ms = self.last_read_ms.get();
@@ -87,7 +127,7 @@ impl ConnectionState {
             None if now_ms >= last_read_ms.saturating_add(options.keepalive_interval_ms) => {
                 self.ping_sent_ms.set(Some(now_ms));
                 self.wants_ping.set(true);
-                self.connection.wake();
+                self.task.wake();
             }
             None => {}
         }
@@ -115,7 +155,7 @@ impl ConnectionState {
     /// Closes the connection at once.
     pub(crate) fn close(&self) {
         self.is_dead.set(true);
-        self.connection.wake();
+        self.task.wake();
     }
 
     /// Restarts all timeouts of the client. After a pause of this process, its frames may have arrived and not been read.
@@ -144,13 +184,13 @@ impl ConnectionState {
     /// Requests a graceful shutdown of the connection.
     pub(crate) fn drain(&self) {
         self.wants_drain.set(true);
-        self.connection.wake();
+        self.task.wake();
     }
 
     /// Requests the write of deferred PING acks.
     pub(crate) fn flush(&self) {
         self.wants_flush.set(true);
-        self.connection.wake();
+        self.task.wake();
     }
 
     pub(super) fn is_dead(&self) -> bool {
@@ -194,9 +234,27 @@ impl ConnectionState {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use quorate_http2::{Config, Connection};
 
     use super::*;
+
+    #[test]
+    fn http1_client_is_closed_if_it_stalls_while_memory_is_short_but_never_for_silence() {
+        let (options, unsent) = (Options::default(), ByteBudget::new(None));
+        let (state, closed) = ConnectionState::for_http1(unsent.clone(), 0);
+        let mut closed = std::pin::pin!(closed);
+        let mut is_closed_at = |now_ms, is_memory_short| {
+            state.inspect(now_ms, &options, is_memory_short);
+            closed.as_mut().now_or_never().is_some()
+        };
+        let late_ms = 3 * options.keepalive_interval_ms;
+        assert!(!is_closed_at(late_ms / 2, true) && !is_closed_at(late_ms, true));
+        let _unread = unsent.hold(1);
+        assert!(!is_closed_at(late_ms + options.stall_ms - 1, true));
+        assert!(!is_closed_at(late_ms + options.stall_ms, false));
+        assert!(is_closed_at(late_ms + options.stall_ms, true));
+    }
 
     #[test]
     fn a_pause_of_this_process_takes_no_time_from_a_client_to_answer_a_ping() {

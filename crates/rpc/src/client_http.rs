@@ -3,7 +3,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use hyper::header::{HOST, HeaderValue, ORIGIN};
-use hyper::{HeaderMap, Response};
+use hyper::{HeaderMap, Response, StatusCode};
 use quorate_auth::AuthReader;
 use tokio::sync::watch;
 
@@ -128,7 +128,7 @@ impl<S: Service> ClientHttp<S> {
         } else if let Some(redirection) = self.redirect(&request) {
             http1::respond(redirection, false)
         } else if is_gateway && gateway::is_websocket(&head.headers) {
-            return gateway::accept_websocket(&request.path, &head);
+            gateway::accept_websocket(&request.path, &head)
         } else if is_gateway {
             self.gateway
                 .respond(
@@ -142,7 +142,9 @@ impl<S: Service> ClientHttp<S> {
             let may_compress = http1::may_compress(&head);
             http1::respond(self.service.http(request).await, may_compress)
         };
-        self.allow_origin(&head.headers, response.headers_mut());
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            self.allow_origin(&head.headers, response.headers_mut());
+        }
         response
     }
 

@@ -11,15 +11,20 @@ use super::call_record::CallRecord;
 use super::client::ClientConnection;
 use super::json_writer::{JsonWriter, Malformed};
 use super::response::status_json;
-use crate::memory_budget::with_connection_usage;
+use crate::memory_budget::{is_memory_low, with_connection_usage};
 use crate::message_reader::PREFIX_BYTES;
 use crate::method::MethodKind;
-use crate::send_buffer::SendBuf;
+use crate::send_buffer::{BudgetPermit, SendBuf};
 use crate::service_api::LocalBoxFuture;
 use crate::status::Status;
 
 /// Size from which on a part of a response is sent, in bytes.
 const PART_BYTES: usize = 64 * 1024;
+
+/// Size from which on a line of a stream is sent in several parts, in bytes. It has room for the largest default value.
+///
+/// etcd sends each line as one chunk of HTTP/1.1, and some clients take each chunk for a response.
+const LINE_BYTES: usize = 4 * 1024 * 1024;
 
 /// Call that a service handles.
 pub(super) struct RunningCall {
@@ -79,6 +84,10 @@ pub(crate) struct CallBody {
     /// Error that follows the responses.
     error: Option<Status>,
     text: String,
+    /// True if `text` must be sent before more is added.
+    is_part_complete: bool,
+    /// Counts the last part until the next one is requested.
+    last_part: BudgetPermit,
 }
 
 impl Drop for CallBody {
@@ -95,6 +104,7 @@ impl CallBody {
         client: ClientConnection,
     ) -> Self {
         Self {
+            last_part: client.unsent().hold(0),
             client,
             is_stream: call.record.method().kind() != MethodKind::Unary,
             call: Some(call),
@@ -104,6 +114,7 @@ impl CallBody {
             writer: None,
             error: None,
             text: String::new(),
+            is_part_complete: false,
         }
     }
 
@@ -144,16 +155,17 @@ impl CallBody {
         Ok(is_finished.then(|| std::mem::take(&mut self.text)))
     }
 
-    /// Returns the next part of the text.
+    /// Returns the next part of the text. That of a stream has at most one line.
     pub(super) fn poll_text(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<String, BodyError>>> {
+        self.last_part.resize(0);
         loop {
             if self.write().is_err() {
                 return Poll::Ready(Some(Err(BodyError)));
             }
-            let Some(call) = self.call.as_mut().filter(|_| self.text.len() < PART_BYTES) else {
+            let Some(call) = self.call.as_mut().filter(|_| !self.is_part_complete) else {
                 break;
             };
             match call.poll(cx) {
@@ -166,13 +178,15 @@ impl CallBody {
                 Poll::Pending => break,
             }
         }
+        self.is_part_complete = false;
         let text = std::mem::take(&mut self.text);
+        self.last_part.resize(text.len());
         Poll::Ready((!text.is_empty()).then_some(Ok(text)))
     }
 
-    /// Converts responses until there are none, or until `text` is long enough to be sent.
+    /// Converts responses until there are none, or until `text` must be sent.
     fn write(&mut self) -> Result<(), Malformed> {
-        while self.text.len() < PART_BYTES {
+        while !self.is_part_complete {
             if self.current.is_none() {
                 self.current = self.responses.take();
             }
@@ -195,14 +209,23 @@ impl CallBody {
                 }
                 self.writer = Some(JsonWriter::new(self.output, len, &mut self.text));
             }
+            // A long line is a copy for this client alone, so it is only made while there is enough memory.
+            let is_whole_line =
+                self.is_stream && !self.client.unsent().is_paused() && !is_memory_low();
+            let max_bytes = if is_whole_line {
+                LINE_BYTES
+            } else {
+                PART_BYTES
+            };
             if let Some(writer) = &mut self.writer
-                && writer.write(source, &mut self.text, PART_BYTES)?
+                && writer.write(source, &mut self.text, max_bytes)?
             {
                 self.writer = None;
                 if self.is_stream {
                     self.text.push_str("}\n");
                 }
             }
+            self.is_part_complete = self.is_stream || self.text.len() >= PART_BYTES;
         }
         Ok(())
     }

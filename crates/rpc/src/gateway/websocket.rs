@@ -164,20 +164,32 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
     /// Sends each line of a body as a text message, as fast as the client reads them.
     async fn write(&self, mut body: HttpBody) -> Result<(), BodyError> {
         let mut line = Line::default();
-        while let Some(part) = body.frame().await {
-            let text = part?.into_data().map_err(|_| BodyError)?;
-            let chunks = text.chunks(FRAME_BYTES);
+        while let Some(part) = self.next_part(&mut body).await? {
+            let chunks = part.chunks(FRAME_BYTES);
             for piece in chunks.flat_map(|chunk| chunk.split_inclusive(|byte| *byte == b'\n')) {
                 if let Some(frame) = line.push(piece) {
                     self.send(Message::Frame(frame)).await?;
                 }
             }
-            self.flush().await?;
         }
         if let Some(frame) = line.push(b"\n") {
             self.send(Message::Frame(frame)).await?;
         }
         self.flush().await
+    }
+
+    /// Returns the next part of a body. Frames are written before it waits.
+    async fn next_part(&self, body: &mut HttpBody) -> Result<Option<Bytes>, BodyError> {
+        let frame = match poll_fn(|cx| Poll::Ready(Pin::new(&mut *body).poll_frame(cx))).await {
+            Poll::Ready(frame) => frame,
+            Poll::Pending => {
+                self.flush().await?;
+                body.frame().await
+            }
+        };
+        frame
+            .map(|frame| frame?.into_data().map_err(|_| BodyError))
+            .transpose()
     }
 
     async fn send(&self, message: Message) -> Result<(), BodyError> {

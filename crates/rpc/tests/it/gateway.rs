@@ -8,7 +8,7 @@ use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use quorate_rpc::{HttpOptions, Options};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{TestServer, run, wait_until};
@@ -211,6 +211,30 @@ fn watch_accepts_requests_while_it_sends_events_and_ends_with_its_client() {
         wait_for_watchers(member.addr, "2").await;
         drop(socket);
         wait_for_watchers(member.addr, "0").await;
+    });
+}
+
+#[test]
+fn each_response_of_a_stream_is_one_chunk() {
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        client.put("a", &"v".repeat(1 << 20)).await.unwrap();
+        let watches = r#"{"create_request":{"key":"YQ==","start_revision":1}}{"create_request":{"key":"Yg=="}}"#;
+        let mut socket = BufReader::new(TcpStream::connect(member.addr).await.unwrap());
+        let length = watches.len();
+        let request = format!(
+            "POST /v3/watch HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n{watches}"
+        );
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut lines = socket.lines();
+        let mut next_line = async || lines.next_line().await.unwrap().unwrap();
+        while !next_line().await.is_empty() {}
+        for _ in 0..3 {
+            let chunk_bytes = usize::from_str_radix(&next_line().await, 16).unwrap();
+            assert_eq!(next_line().await.len() + 1, chunk_bytes);
+            assert_eq!(next_line().await, "");
+        }
     });
 }
 

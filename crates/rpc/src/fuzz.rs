@@ -2,6 +2,10 @@
 //!
 //! A target generates input from the seed, feeds it to a decoder, and checks invariants that hold for any input. It
 //! panics on a violation, which the same seed reproduces.
+mod websocket;
+
+pub use websocket::websocket;
+
 use std::io::IoSlice;
 
 use bytes::{Bytes, BytesMut};
@@ -17,7 +21,7 @@ use crate::net::{Protocol, detect_protocol};
 /// Fuzz target. Panics if the input generated from the seed violates an invariant.
 pub type Target = fn(u64);
 
-/// All targets by name.
+/// All targets by name, but for [`websocket()`], which is much slower.
 pub const TARGETS: &[(&str, Target)] = &[
     ("rpc_messages", messages),
     ("rpc_frames", frames),

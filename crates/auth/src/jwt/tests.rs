@@ -244,6 +244,22 @@ fn cached_token_ends_with_its_time_and_with_its_key() {
     }
 }
 
+proptest::proptest! {
+    #[test]
+    fn cache_never_changes_a_result(
+        times in proptest::array::uniform2("null|0|-?[0-9](\\.5|e300)?"),
+        uses_ms in proptest::array::uniform8(0..10_000_u64),
+    ) {
+        let [nbf, exp] = times;
+        let token = token(HEADER, &format!(r#"{{"username":"a","revision":1,"nbf":{nbf},"exp":{exp}}}"#));
+        let accepted = AcceptedKeys::default();
+        accepted.replace(secret("HS256"), 0);
+        for now_ms in uses_ms {
+            assert_eq!(accepted.verify(&token, now_ms).ok(), secret("HS256").verify(&token, now_ms).ok());
+        }
+    }
+}
+
 #[test]
 fn debug_output_hides_keys() {
     let shown = format!("{:?}", secret("HS256"));

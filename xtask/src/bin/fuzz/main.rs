@@ -7,6 +7,7 @@
     reason = "a tool for the terminal"
 )]
 
+mod jwt;
 mod proto;
 mod stored;
 
@@ -51,6 +52,10 @@ fn targets() -> Vec<Target> {
         target("mvcc_restore", stored::mvcc, 2_000),
         target("lease_restore", stored::lease, 2_000),
         target("auth_restore", stored::auth, 2_000),
+        target("auth_jwt_tokens", jwt::tokens, 5_000),
+        target("auth_jwt_keys", jwt::keys, 1_000),
+        target("rpc_websocket", quorate_rpc::fuzz::websocket, 5_000),
+        target("tls_files", quorate_tls::fuzz::files, 2_000),
         target("proto_decode", proto::decode, 100_000),
     ];
     targets.extend(

@@ -1,1 +1,39 @@
 //! CPU and heap profiles of this process in the format of pprof.
+//!
+//! | profile | source of the stacks |
+//! |---|---|
+//! | [`cpu_profile`] | a timer on the CPU clock of each thread sends `SIGPROF`; the handler copies the stack |
+//! | [`heap_profile`] | [`SamplingAllocator`] records about one allocation in 512 KiB |
+//! | [`thread_profile`] | none: it counts the threads by name |
+//!
+//! The signal handler takes no lock, allocates nothing and reads no memory of the interrupted code: the kernel makes the
+//! copy. The thread that records the profile unwinds the copies with the `.eh_frame` tables, which every Rust and C
+//! program on Linux has. So frame pointers are not needed, and a wrong table can only shorten a stack.
+//!
+//! ```
+//! use quorate_profile::{SamplingAllocator, enable_heap_sampling, heap_profile};
+//!
+//! #[global_allocator]
+//! static ALLOCATOR: SamplingAllocator<std::alloc::System> = SamplingAllocator(std::alloc::System);
+//!
+//! enable_heap_sampling();
+//! let _held = std::hint::black_box(vec![1_u8; 32 << 20]);
+//! assert!(heap_profile().to_text().contains("33554432"));
+//! ```
+
+mod allocator;
+mod cpu;
+mod heap;
+mod modules;
+mod pprof;
+mod profile;
+mod signal;
+mod symbols;
+mod threads;
+mod unwind;
+
+pub use allocator::SamplingAllocator;
+pub use cpu::cpu_profile;
+pub use heap::{enable_heap_sampling, heap_profile};
+pub use profile::Profile;
+pub use threads::thread_profile;

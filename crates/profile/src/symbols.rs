@@ -1,0 +1,180 @@
+//! Names, files and lines of addresses, from the files of the loaded modules.
+use std::collections::BTreeMap;
+
+use crate::profile::{Kind, Profile, Stack};
+
+/// Function at an address. An address has several if functions are inlined.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Frame {
+    /// Name for people.
+    pub(crate) name: String,
+    /// Name in the program's file.
+    pub(crate) symbol: String,
+    /// Source file; empty if the program has no line tables.
+    pub(crate) file: String,
+    pub(crate) line: u32,
+}
+
+impl Frame {
+    fn named(name: String) -> Self {
+        Self {
+            name,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true for functions between a program's request for memory and the sampling.
+    fn is_allocator(&self) -> bool {
+        const PREFIXES: [&str; 7] = [
+            "backtrace::",
+            "quorate_profile::",
+            "profile::",
+            "alloc::alloc::",
+            "alloc::raw_vec::",
+            "__rust",
+            "_Unwind_",
+        ];
+        let name = self.name.trim_start_matches('<');
+        PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || name.contains("::__rust_")
+    }
+}
+
+/// Frames of all addresses of a profile.
+pub(crate) struct Symbols {
+    /// **Invariant:** each address has at least one frame; the innermost is first.
+    frames: BTreeMap<u64, Vec<Frame>>,
+    /// Frame for each thread with samples that have no stack.
+    placeholders: BTreeMap<Option<String>, [Frame; 1]>,
+    hides_allocator: bool,
+}
+
+impl Symbols {
+    pub(crate) fn resolve(profile: &Profile) -> Self {
+        let (mut frames, mut placeholders) = (BTreeMap::new(), BTreeMap::new());
+        for stack in profile.samples.keys() {
+            for &address in &stack.addresses {
+                frames.entry(address).or_insert_with(|| resolve(address));
+            }
+            if stack.addresses.is_empty() {
+                let name = stack.thread.as_deref().unwrap_or("[no stack]");
+                placeholders.insert(stack.thread.clone(), [Frame::named(name.to_owned())]);
+            }
+        }
+        // The parsed tables are larger than the heap of a small member.
+        backtrace::clear_symbol_cache();
+        Self {
+            frames,
+            placeholders,
+            hides_allocator: matches!(profile.kind, Kind::Heap | Kind::Allocations),
+        }
+    }
+
+    /// Returns the addresses of a stack with their frames, innermost first. A stack of a heap profile begins with the
+    /// caller of the allocator. An empty stack gets one frame at the address 0.
+    pub(crate) fn locations<'a>(
+        &'a self,
+        stack: &'a Stack,
+    ) -> impl Iterator<Item = (u64, &'a [Frame])> {
+        let mut is_hiding = self.hides_allocator;
+        let located = stack.addresses.iter().filter_map(move |address| {
+            let frames = self.frames.get(address)?;
+            // Functions of the standard library may be inlined into those of the allocator.
+            let hidden = match is_hiding {
+                true => frames
+                    .iter()
+                    .rposition(Frame::is_allocator)
+                    .map_or(0, |at| at + 1),
+                false => 0,
+            };
+            is_hiding = hidden == frames.len();
+            (!is_hiding).then(|| (*address, &frames[hidden..]))
+        });
+        let placeholder = self.placeholders.get(&stack.thread);
+        let placeholder = placeholder.filter(|_| stack.addresses.is_empty());
+        located.chain(placeholder.map(|frames| (0, &frames[..])))
+    }
+}
+
+fn resolve(address: u64) -> Vec<Frame> {
+    let mut frames = Vec::new();
+    // The library expects a return address, and subtracts 1 from it.
+    let after = usize::try_from(address).unwrap_or(0).wrapping_add(1);
+    backtrace::resolve(std::ptr::without_provenance_mut(after), |found| {
+        let Some(name) = found.name() else {
+            return;
+        };
+        let file = found.filename().map(|file| file.to_string_lossy());
+        let file = file.unwrap_or_default().into_owned();
+        frames.push(Frame {
+            name: qualify(format!("{name:#}"), &file),
+            symbol: String::from_utf8_lossy(name.as_bytes()).into_owned(),
+            file,
+            line: found.lineno().unwrap_or(0),
+        });
+    });
+    if frames.is_empty() {
+        frames.push(Frame::named(format!("{address:#x}")));
+    }
+    frames
+}
+
+/// Adds the module to the name of a Rust function that has none. Line tables have only names like `poll<T>`, and tools
+/// would sum all functions with the same name.
+fn qualify(name: String, file: &str) -> String {
+    let bare = name.split('<').next().unwrap_or("");
+    let path = file
+        .strip_suffix(".rs")
+        .and_then(|file| file.rsplit_once("/src/"));
+    let Some((package, module)) = path.filter(|_| !bare.is_empty() && !bare.contains("::")) else {
+        return name;
+    };
+    // The directory of a package from a registry ends with its version.
+    let package = package.rsplit('/').next().unwrap_or("").split('-');
+    let words = package.take_while(|word| !word.contains('.'));
+    let package = words.collect::<Vec<_>>().join("_");
+    let modules = module
+        .split('/')
+        .filter(|part| !matches!(*part, "mod" | "lib" | "main"));
+    let parts: Vec<&str> = [package.as_str()]
+        .into_iter()
+        .chain(modules)
+        .chain([bare])
+        .collect();
+    parts.join("::")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_from_line_tables_get_module_of_their_file() {
+        for (name, file, expected) in [
+            (
+                "range",
+                "/a/crates/rpc/src/service/kv.rs",
+                "rpc::service::kv::range",
+            ),
+            (
+                "push<u8, a::B>",
+                "/rustc/1/library/alloc/src/vec/mod.rs",
+                "alloc::vec::push",
+            ),
+            (
+                "{closure#0}",
+                "/a/src/b/hyper-util-0.1.2/src/lib.rs",
+                "hyper_util::{closure#0}",
+            ),
+            (
+                "std::rt::start",
+                "/rustc/1/library/std/src/rt.rs",
+                "std::rt::start",
+            ),
+            ("<A as B>::f", "/a/src/b.rs", "<A as B>::f"),
+            ("mi_free", "/mimalloc/src/free.c", "mi_free"),
+            ("memcpy", "", "memcpy"),
+        ] {
+            assert_eq!(qualify(name.to_owned(), file), expected);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Options of the exporter.
+use std::collections::BTreeMap;
+
+use crate::otlp::{KeyValue, Resource, Value};
+
+/// Options of the exporter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Options {
+    /// Address of the collector: `host:port`, `dns:///host:port`, `http://host:port`, `unix:path` or `unix:///path`.
+    pub address: String,
+    /// Attribute `service.name` of all spans.
+    pub service_name: String,
+    /// Attribute `service.instance.id` of all spans; left out if it is empty.
+    pub instance_id: String,
+    /// Further attributes of all spans, as in `OTEL_RESOURCE_ATTRIBUTES`: `key=value,...` with percent-encoded values.
+    pub resource_attributes: String,
+    /// Number of traced requests among a million that come without a trace context.
+    pub samples_per_million: u32,
+}
+
+impl Options {
+    /// Returns options with which only requests are traced whose caller traces them.
+    pub fn new(address: &str, service_name: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            service_name: service_name.to_owned(),
+            instance_id: String::new(),
+            resource_attributes: String::new(),
+            samples_per_million: 0,
+        }
+    }
+
+    /// Returns the attributes of all spans, ordered by key.
+    ///
+    /// Source: etcd v3.7.1 server/embed/config_tracing.go `newTracingExporter`.
+    pub(crate) fn resource(&self) -> Resource {
+        let pairs = self
+            .resource_attributes
+            .split(',')
+            .filter_map(|pair| pair.split_once('='));
+        let mut attributes: BTreeMap<&str, String> = pairs
+            .map(|(key, value)| (key.trim(), percent_decode(value.trim())))
+            .collect();
+        attributes.remove("");
+        attributes.insert("service.name", self.service_name.clone());
+        if !self.instance_id.is_empty() {
+            attributes.insert("service.instance.id", self.instance_id.clone());
+        }
+        let attribute = |(key, value)| KeyValue::new(key, Value::Text(value));
+        Resource {
+            attributes: attributes.into_iter().map(attribute).collect(),
+        }
+    }
+}
+
+/// Replaces each `%XX` by its byte. Invalid escapes are kept.
+pub(crate) fn percent_decode(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next().unwrap_or("").as_bytes().to_vec();
+    for part in parts {
+        let digits = part.get(..2).filter(|digits| !digits.starts_with('+'));
+        let (byte, rest) = match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => (byte, &part[2..]),
+            None => (b'%', part),
+        };
+        bytes.push(byte);
+        bytes.extend(rest.as_bytes());
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_name_wins_over_further_attributes() {
+        let mut options = Options::new("", "etcd");
+        options.resource_attributes = "zone = a%20b%,service.name=x,broken,=1,p=%+1%ä".to_owned();
+        let expected = [("p", "%+1%ä"), ("service.name", "etcd"), ("zone", "a b%")];
+        let expected = expected.map(|(key, text)| KeyValue::new(key, Value::Text(text.to_owned())));
+        assert_eq!(options.resource().attributes, expected);
+    }
+}

@@ -15,10 +15,13 @@
 //! assert!(logger.flush());
 //! ```
 
+mod backups;
 mod caller;
 mod credentials;
 mod encode;
+mod journal;
 mod level;
+mod local_time;
 mod logger;
 mod options;
 mod panics;
@@ -29,8 +32,9 @@ mod sampler;
 mod subscriber;
 
 pub use credentials::{HIDDEN, without_credentials};
+pub use journal::JOURNAL_SOCKET;
 pub use level::Level;
 pub use logger::{Logger, QUEUE_BYTES_MAX, QUEUE_LINES_MAX};
-pub use options::{Format, Options, Output};
+pub use options::{Format, Options, Output, OutputOptions};
 pub use record::Record;
 pub use rotation::Rotation;

@@ -12,7 +12,8 @@ use quorate_disk::explain;
 
 use crate::caller::Caller;
 use crate::encode::{self, Fields, Head};
-use crate::options::{Format, Options, Output};
+use crate::journal::Journal;
+use crate::options::{Format, Options, Output, OutputOptions};
 use crate::rotation::RotatingFile;
 use crate::sampler::Sampler;
 use crate::subscriber::Subscriber;
@@ -64,11 +65,23 @@ impl Logger {
     ///
     /// Returns an error if a file cannot be opened, or if the thread cannot be started.
     pub fn start(options: &Options) -> io::Result<Logger> {
-        let sinks = options
+        Logger::start_with(options, &OutputOptions::default())
+    }
+
+    /// Opens the outputs with further options, and starts the writer.
+    ///
+    /// # Errors
+    ///
+    /// As [`Logger::start`], and if no journal listens on the given socket.
+    pub fn start_with(options: &Options, further: &OutputOptions) -> io::Result<Logger> {
+        let mut sinks = options
             .outputs
             .iter()
-            .map(|output| open(output).map_err(|error| sink_error(output, error)))
+            .map(|output| open(output, further).map_err(|error| sink_error(output, error)))
             .collect::<io::Result<Vec<Sink>>>()?;
+        if let Some(socket) = &further.journal {
+            sinks = vec![Box::new(Journal::open(socket, sinks)?)];
+        }
         Logger::with_sinks(options.level, options.format, sinks)
     }
 
@@ -188,11 +201,11 @@ impl Logger {
     }
 }
 
-fn open(output: &Output) -> io::Result<Sink> {
+fn open(output: &Output, further: &OutputOptions) -> io::Result<Sink> {
     Ok(match output {
         Output::Stderr => Box::new(io::stderr()),
         Output::Stdout => Box::new(io::stdout()),
-        Output::Rotating(path, rotation) => Box::new(RotatingFile::open(path, rotation)?),
+        Output::Rotating(path, rotation) => Box::new(RotatingFile::open(path, rotation, further)?),
         Output::File(path) => Box::new(OpenOptions::new().append(true).create(true).open(path)?),
     })
 }

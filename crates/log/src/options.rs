@@ -26,6 +26,18 @@ impl Default for Options {
     }
 }
 
+/// Further options of the outputs, for [`Logger::start_with`](crate::Logger::start_with).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutputOptions {
+    /// Socket of the journal of systemd. With one, [`Options::outputs`] get only the lines that it does not take.
+    pub journal: Option<PathBuf>,
+    /// True if rotated files are compressed with gzip.
+    pub compresses_backups: bool,
+    /// True if the names of rotated files have the local time, and not UTC.
+    pub uses_local_time: bool,
+}
+
 /// Format of the lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {

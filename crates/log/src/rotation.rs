@@ -4,19 +4,17 @@
 //! file contains the time: `etcd.log` becomes `etcd-2026-01-02T15-04-05.123.log`. Only the owner can read a new file,
 //! unless the previous file was readable for others.
 
-use std::ffi::OsString;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::mpsc::SyncSender;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_disk::{Disk, RealDisk};
-use quorate_go_std::time::push_rfc3339_micros;
 
-const MICROS_PER_DAY: u64 = 86_400_000_000;
-/// Length of the time in a file name: `2026-01-02T15-04-05.123`.
-const TIME_BYTES: usize = 23;
+use crate::backups::Backups;
+use crate::options::OutputOptions;
 
 /// Mode of a new file, and mode of new directories above it.
 const FILE_MODE: u32 = 0o600;
@@ -35,120 +33,75 @@ pub struct Rotation {
 
 /// The current log file.
 pub(crate) struct RotatingFile {
-    path: PathBuf,
-    rotation: Rotation,
+    backups: Backups,
+    /// Wakes the thread that compresses rotated files; `None` if they are not compressed.
+    compressor: Option<SyncSender<()>>,
     file: File,
     len: u64,
     /// True if the file can be rotated. A pipe or a terminal cannot.
     is_regular_file: bool,
-    now_micros: fn() -> u64,
 }
 
 impl RotatingFile {
     /// Opens the file for appending. Creates the file and the directories above it if they are missing.
-    pub(crate) fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
-        Self::with_clock(path, rotation, unix_micros)
+    pub(crate) fn open(
+        path: &Path,
+        rotation: &Rotation,
+        options: &OutputOptions,
+    ) -> io::Result<Self> {
+        let mut file = Self::with_clock(path, rotation, unix_micros)?;
+        file.backups.uses_local_time = options.uses_local_time;
+        if options.compresses_backups && file.is_regular_file {
+            file.compressor = Some(file.backups.clone().start_compressor()?);
+        }
+        Ok(file)
     }
 
     fn with_clock(path: &Path, rotation: &Rotation, now_micros: fn() -> u64) -> io::Result<Self> {
         let file = open_for_append(path)?;
         let metadata = file.metadata()?;
         Ok(Self {
-            path: path.to_owned(),
-            rotation: rotation.clone(),
+            backups: Backups {
+                path: path.to_owned(),
+                rotation: rotation.clone(),
+                uses_local_time: false,
+                now_micros,
+            },
+            compressor: None,
             len: metadata.len(),
             is_regular_file: metadata.is_file(),
             file,
-            now_micros,
         })
     }
 
     /// Renames the file and starts a new one with the same owner and mode.
     fn rotate(&mut self) -> io::Result<()> {
-        let new_name = self.backup_name(&time_text((self.now_micros)()));
-        match RealDisk.rename(&self.path, &self.directory().join(new_name)) {
+        match RealDisk.rename(&self.backups.path, &self.backups.next_path()) {
             // Another program has removed or renamed the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
-        let file = open_for_append(&self.path)?;
+        let file = open_for_append(&self.backups.path)?;
         let old_metadata = self.file.metadata()?;
         // Only root can change the owner of a file. A new file with another owner is better than none.
         let _ = fchown(&file, Some(old_metadata.uid()), Some(old_metadata.gid()));
         let _ = file.set_permissions(old_metadata.permissions());
         (self.file, self.len) = (file, 0);
-        // Old files that cannot be removed are no reason to lose lines.
-        let _ = self.prune();
-        Ok(())
-    }
-
-    fn prune(&self) -> io::Result<()> {
-        let mut backups: Vec<(String, OsString)> = RealDisk
-            .read_dir(&self.directory())?
-            .into_iter()
-            .filter_map(|name| Some((self.backup_time(name.to_str()?)?, name)))
-            .collect();
-        // The newest files come first.
-        backups.sort_unstable_by(|a, b| b.cmp(a));
-        let kept = match self.rotation.max_backups {
-            0 => usize::MAX,
-            kept => kept,
-        };
-        let max_age = self.rotation.max_age_days.saturating_mul(MICROS_PER_DAY);
-        let oldest = match max_age {
-            0 => String::new(),
-            age => time_text((self.now_micros)().saturating_sub(age)),
-        };
-        for (at, (time, name)) in backups.iter().enumerate() {
-            if at >= kept || *time < oldest {
-                RealDisk.remove_file(&self.directory().join(name))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn directory(&self) -> PathBuf {
-        let parent = self.path.parent().unwrap_or(Path::new(""));
-        if parent.as_os_str().is_empty() {
-            PathBuf::from(".")
+        if let Some(compressor) = &self.compressor {
+            // If a message is waiting already, that one finds this file too.
+            let _ = compressor.try_send(());
         } else {
-            parent.to_owned()
+            // Old files that cannot be removed are no reason to lose lines.
+            let _ = self.backups.prune();
         }
-    }
-
-    /// Returns the parts before and after the time in the names of rotated files.
-    fn prefix_and_suffix(&self) -> (String, String) {
-        let text = |part: Option<&std::ffi::OsStr>| {
-            part.unwrap_or_default().to_string_lossy().into_owned()
-        };
-        let extension = match text(self.path.extension()) {
-            extension if extension.is_empty() => extension,
-            extension => format!(".{extension}"),
-        };
-        (format!("{}-", text(self.path.file_stem())), extension)
-    }
-
-    fn backup_name(&self, time: &str) -> String {
-        let (before, after) = self.prefix_and_suffix();
-        format!("{before}{time}{after}")
-    }
-
-    /// Returns the time in the name of a rotated file; `None` for any other file.
-    fn backup_time(&self, name: &str) -> Option<String> {
-        let (before, after) = self.prefix_and_suffix();
-        let time = name.strip_prefix(&before)?.strip_suffix(&after)?;
-        let is_time = time.len() == TIME_BYTES
-            && time
-                .bytes()
-                .zip(*b"0000-00-00T00-00-00.000")
-                .all(|(byte, form)| byte == form || (form == b'0' && byte.is_ascii_digit()));
-        is_time.then(|| time.to_owned())
+        Ok(())
     }
 }
 
 impl Write for RotatingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let is_full = self.len > 0 && self.len + bytes.len() as u64 > self.rotation.max_bytes;
+        let is_full =
+            self.len > 0 && self.len + bytes.len() as u64 > self.backups.rotation.max_bytes;
         if is_full && self.is_regular_file {
             // If the file cannot be renamed, a file that is too large is better than no log.
             let _ = self.rotate();
@@ -188,23 +141,17 @@ fn unix_micros() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Formats a time for file names, which then sort by time.
-fn time_text(unix_micros: u64) -> String {
-    let mut text = String::new();
-    push_rfc3339_micros(&mut text, unix_micros);
-    text.truncate(TIME_BYTES);
-    text.replace(':', "-")
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::io::Read as _;
     use std::os::fd::AsRawFd as _;
     use std::os::unix::fs::PermissionsExt as _;
+    use std::path::PathBuf;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
+    use crate::backups::MICROS_PER_DAY;
 
     /// Returns a time that is a day later at each call.
     fn next_day() -> u64 {
@@ -335,7 +282,25 @@ mod tests {
     }
 
     #[test]
-    fn backup_names_contain_timestamp() {
-        assert_eq!(time_text(1_767_366_245_123_456), "2026-01-02T15-04-05.123");
+    fn rotated_file_is_compressed_in_background() {
+        let dir = tempfile::tempdir().unwrap();
+        let rotation = Rotation {
+            max_bytes: 4,
+            max_backups: 0,
+            max_age_days: 0,
+        };
+        let options = OutputOptions {
+            compresses_backups: true,
+            ..OutputOptions::default()
+        };
+        let mut file = RotatingFile::open(&dir.path().join("log"), &rotation, &options).unwrap();
+        file.write_all(b"line 1\n").unwrap();
+        file.write_all(b"line 2\n").unwrap();
+        // The channel holds one message, so the thread has handled the rotation when it has taken two more.
+        for _ in 0..3 {
+            file.compressor.as_ref().unwrap().send(()).unwrap();
+        }
+        let names = names(dir.path());
+        assert!(names.len() == 2 && names[1].ends_with(".gz"), "{names:?}");
     }
 }

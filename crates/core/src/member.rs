@@ -97,6 +97,8 @@ pub struct Member {
     pending_proposals: PendingProposals,
     /// True if the backend flushes too slowly, so that new proposals are rejected.
     is_write_stalled: bool,
+    /// True if lease revocations are accepted up to a larger gap of unapplied entries.
+    has_priority_requests: bool,
     read_index_queue: ReadIndexQueue,
     /// ReadIndex requests of followers that arrived before this leader committed an entry in its term.
     pending_read_index: Vec<Message>,
@@ -200,6 +202,7 @@ impl Member {
             waiters: Waiters::default(),
             pending_proposals: PendingProposals::default(),
             is_write_stalled: false,
+            has_priority_requests: false,
             read_index_queue: ReadIndexQueue::default(),
             pending_read_index: Vec::new(),
             lease_renewals: LeaseRenewals::default(),

@@ -17,7 +17,17 @@ use crate::{DowngradeAction, Error, Proposal, Request, SubmitResult, Token, enve
 /// operations needs twenty times its encoded size in memory.
 const DECODED_TXN_BYTES_MAX: usize = 64 << 10;
 
+/// Multiple of [`Bounds::apply_gap`](crate::Bounds::apply_gap) up to which priority requests are accepted. Source: etcd
+/// v3.7.1 v3_server.go maxPriorityGap.
+const PRIORITY_GAP_FACTOR: u64 = 2;
+
 impl Member {
+    /// Accepts lease revocations up to twice [`Bounds::apply_gap`](crate::Bounds::apply_gap), so that an overloaded member
+    /// still releases keys. Source: etcd v3.7.1 server/etcdserver/util.go `exceedsRequestLimit`.
+    pub fn enable_priority_requests(&mut self) {
+        self.has_priority_requests = true;
+    }
+
     /// Admits a proposal: checks the limits, assigns an id, encodes the entry and registers the waiter. Source: etcd
     /// v3.7.1 v3_server.go processInternalRaftRequestOnce.
     pub(super) fn prepare_proposal(&mut self, proposal: Proposal, entries: &mut Vec<Entry>) {
@@ -35,7 +45,13 @@ impl Member {
             .committed()
             .saturating_sub(self.applied.index);
         let bounds = &self.config.bounds;
-        let is_full = gap > bounds.apply_gap || self.waiters.len() >= bounds.waiters;
+        let gap_max = match request {
+            Request::LeaseRevoke(_) if self.has_priority_requests => {
+                bounds.apply_gap.saturating_mul(PRIORITY_GAP_FACTOR)
+            }
+            _ => bounds.apply_gap,
+        };
+        let is_full = gap > gap_max || self.waiters.len() >= bounds.waiters;
         if is_full || self.is_write_stalled {
             return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
         }

@@ -13,6 +13,7 @@ mod leases;
 mod member;
 mod metrics;
 mod pausing;
+mod priority_requests;
 mod publishing;
 mod removal;
 mod renamed;

@@ -105,6 +105,7 @@ mod metrics;
 mod metrics_listener;
 mod net;
 mod options;
+mod profiled_service;
 mod raft_client;
 mod redirect;
 mod renamed;
@@ -114,6 +115,7 @@ mod service_api;
 mod status;
 mod thread_state;
 mod trace_headers;
+mod traced_service;
 mod watch_merge;
 
 // Public signatures use types of these crates.
@@ -133,6 +135,7 @@ pub use metrics::{
 };
 pub use metrics_listener::MetricsListener;
 pub use options::{GRPC_OVERHEAD_BYTES, Options, STREAMS_MAX};
+pub use profiled_service::ProfiledService;
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 pub use service::{DefragmentEvent, DefragmentLog, ServiceOptions, Services};
@@ -141,3 +144,4 @@ pub use service_api::{
 };
 pub use status::{Code, Status};
 pub use trace_headers::TraceHeaders;
+pub use traced_service::TracedService;

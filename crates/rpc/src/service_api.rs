@@ -16,6 +16,7 @@ use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::send_buffer::ByteBudget;
 use crate::status::Status;
+use crate::traced_service::StreamSpans;
 
 /// Boxed future that stays on its thread.
 pub type LocalBoxFuture<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -110,7 +111,10 @@ pub trait Service: 'static {
 
 /// Request messages of a streaming call.
 #[derive(Debug)]
-pub struct RequestStream(RequestSource);
+pub struct RequestStream {
+    source: RequestSource,
+    spans: Option<Rc<RefCell<StreamSpans>>>,
+}
 
 #[derive(Debug)]
 enum RequestSource {
@@ -120,12 +124,23 @@ enum RequestSource {
 
 impl RequestStream {
     pub(crate) fn new(stream: MessageStream) -> Self {
-        Self(RequestSource::Grpc(stream))
+        Self {
+            source: RequestSource::Grpc(stream),
+            spans: None,
+        }
     }
 
     /// Creates the stream for a call through the JSON gateway.
     pub(crate) fn for_gateway(requests: JsonRequests) -> Self {
-        Self(RequestSource::Gateway(Box::new(requests)))
+        Self {
+            source: RequestSource::Gateway(Box::new(requests)),
+            spans: None,
+        }
+    }
+
+    /// Shows each further message to the spans of a traced call.
+    pub(crate) fn set_spans(&mut self, spans: Rc<RefCell<StreamSpans>>) {
+        self.spans = Some(spans);
     }
 
     /// Returns the next message, or `None` after the caller has sent its last one.
@@ -147,10 +162,14 @@ impl RequestStream {
     ///
     /// The status with which the stream must end.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
-        match &mut self.0 {
+        let next = match &mut self.source {
             RequestSource::Grpc(stream) => stream.poll_message(cx),
             RequestSource::Gateway(requests) => requests.poll_message(cx),
+        };
+        if let (Some(spans), Poll::Ready(Ok(Some(message)))) = (&self.spans, &next) {
+            spans.borrow_mut().handle_request(message);
         }
+        next
     }
 
     /// Returns the only message of a call that must have exactly one.
@@ -177,6 +196,7 @@ pub struct ResponseSink {
     target: ResponseTarget,
     budget: Rc<ByteBudget>,
     max_bytes: usize,
+    spans: Option<Rc<RefCell<StreamSpans>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -195,6 +215,7 @@ impl ResponseSink {
             target: ResponseTarget::Grpc(writer),
             budget,
             max_bytes,
+            spans: None,
         }
     }
 
@@ -208,7 +229,13 @@ impl ResponseSink {
             target: ResponseTarget::Gateway(responses),
             budget,
             max_bytes,
+            spans: None,
         }
+    }
+
+    /// Shows each further message to the spans of a traced call.
+    pub(crate) fn set_spans(&mut self, spans: Rc<RefCell<StreamSpans>>) {
+        self.spans = Some(spans);
     }
 
     /// Waits until the caller has read enough of the earlier messages, then sends this one.
@@ -237,6 +264,9 @@ impl ResponseSink {
     /// As [`ResponseSink::send`].
     pub fn send_now(&self, message: Message) -> Result<(), Status> {
         let message = message.check_size()?;
+        if let Some(spans) = &self.spans {
+            spans.borrow_mut().handle_response(&message);
+        }
         match &self.target {
             ResponseTarget::Grpc(writer) => writer.borrow_mut().send(message, &self.budget),
             ResponseTarget::Gateway(responses) => responses.send(message, &self.budget),

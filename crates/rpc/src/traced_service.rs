@@ -1,0 +1,190 @@
+//! Spans for calls, with the names and attributes of etcd.
+//!
+//! Each traced call has a server span. Calls of the services KV, Lease and Watch also have a span inside it for each
+//! request. All are made from the messages that pass, so the services know nothing of traces.
+//!
+//! Source: otelgrpc v0.68.0 stats_handler.go `serverHandler`, which etcd v3.7.1 uses.
+mod request_span;
+mod stream_spans;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use quorate_trace::{Span, Tracer};
+
+use self::request_span::RequestSpan;
+pub(crate) use self::stream_spans::StreamSpans;
+use crate::message::Message;
+use crate::metadata::Metadata;
+use crate::method::Method;
+use crate::service_api::{
+    HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
+};
+use crate::status::{Code, Status};
+use crate::trace_headers::TraceHeaders;
+
+/// Instrumentation scope of the server spans. Queries and filters that were written for etcd use it.
+const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
+
+/// Service that records spans for the calls of another service.
+#[derive(Debug)]
+pub struct TracedService<S> {
+    inner: S,
+    tracer: Option<Tracer>,
+    host: String,
+    port: Option<u16>,
+}
+
+impl<S> TracedService<S> {
+    /// Wraps a service. Without a tracer, a call costs one more branch. `address` is the `host:port` of the member.
+    ///
+    /// Differs from etcd: the attributes `server.address` and `server.port` are these, and not those of the connection.
+    pub fn new(inner: S, tracer: Option<Tracer>, address: &str) -> Self {
+        let split = address
+            .rsplit_once(':')
+            .and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
+        let (host, port) = split.unwrap_or((address, None));
+        Self {
+            inner,
+            tracer,
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port,
+        }
+    }
+
+    #[inline]
+    fn start_span(&self, method: Method) -> Option<CallSpan> {
+        let tracer = self.tracer.as_ref()?;
+        let name = method.path().trim_start_matches('/');
+        let headers = TraceHeaders::take_current();
+        let (parent, state) = match &headers {
+            Some(headers) => (&headers.parent[..], &headers.state[..]),
+            None => Default::default(),
+        };
+        let mut span = tracer.start_server_span(SCOPE, name, parent, state)?;
+        span.set_text("rpc.method", name.as_bytes());
+        span.set_text("rpc.system.name", b"grpc");
+        span.set_text("server.address", self.host.as_bytes());
+        if let Some(port) = self.port {
+            span.set_int("server.port", port.into());
+        }
+        // This stays if the call is dropped before its end.
+        span.set_text(STATUS_KEY, code_name(Code::Canceled).as_bytes());
+        Some(CallSpan(span))
+    }
+}
+
+impl<S: Service> Service for TracedService<S> {
+    #[inline]
+    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
+        let Some(call) = self.start_span(method) else {
+            return self.inner.unary(method, metadata, body);
+        };
+        let request = RequestSpan::start(&call.0, method, &body);
+        trace_unary(call, request, self.inner.unary(method, metadata, body))
+    }
+
+    fn stream(
+        &self,
+        method: Method,
+        metadata: Metadata,
+        mut inbound: RequestStream,
+        mut outbound: ResponseSink,
+    ) -> LocalBoxFuture<Result<(), Status>> {
+        let Some(call) = self.start_span(method) else {
+            return self.inner.stream(method, metadata, inbound, outbound);
+        };
+        let spans = Rc::new(RefCell::new(StreamSpans::new(call, method)));
+        inbound.set_spans(spans.clone());
+        outbound.set_spans(spans.clone());
+        let served = self.inner.stream(method, metadata, inbound, outbound);
+        Box::pin(async move {
+            let end = served.await;
+            spans.borrow_mut().call.set_status(end.as_ref().err());
+            end
+        })
+    }
+
+    fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
+        self.inner.http(request)
+    }
+
+    fn stop(&self) {
+        self.inner.stop();
+    }
+
+    fn tick(&self, now_ms: u64) {
+        self.inner.tick(now_ms);
+    }
+}
+
+fn trace_unary(
+    call: CallSpan,
+    mut request: Option<RequestSpan>,
+    response: UnaryResponse,
+) -> UnaryResponse {
+    if let (Some(request), UnaryResponse::Later(_)) = (&mut request, &response) {
+        request.mark_accepted();
+    }
+    // The parts of a tuple are dropped in order, so the inner span also ends first if the call is dropped.
+    let spans = (request, call);
+    let finish = move |result: Result<Message, Status>| {
+        let all = spans;
+        let (request, mut call) = all;
+        if let Some(request) = request {
+            request.finish(&result);
+        }
+        call.set_status(result.as_ref().err());
+        result
+    };
+    match response {
+        UnaryResponse::Now(result) => UnaryResponse::Now(finish(result)),
+        UnaryResponse::Later(later) => UnaryResponse::later(async move { finish(later.await) }),
+    }
+}
+
+const STATUS_KEY: &str = "rpc.response.status_code";
+
+/// Server span of a call.
+#[derive(Debug)]
+struct CallSpan(Span);
+
+impl CallSpan {
+    /// Records the end of the call. Only errors of the server mark the span as failed.
+    fn set_status(&mut self, error: Option<&Status>) {
+        use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
+        let code = error.map_or(Code::Ok, Status::code);
+        self.0.set_text(STATUS_KEY, code_name(code).as_bytes());
+        if let (
+            Some(status),
+            Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss,
+        ) = (error, code)
+        {
+            self.0.set_failed(status.message());
+        }
+    }
+}
+
+/// Returns the name of a code in gRPC's specification.
+fn code_name(code: Code) -> &'static str {
+    match code {
+        Code::Ok => "OK",
+        Code::Canceled => "CANCELLED",
+        Code::Unknown => "UNKNOWN",
+        Code::InvalidArgument => "INVALID_ARGUMENT",
+        Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
+        Code::NotFound => "NOT_FOUND",
+        Code::AlreadyExists => "ALREADY_EXISTS",
+        Code::PermissionDenied => "PERMISSION_DENIED",
+        Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
+        Code::FailedPrecondition => "FAILED_PRECONDITION",
+        Code::Aborted => "ABORTED",
+        Code::OutOfRange => "OUT_OF_RANGE",
+        Code::Unimplemented => "UNIMPLEMENTED",
+        Code::Internal => "INTERNAL",
+        Code::Unavailable => "UNAVAILABLE",
+        Code::DataLoss => "DATA_LOSS",
+        Code::Unauthenticated => "UNAUTHENTICATED",
+    }
+}

@@ -1,0 +1,188 @@
+//! The span of one request inside a call.
+//!
+//! Source: etcd v3.7.1 server/etcdserver/v3_server.go, and tracing.go for the attributes of a transaction.
+use bytes::Bytes;
+use quorate_proto::decode;
+use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
+use quorate_trace::Span;
+
+use crate::message::Message;
+use crate::message_reader::PREFIX_BYTES;
+use crate::method::Method;
+use crate::status::{Code, Status};
+
+/// Instrumentation scope of the spans inside a call.
+pub(super) const SCOPE: &str = "go.etcd.io/etcd";
+
+/// Span of a request of the services KV and Lease.
+#[derive(Debug)]
+pub(super) struct RequestSpan {
+    span: Span,
+    method: Method,
+    /// True if the request goes through the log.
+    is_write: bool,
+    /// True if the request has passed the checks that need no waiting.
+    is_accepted: bool,
+}
+
+impl RequestSpan {
+    /// Starts the span; `None` for other methods, and for a message that cannot be decoded.
+    pub(super) fn start(call: &Span, method: Method, body: &Bytes) -> Option<Self> {
+        let (span, is_write) = match method {
+            Method::KvRange => (range(call, &decode(body).ok()?, false), false),
+            Method::KvRangeStream => (range(call, &decode(body).ok()?, true), false),
+            Method::KvPut => (put(call, &decode(body).ok()?), true),
+            Method::KvDeleteRange => (delete_range(call, &decode(body).ok()?), true),
+            Method::KvTxn => {
+                let request = decode(body).ok()?;
+                let is_read_only = quorate_mvcc::is_read_only(&request);
+                (txn(call, &request, is_read_only), !is_read_only)
+            }
+            Method::KvCompact => (compact(call, &decode(body).ok()?), true),
+            Method::LeaseGrant => {
+                let request: pb::LeaseGrantRequest = decode(body).ok()?;
+                let mut span = lease(call, "lease_grant", request.id);
+                span.set_int("ttl", request.ttl);
+                (span, true)
+            }
+            Method::LeaseRevoke => {
+                let request: pb::LeaseRevokeRequest = decode(body).ok()?;
+                (lease(call, "lease_revoke", request.id), true)
+            }
+            Method::LeaseKeepAlive => {
+                let request: pb::LeaseKeepAliveRequest = decode(body).ok()?;
+                (lease(call, "lease_renew", request.id), false)
+            }
+            _ => return None,
+        };
+        Some(Self {
+            span,
+            method,
+            is_write,
+            is_accepted: false,
+        })
+    }
+
+    /// Records that the service has taken the request, and responds later.
+    pub(super) fn mark_accepted(&mut self) {
+        self.is_accepted = true;
+        if self.is_write {
+            self.span.add_event("Send raft proposal");
+        }
+    }
+
+    pub(super) fn finish(mut self, result: &Result<Message, Status>) {
+        let is_proposed = self.is_write && self.is_accepted;
+        match result {
+            // etcd validates a request before its span begins.
+            Err(status) if !self.is_accepted && status.code() == Code::InvalidArgument => {
+                self.span.discard()
+            }
+            Err(status) if self.is_write && !(is_proposed && is_result_of_apply(status)) => {
+                self.span.record_error(status.message());
+            }
+            _ if is_proposed => {
+                self.span.add_event("Receive raft result");
+                // The member chooses the id if the request has none.
+                if let (Method::LeaseGrant, Ok(response)) = (self.method, result)
+                    && let Ok(granted) =
+                        decode::<pb::LeaseGrantResponse>(&response.to_wire().slice(PREFIX_BYTES..))
+                {
+                    self.span.set_int("id", granted.id);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns false for the errors of a proposal that was not applied, or whose result has not arrived.
+fn is_result_of_apply(status: &Status) -> bool {
+    use Code::{Canceled, DeadlineExceeded, Unauthenticated, Unavailable, Unknown};
+    !matches!(
+        status.code(),
+        Canceled | DeadlineExceeded | Unauthenticated | Unavailable | Unknown
+    ) && ![Status::REQUEST_TOO_LARGE, Status::REQUEST_TOO_MANY_REQUESTS].contains(status)
+}
+
+fn range(call: &Span, request: &pb::RangeRequest, is_stream: bool) -> Span {
+    let mut span = call.child(
+        SCOPE,
+        if is_stream {
+            "range_streaming"
+        } else {
+            "range"
+        },
+    );
+    span.set_text("range_begin", &request.key);
+    span.set_text("range_end", &request.range_end);
+    span.set_int("rev", request.revision);
+    span.set_int("limit", request.limit);
+    span.set_bool("count_only", request.count_only);
+    if !is_stream {
+        span.set_bool("keys_only", request.keys_only);
+    }
+    span
+}
+
+fn put(call: &Span, request: &pb::PutRequest) -> Span {
+    let mut span = call.child(SCOPE, "put");
+    span.set_text("key", &request.key);
+    span
+}
+
+fn delete_range(call: &Span, request: &pb::DeleteRangeRequest) -> Span {
+    let mut span = call.child(SCOPE, "delete_range");
+    span.set_text("range_begin", &request.key);
+    span.set_text("range_end", &request.range_end);
+    span
+}
+
+fn txn(call: &Span, request: &pb::TxnRequest, is_read_only: bool) -> Span {
+    let operations = || request.success.iter().filter_map(|op| op.request.as_ref());
+    let described = operations().map(|operation| match operation {
+        Request::RequestRange(range) => ("range", &range.key[..]),
+        Request::RequestPut(put) => ("put", &put.key[..]),
+        Request::RequestDeleteRange(delete) => ("delete_range", &delete.key[..]),
+        Request::RequestTxn(_) => ("txn", &[][..]),
+    });
+    let lease = operations().find_map(|operation| match operation {
+        Request::RequestPut(put) => Some(put.lease),
+        _ => None,
+    });
+    let is_set = |key: &&[u8]| !key.is_empty();
+    let compare_key = request
+        .compare
+        .iter()
+        .map(|compare| &compare.key[..])
+        .find(is_set);
+    let first_key = described.clone().map(|(_, key)| key).find(is_set);
+    let first_type = described.clone().next().map_or("", |(name, _)| name);
+    let mut span = call.child(SCOPE, "txn");
+    span.set_text("compare_first_key", compare_key.unwrap_or_default());
+    span.set_text("success_first_key", first_key.unwrap_or_default());
+    span.set_text("success_first_type", first_type.as_bytes());
+    span.set_int("success_first_lease", lease.unwrap_or(-1));
+    for (key, len) in [
+        ("compare_len", request.compare.len()),
+        ("success_len", request.success.len()),
+        ("failure_len", request.failure.len()),
+    ] {
+        span.set_int(key, i64::try_from(len).unwrap_or(i64::MAX));
+    }
+    span.set_bool("read_only", is_read_only);
+    span
+}
+
+fn compact(call: &Span, request: &pb::CompactionRequest) -> Span {
+    let mut span = call.child(SCOPE, "compact");
+    span.set_bool("is_physical", request.physical);
+    span.set_int("rev", request.revision);
+    span
+}
+
+fn lease(call: &Span, name: &str, id: i64) -> Span {
+    let mut span = call.child(SCOPE, name);
+    span.set_int("id", id);
+    span
+}

@@ -1,0 +1,133 @@
+//! The spans of a streaming call.
+//!
+//! | span | begins with | ends with |
+//! |---|---|---|
+//! | `range_streaming` | the request | the call |
+//! | `lease_renew` | each request | its response |
+//! | `watch` | each request that creates a watcher | the request that cancels it, or the call |
+//!
+//! Source: etcd v3.7.1 server/etcdserver/api/v3rpc/watch.go `recvLoop`, server/storage/mvcc/watcher.go `Watch`.
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::{Buf as _, Bytes};
+use quorate_proto::decode;
+use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use quorate_trace::Span;
+
+use super::CallSpan;
+use super::request_span::{RequestSpan, SCOPE};
+use crate::message::Message;
+use crate::method::Method;
+
+/// Largest number of open `watch` spans of a stream. Further watchers have no span.
+const WATCH_SPANS_MAX: usize = 1_024;
+
+/// Open spans of a streaming call. They end when it is dropped, the inner ones first.
+#[derive(Debug)]
+pub(crate) struct StreamSpans {
+    method: Method,
+    request: Option<RequestSpan>,
+    /// Number of requests that create a watcher, and of their responses, which come in the same order.
+    creations: u64,
+    responses: u64,
+    /// Spans of the watchers whose id is not known yet, with the number of their request.
+    unanswered: VecDeque<(u64, Span)>,
+    watchers: BTreeMap<i64, Span>,
+    pub(super) call: CallSpan,
+}
+
+impl StreamSpans {
+    pub(super) fn new(call: CallSpan, method: Method) -> Self {
+        Self {
+            method,
+            request: None,
+            creations: 0,
+            responses: 0,
+            unanswered: VecDeque::new(),
+            watchers: BTreeMap::new(),
+            call,
+        }
+    }
+
+    pub(crate) fn handle_request(&mut self, body: &Bytes) {
+        if self.method != Method::WatchWatch {
+            self.request = RequestSpan::start(&self.call.0, self.method, body);
+            return;
+        }
+        match decode(body).map(|request: pb::WatchRequest| request.request_union) {
+            Ok(Some(RequestUnion::CreateRequest(create))) => {
+                self.creations += 1;
+                if self.unanswered.len() + self.watchers.len() < WATCH_SPANS_MAX {
+                    self.unanswered
+                        .push_back((self.creations, watch(&self.call.0, &create)));
+                }
+            }
+            Ok(Some(RequestUnion::CancelRequest(cancel))) => {
+                drop(self.watchers.remove(&cancel.watch_id))
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn handle_response(&mut self, message: &Message) {
+        if self.method == Method::LeaseKeepAlive {
+            self.request = None;
+        }
+        // The responses of a stream are only decoded while a watcher is being created.
+        if self.responses == self.creations {
+            return;
+        }
+        let mut wire = message.to_wire();
+        while let (Ok(_), Ok(len)) = (wire.try_get_u8(), wire.try_get_u32()) {
+            let body = wire.split_to(wire.len().min(len as usize));
+            if let Ok(response) = decode(&body) {
+                self.handle_watch_response(&response);
+            }
+        }
+    }
+
+    fn handle_watch_response(&mut self, response: &pb::WatchResponse) {
+        if !response.created {
+            // The request that cancels a watcher may have come before its id was known.
+            if response.canceled {
+                self.watchers.remove(&response.watch_id);
+            }
+            return;
+        }
+        self.responses += 1;
+        match self
+            .unanswered
+            .pop_front_if(|(number, _)| *number == self.responses)
+        {
+            Some((_, span)) if response.canceled => span.discard(),
+            Some((_, span)) => drop(self.watchers.insert(response.watch_id, span)),
+            None => {}
+        }
+    }
+}
+
+fn watch(call: &Span, request: &pb::WatchCreateRequest) -> Span {
+    let mut span = call.child(SCOPE, "watch");
+    // etcd shows the defaults that it has filled in.
+    span.set_text(
+        "key",
+        if request.key.is_empty() {
+            b"\0"
+        } else {
+            &request.key
+        },
+    );
+    span.set_text(
+        "range_end",
+        if request.range_end[..] == [0] {
+            b""
+        } else {
+            &request.range_end
+        },
+    );
+    span.set_int("start_rev", request.start_revision);
+    span.set_bool("progress_notify", request.progress_notify);
+    span.set_bool("prev_kv", request.prev_kv);
+    span.set_bool("fragment", request.fragment);
+    span
+}

@@ -43,14 +43,6 @@ impl Stage {
     }
 }
 
-/// Effect of setting a gate in this build.
-enum GateSupport {
-    Supported,
-    /// Has no effect: both states behave alike.
-    Ignored,
-    Unsupported,
-}
-
 struct GateRow {
     #[cfg_attr(
         not(test),
@@ -63,22 +55,14 @@ struct GateRow {
     name: &'static str,
     stage: Stage,
     default: bool,
-    support: GateSupport,
 }
 
-const fn row(
-    gate: Gate,
-    name: &'static str,
-    stage: Stage,
-    default: bool,
-    support: GateSupport,
-) -> GateRow {
+const fn row(gate: Gate, name: &'static str, stage: Stage, default: bool) -> GateRow {
     GateRow {
         gate,
         name,
         stage,
         default,
-        support,
     }
 }
 
@@ -89,15 +73,15 @@ const fn row(
 /// there is only one read buffer.
 #[rustfmt::skip]
 const ROWS: [GateRow; 9] = [
-    row(Gate::CompactHashCheck, "CompactHashCheck", Stage::Alpha, false, GateSupport::Supported),
-    row(Gate::FastLeaseKeepAlive, "FastLeaseKeepAlive", Stage::Beta, true, GateSupport::Ignored),
-    row(Gate::InitialCorruptCheck, "InitialCorruptCheck", Stage::Alpha, false, GateSupport::Supported),
-    row(Gate::LeaseCheckpoint, "LeaseCheckpoint", Stage::Alpha, false, GateSupport::Supported),
-    row(Gate::LeaseCheckpointPersist, "LeaseCheckpointPersist", Stage::Alpha, false, GateSupport::Ignored),
-    row(Gate::PriorityRequest, "PriorityRequest", Stage::Alpha, false, GateSupport::Unsupported),
-    row(Gate::SetMemberLocalAddr, "SetMemberLocalAddr", Stage::Alpha, false, GateSupport::Supported),
-    row(Gate::StopGRPCServiceOnDefrag, "StopGRPCServiceOnDefrag", Stage::Alpha, false, GateSupport::Supported),
-    row(Gate::TxnModeWriteWithSharedBuffer, "TxnModeWriteWithSharedBuffer", Stage::Beta, true, GateSupport::Ignored),
+    row(Gate::CompactHashCheck, "CompactHashCheck", Stage::Alpha, false),
+    row(Gate::FastLeaseKeepAlive, "FastLeaseKeepAlive", Stage::Beta, true),
+    row(Gate::InitialCorruptCheck, "InitialCorruptCheck", Stage::Alpha, false),
+    row(Gate::LeaseCheckpoint, "LeaseCheckpoint", Stage::Alpha, false),
+    row(Gate::LeaseCheckpointPersist, "LeaseCheckpointPersist", Stage::Alpha, false),
+    row(Gate::PriorityRequest, "PriorityRequest", Stage::Alpha, false),
+    row(Gate::SetMemberLocalAddr, "SetMemberLocalAddr", Stage::Alpha, false),
+    row(Gate::StopGRPCServiceOnDefrag, "StopGRPCServiceOnDefrag", Stage::Alpha, false),
+    row(Gate::TxnModeWriteWithSharedBuffer, "TxnModeWriteWithSharedBuffer", Stage::Beta, true),
 ];
 
 const ALL_ALPHA: &str = "AllAlpha";
@@ -165,14 +149,6 @@ impl FeatureGates {
         all.into_iter()
             .map(move |(name, stage)| (name, stage.name(), set(name)))
             .chain(rows)
-    }
-
-    /// Returns the gates that are set to a state that is not supported yet.
-    pub(crate) fn unsupported(&self) -> Vec<&'static str> {
-        let differs = |row: &&GateRow| {
-            matches!(row.support, GateSupport::Unsupported) && self.state(row) != row.default
-        };
-        ROWS.iter().filter(differs).map(|row| row.name).collect()
     }
 
     /// Checks that no gate is on without the gates that it requires.
@@ -292,10 +268,6 @@ mod tests {
                 .unwrap()
                 .check()
                 .is_ok()
-        );
-        assert_eq!(
-            gates("AllAlpha=true").unwrap().unsupported(),
-            ["PriorityRequest"]
         );
     }
 }

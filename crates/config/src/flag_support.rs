@@ -3,7 +3,6 @@
 use quorate_log::{Level, Record};
 
 use crate::error::Error;
-use crate::feature_gates::FeatureGates;
 use crate::flag::{FlagSupport, Value};
 use crate::flag_set::FlagSet;
 use crate::flag_table;
@@ -48,14 +47,6 @@ pub(crate) fn urls_are_http(value: &Value) -> bool {
     matches!(value, Value::Urls(urls) if urls.iter().all(|url| url.scheme() == Scheme::Http))
 }
 
-pub(crate) fn gates_are_supported(value: &Value) -> bool {
-    matches!(value, Value::Gates(gates) if FeatureGates::unsupported(gates).is_empty())
-}
-
 pub(crate) fn token_is_not_jwt(value: &Value) -> bool {
     matches!(value, Value::Text(text) if text.split(',').next() != Some("jwt"))
-}
-
-pub(crate) fn outputs_are_files(value: &Value) -> bool {
-    matches!(value, Value::List(list) if list.iter().all(|output| output != "systemd/journal"))
 }

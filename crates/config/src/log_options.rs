@@ -1,9 +1,12 @@
 //! Options of the log, from the flags. Source: etcd v3.7.1 server/embed/config_logging.go `setupLogging`.
 
-use quorate_log::{Format, Level, Options, Output, Rotation};
+use quorate_log::{Format, JOURNAL_SOCKET, Level, Options, Output, OutputOptions, Rotation};
 
 use crate::error::Error;
 use crate::flag_set::FlagSet;
+
+/// Name of the journal in `log-outputs`.
+const JOURNAL: &str = "systemd/journal";
 
 /// Reads the flags of the log.
 ///
@@ -29,6 +32,14 @@ pub(crate) fn read(flags: &FlagSet) -> Result<Options, Error> {
     } else {
         None
     };
+    if outputs.len() > 1 && outputs.iter().any(|output| output == JOURNAL) {
+        let quoted: Vec<String> = outputs.iter().map(|output| format!("{output:?}")).collect();
+        return invalid(format!(
+            "running with systemd/journal but other '--log-outputs' values ([{}]) are configured with 'default'; \
+             override 'default' value with something else",
+            quoted.join(" ")
+        ));
+    }
     let text = flags.text("log-level");
     let Some(level) = Level::parse(text) else {
         return invalid(format!("unrecognized level: {text:?}"));
@@ -49,6 +60,19 @@ pub(crate) fn read(flags: &FlagSet) -> Result<Options, Error> {
     })
 }
 
+/// Reads the flags for the journal and for rotated files.
+pub(crate) fn read_output_options(flags: &FlagSet) -> Result<OutputOptions, Error> {
+    let mut options = OutputOptions::default();
+    let has_journal = flags.list("log-outputs") == [JOURNAL];
+    options.journal = has_journal.then(|| JOURNAL_SOCKET.into());
+    if flags.bool("enable-log-rotation") {
+        let settings = RotationSettings::parse(flags.text("log-rotation-config-json"))?;
+        options.compresses_backups = settings.compress;
+        options.uses_local_time = settings.localtime;
+    }
+    Ok(options)
+}
+
 fn read_outputs(texts: &[String], rotation: Option<&Rotation>) -> Result<Vec<Output>, Error> {
     if texts.is_empty() {
         return Ok(vec![Output::Stderr]);
@@ -59,7 +83,8 @@ fn read_outputs(texts: &[String], rotation: Option<&Rotation>) -> Result<Vec<Out
     let mut outputs = Vec::new();
     for text in texts {
         outputs.push(match text.as_str() {
-            "default" | "stderr" => Output::Stderr,
+            // The standard error gets the lines that the journal does not take.
+            "default" | "stderr" | JOURNAL => Output::Stderr,
             "stdout" => Output::Stdout,
             "" => {
                 return Err(Error::Invalid(
@@ -90,6 +115,20 @@ struct RotationSettings {
     compress: bool,
 }
 
+impl RotationSettings {
+    fn parse(text: &str) -> Result<Self, Error> {
+        // Go ignores the case of keys.
+        serde_json::from_str(&text.to_ascii_lowercase()).map_err(|error| {
+            let kind = if error.is_data() {
+                "invalid"
+            } else {
+                "improperly formatted"
+            };
+            Error::Invalid(format!("{kind} log rotation config: {error}"))
+        })
+    }
+}
+
 const DEFAULT_MAX_SIZE_MIB: u64 = 100;
 
 fn read_rotation(outputs: &[String], settings: &str) -> Result<Rotation, Error> {
@@ -104,25 +143,7 @@ fn read_rotation(outputs: &[String], settings: &str) -> Result<Rotation, Error> 
                 .to_owned(),
         );
     }
-    let settings: RotationSettings = match serde_json::from_str(settings) {
-        Ok(settings) => settings,
-        Err(error) if error.is_data() => {
-            return invalid(format!("invalid log rotation config: {error}"));
-        }
-        Err(error) => {
-            return invalid(format!("improperly formatted log rotation config: {error}"));
-        }
-    };
-    for (name, is_set) in [
-        ("localtime", settings.localtime),
-        ("compress", settings.compress),
-    ] {
-        if is_set {
-            return invalid(format!(
-                "--log-rotation-config-json has {name:?} set, which is not built yet"
-            ));
-        }
-    }
+    let settings = RotationSettings::parse(settings)?;
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
     let max_size_mib = match positive(settings.maxsize) {
         0 => DEFAULT_MAX_SIZE_MIB,

@@ -9,6 +9,7 @@ use crate::auto_compaction::AutoCompaction;
 use crate::error::Error;
 use crate::feature_gates::FeatureGates;
 use crate::flag_set::FlagSet;
+use crate::observability::Observability;
 use crate::peer_connections::PeerConnectionOptions;
 use crate::url::Url;
 
@@ -118,6 +119,10 @@ pub struct Config {
     pub unsafe_no_fsync: bool,
     /// Options of the log.
     pub log: log::Options,
+    /// Options for traces, profiles and the outputs of the log.
+    pub observability: Observability,
+    /// True if the process and its database file are kept in RAM.
+    pub memory_mlock: bool,
 }
 
 /// Pings from the server to idle clients.
@@ -304,6 +309,8 @@ impl Config {
             feature_gates: flags.gates().clone(),
             unsafe_no_fsync: flags.bool("unsafe-no-fsync"),
             log,
+            observability: Observability::from_flags(flags)?,
+            memory_mlock: flags.bool("memory-mlock"),
         })
     }
 

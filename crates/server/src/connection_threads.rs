@@ -9,9 +9,11 @@ use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
     ApiServer, Clock, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions, Services, Stop,
 };
+use quorate_trace::Tracer;
 
 use crate::config::Config;
 use crate::crate_options::{api_server_options, http_options, service_options};
+use crate::observability::Instrumentation;
 
 /// Time in which most calls finish during a shutdown. This member leads until then, so that their reads get a response. After
 /// that the other members need a leader more.
@@ -22,6 +24,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) struct BoundServer {
     server: ApiServer,
     addresses: Vec<SocketAddr>,
+    instrumentation: Instrumentation,
 }
 
 impl BoundServer {
@@ -32,13 +35,18 @@ impl BoundServer {
         threads: usize,
         clock: Clock,
         registry: &Arc<Registry>,
+        tracer: Option<&Tracer>,
     ) -> Result<Self, String> {
         let addresses = listeners.iter().flat_map(TcpListener::local_addr).collect();
         let options = api_server_options(config, threads);
         let mut server = ApiServer::new(listeners, &options, clock, registry)
             .map_err(|e| format!("cannot serve clients: {e}"))?;
         server.set_http_options(http_options(config));
-        Ok(Self { server, addresses })
+        Ok(Self {
+            server,
+            addresses,
+            instrumentation: Instrumentation::new(config, tracer),
+        })
     }
 }
 
@@ -87,9 +95,10 @@ pub(crate) fn start_connection_threads(
         let (handles, mailboxes) = (handles.clone(), mailboxes.clone());
         let (registry, mut options) = (registry.clone(), options.clone());
         options.seed = options.seed.wrapping_add(index as u64);
+        let instrumentation = bound_server.instrumentation.clone();
         let serve = move || {
             let services = || Services::new(index, handles, mailboxes, registry, clock, options);
-            if let Err(e) = worker.run(services) {
+            if let Err(e) = worker.run(|| instrumentation.wrap(services())) {
                 tracing::error!(error = %e, "a connection thread ended");
             }
         };

@@ -14,6 +14,10 @@
 //! | `conn-N` | client connections: framing, decoding, reads, watches, encoding |
 //! | `metrics` | the metrics listeners, if there are any |
 //! | `log` | writes log lines |
+//! | `log-gzip` | compresses rotated log files, if that is enabled |
+//! | `traces` | sends spans to the collector, if tracing is enabled |
+//! | `profile` | records and encodes a profile; it exists only while needed |
+//! | `mlock` | keeps the database file in RAM, with `--memory-mlock` |
 //! | `signals` | waits for SIGTERM and SIGINT |
 //! | main | starts and stops the others, and chooses their scheduling policy |
 
@@ -29,8 +33,10 @@ mod force_new_cluster;
 mod join;
 mod listen;
 mod local_client;
+mod memory_lock;
 mod metrics;
 mod no_sync;
+mod observability;
 mod operator_log;
 mod peers;
 mod queue;

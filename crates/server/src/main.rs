@@ -3,11 +3,16 @@ use std::process::ExitCode;
 
 mod allocator;
 
+use mimalloc::MiMalloc;
+use quorate_profile::SamplingAllocator;
 use quorate_server::config::{self, Loaded};
 use quorate_server::log::{Level, Logger, Options, Record};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: SamplingAllocator<MiMalloc> = SamplingAllocator(MiMalloc);
+
+/// Variable with another socket of the journal than the usual one.
+const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
 
 fn main() -> ExitCode {
     allocator::configure();
@@ -15,7 +20,12 @@ fn main() -> ExitCode {
         Loaded::Start { config, notices } => (config, notices),
         Loaded::Exit(exit) => return exit.run(),
     };
-    let logger = match Logger::start(&config.log) {
+    let mut outputs = config.observability.log_outputs.clone();
+    let other_socket = std::env::var_os(JOURNAL_SOCKET_VARIABLE);
+    outputs.journal = outputs
+        .journal
+        .map(|usual| other_socket.map_or(usual, Into::into));
+    let logger = match Logger::start_with(&config.log, &outputs) {
         Ok(logger) => logger,
         Err(error) => {
             let line = Record::new(Level::Warn, "failed to verify flags").error(&error);

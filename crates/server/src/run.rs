@@ -10,10 +10,11 @@ use quorate_core::{Handles, Member, has_new_history};
 use quorate_disk::{Disk, RealDisk};
 use quorate_proto::{TXN_STACK_BYTES, etcdserverpb as pb};
 use quorate_rpc::{Clock, LeaderClient, Mailboxes, Registry};
+use quorate_trace::Exporter;
 use quorate_transport::Transport;
 
 use crate::bootstrap::{Opened, Start};
-use crate::config::{Config, LOOKUP_TIMEOUT};
+use crate::config::{Config, Gate, LOOKUP_TIMEOUT};
 use crate::connection_threads::{BoundServer, start_connection_threads};
 use crate::crate_options::{self, connection_threads, member_config, service_options};
 use crate::data_dir;
@@ -24,8 +25,10 @@ use crate::join;
 use crate::listen::listen;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::{Level, Logger, Record};
+use crate::memory_lock;
 use crate::metrics::{MeteredDisk, Metrics};
 use crate::no_sync::NoSyncDisk;
+use crate::observability;
 use crate::peers::{self, PeerLeaderClient};
 use crate::queue::{Event, Queue};
 use crate::raft_logger::RaftLogger;
@@ -87,7 +90,7 @@ fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, St
 }
 
 fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
-    check_request_limit(config)?;
+    let exporter = prepare_process(config)?;
     let (events, event_receiver) = channel();
     watch_signals(logger, events.clone())?;
     startup_log::log_listeners(config, logger);
@@ -139,7 +142,8 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
         service_options(config),
     )
     .map_err(|e| format!("cannot serve metrics: {e}"))?;
-    let bound_server = BoundServer::new(config, listeners, threads, clock, &registry)?;
+    let tracer = exporter.as_ref().map(Exporter::tracer);
+    let bound_server = BoundServer::new(config, listeners, threads, clock, &registry, tracer)?;
     let exit_code = run_main_loop(
         config,
         logger,
@@ -159,6 +163,13 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     // The raft loop has ended, or was told to end. Its thread ends with it.
     let _ = raft_thread.join();
     Ok(exit_code)
+}
+
+/// Applies the settings that concern the whole process. Returns the exporter of traces, which must outlive all calls.
+fn prepare_process(config: &Config) -> Result<Option<Exporter>, String> {
+    check_request_limit(config)?;
+    memory_lock::lock_process(config)?;
+    observability::start(config)
 }
 
 fn check_request_limit(config: &Config) -> Result<(), String> {
@@ -277,6 +288,7 @@ fn open_data_dir(
         defragment::defragment_at_start(config, &opened.stores.backend)
             .map_err(|e| e.to_string())?;
     }
+    memory_lock::lock_database(config, &opened.place.snap_dir)?;
     let remotes = match options.start {
         Start::Join { members, .. } => members,
         Start::Restart | Start::Found { .. } => Vec::new(),
@@ -337,6 +349,9 @@ fn start_raft_loop(
     let mut member = Member::new(member_config, log, stores, &raft_logger, clock.now_ms())
         .map_err(|e| format!("cannot start raft: {e}"))?;
     member.set_stopwatch(telemetry::stopwatch(config));
+    if config.feature_gates.is_enabled(Gate::PriorityRequest) {
+        member.enable_priority_requests();
+    }
     if has_new_history {
         member.set_new_history();
     }

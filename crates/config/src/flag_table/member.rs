@@ -34,8 +34,8 @@ pub(super) const FLAGS: &[Flag] = &[
     flag("max-wals", Kind::Uint, "5",
         FlagSupport::Ignored("released log files are used again, and none are kept beside those"),
         "Released log files to keep (0: all)."),
-    flag("memory-mlock", Kind::Bool, "false", FlagSupport::Unsupported,
-        "Locks the pages of the database in memory."),
+    flag("memory-mlock", Kind::Bool, "false", FlagSupport::Supported,
+        "Keeps the process and its database file in RAM; needs CAP_IPC_LOCK or no limit of locked memory."),
     flag("quota-backend-bytes", Kind::Int, "0", FlagSupport::Supported,
         "Size of the database above which writes are refused and an alarm is raised (0: 2 GiB, negative: none)."),
     flag("backend-bbolt-freelist-type", Kind::Text, "",
@@ -68,6 +68,6 @@ pub(super) const FLAGS: &[Flag] = &[
         "Longest silence on a connection between members; 5s at least, unless there is a configuration file.").with_yaml_key(YamlKey::Absent),
     flag("raft-write-timeout", Kind::Duration, "5s", FlagSupport::Supported,
         "Longest wait for a write on a connection between members; 5s at least, unless there is a configuration file.").with_yaml_key(YamlKey::Absent),
-    flag("feature-gates", Kind::Gates, "", FlagSupport::SupportedFor(flag_support::gates_are_supported, "all but PriorityRequest"),
+    flag("feature-gates", Kind::Gates, "", FlagSupport::Supported,
         "States of feature gates, as NAME=BOOL,..."),
 ];

@@ -1,0 +1,80 @@
+//! Starts the traces and profiles, and adds them to the services of the connection threads.
+use std::env;
+
+use quorate_rpc::{ProfiledService, Service, TracedService};
+use quorate_trace::{Exporter, Tracer};
+
+use crate::config::{Config, TracingOptions, redact_args};
+
+/// Starts the sampling of allocations and the export of traces, if they are enabled. Dropping the exporter sends the
+/// remaining spans.
+///
+/// # Errors
+/// Returns an error if the system cannot start a thread.
+pub(crate) fn start(config: &Config) -> Result<Option<Exporter>, String> {
+    if config.observability.has_profiles {
+        quorate_profile::enable_heap_sampling();
+        tracing::info!(path = "/debug/pprof", "pprof is enabled");
+    }
+    config
+        .observability
+        .tracing
+        .as_ref()
+        .map(start_exporter)
+        .transpose()
+}
+
+fn start_exporter(tracing: &TracingOptions) -> Result<Exporter, String> {
+    let mut options = quorate_trace::Options::new(&tracing.address, &tracing.service_name);
+    options.instance_id.clone_from(&tracing.instance_id);
+    options.samples_per_million = tracing.samples_per_million;
+    options.resource_attributes = env::var("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+    let exporter = Exporter::start(&options).map_err(|e| format!("cannot start a thread: {e}"))?;
+    tracing::info!(
+        address = options.address,
+        "service-name" = options.service_name,
+        "service-instance-id" = options.instance_id,
+        "sampling-rate" = options.samples_per_million,
+        "distributed tracing setup enabled"
+    );
+    Ok(exporter)
+}
+
+/// Parts that a connection thread needs to trace calls and to serve profiles.
+#[derive(Clone)]
+pub(crate) struct Instrumentation {
+    tracer: Option<Tracer>,
+    /// Host and port of the first advertised client URL.
+    address: String,
+    /// Command line without secrets; `None` if profiles are not served.
+    command_line: Option<Vec<String>>,
+}
+
+impl Instrumentation {
+    pub(crate) fn new(config: &Config, tracer: Option<&Tracer>) -> Self {
+        let url = config
+            .advertise_client_urls
+            .first()
+            .map_or("", |url| url.as_str());
+        let args: Vec<String> = env::args_os()
+            .map(|arg| arg.to_string_lossy().into_owned())
+            .collect();
+        Self {
+            tracer: tracer.cloned(),
+            address: url
+                .split_once("://")
+                .map_or(url, |(_, address)| address)
+                .to_owned(),
+            command_line: config
+                .observability
+                .has_profiles
+                .then(|| redact_args(&args)),
+        }
+    }
+
+    /// Adds the enabled features to a service.
+    pub(crate) fn wrap(self, service: impl Service) -> impl Service {
+        let traced = TracedService::new(service, self.tracer, &self.address);
+        ProfiledService::new(traced, self.command_line)
+    }
+}

@@ -163,6 +163,14 @@ impl AuthReader {
         }
     }
 
+    /// Accepts for some seconds the JWT tokens of keys that [`set_jwt_keys`](Self::set_jwt_keys) will get soon. Another member may
+    /// begin to sign with them first.
+    pub fn accept_jwt_keys(&self, keys: JwtKeys, now_ms: u64) {
+        if let Some(accepted) = self.shared.jwt_keys() {
+            accepted.announce(keys, now_ms);
+        }
+    }
+
     /// Sets the Unix time that belongs to the time `now_ms`, for the times in JWT tokens. Must be called about once a second, since
     /// the clock of the system may be changed.
     pub fn set_unix_time(&self, now_ms: u64, unix_ms: u64) {

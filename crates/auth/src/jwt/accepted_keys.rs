@@ -10,16 +10,19 @@ use crate::{Error, Identity};
 /// Largest number of replaced keys whose tokens are still accepted.
 const REPLACED_KEYS_MAX: usize = 4;
 
+/// Time for which the tokens of announced keys are accepted if these never become the current ones, in milliseconds.
+const ANNOUNCED_MS: u64 = 10_000;
+
 /// Keys of a member for JWT tokens, which can be replaced while it runs.
 ///
 /// Tokens of replaced keys stay valid until the last one expires that was signed before.
 #[derive(Debug, Default)]
 pub(crate) struct AcceptedKeys {
-    /// The current keys, then the replaced ones, the newest first. Each has the time until which its tokens are accepted.
+    /// The current keys, then the announced and the replaced ones, the newest first. Each has the time until which its tokens are accepted.
     keys: RwLock<Vec<(Arc<JwtKeys>, u64)>>,
     /// Unix time minus the time of the callers, in milliseconds. It wraps around.
     unix_offset_ms: AtomicU64,
-    /// **Invariant:** each was verified since the last change of `keys`.
+    /// **Invariant:** each was verified since the last change of the current keys.
     verified: VerifiedTokens,
 }
 
@@ -35,9 +38,18 @@ impl AcceptedKeys {
             None => {}
         }
         self.verified.clear();
-        keys.retain(|(_, until_ms)| *until_ms > now_ms);
+        keys.retain(|(old, until_ms)| *until_ms > now_ms && old.options != new.options);
         keys.insert(0, (Arc::new(new), u64::MAX));
         keys.truncate(1 + REPLACED_KEYS_MAX);
+    }
+
+    /// Accepts the tokens of keys that will soon replace the current ones.
+    pub(crate) fn announce(&self, next: JwtKeys, now_ms: u64) {
+        let mut keys = self.keys.write();
+        if !keys.is_empty() {
+            keys.insert(1, (Arc::new(next), now_ms.saturating_add(ANNOUNCED_MS)));
+            keys.truncate(1 + REPLACED_KEYS_MAX);
+        }
     }
 
     pub(crate) fn set_unix_time(&self, now_ms: u64, unix_ms: u64) {

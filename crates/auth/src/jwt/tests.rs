@@ -221,6 +221,19 @@ fn tokens_of_replaced_keys_stay_valid_until_they_expire() {
 }
 
 #[test]
+fn announced_keys_are_accepted_for_a_while_and_do_not_sign() {
+    let (accepted, next) = (AcceptedKeys::default(), || keys("HS256", b"new", b""));
+    accepted.replace(secret("HS256"), 0);
+    let of_other_member = next().sign("a", 1, 0).unwrap();
+    assert!(accepted.verify(&of_other_member, 0).is_err());
+    accepted.announce(next(), 0);
+    assert!(accepted.verify(&of_other_member, 9_999).is_ok());
+    assert!(accepted.verify(&of_other_member, 10_000).is_err());
+    let own = accepted.sign("a", 1, 0).unwrap();
+    assert!(secret("HS256").verify(&own, 0).is_ok());
+}
+
+#[test]
 fn cached_token_ends_with_its_time_and_with_its_key() {
     let accepted = AcceptedKeys::default();
     accepted.replace(secret("HS256"), 0);

@@ -61,7 +61,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core"],
         tokio: Tokio::May },
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
-    Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log"], tokio: Tokio::Never },
+    Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },
     Layer { name: "quorate-server",
         uses: &["quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-tls", "quorate-net", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
         tokio: Tokio::Must },

@@ -17,7 +17,7 @@ pub enum Error {
         /// Name of the variable.
         variable: String,
     },
-    /// A flag is set to a value that is not supported yet. Exit code 1.
+    /// A flag is set to a value that is not supported. Exit code 1. No flag of etcd 3.7.1 causes it.
     NotBuilt {
         /// Name of the flag, or of the feature gates.
         flag: String,

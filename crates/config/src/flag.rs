@@ -55,13 +55,8 @@ impl Flag {
 pub(crate) enum FlagSupport {
     /// The value has the same effect as in etcd.
     Supported,
-    /// Values that pass the test have the same effect as in etcd. Others are rejected, and the text names the supported
-    /// ones.
-    SupportedFor(fn(&Value) -> bool, &'static str),
     /// The value has no effect, for this reason. The reason is logged if the flag is set.
     Ignored(&'static str),
-    /// The flag is rejected.
-    Unsupported,
 }
 
 /// Place of a flag in the configuration file.

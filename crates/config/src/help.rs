@@ -13,6 +13,12 @@ Usage:
   quorate [flags]
     Start a member.
 
+  quorate --cert-file FILE --key-file FILE --trusted-ca-file FILE --client-cert-auth \\
+          --listen-client-urls https://ADDRESS:2379 --advertise-client-urls https://HOST:2379
+    Start a secured member: TLS, and only clients with a certificate. Between members, use https
+    peer URLs with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file.
+    Without these flags, anyone who reaches a port can read and write all data.
+
   quorate --version
     Show the version.
 
@@ -34,9 +40,7 @@ pub(crate) fn flags() -> String {
         for flag in section.flags {
             let note = match flag.support {
                 FlagSupport::Supported => String::new(),
-                FlagSupport::SupportedFor(_, built) => format!(" (Built so far: {built}.)"),
                 FlagSupport::Ignored(reason) => format!(" (No effect here: {reason}.)"),
-                FlagSupport::Unsupported => " (Not built yet.)".to_owned(),
             };
             write!(
                 out,

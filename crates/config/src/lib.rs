@@ -1,8 +1,7 @@
 //! The configuration, as etcd has it: flags, `ETCD_*` variables or a YAML file. They become one typed [`Config`].
 //!
-//! One table of flags defines all sources and the help text. Each row says what the flag does in this build. A value
-//! that is not supported yet is rejected with a message that names the flag. A value that has no effect is accepted,
-//! and logged. All values are checked here and nowhere else.
+//! One table of flags defines all sources and the help text. A value that has no effect is accepted, and
+//! logged. All values are checked here; the files that they name are read by the server.
 //!
 //! ```
 //! use quorate_config::{Loaded, load};
@@ -13,8 +12,10 @@
 //! assert_eq!(config.data_dir.to_str(), Some("a.etcd"));
 //! ```
 
+mod auth_token;
 mod auto_compaction;
 mod config_dump;
+mod discovery_options;
 mod error;
 mod feature_gates;
 mod flag;
@@ -31,25 +32,29 @@ mod observability;
 mod peer_connections;
 mod renamed;
 mod secrets;
+mod tls_options;
 mod url;
 mod validate;
 pub mod version;
 mod yaml;
 
-// Public signatures contain types of this crate.
-pub use quorate_log;
+// Public signatures contain types of these crates.
+pub use {quorate_log, quorate_tls};
 
+pub use auth_token::{AuthToken, JwtConfig};
 pub use auto_compaction::AutoCompaction;
+pub use discovery_options::{Discovery, DiscoveryService};
 pub use error::Error;
 pub use feature_gates::{FeatureGates, Gate};
 pub use go::GoDuration;
 pub use initial_cluster::{InitialClusterConfig, LOOKUP_TIMEOUT, same_addresses};
 pub use load::{Exit, Loaded, load};
-pub use member_config::{AuthToken, Config, Keepalive, MetricsLevel};
+pub use member_config::{Config, Keepalive, MetricsLevel};
 pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;
 pub use renamed::*;
 pub use secrets::redact_args;
+pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
 
 #[cfg(test)]

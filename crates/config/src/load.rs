@@ -263,7 +263,7 @@ fn check(
             notices.push(Record::new(Level::Warn, *warning));
         }
     }
-    flag_support::check(flags, notices)?;
+    flag_support::warn_about_ignored(flags, notices);
     advertise_default_host(flags, notices);
     peer_connections::enforce_minimum(flags, from_file, notices);
     warn_about_unusual_values(flags, notices);

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use quorate_log as log;
 
+use crate::auth_token::{self, AuthToken, JwtConfig};
 use crate::auto_compaction::AutoCompaction;
+use crate::discovery_options::Discovery;
 use crate::error::Error;
 use crate::feature_gates::FeatureGates;
 use crate::flag_set::FlagSet;
 use crate::observability::Observability;
 use crate::peer_connections::PeerConnectionOptions;
+use crate::tls_options::TlsConfig;
 use crate::url::Url;
 
 /// Configuration of a member. All values are checked, and defaults are filled in.
@@ -38,9 +41,11 @@ pub struct Config {
     pub initial_election_tick_advance: bool,
     /// True if a member asks for pre-votes before it starts an election.
     pub pre_vote: bool,
-    /// Listeners for clients; sorted, all of them plain HTTP.
+    /// Listeners for clients; sorted.
     pub listen_client_urls: Vec<Url>,
-    /// Listeners for metrics and health alone; sorted, all of them plain HTTP.
+    /// Listeners for HTTP alone; sorted. If there are any, those for clients serve gRPC alone.
+    pub listen_client_http_urls: Vec<Url>,
+    /// Listeners for metrics and health alone; sorted.
     pub listen_metrics_urls: Vec<Url>,
     /// Advertised client URLs; sorted.
     pub advertise_client_urls: Vec<Url>,
@@ -48,6 +53,14 @@ pub struct Config {
     pub listen_peer_urls: Vec<Url>,
     /// Advertised peer URLs, from which the member id is computed; sorted.
     pub initial_advertise_peer_urls: Vec<Url>,
+    /// True if other processes may listen on the same ports.
+    pub socket_reuse_port: bool,
+    /// TLS for clients and metrics.
+    pub client_tls: TlsConfig,
+    /// TLS between members.
+    pub peer_tls: TlsConfig,
+    /// Way to find the members of a new cluster, in place of `initial_cluster`.
+    pub discovery: Option<Discovery>,
     /// Options of the connections to other members.
     pub links: PeerConnectionOptions,
     /// Members of a new cluster, not parsed yet: see [`Config::parse_initial_cluster`].
@@ -97,6 +110,8 @@ pub struct Config {
     pub watch_progress_notify_interval: Duration,
     /// Kind of the auth tokens.
     pub auth_token: AuthToken,
+    /// Options of signed tokens, if the member uses these.
+    pub jwt: Option<JwtConfig>,
     /// Cost of hashing a password, from 4 to 31.
     pub bcrypt_cost: u32,
     /// Time for which an unused token stays valid.
@@ -132,15 +147,6 @@ pub struct Keepalive {
     pub interval: Duration,
     /// Longest time for the response to a ping.
     pub timeout: Duration,
-}
-
-/// Kind of the auth tokens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AuthToken {
-    /// Random tokens, known only to the member that issued them.
-    Simple,
-    /// No tokens are issued.
-    Disabled,
 }
 
 /// Amount of metrics.
@@ -225,6 +231,7 @@ impl Config {
         };
         let interval = duration(flags, "grpc-keepalive-interval");
         let timeout = duration(flags, "grpc-keepalive-timeout");
+        let (auth_token, jwt) = auth_token::parse(flags.text("auth-token"))?;
         Ok(Config {
             name,
             data_dir: PathBuf::from(data_dir),
@@ -248,6 +255,11 @@ impl Config {
             advertise_client_urls: flags.urls("advertise-client-urls").to_vec(),
             listen_peer_urls: flags.urls("listen-peer-urls").to_vec(),
             initial_advertise_peer_urls: flags.urls("initial-advertise-peer-urls").to_vec(),
+            listen_client_http_urls: flags.urls("listen-client-http-urls").to_vec(),
+            socket_reuse_port: flags.bool("socket-reuse-port"),
+            client_tls: TlsConfig::of_clients(flags)?,
+            peer_tls: TlsConfig::of_peers(flags)?,
+            discovery: Discovery::from_flags(flags),
             links: PeerConnectionOptions::from_flags(flags),
             initial_cluster: flags.text("initial-cluster").to_owned(),
             joins_existing_cluster: flags.text("initial-cluster-state") == "existing",
@@ -286,7 +298,8 @@ impl Config {
                 COMPACTION_SLEEP_INTERVAL,
             ),
             watch_progress_notify_interval: progress,
-            auth_token: AuthToken::parse(flags.text("auth-token"))?,
+            auth_token,
+            jwt,
             bcrypt_cost: bcrypt_cost(flags).unwrap_or(BCRYPT_COST),
             auth_token_ttl: Duration::from_secs(flags.uint("auth-token-ttl")),
             warning_apply_duration: duration(flags, "warning-apply-duration"),
@@ -327,28 +340,6 @@ impl Config {
     }
 }
 
-impl AuthToken {
-    /// Parses the kind of the tokens and its options. Source: etcd v3.7.1 server/auth/store.go `NewTokenProvider`.
-    fn parse(text: &str) -> Result<AuthToken, Error> {
-        let mut parts = text.split(',');
-        let kind = parts.next().unwrap_or("");
-        let mut seen = Vec::new();
-        for option in parts {
-            match option.split_once('=') {
-                Some((name, value)) if !value.contains('=') && !seen.contains(&name) => {
-                    seen.push(name)
-                }
-                _ => return Err(Error::Invalid("auth: invalid auth options".to_owned())),
-            }
-        }
-        match kind {
-            "simple" => Ok(AuthToken::Simple),
-            "" => Ok(AuthToken::Disabled),
-            _ => Err(Error::Invalid("auth: invalid auth options".to_owned())),
-        }
-    }
-}
-
 /// Returns the bcrypt cost; `None` if bcrypt does not support it.
 pub(crate) fn bcrypt_cost(flags: &FlagSet) -> Option<u32> {
     u32::try_from(flags.uint("bcrypt-cost"))
@@ -357,7 +348,7 @@ pub(crate) fn bcrypt_cost(flags: &FlagSet) -> Option<u32> {
 }
 
 /// Returns the duration of a flag. A negative duration becomes zero.
-fn duration(flags: &FlagSet, name: &str) -> Duration {
+pub(crate) fn duration(flags: &FlagSet, name: &str) -> Duration {
     Duration::from_nanos(u64::try_from(flags.nanos(name)).unwrap_or(0))
 }
 

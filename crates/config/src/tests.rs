@@ -282,52 +282,6 @@ fn invalid_settings_get_errors_of_etcd() {
 }
 
 #[test]
-fn unsupported_flag_is_rejected_by_name() {
-    let value_of = |flag: &Flag| match flag.kind {
-        Kind::Bool => (flag.default == "false").to_string(),
-        Kind::Uint | Kind::Int => "7".to_owned(),
-        Kind::Duration => "7s".to_owned(),
-        Kind::Urls => "https://127.0.0.1:7".to_owned(),
-        Kind::Origins => "http://a:1".to_owned(),
-        _ if flag.name == "auth-token" => "jwt,pub-key=a,sign-method=RS256".to_owned(),
-        _ => "x".to_owned(),
-    };
-    let mut refused = 0;
-    for flag in flag_table::SECTIONS
-        .iter()
-        .flat_map(|section| section.flags)
-    {
-        let mut flags = FlagSet::new();
-        let text = value_of(flag);
-        flags
-            .parse_args(&[format!("--{}={text}", flag.name)])
-            .unwrap_or(Parsed::Flags);
-        let checked = flag_support::check(&flags, &mut Vec::new());
-        if matches!(
-            flag.support,
-            flag::FlagSupport::Unsupported | flag::FlagSupport::SupportedFor(..)
-        ) {
-            let message = checked.unwrap_err().to_string();
-            assert!(
-                message.starts_with(&format!("--{} is set to ", flag.name)),
-                "{message}"
-            );
-            assert!(message.contains("not built yet"), "{message}");
-            refused += 1;
-        } else {
-            assert_eq!(checked, Ok(()), "{}", flag.name);
-        }
-    }
-    assert!(refused > 0);
-    let exit = exit(&["--cert-file=x"], &[]);
-    assert!(
-        exit.code == 1 && output_text(&exit).contains("--cert-file is set to"),
-        "{}",
-        output_text(&exit)
-    );
-}
-
-#[test]
 fn flag_without_effect_gets_warning() {
     let (config, notices) = config(&["--max-wals=7", "--downgrade-check-time=7s"]);
     let said = |name: &str| {
@@ -407,7 +361,11 @@ fn conflicting_or_invalid_environment_variables_are_fatal() {
             &[("ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:1")],
             "--advertise-client-urls is required",
         ),
-        (&[], &[("ETCD_CERT_FILE", "x")], "--cert-file is set to"),
+        (
+            &[],
+            &[("ETCD_TLS_MAX_VERSION", "x")],
+            "unexpected TLS version",
+        ),
         (
             &[],
             &[("ETCD_CONFIG_FILE", "/does/not/exist")],
@@ -433,18 +391,18 @@ fn secrets_do_not_appear_in_output() {
     ];
     let url = "--initial-cluster=a=http://root:hunter2@a:1";
     for args in [&[][..], &["--name=a"], &[url]] {
-        let exit = exit(args, &variables);
+        let exit = exit(&[args, &["--heartbeat-interval=0"]].concat(), &variables);
         let said = output_text(&exit);
         assert!(!said.contains("hunter2"), "{said}");
         assert!(said.contains("ETCD_ROOT_PASSWORD"), "{said}");
-        assert!(said.contains("--discovery-user is set to"), "{said}");
+        assert!(said.contains("ETCD_DISCOVERY_USER"), "{said}");
     }
     for args in [
         "--discovery-password=hunter2",
         "--listen-client-urls=http://root:hunter2@127.0.0.1:1",
         "--discovery-user root:hunter2",
     ] {
-        let args = self::args(args);
+        let args = self::args(&format!("{args} --heartbeat-interval=0"));
         let exit = exit(&args.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
         assert!(
             !output_text(&exit).contains("hunter2"),
@@ -487,24 +445,8 @@ fn config_file_replaces_flags_and_environment_variables() {
         ("heartbeat-interval: 0", "--heartbeat-interval must be >0"),
         ("initial-cluster-state: foo", "unexpected clusterState"),
         (
-            "client-transport-security: {auto-tls: true}",
-            "--auto-tls is set to",
-        ),
-        (
-            "client-transport-security: {Cert-File: a}",
-            "--cert-file is set to",
-        ),
-        (
             "discovery-config: {token: a}",
             "both --discovery-token and --discovery-endpoints must be set",
-        ),
-        (
-            "discovery-config: {token: a, client: {endpoints: [b]}}",
-            "--discovery-token is set to",
-        ),
-        (
-            "socket-options: {reuse-port: true}",
-            "--socket-reuse-port is set to",
         ),
     ] {
         let exit = with_file(text, |flag| exit(&[flag], &[]));
@@ -827,4 +769,49 @@ proptest! {
         let _ = flags.parse_args(&words);
         let _ = yaml::read(file.as_bytes(), &mut FlagSet::new(), &mut Vec::new());
     }
+}
+
+#[test]
+#[rustfmt::skip]
+fn security_settings_are_the_same_from_flags_and_from_a_file() {
+    let (by_flags, _) = config(&[
+        "--cert-file=a", "--key-file=b", "--client-cert-file=c", "--client-key-file=d", "--trusted-ca-file=e",
+        "--client-cert-auth", "--client-cert-allowed-hostname=f,g", "--peer-cert-file=h", "--peer-key-file=i",
+        "--peer-client-cert-file=j", "--peer-client-key-file=k", "--peer-trusted-ca-file=l", "--peer-client-cert-auth",
+        "--peer-cert-allowed-cn=m", "--peer-skip-client-san-verification", "--peer-auto-tls",
+        "--self-signed-cert-validity=3", "--cipher-suites=n,o", "--tls-max-version=TLS1.2", "--socket-reuse-port",
+        "--discovery-token=p", "--discovery-endpoints=q", "--discovery-user=r:hunter2",
+    ]);
+    let text = "
+client-transport-security: {Cert-File: a, key-file: b, client-cert-file: c, client-key-file: d, trusted-ca-file: e,
+  client-cert-auth: true, allowed-hostname: [f, g]}
+peer-transport-security: {cert-file: h, key-file: i, client-cert-file: j, client-key-file: k, trusted-ca-file: l,
+  client-cert-auth: true, allowed-cn: [m], skip-client-san-verification: true, auto-tls: true}
+self-signed-cert-validity: 3
+cipher-suites: ['n', o]
+tls-max-version: TLS1.2
+socket-options: {reuse-port: true}
+discovery-config: {token: p, client: {endpoints: [q], auth: {username: 'r:hunter2'}}}
+";
+    let (by_file, _) = with_file(text, |flag| config(&[flag]));
+    assert_eq!(by_file.client_tls, by_flags.client_tls);
+    assert_eq!(by_file.peer_tls, by_flags.peer_tls);
+    assert_eq!(by_file.discovery, by_flags.discovery);
+    assert!(by_file.socket_reuse_port && by_file.discovery.is_some());
+    assert!(!format!("{by_file:?}").contains("hunter2"));
+    let (client, peer) = (&by_file.client_tls, &by_file.peer_tls);
+    assert_eq!(
+        peer.options.to_string(),
+        "cert = h, key = i, client-cert=j, client-key=k, trusted-ca = l, client-cert-auth = true, crl-file = "
+    );
+    assert_eq!((client.self_signed_years, peer.self_signed_years), (None, Some(3)));
+    assert_eq!(client.options.allowed_hostnames, ["f", "g"]);
+    assert_eq!(peer.options.allowed_cns, ["m"]);
+    assert!(!peer.options.verifies_client_address);
+
+    let (lists, _) = config(&["--client-crl-file=a", "--peer-crl-file=b"]);
+    assert_eq!(lists.client_tls.options.crl_file, Some("a".into()));
+    assert_eq!(lists.peer_tls.options.crl_file, Some("b".into()));
+    assert!(lists.peer_tls.options.verifies_client_address);
+    assert!(!lists.client_tls.options.verifies_client_address);
 }

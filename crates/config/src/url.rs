@@ -106,6 +106,11 @@ impl Url {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs)
     }
 
+    /// Returns true if connections use TLS.
+    pub fn is_tls(&self) -> bool {
+        matches!(self.scheme, Scheme::Https | Scheme::Unixs)
+    }
+
     /// Returns the text that is printed, and hashed into member ids.
     pub fn as_str(&self) -> &str {
         &self.text

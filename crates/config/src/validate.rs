@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::feature_gates::Gate;
 use crate::flag_set::FlagSet;
 use crate::go::GoDuration;
+use crate::tls_options;
 use crate::url::{self, Url};
 
 /// Largest election timeout in milliseconds.
@@ -78,7 +79,7 @@ pub(crate) fn check(
             .text("name", flags.text("name")),
         );
     }
-    check_tls(flags)
+    tls_options::versions(flags).map(drop)
 }
 
 fn invalid(message: impl Into<String>) -> Result<(), Error> {
@@ -178,27 +179,4 @@ fn check_gates(flags: &FlagSet, notices: &mut Vec<Record>) -> Result<(), Error> 
         ));
     }
     gates.check().map_err(Error::Invalid)
-}
-
-fn check_tls(flags: &FlagSet) -> Result<(), Error> {
-    let version = |name: &str| match flags.text(name) {
-        "" => Ok(None),
-        "TLS1.2" => Ok(Some(12)),
-        "TLS1.3" => Ok(Some(13)),
-        other => Err(Error::Invalid(format!(
-            "unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
-        ))),
-    };
-    let (min, max) = (version("tls-min-version")?, version("tls-max-version")?);
-    if max.is_some_and(|max| min.is_some_and(|min| min > max)) {
-        return invalid(format!(
-            "min version ({}) is greater than max version ({})",
-            flags.text("tls-min-version"),
-            flags.text("tls-max-version")
-        ));
-    }
-    if min == Some(13) && !flags.list("cipher-suites").is_empty() {
-        return invalid("cipher suites cannot be configured when only TLS1.3 is enabled");
-    }
-    Ok(())
 }

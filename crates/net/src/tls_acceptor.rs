@@ -80,6 +80,12 @@ impl TlsAcceptor {
         }))
     }
 
+    /// Returns the certificates and rules of the handshakes.
+    #[must_use]
+    pub fn tls(&self) -> &ServerTls {
+        &self.0.tls
+    }
+
     /// Returns the established connection, or logs why there is none.
     ///
     /// # Cancel safety

@@ -1,13 +1,14 @@
 //! Threads of the client connections: start and shutdown.
-use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_core::Handles;
+use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
-    ApiServer, Clock, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions, Services, Stop,
+    ApiServer, Clock, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions, Services,
+    Stop, Traffic,
 };
 use quorate_trace::Tracer;
 
@@ -20,10 +21,40 @@ use crate::observability::Instrumentation;
 const DRAIN_BEFORE_TRANSFER: Duration = Duration::from_millis(100);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The API server before it serves, and its addresses. A port of 0 is replaced by the free port that the system chose.
+const SERVING_SECURELY: &str = "serving client traffic securely";
+const SERVING_INSECURELY: &str = "serving client traffic insecurely; this is strongly discouraged!";
+
+/// Parts of a running member that the services of each thread use.
+#[derive(Clone)]
+pub(crate) struct ServiceParts {
+    /// Number of connection threads. Mailboxes and registry have one more place, for the metrics listeners.
+    pub(crate) threads: usize,
+    pub(crate) handles: Handles,
+    pub(crate) mailboxes: Mailboxes,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) clock: Clock,
+    pub(crate) leader: Arc<dyn LeaderClient>,
+}
+
+impl ServiceParts {
+    /// Creates the services of the thread with this number. Must be called on that thread.
+    pub(crate) fn services(self, thread: usize, options: ServiceOptions) -> Services {
+        Services::new(
+            thread,
+            self.handles,
+            self.mailboxes,
+            self.registry,
+            self.clock,
+            options,
+        )
+    }
+}
+
+/// The API server before it serves.
 pub(crate) struct BoundServer {
     server: ApiServer,
-    addresses: Vec<SocketAddr>,
+    /// Log message, traffic and address for each way in which a listener serves.
+    announcements: Vec<(&'static str, Traffic, String)>,
     instrumentation: Instrumentation,
 }
 
@@ -31,22 +62,26 @@ impl BoundServer {
     /// Prepares the API server on open listeners.
     pub(crate) fn new(
         config: &Config,
-        listeners: Vec<TcpListener>,
-        threads: usize,
-        clock: Clock,
-        registry: &Arc<Registry>,
+        listeners: Vec<(Listener, Traffic)>,
+        parts: &ServiceParts,
         tracer: Option<&Tracer>,
-    ) -> Result<Self, String> {
-        let addresses = listeners.iter().flat_map(TcpListener::local_addr).collect();
-        let options = api_server_options(config, threads);
-        let mut server = ApiServer::new(listeners, &options, clock, registry)
-            .map_err(|e| format!("cannot serve clients: {e}"))?;
-        server.set_http_options(http_options(config));
-        Ok(Self {
+    ) -> Self {
+        let mut announcements = Vec::new();
+        for (listener, traffic) in &listeners {
+            let plain = listener.accepts_plain().then_some(SERVING_INSECURELY);
+            let secure = listener.accepts_tls().then_some(SERVING_SECURELY);
+            let messages = plain.into_iter().chain(secure);
+            announcements.extend(messages.map(|message| (message, *traffic, listener.address())));
+        }
+        let options = api_server_options(config, parts.threads);
+        let mut server =
+            ApiServer::with_listeners(listeners, &options, parts.clock, &parts.registry);
+        server.set_http_options(http_options(config, &parts.handles.auth));
+        Self {
             server,
-            addresses,
+            announcements,
             instrumentation: Instrumentation::new(config, tracer),
-        })
+        }
     }
 }
 
@@ -78,26 +113,26 @@ impl RunningServer {
 pub(crate) fn start_connection_threads(
     config: &Config,
     bound_server: BoundServer,
-    handles: &Handles,
-    mailboxes: &Mailboxes,
-    registry: &Arc<Registry>,
-    clock: Clock,
-    leader: &Arc<dyn LeaderClient>,
+    parts: &ServiceParts,
 ) -> RunningServer {
     let ApiServer { workers, stop } = bound_server.server;
     let options = ServiceOptions {
-        leader: LeaderLink(Some(leader.clone())),
+        leader: LeaderLink(Some(parts.leader.clone())),
         ..service_options(config)
     };
+    let client_cert_auth = config.client_tls.options.client_cert_auth;
     let mut threads = Vec::new();
     for worker in workers {
         let index = worker.index();
-        let (handles, mailboxes) = (handles.clone(), mailboxes.clone());
-        let (registry, mut options) = (registry.clone(), options.clone());
+        let (parts, mut options) = (parts.clone(), options.clone());
         options.seed = options.seed.wrapping_add(index as u64);
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move || {
-            let services = || Services::new(index, handles, mailboxes, registry, clock, options);
+            let services = || {
+                parts
+                    .services(index, options)
+                    .with_client_cert_auth(client_cert_auth)
+            };
             if let Err(e) = worker.run(|| instrumentation.wrap(services())) {
                 tracing::error!(error = %e, "a connection thread ended");
             }
@@ -111,12 +146,8 @@ pub(crate) fn start_connection_threads(
             Err(e) => tracing::error!(error = %e, "cannot start a connection thread"),
         }
     }
-    for address in bound_server.addresses {
-        tracing::info!(
-            traffic = "grpc+http",
-            address = %address,
-            "serving client traffic insecurely; this is strongly discouraged!"
-        );
+    for (message, traffic, address) in bound_server.announcements {
+        tracing::info!(traffic = traffic.name(), address, "{message}");
     }
     RunningServer { stop, threads }
 }

@@ -2,6 +2,7 @@
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quorate_auth::AuthReader;
 use quorate_rpc::{HttpOptions, ServiceOptions};
 
 use crate::bootstrap::{self, Opened, Start};
@@ -48,6 +49,7 @@ pub(crate) fn bootstrap_options(config: &Config, start: Start) -> bootstrap::Opt
             auth: quorate_auth::Options {
                 bcrypt_cost: config.bcrypt_cost,
                 token_provider: match config.auth_token {
+                    _ if config.jwt.is_some() => quorate_auth::TokenProvider::Jwt,
                     AuthToken::Simple => quorate_auth::TokenProvider::Simple {
                         ttl_ms: ms(config.auth_token_ttl),
                         tokens_max: TOKENS_MAX,
@@ -149,11 +151,14 @@ pub(crate) fn api_server_options(config: &Config, threads: usize) -> quorate_rpc
 }
 
 /// Returns the options for HTTP requests other than gRPC.
-pub(crate) fn http_options(config: &Config) -> HttpOptions {
+pub(crate) fn http_options(config: &Config, auth: &AuthReader) -> HttpOptions {
     let mut options = HttpOptions::default();
     options.cors.clone_from(&config.cors);
     options.host_whitelist.clone_from(&config.host_whitelist);
     options.has_gateway = config.enable_grpc_gateway;
+    if config.client_tls.options.client_cert_auth {
+        options.reject_common_names(auth.clone());
+    }
     options
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn inspect(dir: &Path, logger: &Logger) -> Result<(), String> {
     let has = |name: &str| names.iter().any(|known| known == name);
     let others = names
         .iter()
-        .filter(|name| !matches!(name.as_str(), "member" | "proxy"));
+        .filter(|name| !matches!(name.as_str(), "member" | "proxy" | "fixtures"));
     for name in others.take(NAMES_MAX) {
         logger.write(
             &Record::new(Level::Warn, "found invalid file under data directory")

@@ -1,10 +1,11 @@
 //! Start of a member without data: it starts a new cluster, or joins a running one.
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
+use quorate_net::Listener;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::{ClusterId, MemberId};
-use quorate_transport::{PeerClient, answer_while_starting};
+use quorate_tls::ClientTls;
+use quorate_transport::{PeerClient, serve_while_starting};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
@@ -150,8 +151,9 @@ fn format_member(member: &pb::Member) -> String {
 /// Source: etcd v3.7.1 server/etcdserver/bootstrap.go bootstrapNewClusterNoWAL, bootstrapExistingClusterNoWAL.
 pub(crate) fn bootstrap_without_wal(
     config: &Config,
+    tls: &ClientTls,
     initial: &InitialClusterConfig,
-    listeners: &[TcpListener],
+    listeners: &[Listener],
 ) -> Result<Start, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -159,17 +161,21 @@ pub(crate) fn bootstrap_without_wal(
         .map_err(|e| format!("cannot ask other members: {e}"))?;
     let start = runtime.block_on(async {
         for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
-            tokio::spawn(answer_while_starting(listener, version::ETCD_VERSION));
+            tokio::spawn(serve_while_starting(listener, version::ETCD_VERSION));
         }
         if initial.joins {
-            join_existing_cluster(config, initial).await
+            join_existing_cluster(config, tls, initial).await
         } else {
-            bootstrap_new_cluster(config, initial).await
+            bootstrap_new_cluster(config, tls, initial).await
         }
     });
     // Resolving a host name may take long, and nothing waits for the result.
     runtime.shutdown_background();
     start
+}
+
+fn peer_client(config: &Config, tls: &ClientTls, timeout: Duration) -> PeerClient {
+    PeerClient::with_tls(timeout, config.links.local_address, Some(tls.clone()))
 }
 
 /// Returns the peer URLs of all members but this one, sorted.
@@ -208,6 +214,7 @@ async fn fetch_cluster(
 /// Differs from etcd, which trusts the first response. The member that sent it may have lost its data too.
 async fn bootstrap_new_cluster(
     config: &Config,
+    tls: &ClientTls,
     initial: &InitialClusterConfig,
 ) -> Result<Start, String> {
     let start = new_cluster(config, initial);
@@ -215,7 +222,7 @@ async fn bootstrap_new_cluster(
     // A member that was added to the cluster later has another id there than in a new one.
     let own_urls = initial.members.get(&config.name);
     let own_urls = own_urls.map_or_else(Vec::new, |urls| url_texts(urls));
-    let client = PeerClient::new(BOOTSTRAP_TIMEOUT, config.links.local_address);
+    let client = peer_client(config, tls, BOOTSTRAP_TIMEOUT);
     let mut requests = JoinSet::new();
     for url in other_peer_urls(config, initial) {
         let client = client.clone();
@@ -238,10 +245,11 @@ async fn bootstrap_new_cluster(
 /// this one.
 async fn find_own_member(
     config: &Config,
+    tls: &ClientTls,
     initial: &InitialClusterConfig,
 ) -> Result<(RunningCluster, MemberId), String> {
     let mut first_error = None;
-    let client = PeerClient::new(MEMBERS_TIMEOUT, config.links.local_address);
+    let client = peer_client(config, tls, MEMBERS_TIMEOUT);
     let deadline = Instant::now() + config::LOOKUP_TIMEOUT;
     for url in other_peer_urls(config, initial) {
         let Some(running) = fetch_cluster(&client, &url, MEMBERS_TIMEOUT).await else {
@@ -263,11 +271,12 @@ async fn find_own_member(
 
 async fn join_existing_cluster(
     config: &Config,
+    tls: &ClientTls,
     initial: &InitialClusterConfig,
 ) -> Result<Start, String> {
-    let (running, member_id) = find_own_member(config, initial).await?;
+    let (running, member_id) = find_own_member(config, tls, initial).await?;
     running.check_not_bootstrapped(member_id.0, &[])?;
-    if !is_compatible(config, &running, member_id).await {
+    if !is_compatible(config, tls, &running, member_id).await {
         return Err("incompatible with current running cluster".to_owned());
     }
     let learners = running.members.iter().filter(|m| m.is_learner).count();
@@ -288,11 +297,16 @@ async fn join_existing_cluster(
 /// and there must be at least one.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/cluster_util.go isCompatibleWithCluster.
-async fn is_compatible(config: &Config, running: &RunningCluster, own: MemberId) -> bool {
+async fn is_compatible(
+    config: &Config,
+    tls: &ClientTls,
+    running: &RunningCluster,
+    own: MemberId,
+) -> bool {
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(
         crate::crate_options::ms(config.election_timeout()),
     ));
-    let client = PeerClient::new(timeout, config.links.local_address);
+    let client = peer_client(config, tls, timeout);
     let mut versions = Vec::new();
     let mut downgrades = false;
     for member in running.members.iter().filter(|m| m.id != own.0) {
@@ -411,7 +425,8 @@ mod tests {
         else {
             panic!("no configuration");
         };
-        let (running, own) = find_own_member(&config, &initial).await.unwrap();
+        let tls = ClientTls::new(&config.peer_tls.options, &[]).unwrap();
+        let (running, own) = find_own_member(&config, &tls, &initial).await.unwrap();
         assert_eq!((running.members.len(), own), (3, MemberId(3)));
         members.join().unwrap();
     }

@@ -13,6 +13,8 @@
 //! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
 //! | `conn-N` | client connections: framing, decoding, reads, watches, encoding |
 //! | `metrics` | the metrics listeners, if there are any |
+//! | `tls-client-N`, `tls-peer-0`, `tls-metrics-0` | TLS handshakes of accepted connections |
+//! | `credentials` | follows the files of certificates and keys, if there are any |
 //! | `log` | writes log lines |
 //! | `log-gzip` | compresses rotated log files, if that is enabled |
 //! | `traces` | sends spans to the collector, if tracing is enabled |
@@ -25,12 +27,15 @@ pub mod bootstrap;
 mod connection_limits;
 mod connection_threads;
 mod crate_options;
+mod credentials;
 mod data_dir;
 mod data_dir_lock;
 mod defragment;
+mod discovery;
 mod disk_threads;
 mod force_new_cluster;
 mod join;
+mod jwt_keys;
 mod listen;
 mod local_client;
 mod memory_lock;
@@ -46,11 +51,13 @@ mod readiness;
 pub mod recovery;
 mod renamed;
 mod run;
+mod runtime_thread;
 mod scheduling;
 mod signals;
 mod snapshot_installer;
 mod startup_log;
 mod telemetry;
+mod tls;
 mod wal_thread;
 
 // Public signatures contain types of these crates and of their re-exports.

@@ -1,66 +1,184 @@
 //! Listeners for clients, peers and metrics.
-use std::io::{self, ErrorKind};
-use std::net::{Ipv6Addr, SocketAddrV6, TcpListener};
+//!
+//! Source: etcd v3.7.1 server/embed/etcd.go `configurePeerListeners`, `configureClientListeners`, `createMetricsListener`.
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use quorate_net::{Listener, SocketOptions, TlsAcceptor};
+use quorate_rpc::Traffic;
 
-use crate::config::Url;
+use crate::config::{Config, TlsConfig, Url};
 use crate::startup_log::listen_error;
+use crate::tls::Acceptors;
 
-/// Largest number of connections that wait to be accepted. The system has a limit of its own.
-const BACKLOG: i32 = 4096;
-
-/// Opens a listener for each URL.
-///
-/// # Errors
-/// Returns an error in etcd's words if an address cannot be used.
-pub(crate) fn listen(urls: &[Url]) -> Result<Vec<TcpListener>, String> {
-    urls.iter().map(listen_at).collect()
+/// The open listeners of a member.
+pub(crate) struct Listeners {
+    pub(crate) clients: Vec<(Listener, Traffic)>,
+    pub(crate) metrics: Vec<Listener>,
+    pub(crate) peers: Vec<Listener>,
+    pub(crate) socket_files: SocketFiles,
 }
 
-fn listen_at(url: &Url) -> Result<TcpListener, String> {
-    let port = url
-        .usable_port()
-        .map_err(|error| format!("listen tcp: {error}"))?;
-    let host = match url.host() {
-        "localhost" => "127.0.0.1",
-        host => host,
-    };
-    let listener = match host {
-        "0.0.0.0" | "::" => listen_everywhere(port).or_else(|error| match error.kind() {
-            ErrorKind::AddrInUse | ErrorKind::PermissionDenied => Err(error),
-            // The system may have no IPv6.
-            _ => TcpListener::bind((host, port)),
-        }),
-        _ => TcpListener::bind((host, port)),
-    };
-    listener.map_err(|error| listen_error(&format!("{host}:{port}"), &error))
+/// Files of Unix sockets. They are removed when this is dropped.
+#[derive(Default)]
+pub(crate) struct SocketFiles(Vec<PathBuf>);
+
+impl Drop for SocketFiles {
+    fn drop(&mut self) {
+        for path in &self.0 {
+            // The next start replaces a file that is left.
+            let _ = std::fs::remove_file(path);
+        }
+    }
 }
 
-/// Listens on all IPv6 and IPv4 addresses. Go does the same for `0.0.0.0`.
-fn listen_everywhere(port: u16) -> io::Result<TcpListener> {
-    let (family, kind) = (AddressFamily::INET6, SocketType::STREAM);
-    let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
-    sockopt::set_ipv6_v6only(&socket, false)?;
-    sockopt::set_socket_reuseaddr(&socket, true)?;
-    net::bind(
-        &socket,
-        &SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, port, 0, 0),
-    )?;
-    net::listen(&socket, BACKLOG)?;
-    Ok(socket.into())
+impl Listeners {
+    /// Opens a listener for each address of the configuration.
+    ///
+    /// # Errors
+    /// Returns an error in etcd's words if an address cannot be used, or lacks a certificate.
+    pub(crate) fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, String> {
+        let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
+        check_urls(config)?;
+        warn_about_plain_peer_urls(&config.listen_peer_urls, &config.peer_tls);
+        warn_about_plain_client_urls(grpc_urls.iter().chain(http_urls), &config.client_tls);
+        let mut options = SocketOptions::default();
+        options.reuse_port = config.socket_reuse_port;
+        let mut socket_files = SocketFiles::default();
+        let mut open =
+            |urls, tls: &Option<_>| listen(urls, tls.as_ref(), options, &mut socket_files);
+        let peers = open(&config.listen_peer_urls, &acceptors.peers)?;
+        let traffic = if http_urls.is_empty() {
+            Traffic::GrpcAndHttp
+        } else {
+            Traffic::Grpc
+        };
+        let mut clients = Vec::new();
+        for (urls, traffic) in [(grpc_urls, traffic), (http_urls, Traffic::Http)] {
+            let listeners = open(urls, &acceptors.clients)?;
+            clients.extend(listeners.into_iter().map(|listener| (listener, traffic)));
+        }
+        Ok(Self {
+            metrics: open(&config.listen_metrics_urls, &acceptors.metrics)?,
+            clients,
+            peers,
+            socket_files,
+        })
+    }
+}
+
+/// Checks that URLs with TLS have a certificate, and that no address serves both gRPC alone and HTTP alone.
+fn check_urls(config: &Config) -> Result<(), String> {
+    let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
+    let lacks = |tls: &TlsConfig, url: &&Url| url.is_tls() && tls.options.is_empty();
+    let (client, peer) = (&config.client_tls, &config.peer_tls);
+    if let Some(url) = config.listen_peer_urls.iter().find(|url| lacks(peer, url)) {
+        return Err(format!(
+            "cannot listen on TLS for {}: KeyFile and CertFile are not presented; set --peer-cert-file and --peer-key-file, or \
+             --peer-auto-tls",
+            address(url)
+        ));
+    }
+    if let Some(url) = (grpc_urls.iter().chain(http_urls)).find(|url| lacks(client, url)) {
+        return Err(format!(
+            "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS scheme"
+        ));
+    }
+    if (config.listen_metrics_urls.iter()).any(|url| lacks(client, &url)) {
+        let text =
+            "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url";
+        return Err(text.to_owned());
+    }
+    let is_shared = |url: &&Url| grpc_urls.iter().any(|other| address(other) == address(url));
+    match http_urls.iter().find(is_shared) {
+        Some(url) => Err(format!(
+            "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn warn_about_plain_peer_urls(urls: &[Url], tls: &TlsConfig) {
+    for url in urls.iter().filter(|url| !url.is_tls()) {
+        if !tls.options.is_empty() {
+            tracing::warn!("peer-url" = %url, "scheme is HTTP while key and cert files are present; ignoring key and cert files");
+        }
+        if tls.options.client_cert_auth {
+            tracing::warn!("peer-url" = %url, "scheme is HTTP while --peer-client-cert-auth is enabled; ignoring client cert auth for this URL");
+        }
+    }
+}
+
+fn warn_about_plain_client_urls<'a>(urls: impl Iterator<Item = &'a Url>, tls: &TlsConfig) {
+    for url in urls.filter(|url| !url.is_tls()) {
+        if !tls.options.is_empty() {
+            tracing::warn!("client-url" = %url, "scheme is http or unix while key and cert files are present; ignoring key and cert files");
+        }
+        if tls.options.client_cert_auth {
+            tracing::warn!("client-url" = %url, "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert auth for this URL");
+        }
+    }
+}
+
+/// Opens a listener for each address. URLs with and without TLS may have the same one.
+fn listen(
+    urls: &[Url],
+    acceptor: Option<&TlsAcceptor>,
+    options: SocketOptions,
+    socket_files: &mut SocketFiles,
+) -> Result<Vec<Listener>, String> {
+    let mut by_address: BTreeMap<String, Vec<&Url>> = BTreeMap::new();
+    for url in urls {
+        by_address.entry(address(url)).or_default().push(url);
+    }
+    let open = |urls: Vec<&Url>| {
+        let listener = bind(urls[0], options, socket_files)?;
+        let acceptor = || acceptor.cloned().expect("URLs with TLS have a certificate");
+        Ok(match urls.iter().filter(|url| url.is_tls()).count() {
+            0 => listener,
+            all if all == urls.len() => listener.with_tls(acceptor()),
+            _ => listener.with_optional_tls(acceptor()),
+        })
+    };
+    by_address.into_values().map(open).collect()
+}
+
+fn bind(url: &Url, options: SocketOptions, files: &mut SocketFiles) -> Result<Listener, String> {
+    if url.is_unix() {
+        let listener = Listener::bind_unix(Path::new(url.host()))
+            .map_err(|error| listen_error("unix", url.host(), &error))?;
+        files.0.push(url.host().into());
+        return Ok(listener);
+    }
+    let port = (url.usable_port()).map_err(|error| format!("listen tcp: {error}"))?;
+    Listener::bind_tcp(url.host(), port, options)
+        .map_err(|error| listen_error("tcp", &address(url), &error))
+}
+
+/// Returns host and port, or the path of a Unix socket.
+fn address(url: &Url) -> String {
+    match url.host() {
+        path if url.is_unix() => path.to_owned(),
+        "localhost" => format!("127.0.0.1:{}", url.port()),
+        host if host.contains(':') => format!("[{host}]:{}", url.port()),
+        host => format!("{host}:{}", url.port()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpStream;
+    use std::net::{TcpListener, TcpStream};
 
     use super::*;
 
+    fn open(text: &str) -> Result<Listener, String> {
+        let url = Url::parse(text).unwrap();
+        bind(&url, SocketOptions::default(), &mut SocketFiles::default())
+    }
+
     #[test]
     fn ports_that_do_not_exist_are_rejected_in_the_words_of_etcd() {
-        let url = Url::parse("http://127.0.0.1:99999").unwrap();
-        let error = listen(&[url]).unwrap_err();
+        let error = open("http://127.0.0.1:99999").unwrap_err();
         assert_eq!(error, "listen tcp: address 99999: invalid port");
     }
 
@@ -68,15 +186,14 @@ mod tests {
     fn wildcard_address_accepts_ipv4_and_ipv6_clients() {
         let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
         for text in ["http://0.0.0.0:0", "http://[::]:0"] {
-            let url = Url::parse(text).unwrap();
-            let listeners = listen(&[url]).unwrap();
-            let port = listeners[0].local_addr().unwrap().port();
+            let listener = open(text).unwrap();
+            let address: std::net::SocketAddr = listener.address().parse().unwrap();
+            let port = address.port();
             TcpStream::connect(("127.0.0.1", port)).unwrap();
             if has_ipv6 {
                 TcpStream::connect(("::1", port)).unwrap();
             }
-            let taken = Url::parse(&format!("http://0.0.0.0:{port}")).unwrap();
-            let error = listen(&[taken]).unwrap_err();
+            let error = open(&format!("http://0.0.0.0:{port}")).unwrap_err();
             assert!(error.ends_with("bind: address already in use"), "{error}");
         }
     }

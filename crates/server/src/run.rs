@@ -1,5 +1,4 @@
 //! Starts and stops a member: the order of the steps, and the threads that run them.
-use std::net::TcpListener;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -8,21 +7,25 @@ use std::time::{Duration, Instant};
 
 use quorate_core::{Handles, Member, has_new_history};
 use quorate_disk::{Disk, RealDisk};
+use quorate_net::Listener;
 use quorate_proto::{TXN_STACK_BYTES, etcdserverpb as pb};
-use quorate_rpc::{Clock, LeaderClient, Mailboxes, Registry};
+use quorate_rpc::{Clock, LeaderClient, Mailboxes};
+use quorate_tls::ClientTls;
 use quorate_trace::Exporter;
 use quorate_transport::Transport;
 
 use crate::bootstrap::{Opened, Start};
 use crate::config::{Config, Gate, LOOKUP_TIMEOUT};
-use crate::connection_threads::{BoundServer, start_connection_threads};
+use crate::connection_threads::{BoundServer, ServiceParts, start_connection_threads};
 use crate::crate_options::{self, connection_threads, member_config, service_options};
+use crate::credentials::Credentials;
 use crate::data_dir;
 use crate::data_dir_lock;
 use crate::defragment;
+use crate::discovery;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::join;
-use crate::listen::listen;
+use crate::listen::Listeners;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::{Level, Logger, Record};
 use crate::memory_lock;
@@ -40,6 +43,7 @@ use crate::signals;
 use crate::snapshot_installer::SnapshotInstaller;
 use crate::startup_log;
 use crate::telemetry::{self, MetricsServer};
+use crate::tls::{self, Acceptors};
 
 /// Largest `--max-request-bytes`. The log accepts larger entries than that.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
@@ -93,26 +97,21 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     let exporter = prepare_process(config)?;
     let (events, event_receiver) = channel();
     watch_signals(logger, events.clone())?;
-    startup_log::log_listeners(config, logger);
-    let listeners = listen(&config.listen_client_urls)?;
-    let metrics_listeners = listen(&config.listen_metrics_urls)?;
-    let peer_listeners = listen(&config.listen_peer_urls)?;
+    let (config, listeners, credentials) = open_listeners(config.clone(), logger)?;
+    let (config, peer_tls) = (&config, &credentials.peer_client.clone());
     let metrics = Metrics::new();
     let disk = create_disk(config, &metrics);
-    let (opened, recovery, remotes) = open_data_dir(config, &disk, &peer_listeners)
+    let (opened, recovery, remotes) = open_data_dir(config, &disk, &listeners.peers, peer_tls)
         .inspect_err(|error| tracing::error!(error = %error, "bootstrap failed"))?;
     startup_log::log_data_dir(config, logger, &opened);
     let clock = Clock::start();
+    let certificate_metrics = credentials.metrics_source();
+    credentials.follow(opened.stores.auth.reader(), clock)?;
     let threads = connection_threads();
     // The additional mailbox is for the metrics listeners.
     let mailboxes = Mailboxes::new(threads + 1);
     let queue = Queue::default();
-    let StartedRaftLoop {
-        handles,
-        transport,
-        leader,
-        thread: raft_thread,
-    } = start_raft_loop(
+    let started = start_raft_loop(
         config,
         opened,
         clock,
@@ -121,7 +120,8 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
         &mailboxes,
         &events,
         PeerSetup {
-            listeners: peer_listeners,
+            listeners: listeners.peers,
+            tls: peer_tls,
             recovery,
             remotes,
             logger,
@@ -129,39 +129,40 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     )?;
     // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
     signals::mark_started();
-    let mut registry = telemetry::registry(config, logger, &metrics, &handles, threads + 1);
-    registry.add_source(peers::metrics_source(transport, handles.view.member_id()));
-    let registry = Arc::new(registry);
-    let metrics_server = MetricsServer::start(
-        metrics_listeners,
+    let handles = &started.handles;
+    let mut registry = telemetry::registry(config, logger, &metrics, handles, threads + 1);
+    registry.add_source(peers::metrics_source(
+        started.transport,
+        handles.view.member_id(),
+    ));
+    registry.add_source(certificate_metrics);
+    let parts = ServiceParts {
         threads,
-        &handles,
-        &mailboxes,
-        &registry,
+        handles: started.handles,
+        mailboxes,
+        registry: Arc::new(registry),
         clock,
-        service_options(config),
-    )
-    .map_err(|e| format!("cannot serve metrics: {e}"))?;
+        leader: started.leader,
+    };
+    let metrics_server = MetricsServer::start(listeners.metrics, &parts, service_options(config))
+        .map_err(|e| format!("cannot serve metrics: {e}"))?;
     let tracer = exporter.as_ref().map(Exporter::tracer);
-    let bound_server = BoundServer::new(config, listeners, threads, clock, &registry, tracer)?;
+    let bound_server = BoundServer::new(config, listeners.clients, &parts, tracer);
     let exit_code = run_main_loop(
         config,
         logger,
         &event_receiver,
         bound_server,
-        &handles,
-        &mailboxes,
-        &registry,
-        clock,
+        &parts,
         &queue,
-        &leader,
     );
     if let Some(server) = metrics_server {
         server.close();
     }
-    drop(handles);
+    drop(parts);
     // The raft loop has ended, or was told to end. Its thread ends with it.
-    let _ = raft_thread.join();
+    let _ = started.thread.join();
+    drop(listeners.socket_files);
     Ok(exit_code)
 }
 
@@ -170,6 +171,21 @@ fn prepare_process(config: &Config) -> Result<Option<Exporter>, String> {
     check_request_limit(config)?;
     memory_lock::lock_process(config)?;
     observability::start(config)
+}
+
+/// Opens the listeners with their certificates. Completes the configuration with self-signed certificates and discovered members.
+fn open_listeners(
+    mut config: Config,
+    logger: &Logger,
+) -> Result<(Config, Listeners, Credentials), String> {
+    startup_log::log_listeners(&config, logger);
+    tls::add_self_signed(&mut config)?;
+    let acceptors = Acceptors::start(&config, logger)?;
+    let listeners = Listeners::open(&config, &acceptors)?;
+    // A member registers at a discovery service only when it has its addresses. DNS may change the name that members must show.
+    discovery::find_initial_cluster(&mut config)?;
+    let credentials = Credentials::open(&config, &acceptors)?;
+    Ok((config, listeners, credentials))
 }
 
 fn check_request_limit(config: &Config) -> Result<(), String> {
@@ -196,40 +212,30 @@ fn create_disk(config: &Config, metrics: &Metrics) -> Arc<dyn Disk> {
 }
 
 /// Waits for readiness, serves clients, waits for a stop, and stops the parts in order: API server, raft loop, disk.
-#[expect(
-    clippy::too_many_arguments,
-    reason = "the ends of everything that was started, each used once"
-)]
 fn run_main_loop(
     config: &Config,
     logger: &Logger,
     events: &Receiver<MainEvent>,
-    door: BoundServer,
-    handles: &Handles,
-    mailboxes: &Mailboxes,
-    registry: &Arc<Registry>,
-    clock: Clock,
+    server: BoundServer,
+    parts: &ServiceParts,
     queue: &Queue,
-    leader: &Arc<dyn LeaderClient>,
 ) -> ExitCode {
-    let mut door = Some(door);
+    let mut bound = Some(server);
     let mut serving = None;
     let mut scheduling = Scheduling::new();
     loop {
         match events.recv_timeout(SAMPLE_INTERVAL) {
             Err(RecvTimeoutError::Timeout) => {
-                let is_sole_voter = handles.view.reads_are_linearizable();
-                scheduling.update_policy(mailboxes.take_waiters_peak(), is_sole_voter);
+                let is_sole_voter = parts.handles.view.reads_are_linearizable();
+                scheduling.update_policy(parts.mailboxes.take_waiters_peak(), is_sole_voter);
                 if let Some(interval_ms) = scheduling.update_read_interval() {
                     queue.push(Event::ReadInterval(interval_ms));
                 }
             }
             Ok(MainEvent::Ready) => {
                 tracing::info!("ready to serve client requests");
-                if let Some(door) = door.take() {
-                    serving = Some(start_connection_threads(
-                        config, door, handles, mailboxes, registry, clock, leader,
-                    ));
+                if let Some(server) = bound.take() {
+                    serving = Some(start_connection_threads(config, server, parts));
                     readiness::notify_systemd();
                 }
             }
@@ -261,7 +267,8 @@ fn run_main_loop(
 fn open_data_dir(
     config: &Config,
     disk: &Arc<dyn Disk>,
-    peer_listeners: &[TcpListener],
+    peer_listeners: &[Listener],
+    peer_tls: &ClientTls,
 ) -> Result<(Opened, recovery::Options, Vec<pb::Member>), String> {
     // A member with data ignores the initial cluster, as in etcd.
     let wal_dir = config.wal_dir();
@@ -275,7 +282,7 @@ fn open_data_dir(
     let start = match config.parse_initial_cluster(Instant::now() + lookup_max) {
         Ok(initial) if has_log && initial.joins => Start::Restart,
         Ok(initial) if has_log => join::new_cluster(config, &initial),
-        Ok(initial) => join::bootstrap_without_wal(config, &initial, peer_listeners)?,
+        Ok(initial) => join::bootstrap_without_wal(config, peer_tls, &initial, peer_listeners)?,
         Err(_) if has_log => Start::Restart,
         Err(e) => return Err(e.to_string()),
     };
@@ -299,7 +306,8 @@ fn open_data_dir(
 /// Parts for the connections to other members.
 struct PeerSetup<'a> {
     logger: &'a Logger,
-    listeners: Vec<TcpListener>,
+    listeners: Vec<Listener>,
+    tls: &'a ClientTls,
     recovery: recovery::Options,
     /// Members of the cluster that this one joins.
     remotes: Vec<pb::Member>,
@@ -393,6 +401,7 @@ fn start_raft_loop(
         queue,
         clock,
         listeners: peer_setup.listeners,
+        tls: peer_setup.tls,
         remotes: &peer_setup.remotes,
         is_new,
     })?;

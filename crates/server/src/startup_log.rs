@@ -186,11 +186,11 @@ pub(crate) fn operator_log(config: &Config, logger: &Logger, opened: &Opened) ->
 }
 
 /// Returns the error for an address that cannot be bound, in Go's words. Explains a missing permission.
-pub(crate) fn listen_error(address: &str, error: &io::Error) -> String {
+pub(crate) fn listen_error(network: &str, address: &str, error: &io::Error) -> String {
     let text = error.to_string();
     let why = text.split(" (os error").next().unwrap_or(&text);
-    let mut text = format!("listen tcp {address}: bind: {}", why.to_lowercase());
-    if error.kind() == io::ErrorKind::PermissionDenied {
+    let mut text = format!("listen {network} {address}: bind: {}", why.to_lowercase());
+    if network == "tcp" && error.kind() == io::ErrorKind::PermissionDenied {
         text += ": low ports need user 0 or the capability CAP_NET_BIND_SERVICE";
     }
     text
@@ -206,10 +206,10 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let error = std::net::TcpListener::bind(address).unwrap_err();
         assert_eq!(
-            listen_error(&address.to_string(), &error),
+            listen_error("tcp", &address.to_string(), &error),
             format!("listen tcp {address}: bind: address already in use")
         );
-        let refused = listen_error("h:80", &io::ErrorKind::PermissionDenied.into());
+        let refused = listen_error("tcp", "h:80", &io::ErrorKind::PermissionDenied.into());
         assert!(refused.starts_with("listen tcp h:80: bind: permission denied: low ports"));
     }
 }

@@ -1,18 +1,19 @@
 //! Metrics, log lines about slow calls, and the metrics listeners.
-use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_core::{Handles, Stopwatch};
+use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
-    Clock, HealthReport, Mailboxes, MetricsListener, MetricsOptions, Registry, Report,
-    ServiceOptions, Services, Stop, TextEncoder,
+    HealthReport, MetricsListener, MetricsOptions, Registry, Report, ServiceOptions, Stop,
+    TextEncoder,
 };
 
 use crate::config::{self, Config, GoDuration, MetricsLevel as MetricsFlag};
 use crate::connection_limits::ConnectionLimits;
+use crate::connection_threads::ServiceParts;
 use crate::log::{Level, Logger, Record};
 use crate::metrics::{Metrics, ProcessSource, open_file_limit, stopwatch_ns};
 use crate::version;
@@ -144,8 +145,12 @@ fn report_record(report: Report) -> Option<Record> {
     })
 }
 
-/// Formats an address as Go does: an IPv4 address stays one, even if it arrived on an IPv6 socket.
+/// Formats an address as Go does: an IPv4 address stays one, even if it arrived on an IPv6 socket. The client of a Unix
+/// socket has none.
 fn format_address(remote: SocketAddr) -> String {
+    if remote.ip().is_unspecified() {
+        return "@".to_owned();
+    }
     SocketAddr::new(remote.ip().to_canonical(), remote.port()).to_string()
 }
 
@@ -231,33 +236,27 @@ pub(crate) struct MetricsServer {
 }
 
 impl MetricsServer {
-    /// Serves metrics and health on the listeners, on a separate thread. `thread` is the number of its mailbox.
+    /// Serves metrics and health on the listeners, on a separate thread.
     ///
     /// # Errors
     ///
     /// Returns an error if the sockets or the thread cannot be created.
     pub(crate) fn start(
-        listeners: Vec<TcpListener>,
-        thread: usize,
-        handles: &Handles,
-        mailboxes: &Mailboxes,
-        registry: &Arc<Registry>,
-        clock: Clock,
+        listeners: Vec<Listener>,
+        parts: &ServiceParts,
         options: ServiceOptions,
     ) -> std::io::Result<Option<Self>> {
         if listeners.is_empty() {
             return Ok(None);
         }
         for listener in &listeners {
-            if let Ok(address) = listener.local_addr() {
-                tracing::info!(address = %address, "serving metrics");
-            }
+            tracing::info!(address = listener.address(), "serving metrics");
         }
-        let (mut listener_server, stop) = MetricsListener::new(listeners, clock)?;
+        let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
         listener_server.set_connections_max(ConnectionLimits::allocate().metrics);
-        let (handles, mailboxes, registry) = (handles.clone(), mailboxes.clone(), registry.clone());
+        let (thread, parts) = (parts.threads, parts.clone());
         let serve = move || {
-            let services = || Services::new(thread, handles, mailboxes, registry, clock, options);
+            let services = || parts.services(thread, options);
             if let Err(e) = listener_server.run(services) {
                 tracing::error!(error = %e, "the metrics listener ended");
             }

@@ -1,7 +1,6 @@
 //! Flags for this member: its data, its listeners and its limits.
 
 use super::{Flag, FlagSupport, Kind, YamlKey, flag};
-use crate::flag_support;
 
 #[rustfmt::skip]
 pub(super) const FLAGS: &[Flag] = &[
@@ -21,13 +20,11 @@ pub(super) const FLAGS: &[Flag] = &[
         "Milliseconds without a leader after which an election starts; at least five heartbeats."),
     flag("initial-election-tick-advance", Kind::Bool, "true", FlagSupport::Supported,
         "Shortens the wait for the first election after a start."),
-    flag("listen-peer-urls", Kind::Urls, "http://localhost:2380",
-        FlagSupport::SupportedFor(flag_support::urls_are_http, "http"),
+    flag("listen-peer-urls", Kind::Urls, "http://localhost:2380", FlagSupport::Supported,
         "Where to listen for other members."),
-    flag("listen-client-urls", Kind::Urls, "http://localhost:2379",
-        FlagSupport::SupportedFor(flag_support::urls_are_http, "http"),
+    flag("listen-client-urls", Kind::Urls, "http://localhost:2379", FlagSupport::Supported,
         "Where to listen for clients."),
-    flag("listen-client-http-urls", Kind::Urls, "", FlagSupport::Unsupported,
+    flag("listen-client-http-urls", Kind::Urls, "", FlagSupport::Supported,
         "Where to listen for HTTP alone; --listen-client-urls then serve gRPC alone."),
     flag("max-snapshots", Kind::Uint, "5", FlagSupport::Supported,
         "Snapshot files to keep (0: all). Deprecated."),
@@ -58,10 +55,10 @@ pub(super) const FLAGS: &[Flag] = &[
         "Time without traffic after which the server pings a client (0: never)."),
     flag("grpc-keepalive-timeout", Kind::Duration, "20s", FlagSupport::Supported,
         "Time for the answer to a ping (0: never ping)."),
-    flag("socket-reuse-port", Kind::Bool, "false", FlagSupport::Unsupported,
+    flag("socket-reuse-port", Kind::Bool, "false", FlagSupport::Supported,
         "Sets SO_REUSEPORT on listeners.").with_yaml_key(YamlKey::At("socket-options.reuse-port")),
-    flag("socket-reuse-address", Kind::Bool, "false", FlagSupport::Unsupported,
-        "Sets SO_REUSEADDR on listeners.").with_yaml_key(YamlKey::At("socket-options.reuse-address")),
+    flag("socket-reuse-address", Kind::Bool, "false", FlagSupport::Supported,
+        "Sets SO_REUSEADDR on listeners; as in etcd, they have it in any case.").with_yaml_key(YamlKey::At("socket-options.reuse-address")),
     flag("enable-grpc-gateway", Kind::Bool, "true", FlagSupport::Supported,
         "Serves the JSON gateway."),
     flag("raft-read-timeout", Kind::Duration, "5s", FlagSupport::Supported,

@@ -1,7 +1,6 @@
 //! Flags for logs, metrics, profiles and traces.
 
 use super::{Flag, FlagSupport, Kind, flag};
-use crate::flag_support;
 
 #[rustfmt::skip]
 pub(super) const MONITORING: &[Flag] = &[
@@ -9,7 +8,7 @@ pub(super) const MONITORING: &[Flag] = &[
         "Serves CPU and heap profiles under /debug/pprof/ of the client URLs; also on with --log-level=debug."),
     flag("metrics", Kind::Text, "basic", FlagSupport::Supported,
         "basic, or extensive for times of calls too."),
-    flag("listen-metrics-urls", Kind::Urls, "", FlagSupport::SupportedFor(flag_support::urls_are_http, "http URLs"),
+    flag("listen-metrics-urls", Kind::Urls, "", FlagSupport::Supported,
         "Where else to listen for metrics and health."),
 ];
 

@@ -52,12 +52,13 @@ impl MemberListProbe {
         local_client: LocalClient,
         queue: Queue,
         local_address: Option<std::net::IpAddr>,
+        tls: quorate_tls::ClientTls,
     ) -> Self {
         Self {
             view,
             local_client,
             queue,
-            client: PeerClient::new(TIMEOUT, local_address),
+            client: PeerClient::with_tls(TIMEOUT, local_address, Some(tls)),
             state: Arc::default(),
         }
     }

@@ -1,12 +1,12 @@
 //! Starts the connections to other members.
-use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Duration;
 
 use quorate_core::Handles;
-use quorate_proto::{MemberId, TXN_STACK_BYTES, etcdserverpb as pb};
+use quorate_net::Listener;
+use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_rpc::Clock;
+use quorate_tls::ClientTls;
 use quorate_transport::{ImageDirectory, Parts, Transport};
 
 use super::member_list_probe::MemberListProbe;
@@ -20,6 +20,7 @@ use crate::connection_limits::ConnectionLimits;
 use crate::crate_options::ms;
 use crate::local_client::LocalClient;
 use crate::queue::Queue;
+use crate::runtime_thread::spawn_runtime;
 use crate::snapshot_installer::SnapshotInstaller;
 use crate::version;
 
@@ -31,7 +32,8 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) installer: &'a SnapshotInstaller,
     pub(crate) queue: &'a Queue,
     pub(crate) clock: Clock,
-    pub(crate) listeners: Vec<TcpListener>,
+    pub(crate) listeners: Vec<Listener>,
+    pub(crate) tls: &'a ClientTls,
     /// Members of the cluster that this one joins. They are known before the log has arrived.
     pub(crate) remotes: &'a [pb::Member],
     /// True if this is the first start of the member.
@@ -43,8 +45,8 @@ pub(crate) struct StartArgs<'a> {
 /// # Errors
 /// Returns an error if they cannot be started, or if the initial corruption check fails.
 pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
-    let runtime =
-        spawn_runtime().map_err(|e| format!("cannot start the links to other members: {e}"))?;
+    let runtime = spawn_runtime("peers".to_owned())
+        .map_err(|e| format!("cannot start the links to other members: {e}"))?;
     let view = args.handles.view.clone();
     let pending_snapshots = PendingSnapshots::new(view.clone(), args.queue.clone());
     let images = ImageDirectory::open(&args.installer.snapshot_dir.snap_dir)
@@ -61,6 +63,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
                 args.local_client.clone(),
                 args.queue.clone(),
                 args.config.links.local_address,
+                args.tls.clone(),
             ),
         }),
         service: Arc::new(PeerService {
@@ -77,17 +80,17 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
         images: Arc::new(pending_snapshots.clone()),
         store: Arc::new(SnapshotReceiver::new(images, args.installer.clone())),
     };
-    let transport = Transport::start(transport_config(&args), parts, runtime.clone())
-        .map_err(|e| format!("cannot start the links to other members: {e}"))?;
+    let transport = Transport::start_with_tls(
+        transport_config(&args),
+        parts,
+        runtime.clone(),
+        Some(args.tls.clone()),
+    )
+    .map_err(|e| format!("cannot start the links to other members: {e}"))?;
     transport.set_connections_max(ConnectionLimits::allocate().peers);
     // Nothing else sets it.
     let _ = shared_transport.set(transport.clone());
-    for listener in args.listeners {
-        let address = transport
-            .listen(listener)
-            .map_err(|e| format!("cannot serve other members: {e}"))?;
-        tracing::info!(address = %address, "serving peer traffic");
-    }
+    serve(&transport, args.listeners)?;
     // If this member was removed before it received anything, one of these connections reports the removal.
     for member in args.remotes {
         let id = MemberId(member.id);
@@ -113,6 +116,16 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
         monitor,
         clock_zero: args.clock.instant_of(0),
     })
+}
+
+fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), String> {
+    for listener in listeners {
+        let address = listener.address();
+        let served = transport.serve(listener);
+        served.map_err(|e| format!("cannot serve other members: {e}"))?;
+        tracing::info!(address, "serving peer traffic");
+    }
+    Ok(())
 }
 
 /// Starts the checks that the configuration requests.
@@ -145,17 +158,4 @@ fn transport_config(args: &StartArgs<'_>) -> quorate_transport::Config {
         local_address: args.config.links.local_address,
         ..quorate_transport::Config::new(view.member_id(), view.cluster_id())
     }
-}
-
-/// Starts a tokio runtime on a separate thread, for as long as the process runs.
-fn spawn_runtime() -> std::io::Result<tokio::runtime::Handle> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let handle = runtime.handle().clone();
-    thread::Builder::new()
-        .name("peers".to_owned())
-        .stack_size(TXN_STACK_BYTES)
-        .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-    Ok(handle)
 }

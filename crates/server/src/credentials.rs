@@ -1,0 +1,113 @@
+//! The thread that follows the files of certificates and keys: it reloads them, warns before they expire, and feeds the metrics.
+//!
+//! Handshakes do not depend on it. Each looks at the files by itself.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use quorate_auth::AuthReader;
+use quorate_rpc::{Clock, MetricKind, TextEncoder};
+use quorate_tls::{ClientTls, ServerTls, Validity};
+
+use crate::config::Config;
+use crate::jwt_keys::JwtKeyFiles;
+use crate::tls::Acceptors;
+
+/// Time between two looks at the files.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Time between two warnings about the same certificate.
+const WARNING_INTERVAL: Duration = Duration::from_hours(24);
+
+/// Certificates and keys of a member.
+pub(crate) struct Credentials {
+    servers: Vec<ServerTls>,
+    /// TLS of the connections to other members.
+    pub(crate) peer_client: ClientTls,
+    jwt: Option<JwtKeyFiles>,
+    validities: Arc<Mutex<BTreeSet<Validity>>>,
+    /// Certificates that were checked for a warning since `warned_at`.
+    warned: BTreeSet<Validity>,
+    warned_at: Instant,
+}
+
+impl Credentials {
+    /// Reads the files that the acceptors do not have, and warns about certificates that are not valid.
+    ///
+    /// # Errors
+    /// Returns an error with file, reason and remedy if a file cannot be used.
+    pub(crate) fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, String> {
+        let peer_client = ClientTls::new(&config.peer_tls.options, &[]);
+        let mut credentials = Self {
+            servers: acceptors.servers(),
+            peer_client: peer_client.map_err(|error| error.to_string())?,
+            jwt: config.jwt.as_ref().map(JwtKeyFiles::open).transpose()?,
+            validities: Arc::default(),
+            warned: BTreeSet::new(),
+            warned_at: Instant::now(),
+        };
+        credentials.check_certificates();
+        Ok(credentials)
+    }
+
+    /// Returns the source of the metric with the days until certificates expire.
+    pub(crate) fn metrics_source(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+        let validities = Arc::clone(&self.validities);
+        move |text| {
+            let (validities, now) = (validities.lock(), SystemTime::now());
+            if !validities.is_empty() {
+                let help = "Days until the first certificate in the file expires.";
+                text.metric("quorate_certificate_expiry_days", MetricKind::Gauge, help);
+            }
+            let mut files = BTreeSet::new();
+            // Two users of a file may see different contents for a moment.
+            for validity in validities.iter().filter(|one| files.insert(one.file())) {
+                let file = validity.file().to_string_lossy();
+                text.float_sample(&[("file", &file)], validity.days_left(now));
+            }
+        }
+    }
+
+    /// Gives the auth store its keys, and follows the files for as long as the process runs. Without files there is no thread.
+    ///
+    /// # Errors
+    /// Returns an error if the thread cannot be started.
+    pub(crate) fn follow(mut self, auth: AuthReader, clock: Clock) -> Result<(), String> {
+        if self.jwt.is_none() && self.validities.lock().is_empty() {
+            return Ok(());
+        }
+        let mut check = move || {
+            if let Some(jwt) = &mut self.jwt {
+                jwt.update(&auth, clock.now_ms());
+            }
+            self.check_certificates();
+        };
+        check();
+        let run = move || {
+            loop {
+                thread::sleep(CHECK_INTERVAL);
+                check();
+            }
+        };
+        let spawned = thread::Builder::new()
+            .name("credentials".to_owned())
+            .spawn(run);
+        spawned
+            .map(drop)
+            .map_err(|e| format!("cannot start a thread: {e}"))
+    }
+
+    fn check_certificates(&mut self) {
+        let of_servers = self.servers.iter().flat_map(ServerTls::refresh);
+        let current: BTreeSet<Validity> = of_servers.chain(self.peer_client.refresh()).collect();
+        if self.warned_at.elapsed() >= WARNING_INTERVAL {
+            (self.warned, self.warned_at) = (BTreeSet::new(), Instant::now());
+        }
+        for validity in current.difference(&self.warned) {
+            validity.warn_if_due(SystemTime::now());
+        }
+        self.warned.clone_from(&current);
+        *self.validities.lock() = current;
+    }
+}

@@ -1,0 +1,100 @@
+//! Key files of signed tokens, and their rotation.
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use quorate_auth::{AuthReader, JwtKeys, JwtOptions};
+use quorate_tls::{Files, Watched};
+
+use crate::config::JwtConfig;
+use crate::crate_options::ms;
+
+/// Time between accepting the tokens of new keys and signing with them, in milliseconds. Other members whose files have changed at
+/// about the same time know the keys by then.
+const SIGN_DELAY_MS: u64 = 2_000;
+
+/// The key files of a member.
+pub(crate) struct JwtKeyFiles {
+    watched: Watched<JwtOptions>,
+    /// Newest contents that the auth store knows; `None` before the first update.
+    known: Option<Arc<JwtOptions>>,
+    /// Time from which on it signs with them; `None` if it does already.
+    sign_from_ms: Option<u64>,
+}
+
+impl JwtKeyFiles {
+    /// Reads the keys.
+    ///
+    /// # Errors
+    /// Returns an error with the file and the reason if a key cannot be used.
+    pub(crate) fn open(config: &JwtConfig) -> Result<Self, String> {
+        if !config.unknown_options.is_empty() {
+            tracing::warn!(
+                keys = config.unknown_options.join(","),
+                "unknown JWT options"
+            );
+        }
+        let paths = [&config.public_key_file, &config.private_key_file];
+        let paths: Vec<PathBuf> = paths.into_iter().flatten().cloned().collect();
+        let names = format!("{paths:?}");
+        let config = config.clone();
+        let watched = Watched::new(paths, move |files| {
+            let options = options(&config, files)?;
+            match JwtKeys::new(options.clone()) {
+                Ok(_) => Ok(options),
+                Err(error) => Err(quorate_tls::Error::new(format!("{error} (files {names})"))),
+            }
+        });
+        Ok(Self {
+            watched: watched.map_err(|error| format!("problem loading JWT options: {error}"))?,
+            known: None,
+            sign_from_ms: None,
+        })
+    }
+
+    /// Gives the auth store the time of the system, and the keys if they have changed.
+    pub(crate) fn update(&mut self, auth: &AuthReader, now_ms: u64) {
+        let unix = SystemTime::now().duration_since(UNIX_EPOCH);
+        auth.set_unix_time(now_ms, ms(unix.unwrap_or_default()));
+        // Contents count when two looks in a row find them. The first bytes of a secret for HMAC look like a whole one.
+        let (last, current) = (self.watched.last(), self.watched.current());
+        if self.known.is_some() && !Arc::ptr_eq(&last, &current) {
+            return;
+        }
+        let keys = || JwtKeys::new((*current).clone()).expect("the files were checked");
+        match &self.known {
+            None => self.sign_from_ms = Some(now_ms),
+            Some(known) if !Arc::ptr_eq(known, &current) => {
+                auth.accept_jwt_keys(keys(), now_ms);
+                self.sign_from_ms = Some(now_ms + SIGN_DELAY_MS);
+            }
+            Some(_) => {}
+        }
+        if self
+            .sign_from_ms
+            .take_if(|from_ms| now_ms >= *from_ms)
+            .is_some()
+        {
+            auth.set_jwt_keys(keys(), now_ms);
+        }
+        self.known = Some(current);
+    }
+}
+
+fn options(config: &JwtConfig, files: &Files) -> Result<JwtOptions, quorate_tls::Error> {
+    let bytes = |file: &Option<PathBuf>| match file.as_ref().map(|file| (file, files.bytes(file))) {
+        // An empty file would count as no key, and the member would stop to issue tokens while the file is being written.
+        Some((file, [])) => Err(quorate_tls::Error::new(format!(
+            "{} is empty",
+            file.display()
+        ))),
+        Some((_, bytes)) => Ok(bytes.to_vec()),
+        None => Ok(Vec::new()),
+    };
+    let mut options = JwtOptions::default();
+    options.sign_method.clone_from(&config.sign_method);
+    options.public_key = bytes(&config.public_key_file)?;
+    options.private_key = bytes(&config.private_key_file)?;
+    options.ttl_ms = config.ttl.map_or(options.ttl_ms, ms);
+    Ok(options)
+}

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::symbols::Symbols;
 use crate::{cpu, heap, pprof};
 
-/// Values that were measured, summed by stack. The names of the functions are read when it is encoded, which takes up to
-/// a second.
+/// Values that were measured, summed by stack. The names of the functions are read when it is encoded, from the
+/// program's file.
 #[derive(Clone, Debug)]
 pub struct Profile {
     pub(crate) kind: Kind,

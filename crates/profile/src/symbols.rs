@@ -23,20 +23,33 @@ impl Frame {
         }
     }
 
-    /// Returns true for functions between a program's request for memory and the sampling.
+    /// Returns true for the functions of the global allocator and of the sampling.
     fn is_allocator(&self) -> bool {
-        const PREFIXES: [&str; 7] = [
-            "backtrace::",
-            "quorate_profile::",
-            "profile::",
-            "alloc::alloc::",
-            "alloc::raw_vec::",
-            "__rust",
-            "_Unwind_",
-        ];
+        const PREFIXES: [&str; 4] = ["backtrace::", "quorate_profile::", "profile::", "_Unwind_"];
+        const SUFFIXES: [&str; 3] = ["__rust_alloc", "__rust_alloc_zeroed", "__rust_realloc"];
         let name = self.name.trim_start_matches('<');
-        PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || name.contains("::__rust_")
+        PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
     }
+
+    /// Returns true for the functions of the standard library's containers and iterators.
+    fn is_container(&self) -> bool {
+        let name = self.name.trim_start_matches('<');
+        name.starts_with("alloc::") || name.starts_with("core::") || name.contains(" as alloc::")
+    }
+}
+
+/// Returns the number of an address' innermost frames that only pass on a request for memory.
+fn allocation_frames(frames: &[Frame]) -> usize {
+    // Any function may be inlined into those of the allocator.
+    let allocator = frames
+        .iter()
+        .rposition(Frame::is_allocator)
+        .map_or(0, |at| at + 1);
+    let containers = frames[allocator..]
+        .iter()
+        .take_while(|frame| frame.is_container());
+    allocator + containers.count()
 }
 
 /// Frames of all addresses of a profile.
@@ -70,7 +83,7 @@ impl Symbols {
     }
 
     /// Returns the addresses of a stack with their frames, innermost first. A stack of a heap profile begins with the
-    /// caller of the allocator. An empty stack gets one frame at the address 0.
+    /// first caller outside the allocator and the standard containers. An empty stack gets one frame at the address 0.
     pub(crate) fn locations<'a>(
         &'a self,
         stack: &'a Stack,
@@ -78,13 +91,10 @@ impl Symbols {
         let mut is_hiding = self.hides_allocator;
         let located = stack.addresses.iter().filter_map(move |address| {
             let frames = self.frames.get(address)?;
-            // Functions of the standard library may be inlined into those of the allocator.
-            let hidden = match is_hiding {
-                true => frames
-                    .iter()
-                    .rposition(Frame::is_allocator)
-                    .map_or(0, |at| at + 1),
-                false => 0,
+            let hidden = if is_hiding {
+                allocation_frames(frames)
+            } else {
+                0
             };
             is_hiding = hidden == frames.len();
             (!is_hiding).then(|| (*address, &frames[hidden..]))

@@ -136,10 +136,13 @@ fn heap_profile_estimates_allocated_and_used_bytes() {
     enable_heap_sampling();
     let bytes = |profile: &Profile| {
         let text = profile.to_text();
-        assert!(
-            !text.contains("_Unwind_") && !text.contains("heap::sample"),
-            "{text}"
-        );
+        for stack in text
+            .split("\n\n")
+            .filter(|stack| stack.contains("allocate_blocks"))
+        {
+            let innermost = stack.lines().nth(1).unwrap();
+            assert!(innermost.contains("allocate_blocks"), "{stack}");
+        }
         [1, 3].map(|value| sum(&text, value, &["allocate_blocks"]))
     };
     // With 256 samples, the standard deviation is 6 percent.

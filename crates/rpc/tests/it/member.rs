@@ -1,5 +1,5 @@
 //! Real member with an API server and a typed client. Its raft loop runs on a thread with a simulated disk.
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -17,12 +17,13 @@ use quorate_core::{
     ReplySink, RequestQueue, Stores, Submission,
 };
 use quorate_disk::{Disk, SimDisk};
+use quorate_net::{Listener, SocketOptions, TlsAcceptor};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{ConfChange, ConfState};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_rpc::{
-    ApiServer, Clock, Mailboxes, MetricsOptions, Options, Registry, Report, ServiceOptions,
-    Services, Stop, member_source,
+    ApiServer, Clock, HttpOptions, Mailboxes, MetricsOptions, Options, Registry, Report,
+    ServiceOptions, Services, Stop, Traffic, member_source,
 };
 use quorate_wal::{Batch, Entry, HardState, Identity, Wal};
 
@@ -31,6 +32,7 @@ use crate::echo_server::{call, connect, framed, post};
 /// ID of the member.
 pub(crate) const MEMBER: u64 = 0x11;
 const TICK_MS: u64 = 20;
+const THREADS: usize = 2;
 
 #[derive(Default)]
 struct Inbox {
@@ -285,6 +287,40 @@ pub(crate) struct Setup {
     pub(crate) quota_bytes: i64,
     pub(crate) service: ServiceOptions,
     pub(crate) token_provider: TokenProvider,
+    pub(crate) options: Options,
+    pub(crate) http: HttpOptions,
+    pub(crate) traffic: Traffic,
+    /// TLS that clients may use on the member's port.
+    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) has_client_cert_auth: bool,
+}
+
+impl Setup {
+    /// Creates the API server on a free port.
+    fn listen(
+        &self,
+        handles: &Handles,
+        clock: Clock,
+        registry: &Arc<Registry>,
+    ) -> (SocketAddr, ApiServer) {
+        let mut listener = Listener::bind_tcp("127.0.0.1", 0, SocketOptions::default()).unwrap();
+        let addr = listener.address().parse().unwrap();
+        if let Some(acceptor) = &self.tls {
+            listener = listener.with_optional_tls(acceptor.clone());
+        }
+        let options = Options {
+            threads: THREADS,
+            ..self.options.clone()
+        };
+        let mut server =
+            ApiServer::with_listeners(vec![(listener, self.traffic)], &options, clock, registry);
+        let mut http = self.http.clone();
+        if self.has_client_cert_auth {
+            http.reject_common_names(handles.auth.clone());
+        }
+        server.set_http_options(http);
+        (addr, server)
+    }
 }
 
 /// Running member, stopped and joined when dropped.
@@ -319,7 +355,6 @@ impl TestMember {
 
     /// Starts a member with two connection threads.
     pub(crate) fn with_setup(setup: &Setup) -> Self {
-        const THREADS: usize = 2;
         let clock = Clock::start();
         let mailboxes = Mailboxes::new(THREADS);
         let raft_loop = bootstrap(setup, mailboxes.clone(), clock.now_ms());
@@ -332,8 +367,6 @@ impl TestMember {
             live: raft_loop.member.current_stores(),
             auth: stores.auth.reader(),
         };
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let addr = listener.local_addr().unwrap();
         let reports = Arc::new(Mutex::new(Vec::new()));
         let sink = reports.clone();
         let measuring = MetricsOptions {
@@ -345,11 +378,8 @@ impl TestMember {
         let mut registry = Registry::with_options(THREADS, measuring);
         registry.add_source(member_source(handles.clone(), "3.7.1".to_owned()));
         let registry = Arc::new(registry);
-        let options = Options {
-            threads: THREADS,
-            ..Options::default()
-        };
-        let server = ApiServer::new(vec![listener], &options, clock, &registry).unwrap();
+        let (addr, server) = setup.listen(&handles, clock, &registry);
+        let has_client_cert_auth = setup.has_client_cert_auth;
         let raft_inbox = inbox.clone();
         let mut threads = vec![spawn(move || raft_loop.run(&raft_inbox, clock))];
         for worker in server.workers {
@@ -362,7 +392,10 @@ impl TestMember {
             threads.push(spawn(move || {
                 let index = worker.index();
                 worker
-                    .run(|| Services::new(index, handles, mailboxes, registry, clock, service))
+                    .run(|| {
+                        Services::new(index, handles, mailboxes, registry, clock, service)
+                            .with_client_cert_auth(has_client_cert_auth)
+                    })
                     .unwrap();
             }));
         }

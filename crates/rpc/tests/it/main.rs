@@ -12,6 +12,7 @@ mod gateway;
 mod http1;
 mod http2;
 mod https;
+mod identities;
 mod jwt;
 mod kv;
 mod large_responses;

@@ -1,0 +1,442 @@
+//! Changes of users and roles, and the permissions for keys.
+//!
+//! Source: etcd v3.4.16 etcdserver/api/v2http/client_auth.go, etcdserver/api/v2auth/auth.go, also for the texts of the errors.
+use std::collections::BTreeSet;
+use std::fmt;
+
+use bytes::Bytes;
+use quorate_mvcc::ReadLimit;
+use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
+use serde::{Deserialize, Serialize};
+
+use crate::account::{GUEST, ROOT, from_go_json, to_go_json};
+use crate::auth_request::{RoleBody, UserBody};
+use crate::{
+    Action, AuthCall, AuthRequest, AuthTarget, Error, Layout, Permissions, Role, Tree, User, txn,
+};
+
+/// Limit of the list of all users or all roles.
+const LIST_LIMIT: ReadLimit = ReadLimit {
+    keys_max: 100_000,
+    bytes_max: 32 << 20,
+};
+
+#[derive(Serialize)]
+struct UserWithRoles {
+    user: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    roles: Vec<Role>,
+}
+
+/// Response to a request to `/v2/auth`, and the transaction that must succeed first. If it fails, plan the request again.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct AuthPlan {
+    /// The transaction; `None` for a read.
+    pub txn: Option<TxnRequest>,
+    /// HTTP status.
+    pub status: u16,
+    /// Line of JSON, or nothing.
+    pub body: String,
+}
+
+fn auth_error(status: u16, text: impl fmt::Display) -> Error {
+    Error::message(status, format!("auth: {text}"))
+}
+
+fn line(value: &impl Serialize) -> String {
+    to_go_json(value) + "\n"
+}
+
+/// Returns the operations that store a user. The hash has a key of its own, outside of the tree's prefix.
+pub(crate) fn put_user(layout: &Layout, user: &User) -> Vec<RequestOp> {
+    vec![
+        txn::put(layout.user(&user.name), to_go_json(&without_password(user))),
+        txn::put(layout.password(&user.name), user.password.clone()),
+    ]
+}
+
+pub(crate) fn put_role(layout: &Layout, role: &Role) -> RequestOp {
+    txn::put(layout.role(&role.name), to_go_json(role))
+}
+
+fn without_password(user: &User) -> User {
+    User {
+        password: String::new(),
+        ..user.clone()
+    }
+}
+
+impl Tree<'_> {
+    /// Returns true if authentication of the v2 API is on.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub fn is_auth_enabled(&self) -> Result<bool, Error> {
+        let switch = self.record(&self.layout.auth_enabled)?;
+        Ok(switch.is_some_and(|switch| switch.value != "false"))
+    }
+
+    /// Returns a user with the hash of its password.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub fn user(&self, name: &str) -> Result<Option<User>, Error> {
+        let record = self.record(&self.layout.user(name))?;
+        let Some(mut user) = record.and_then(|record| from_go_json::<User>(&record.value)) else {
+            return Ok(None);
+        };
+        // etcd has the hash in the record of the user.
+        if let Some(hash) = self.record(&self.layout.password(name))? {
+            user.password = String::from_utf8_lossy(&hash.value).into_owned();
+        }
+        Ok(Some(user))
+    }
+
+    /// Returns true if a user, or with `None` a guest, may access a path as the client has sent it.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub fn allows(
+        &self,
+        user: Option<&User>,
+        path: &[u8],
+        is_write: bool,
+        is_recursive: bool,
+    ) -> Result<bool, Error> {
+        let Some(user) = user else {
+            return Ok(self
+                .role(GUEST)?
+                .is_some_and(|role| role.allows(path, is_write, false)));
+        };
+        for name in user.roles.iter().flatten() {
+            if self
+                .role(name)?
+                .is_some_and(|role| role.allows(path, is_write, is_recursive))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the response to a request, and the transaction for its changes. The caller has checked the permission.
+    ///
+    /// # Errors
+    /// The error of the request at this revision.
+    pub fn plan_auth(&self, request: &AuthRequest) -> Result<AuthPlan, Error> {
+        let layout = self.layout;
+        let (ops, status, body) = match (request.call, &request.target) {
+            (AuthCall::Get, target) | (_, target @ (AuthTarget::Users | AuthTarget::Roles)) => {
+                return Ok(AuthPlan {
+                    txn: None,
+                    status: 200,
+                    body: self.describe(target)?,
+                });
+            }
+            (call, AuthTarget::Enable) => {
+                (self.switch_auth(call == AuthCall::Put)?, 200, String::new())
+            }
+            (AuthCall::Put, AuthTarget::User(_)) => {
+                let (user, status) = self.changed_user(&request.user)?;
+                (
+                    put_user(layout, &user),
+                    status,
+                    line(&without_password(&user)),
+                )
+            }
+            (AuthCall::Put, AuthTarget::Role(_)) => match self.changed_role(&request.role)? {
+                Some(role) => (vec![put_role(layout, &role)], 200, line(&role)),
+                None => (
+                    vec![put_role(layout, &request.role.role)],
+                    201,
+                    line(&request.role),
+                ),
+            },
+            (AuthCall::Delete, AuthTarget::User(name)) => {
+                (self.delete_user(name)?, 200, String::new())
+            }
+            (AuthCall::Delete, AuthTarget::Role(name)) => {
+                (self.delete_role(name)?, 200, String::new())
+            }
+        };
+        Ok(AuthPlan {
+            txn: Some(self.auth_txn(request, ops)?),
+            status,
+            body,
+        })
+    }
+
+    /// Returns the transaction that runs the operations if all keys that they depend on are unchanged.
+    fn auth_txn(
+        &self,
+        request: &AuthRequest,
+        mut ops: Vec<RequestOp>,
+    ) -> Result<TxnRequest, Error> {
+        let layout = self.layout;
+        let mut keys = vec![layout.auth_enabled.clone()];
+        match &request.target {
+            AuthTarget::User(name) => keys.push(layout.user(name)),
+            AuthTarget::Role(name) => keys.push(layout.role(name)),
+            _ => keys.extend([layout.user(ROOT), layout.role(GUEST)]),
+        }
+        let mut compare = vec![self.same_indexes()];
+        for key in keys {
+            let revision = self.record(&key)?.map_or(0, |record| record.mod_revision);
+            compare.push(txn::modified_at(key, revision));
+        }
+        ops.push(txn::put(layout.action.clone(), Action::Set.name()));
+        Ok(TxnRequest {
+            compare,
+            success: ops,
+            failure: Vec::new(),
+        })
+    }
+
+    fn role(&self, name: &str) -> Result<Option<Role>, Error> {
+        if name == ROOT {
+            return Ok(Some(Role::with_all_permissions(ROOT)));
+        }
+        let record = self.record(&self.layout.role(name))?;
+        Ok(record.and_then(|record| from_go_json(&record.value)))
+    }
+
+    fn existing_role(&self, name: &str) -> Result<Role, Error> {
+        self.role(name)?
+            .ok_or_else(|| auth_error(404, format!("Role {name} does not exist.")))
+    }
+
+    fn existing_user(&self, name: &str) -> Result<User, Error> {
+        self.user(name)?
+            .ok_or_else(|| auth_error(404, format!("User {name} does not exist.")))
+    }
+
+    fn all<T: for<'de> Deserialize<'de>>(&self, range: (Bytes, Bytes)) -> Result<Vec<T>, Error> {
+        let records = self.records(range, false, &mut { LIST_LIMIT })?;
+        Ok(records
+            .iter()
+            .filter_map(|record| from_go_json(&record.value))
+            .collect())
+    }
+
+    fn describe(&self, target: &AuthTarget) -> Result<String, Error> {
+        Ok(match target {
+            AuthTarget::Enable => format!("{{\"enabled\":{}}}\n", self.is_auth_enabled()?),
+            AuthTarget::Role(name) => line(&self.existing_role(name)?),
+            AuthTarget::User(name) => {
+                let user = self.existing_user(name)?;
+                let roles = user
+                    .roles
+                    .iter()
+                    .flatten()
+                    .map(|role| self.existing_role(role));
+                let roles = roles.collect::<Result<_, _>>()?;
+                line(&UserWithRoles {
+                    user: user.name,
+                    roles,
+                })
+            }
+            AuthTarget::Roles => {
+                let mut roles: Vec<Role> = self.all(self.layout.all_of("/003/k//2/roles"))?;
+                roles.push(Role::with_all_permissions(ROOT));
+                roles.sort_by(|a, b| a.name.cmp(&b.name));
+                format!("{{\"roles\":{}}}\n", to_go_json(&roles))
+            }
+            AuthTarget::Users => {
+                let mut users = Vec::new();
+                for user in self.all::<User>(self.layout.all_of("/003/k//2/users"))? {
+                    let roles = user
+                        .roles
+                        .iter()
+                        .flatten()
+                        .filter_map(|role| self.role(role).transpose());
+                    let roles = roles.collect::<Result<_, _>>()?;
+                    users.push(UserWithRoles {
+                        user: user.name,
+                        roles,
+                    });
+                }
+                let users = Some(users).filter(|users| !users.is_empty());
+                format!("{{\"users\":{}}}\n", to_go_json(&users))
+            }
+        })
+    }
+
+    fn switch_auth(&self, is_on: bool) -> Result<Vec<RequestOp>, Error> {
+        if self.is_auth_enabled()? == is_on {
+            return Err(auth_error(
+                409,
+                if is_on {
+                    "already enabled"
+                } else {
+                    "already disabled"
+                },
+            ));
+        }
+        if is_on && self.user(ROOT)?.is_none() {
+            return Err(auth_error(409, "No root user available, please create one"));
+        }
+        let mut ops = vec![txn::put(
+            self.layout.auth_enabled.clone(),
+            is_on.to_string(),
+        )];
+        if is_on && self.role(GUEST)?.is_none() {
+            ops.push(put_role(self.layout, &Role::with_all_permissions(GUEST)));
+        }
+        Ok(ops)
+    }
+
+    /// Returns the user after a `PUT`, and the status of the response.
+    fn changed_user(&self, body: &UserBody) -> Result<(User, u16), Error> {
+        let (new, name) = (&body.user, &body.user.name);
+        let has_roles = new.roles.iter().flatten().next().is_some();
+        let changes_roles = !body.grant.is_empty() || !body.revoke.is_empty();
+        if has_roles && changes_roles {
+            return Err(Error::message(
+                400,
+                "User JSON contains both roles and grant/revoke",
+            ));
+        }
+        let exists = self.user(name)?.is_some();
+        if changes_roles || (exists && !has_roles) {
+            return Ok((self.merged_user(body)?, 200));
+        }
+        if new.password.is_empty() {
+            return Err(auth_error(
+                400,
+                format!("Cannot create user {name} with an empty password"),
+            ));
+        }
+        if exists {
+            return Err(auth_error(409, format!("User {name} already exists.")));
+        }
+        let mut user = new.clone();
+        if name == ROOT && !user.is_root() {
+            user.roles.get_or_insert_default().push(ROOT.to_owned());
+        }
+        Ok((user, if has_roles { 200 } else { 201 }))
+    }
+
+    fn merged_user(&self, body: &UserBody) -> Result<User, Error> {
+        let name = &body.user.name;
+        let old = self.existing_user(name)?;
+        let mut roles: BTreeSet<&String> = old.roles.iter().flatten().collect();
+        if let Some(role) = body.grant.iter().find(|role| !roles.insert(role)) {
+            return Err(auth_error(
+                409,
+                format!("Granting duplicate role {role} for user {name}"),
+            ));
+        }
+        if let Some(role) = body.revoke.iter().find(|role| !roles.remove(role)) {
+            return Err(auth_error(
+                409,
+                format!("Revoking ungranted role {role} for user {name}"),
+            ));
+        }
+        let has_password = !body.user.password.is_empty();
+        let user = User {
+            name: name.clone(),
+            password: if has_password { &body.user } else { &old }
+                .password
+                .clone(),
+            roles: Some(roles.into_iter().cloned().collect()),
+        };
+        if user == old {
+            let text = "User not updated. Use grant/revoke/password to update the user.";
+            return Err(auth_error(400, text));
+        }
+        Ok(user)
+    }
+
+    /// Returns the role after a `PUT` that changes it, or `None` if the request creates it.
+    fn changed_role(&self, body: &RoleBody) -> Result<Option<Role>, Error> {
+        let name = &body.role.name;
+        let is_creation = body
+            .grant
+            .iter()
+            .chain(&body.revoke)
+            .all(Permissions::is_empty);
+        if !is_creation && !body.role.permissions.is_empty() {
+            return Err(Error::message(
+                400,
+                "Role JSON contains both permissions and grant/revoke",
+            ));
+        }
+        reject_root_role(name)?;
+        if is_creation {
+            return match self.role(name)? {
+                Some(_) => Err(auth_error(409, format!("Role {name} already exists."))),
+                None => Ok(None),
+            };
+        }
+        let old = self.existing_role(name)?;
+        let [grant, revoke] =
+            [&body.grant, &body.revoke].map(|change| change.clone().unwrap_or_default().kv);
+        let mut role = old.clone();
+        let kv = &mut role.permissions.kv;
+        merge_patterns("read", &mut kv.read, grant.read, revoke.read)?;
+        merge_patterns("write", &mut kv.write, grant.write, revoke.write)?;
+        if role == old {
+            return Err(auth_error(
+                400,
+                "Role not updated. Use grant/revoke to update the role.",
+            ));
+        }
+        Ok(Some(role))
+    }
+
+    fn delete_user(&self, name: &str) -> Result<Vec<RequestOp>, Error> {
+        if name == ROOT && self.is_auth_enabled()? {
+            return Err(auth_error(
+                403,
+                "Cannot delete root user while auth is enabled.",
+            ));
+        }
+        if self.record(&self.layout.user(name))?.is_none() {
+            return Err(auth_error(404, format!("User {name} does not exist")));
+        }
+        Ok(vec![
+            txn::take(self.layout.user(name)),
+            txn::take(self.layout.password(name)),
+        ])
+    }
+
+    fn delete_role(&self, name: &str) -> Result<Vec<RequestOp>, Error> {
+        reject_root_role(name)?;
+        if self.record(&self.layout.role(name))?.is_none() {
+            return Err(auth_error(404, format!("Role {name} doesn't exist.")));
+        }
+        Ok(vec![txn::take(self.layout.role(name))])
+    }
+}
+
+fn reject_root_role(name: &str) -> Result<(), Error> {
+    if name == ROOT {
+        return Err(auth_error(403, "Cannot modify role root: is root role."));
+    }
+    Ok(())
+}
+
+fn merge_patterns(
+    kind: &str,
+    patterns: &mut Option<Vec<String>>,
+    grant: Option<Vec<String>>,
+    revoke: Option<Vec<String>>,
+) -> Result<(), Error> {
+    let mut merged: BTreeSet<String> = patterns.take().into_iter().flatten().collect();
+    if let Some(pattern) = grant
+        .iter()
+        .flatten()
+        .find(|pattern| !merged.insert((*pattern).clone()))
+    {
+        return Err(auth_error(
+            409,
+            format!("Granting duplicate {kind} permission {pattern}"),
+        ));
+    }
+    for pattern in revoke.iter().flatten() {
+        merged.remove(pattern);
+    }
+    *patterns = Some(merged.into_iter().collect());
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! Requests to `/v2/auth`.
+//!
+//! Source: etcd v3.4.16 etcdserver/api/v2http/client_auth.go.
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::account::from_go_json;
+use crate::{Error, Permissions, Role, User};
+
+/// Resource below `/v2/auth`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AuthTarget {
+    /// The switch that turns authentication on.
+    Enable,
+    /// The list of users.
+    Users,
+    /// The user with this name.
+    User(String),
+    /// The list of roles.
+    Roles,
+    /// The role with this name.
+    Role(String),
+}
+
+/// Method of a request to `/v2/auth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuthCall {
+    /// Reads the resource.
+    Get,
+    /// Creates or changes it.
+    Put,
+    /// Deletes it.
+    Delete,
+}
+
+/// Request to `/v2/auth`.
+pub struct AuthRequest {
+    pub(crate) call: AuthCall,
+    pub(crate) target: AuthTarget,
+    pub(crate) user: UserBody,
+    pub(crate) role: RoleBody,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct UserBody {
+    #[serde(flatten)]
+    pub(crate) user: User,
+    pub(crate) grant: Vec<String>,
+    pub(crate) revoke: Vec<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RoleBody {
+    #[serde(flatten)]
+    pub(crate) role: Role,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) grant: Option<Permissions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revoke: Option<Permissions>,
+}
+
+impl AuthTarget {
+    /// Parses the clean path after `/v2/auth`. Returns `None` if there is no such endpoint.
+    ///
+    /// # Errors
+    /// The path continues after a name.
+    pub fn parse(path: &[u8]) -> Result<Option<Self>, Error> {
+        let path = String::from_utf8_lossy(path);
+        let names: Vec<&str> = path.trim_end_matches('/').splitn(4, '/').collect();
+        Ok(Some(match names[..] {
+            _ if path == "/enable" => Self::Enable,
+            ["", "users"] => Self::Users,
+            ["", "roles"] => Self::Roles,
+            ["", "users", name] => Self::User(name.to_owned()),
+            ["", "roles", name] => Self::Role(name.to_owned()),
+            ["", "users" | "roles", ..] => return Err(Error::message(400, "Invalid path")),
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl AuthRequest {
+    /// Parses a request.
+    ///
+    /// # Errors
+    /// The body of a `PUT` is invalid.
+    pub fn parse(call: AuthCall, target: AuthTarget, body: &[u8]) -> Result<Self, Error> {
+        let invalid = || Error::message(400, "Invalid JSON in request body.");
+        let (mut user, mut role) = (UserBody::default(), RoleBody::default());
+        let mismatch = match (call, &target) {
+            (AuthCall::Put, AuthTarget::User(name)) => {
+                user = from_go_json(body).ok_or_else(invalid)?;
+                (user.user.name != *name).then_some("User")
+            }
+            (AuthCall::Put, AuthTarget::Role(name)) => {
+                role = from_go_json(body).ok_or_else(invalid)?;
+                (role.role.name != *name).then_some("Role")
+            }
+            _ => None,
+        };
+        if let Some(kind) = mismatch {
+            let text = format!("{kind} JSON name does not match the name in the URL");
+            return Err(Error::message(400, text));
+        }
+        Ok(Self {
+            call,
+            target,
+            user,
+            role,
+        })
+    }
+
+    /// Returns the password in the request, if it has one. The caller must replace it by its bcrypt hash.
+    pub fn password_mut(&mut self) -> Option<&mut String> {
+        Some(&mut self.user.user.password).filter(|password| !password.is_empty())
+    }
+}
+
+impl fmt::Debug for AuthRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut request = f.debug_struct("AuthRequest");
+        request
+            .field("call", &self.call)
+            .field("target", &self.target);
+        request.finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,217 @@
+//! A whole tree with its users and roles.
+use std::collections::BTreeMap;
+
+use quorate_go_std::time::parse_rfc3339;
+use quorate_proto::mvccpb::KeyValue;
+use serde::Deserialize;
+
+use crate::account::{from_go_json, to_go_json};
+use crate::layout::Indexes;
+use crate::tree::assemble;
+use crate::{Error, KeyPath, Layout, MemoryTree, Node, Role, User};
+
+/// A whole tree with its users and roles.
+///
+/// **Shape** as JSON: an object with `index`, `authEnabled`, `users`, `roles` and `nodes`. A node has the fields that it has in
+/// a response. The list is flat, with one node on each line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Dump {
+    /// Index of the tree.
+    pub index: u64,
+    /// All nodes but the root, without children.
+    pub nodes: BTreeMap<KeyPath, Node>,
+    /// True if authentication is on.
+    pub is_auth_enabled: bool,
+    /// Users with the hashes of their passwords.
+    pub users: Vec<User>,
+    /// Roles, without `root`.
+    pub roles: Vec<Role>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct DumpJson {
+    index: u64,
+    #[serde(default)]
+    auth_enabled: bool,
+    #[serde(default)]
+    users: Vec<User>,
+    #[serde(default)]
+    roles: Vec<Role>,
+    nodes: Vec<NodeJson>,
+}
+
+#[derive(Deserialize)]
+struct ResponseJson {
+    node: NodeJson,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeJson {
+    key: String,
+    value: String,
+    dir: bool,
+    expiration: Option<String>,
+    nodes: Vec<NodeJson>,
+    modified_index: u64,
+    created_index: u64,
+}
+
+fn invalid(reason: impl std::fmt::Display) -> Error {
+    Error::message(400, format!("invalid v2 data: {reason}"))
+}
+
+impl Dump {
+    /// Creates a dump from all keys in [`Layout::ranges`] at a revision.
+    ///
+    /// # Errors
+    /// An import has not finished.
+    pub fn from_records(
+        layout: &Layout,
+        revision: i64,
+        records: &[KeyValue],
+    ) -> Result<Self, Error> {
+        let by_key: BTreeMap<_, _> = records.iter().map(|record| (&record.key, record)).collect();
+        let indexes = Indexes::new(by_key.get(&layout.import).copied())?;
+        let nodes = assemble(layout, indexes, [records; 3]).into_iter();
+        let mut dump = Self {
+            index: indexes.index(revision),
+            nodes: nodes.map(|node| (node.path.clone(), node)).collect(),
+            is_auth_enabled: by_key
+                .get(&layout.auth_enabled)
+                .is_some_and(|switch| switch.value != "false"),
+            ..Self::default()
+        };
+        let (users, roles) = (layout.user(""), layout.role(""));
+        for record in records {
+            if record.key.starts_with(&users) {
+                dump.users.extend(from_go_json(&record.value));
+            } else if record.key.starts_with(&roles) {
+                dump.roles.extend(from_go_json(&record.value));
+            }
+        }
+        for user in &mut dump.users {
+            if let Some(hash) = by_key.get(&layout.password(&user.name)) {
+                user.password = String::from_utf8_lossy(&hash.value).into_owned();
+            }
+        }
+        Ok(dump)
+    }
+
+    /// Creates a dump from etcd's v2 store, which has the nodes below `/1`, and users and roles below `/2`.
+    ///
+    /// # Errors
+    /// A user or role cannot be decoded.
+    pub fn from_store(store: &MemoryTree) -> Result<Self, Error> {
+        let mut dump = Self {
+            index: store.index,
+            ..Self::default()
+        };
+        for node in store.nodes() {
+            let (path, value) = (node.path.as_bytes(), node.value.clone().unwrap_or_default());
+            let undecodable = || invalid(format!("cannot decode {:?}", node.path));
+            if path.starts_with(b"/1/") {
+                let path = KeyPath::parse(&path[2..])?;
+                dump.nodes.insert(
+                    path.clone(),
+                    Node {
+                        path,
+                        ..node.clone()
+                    },
+                );
+            } else if path.starts_with(b"/2/users/") {
+                dump.users
+                    .push(from_go_json(&value).ok_or_else(undecodable)?);
+            } else if path.starts_with(b"/2/roles/") {
+                dump.roles
+                    .push(from_go_json(&value).ok_or_else(undecodable)?);
+            } else if path == b"/2/enabled" {
+                dump.is_auth_enabled = value == "true";
+            }
+        }
+        Ok(dump)
+    }
+
+    /// Adds the nodes in the response to a `GET`.
+    ///
+    /// # Errors
+    /// The response is invalid.
+    pub fn add_response(&mut self, json: &[u8]) -> Result<(), Error> {
+        let response: ResponseJson = serde_json::from_slice(json).map_err(invalid)?;
+        self.add(response.node)
+    }
+
+    /// Decodes a dump.
+    ///
+    /// # Errors
+    /// The JSON is invalid.
+    pub fn from_json(json: &[u8]) -> Result<Self, Error> {
+        let json: DumpJson = serde_json::from_slice(json).map_err(invalid)?;
+        let mut dump = Self {
+            index: json.index,
+            nodes: BTreeMap::new(),
+            is_auth_enabled: json.auth_enabled,
+            users: json.users,
+            roles: json.roles,
+        };
+        json.nodes.into_iter().try_for_each(|node| dump.add(node))?;
+        Ok(dump)
+    }
+
+    /// Encodes the dump. As in a response, bytes that are not UTF-8 become replacement characters.
+    pub fn to_json(&self, now_ns: i64) -> Vec<u8> {
+        let (users, roles) = (to_go_json(&self.users), to_go_json(&self.roles));
+        let (index, is_enabled) = (self.index, self.is_auth_enabled);
+        let head = format!(
+            r#"{{"index":{index},"authEnabled":{is_enabled},"users":{users},"roles":{roles},"nodes":["#
+        );
+        let mut out = head.into_bytes();
+        for (at, node) in self.nodes.values().enumerate() {
+            out.extend_from_slice(if at == 0 { b"\n" } else { b",\n" });
+            node.push_json(now_ns, &mut out);
+        }
+        out.extend_from_slice(b"\n]}\n");
+        out
+    }
+
+    /// Checks that each node has a directory as its parent, and indexes up to that of the tree.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.index > u64::MAX / 4 {
+            return Err(invalid("the index of the tree is too large"));
+        }
+        for (path, node) in &self.nodes {
+            let parent = path.parent();
+            if !parent.is_root() && !self.nodes.get(&parent).is_some_and(|parent| parent.is_dir) {
+                return Err(invalid(format!("{path:?} has no directory as its parent")));
+            }
+            if node.created_index.max(node.modified_index) > self.index {
+                return Err(invalid(format!(
+                    "{path:?} has an index above that of the tree"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, json: NodeJson) -> Result<(), Error> {
+        let path = KeyPath::parse(json.key.as_bytes())?;
+        let parse = |text: &String| {
+            parse_rfc3339(text).ok_or_else(|| invalid(format!("{text:?} is not a time")))
+        };
+        let node = Node {
+            path: path.clone(),
+            value: (!json.dir).then(|| json.value.into()),
+            is_dir: json.dir,
+            expiration_ns: json.expiration.as_ref().map(parse).transpose()?,
+            children: Vec::new(),
+            modified_index: json.modified_index,
+            created_index: json.created_index,
+        };
+        if !path.is_root() {
+            self.nodes.insert(path, node);
+        }
+        json.nodes.into_iter().try_for_each(|child| self.add(child))
+    }
+}

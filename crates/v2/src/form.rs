@@ -1,0 +1,111 @@
+//! Parameters in the query of a URL and in a form.
+//!
+//! Source: Go 1.12 net/url/url.go `parseQuery`, `unescape`.
+use std::borrow::Cow;
+
+use quorate_go_std::quote;
+
+use crate::{Error, ErrorCode};
+
+/// Names of all parameters of `/v2/keys`. Others are checked and dropped, so their number does not matter.
+const NAMES: [&str; 14] = [
+    "value",
+    "ttl",
+    "prevIndex",
+    "prevValue",
+    "prevExist",
+    "waitIndex",
+    "recursive",
+    "sorted",
+    "wait",
+    "dir",
+    "quorum",
+    "stream",
+    "noValueOnSuccess",
+    "refresh",
+];
+
+/// First value of each known parameter.
+pub(crate) struct Form<'a>([Option<Cow<'a, [u8]>>; NAMES.len()]);
+
+impl<'a> Form<'a> {
+    /// Decodes a form and a query. Values of the form come first.
+    pub(crate) fn parse(body: &'a [u8], query: &'a [u8]) -> Result<Self, Error> {
+        let mut form = Self(Default::default());
+        let pairs = |text: &'a [u8]| text.split(|byte| matches!(byte, b'&' | b';'));
+        for pair in pairs(body).chain(pairs(query)) {
+            let mut parts = pair.splitn(2, |byte| *byte == b'=');
+            let name = unescape(parts.next().unwrap_or_default(), b' ')?;
+            let value = unescape(parts.next().unwrap_or_default(), b' ')?;
+            if let Some(at) = NAMES.iter().position(|known| known.as_bytes() == &*name) {
+                form.0[at].get_or_insert(value);
+            }
+        }
+        Ok(form)
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<&[u8]> {
+        self.0[NAMES.iter().position(|known| *known == name)?].as_deref()
+    }
+
+    /// Returns a number, or an error with this code.
+    pub(crate) fn number(&self, name: &str, code: ErrorCode) -> Result<Option<u64>, Error> {
+        let parse = |text| {
+            decimal(text).ok_or_else(|| Error::key(code, format!("invalid value for \"{name}\"")))
+        };
+        self.text(name).map(parse).transpose()
+    }
+
+    /// Returns a boolean that is false by default.
+    pub(crate) fn switch(&self, name: &str) -> Result<bool, Error> {
+        Ok(self.boolean(name, "\"")?.unwrap_or(false))
+    }
+
+    /// Returns a boolean. An error has its name between two `quote`s.
+    pub(crate) fn boolean(&self, name: &str, quote: &str) -> Result<Option<bool>, Error> {
+        match self.text(name) {
+            None => Ok(None),
+            Some(b"1" | b"t" | b"T" | b"TRUE" | b"true" | b"True") => Ok(Some(true)),
+            Some(b"0" | b"f" | b"F" | b"FALSE" | b"false" | b"False") => Ok(Some(false)),
+            Some(_) => {
+                let cause = format!("invalid value for {quote}{name}{quote}");
+                Err(Error::key(ErrorCode::InvalidField, cause))
+            }
+        }
+    }
+}
+
+/// Parses decimal digits, without a sign.
+pub(crate) fn decimal(text: &[u8]) -> Option<u64> {
+    let digits = str::from_utf8(text).ok()?;
+    digits.parse().ok().filter(|_| !digits.starts_with('+'))
+}
+
+/// Decodes the escapes in the path of a URL. Returns `None` if one is invalid.
+pub fn unescape_path(path: &str) -> Option<Cow<'_, [u8]>> {
+    unescape(path.as_bytes(), b'+').ok()
+}
+
+/// Decodes escapes, and replaces each `+` by `plus`.
+fn unescape(text: &[u8], plus: u8) -> Result<Cow<'_, [u8]>, Error> {
+    if !text.contains(&b'%') && !text.contains(&b'+') {
+        return Ok(Cow::Borrowed(text));
+    }
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let [byte, after @ ..] = rest {
+        if *byte != b'%' {
+            bytes.push(if *byte == b'+' { plus } else { *byte });
+            rest = after;
+            continue;
+        }
+        let digit = |at: usize| u8::try_from(char::from(*after.get(at)?).to_digit(16)?).ok();
+        let Some((high, low)) = digit(0).zip(digit(1)) else {
+            let cause = format!("invalid URL escape {}", quote(&rest[..rest.len().min(3)]));
+            return Err(Error::key(ErrorCode::InvalidForm, cause));
+        };
+        bytes.push(high << 4 | low);
+        rest = &after[2..];
+    }
+    Ok(Cow::Owned(bytes))
+}

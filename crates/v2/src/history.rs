@@ -1,0 +1,264 @@
+//! Changes of the tree, as found in the revisions of the store.
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_mvcc::{EventKind, LogRead, Reader, RevisionEvents};
+
+use crate::form::decimal;
+use crate::layout::{Part, decode};
+use crate::{Action, Error, ErrorCode, Event, KeyPath, Layout, Tree, Watch};
+
+/// Number of changes that a watch can go back.
+///
+/// Source: etcd v3.4.16 etcdserver/api/v2store/store.go `newStore`.
+pub const HISTORY_CHANGES_MAX: i64 = 1_000;
+
+/// Maximum number of revisions that are searched one by one. With more, only the writes of the v2 API are searched.
+const SCAN_REVISIONS_MAX: i64 = 4_096;
+
+/// Maximum size of the revisions that one watch searches, in bytes. Beyond it the history counts as cleared.
+const SCAN_BYTES_MAX: usize = 64 << 20;
+
+/// Maximum number and size of the revisions that are read at once.
+const BATCH_REVISIONS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Change of one node. The store has its details.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub(crate) revision: i64,
+    pub(crate) action: Action,
+    pub(crate) path: KeyPath,
+    pub(crate) is_dir: bool,
+}
+
+impl Change {
+    /// Returns true if it changes the watched node, or a node below it that the watch sees.
+    pub(crate) fn is_at_or_below(&self, path: &KeyPath, is_recursive: bool) -> bool {
+        let is_visible = || self.path.below(path).is_some() && !self.path.is_hidden_from(path);
+        self.path == *path || (is_recursive && is_visible())
+    }
+
+    pub(crate) fn removes_directory(&self) -> bool {
+        self.is_dir && self.action.is_removal()
+    }
+}
+
+/// Returns some of the revisions from `from` to `to`, without `to`: at least the first.
+pub(crate) fn read_revisions(
+    reader: &Reader,
+    from: i64,
+    to: i64,
+) -> Result<Vec<Arc<RevisionEvents>>, Error> {
+    let mut revisions = Vec::new();
+    let log = reader.event_log();
+    let read = log.read(
+        from,
+        to,
+        BATCH_REVISIONS_MAX,
+        BATCH_BYTES_MAX,
+        &mut revisions,
+    );
+    if read == LogRead::Forgotten || revisions.is_empty() {
+        revisions = reader.history(from, to, BATCH_REVISIONS_MAX, BATCH_BYTES_MAX)?;
+    }
+    Ok(revisions)
+}
+
+/// Returns true if an import has written the revision.
+pub(crate) fn is_import(layout: &Layout, revision: &RevisionEvents) -> bool {
+    revision
+        .events
+        .iter()
+        .any(|event| event.key == layout.import)
+}
+
+/// Returns the changes of a revision that watches see: at most one for a write of the v2 API, and one for each node that a v3
+/// client has changed.
+pub(crate) fn changes_of(layout: &Layout, revision: &RevisionEvents) -> Result<Vec<Change>, Error> {
+    let changes = revision.events.iter().filter_map(|event| {
+        let (path, is_dir) = layout.parse(Part::Node, &event.key)?;
+        let is_put = event.kind == EventKind::Put;
+        Some(Change {
+            revision: revision.main,
+            action: if is_put { Action::Set } else { Action::Delete },
+            path,
+            is_dir,
+        })
+    });
+    let mut puts = revision
+        .events
+        .iter()
+        .rev()
+        .filter(|event| event.kind == EventKind::Put);
+    let Some(action) = puts.find(|event| event.key == layout.action) else {
+        let mut changes: Vec<Change> = changes.collect();
+        let removed = changes.iter().filter(|change| change.removes_directory());
+        let removed: BTreeSet<KeyPath> = removed.map(|change| change.path.clone()).collect();
+        changes.retain(|change| {
+            !change.action.is_removal() || !removed.contains(&change.path.parent())
+        });
+        for change in &mut changes {
+            change.path = change.path.detached();
+        }
+        return Ok(changes);
+    };
+    let Some(action) = Action::from_name(&decode(&action.record)?.value) else {
+        return Ok(Vec::new());
+    };
+    // The other keys are new ancestors, or removed descendants.
+    let changes = changes.filter(|change| change.action.is_removal() == action.is_removal());
+    let length = |change: &Change| change.path.as_bytes().len();
+    let change = if action.is_removal() {
+        changes.min_by_key(length)
+    } else {
+        changes.max_by_key(length)
+    };
+    Ok(Vec::from_iter(change.map(|change| Change {
+        action,
+        path: change.path.detached(),
+        ..change
+    })))
+}
+
+impl Tree<'_> {
+    /// Returns the event of a change, or `None` if the nodes do not show it. `now_ns` counts if the change has stored no time.
+    pub(crate) fn event(&self, now_ns: i64, change: &Change) -> Result<Option<Event>, Error> {
+        let after = self.at(change.revision);
+        let prev_node = self
+            .at(change.revision - 1)
+            .find(&change.path)?
+            .map(|found| found.0);
+        let mut node = match (&prev_node, change.action.is_removal()) {
+            (Some(prev), true) => Some(prev.removed_at(after.index())),
+            (None, true) => None,
+            (_, false) => after.find(&change.path)?.map(|found| found.0),
+        };
+        if let Some(node) = &mut node {
+            // A directory keeps its index when it is updated, but the event has the new one.
+            node.modified_index = after.index();
+        }
+        let time = after.record(&self.layout.time)?;
+        let time = time.filter(|time| time.mod_revision == change.revision);
+        let time_ns = time.and_then(|time| i64::try_from(decimal(&time.value)?).ok());
+        Ok(node.map(|node| Event {
+            action: change.action,
+            node,
+            prev_node,
+            index: after.index(),
+            time_ns: time_ns.unwrap_or(now_ns),
+        }))
+    }
+
+    /// Returns the first revision that a watch from an index needs.
+    pub(crate) fn start_revision(&self, wait_index: u64) -> Result<i64, Error> {
+        if wait_index == 0 {
+            return Ok(self.revision + 1);
+        }
+        if wait_index <= self.indexes.import_index {
+            return Err(self.cleared(self.indexes.import_index.saturating_add(1), wait_index));
+        }
+        let asked = self
+            .indexes
+            .revision(wait_index)
+            .max(self.indexes.import_revision + 1);
+        // An event needs the revision before its own too.
+        let start = asked.max(self.reader.compact_revision() + 1);
+        if start > self.revision + 1 {
+            return if start == asked {
+                Ok(start)
+            } else {
+                Err(quorate_mvcc::Error::Compacted.into())
+            };
+        }
+        let (last_revision, count_before) = self.at(start - 1).last_change()?;
+        let first_kept = self.last_change()?.1 - HISTORY_CHANGES_MAX + 1;
+        if last_revision < asked && count_before + 1 >= first_kept {
+            return Ok(start);
+        }
+        let (mut oldest, mut end) = (start, self.revision);
+        while oldest < end {
+            let middle = oldest.midpoint(end);
+            if self.at(middle).last_change()?.1 < first_kept {
+                oldest = middle + 1;
+            } else {
+                end = middle;
+            }
+        }
+        Err(self.cleared(self.indexes.index(oldest), wait_index))
+    }
+
+    fn cleared(&self, oldest: u64, asked: u64) -> Error {
+        let cause = format!("the requested history has been cleared [{oldest}/{asked}]");
+        self.error(ErrorCode::EventIndexCleared, cause)
+    }
+
+    /// Returns the revision of the last write of the v2 API, and the number of these writes.
+    fn last_change(&self) -> Result<(i64, i64), Error> {
+        let action = self.record(&self.layout.action)?;
+        Ok(action.map_or((0, 0), |action| (action.mod_revision, action.version)))
+    }
+
+    /// Returns the changes that a watch sees in the revisions from `from` to `to`, without `to`. A long poll needs only the first.
+    pub(crate) fn past_changes(
+        &self,
+        watch: &Watch,
+        from: i64,
+        to: i64,
+    ) -> Result<Vec<Change>, Error> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut search = |revision: &RevisionEvents| {
+            bytes += revision
+                .events
+                .iter()
+                .map(|event| event.record.len())
+                .sum::<usize>();
+            let is_seen = |change: &Change| {
+                change.is_at_or_below(&watch.path, watch.is_recursive)
+                    || (change.removes_directory() && watch.path.below(&change.path).is_some())
+            };
+            found.extend(
+                changes_of(self.layout, revision)?
+                    .into_iter()
+                    .filter(is_seen),
+            );
+            if !watch.is_stream && !found.is_empty() {
+                found.truncate(1);
+                return Ok(ControlFlow::Break(()));
+            }
+            if bytes > SCAN_BYTES_MAX {
+                return Err(self.cleared(self.index().saturating_add(1), watch.wait_index));
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        'spans: for (mut next, end) in self.spans_to_search(from, to)? {
+            while next < end {
+                let revisions = read_revisions(self.reader, next, end)?;
+                next = revisions.last().map_or(end, |last| last.main + 1);
+                for revision in revisions {
+                    if search(&revision)?.is_break() {
+                        break 'spans;
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the ranges of revisions that may have changes, the oldest first.
+    fn spans_to_search(&self, from: i64, to: i64) -> Result<Vec<(i64, i64)>, Error> {
+        if to.saturating_sub(from) <= SCAN_REVISIONS_MAX {
+            return Ok(vec![(from, to)]);
+        }
+        let (mut spans, mut end) = (Vec::new(), to);
+        loop {
+            end = self.at(end - 1).last_change()?.0;
+            if end < from {
+                spans.reverse();
+                return Ok(spans);
+            }
+            spans.push((end, end + 1));
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Watchers, and the delivery of events to them.
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_mvcc::Reader;
+
+use crate::history::{Change, changes_of, is_import, read_revisions};
+use crate::{Error, KeyPath, Layout, Tree, Watch};
+
+/// Maximum number of changes that wait for one stream. A stream that is further behind ends after them.
+const QUEUE_CHANGES_MAX: usize = 2_048;
+
+/// Maximum number and size of the encoded events that are kept for other watchers.
+const CACHE_EVENTS_MAX: usize = 1_024;
+const CACHE_BYTES_MAX: usize = 16 << 20;
+
+/// Id of a watcher of one [`WatchHub`]. It is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WatcherId(u64);
+
+/// Next output of a watcher.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WatchOutput {
+    /// An event as a line of JSON.
+    Event(Bytes),
+    /// Nothing, until [`WatchHub::take_ready`] names the watcher.
+    Pending,
+    /// The end: after the event of a long poll, or because events would be lost. The client then asks again from its index.
+    End,
+}
+
+/// Watchers of one thread. They share one cursor in the store, and one encoding of each event.
+#[derive(Debug, Default)]
+pub struct WatchHub {
+    /// Revision up to which all watchers have got their changes.
+    revision: i64,
+    watchers: BTreeMap<WatcherId, Watcher>,
+    /// Watchers that take more changes.
+    by_path: BTreeMap<KeyPath, BTreeSet<WatcherId>>,
+    /// **Limit:** each watcher at most twice.
+    ready: Vec<WatcherId>,
+    next_id: u64,
+    encoded: BTreeMap<(i64, KeyPath), Bytes>,
+    encoded_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Watcher {
+    watch: Watch,
+    start_revision: i64,
+    queue: VecDeque<Arc<Change>>,
+    /// True if the watcher ends after its queue.
+    is_closed: bool,
+}
+
+impl WatchHub {
+    /// Returns the number of watchers.
+    pub fn len(&self) -> usize {
+        self.watchers.len()
+    }
+
+    /// Returns true if there are no watchers. The hub then needs no [`WatchHub::advance`].
+    pub fn is_empty(&self) -> bool {
+        self.watchers.is_empty()
+    }
+
+    /// Adds a watcher, which has the matching changes from the history at once.
+    ///
+    /// # Errors
+    /// [`ErrorCode::EventIndexCleared`](crate::ErrorCode::EventIndexCleared), or the store fails.
+    pub fn add(&mut self, tree: &Tree<'_>, watch: &Watch) -> Result<WatcherId, Error> {
+        let start_revision = tree.start_revision(watch.wait_index)?;
+        if self.by_path.is_empty() {
+            self.revision = tree.revision;
+        }
+        let past = tree.past_changes(watch, start_revision, self.revision + 1)?;
+        let mut watcher = Watcher {
+            watch: watch.clone(),
+            start_revision,
+            queue: VecDeque::new(),
+            is_closed: false,
+        };
+        past.into_iter()
+            .for_each(|change| watcher.push(&Arc::new(change)));
+        self.next_id += 1;
+        let id = WatcherId(self.next_id);
+        if !watcher.is_closed {
+            self.by_path
+                .entry(watch.path.clone())
+                .or_default()
+                .insert(id);
+        }
+        self.watchers.insert(id, watcher);
+        Ok(id)
+    }
+
+    /// Removes a watcher.
+    pub fn remove(&mut self, id: WatcherId) {
+        self.close(id);
+        self.watchers.remove(&id);
+        if self.watchers.is_empty() {
+            self.encoded.clear();
+            self.encoded_bytes = 0;
+        }
+    }
+
+    /// Gives the watchers the changes of some new revisions. Returns true if there are more revisions.
+    pub fn advance(&mut self, layout: &Layout, reader: &Reader) -> bool {
+        let end = reader.event_log().last_revision() + 1;
+        if self.by_path.is_empty() || self.revision + 1 >= end {
+            return false;
+        }
+        if !matches!(self.distribute(layout, reader, end), Ok(true)) {
+            // Clients that ask again get the reason: cleared history, new indexes, or the error of the store.
+            let open: Vec<WatcherId> = self.by_path.values().flatten().copied().collect();
+            open.iter().for_each(|id| self.close(*id));
+            self.ready.extend(open);
+            return false;
+        }
+        self.revision + 1 < end
+    }
+
+    /// Returns the watchers that have got output since the last call.
+    pub fn take_ready(&mut self) -> Vec<WatcherId> {
+        std::mem::take(&mut self.ready)
+    }
+
+    /// Takes the next output of a watcher.
+    pub fn take(
+        &mut self,
+        now_ns: i64,
+        layout: &Layout,
+        reader: &Reader,
+        id: WatcherId,
+    ) -> WatchOutput {
+        while let Some(watcher) = self.watchers.get_mut(&id) {
+            let Some(change) = watcher.queue.pop_front() else {
+                return if watcher.is_closed {
+                    WatchOutput::End
+                } else {
+                    WatchOutput::Pending
+                };
+            };
+            match self.encode(now_ns, layout, reader, &change) {
+                Ok(Some(line)) => return WatchOutput::Event(line),
+                Ok(None) => {}
+                Err(_) => self.remove(id),
+            }
+        }
+        WatchOutput::End
+    }
+
+    fn close(&mut self, id: WatcherId) {
+        let Some(watcher) = self.watchers.get_mut(&id) else {
+            return;
+        };
+        watcher.is_closed = true;
+        if let Some(ids) = self.by_path.get_mut(&watcher.watch.path) {
+            ids.remove(&id);
+            if ids.is_empty() {
+                self.by_path.remove(&watcher.watch.path);
+            }
+        }
+    }
+
+    /// Distributes one batch of revisions. Returns false at an import, which changes the meaning of indexes.
+    fn distribute(&mut self, layout: &Layout, reader: &Reader, end: i64) -> Result<bool, Error> {
+        let revisions = read_revisions(reader, self.revision + 1, end)?;
+        self.revision = revisions.last().map_or(end - 1, |last| last.main);
+        for revision in revisions {
+            if is_import(layout, &revision) {
+                return Ok(false);
+            }
+            for change in changes_of(layout, &revision)? {
+                let mut ids = self.watchers_at_or_above(&change);
+                if change.removes_directory() {
+                    Tree::read(layout, reader, |tree| {
+                        self.add_watchers_inside(tree, &change, &mut ids)
+                    })?;
+                }
+                self.deliver(&Arc::new(change), ids);
+            }
+        }
+        Ok(true)
+    }
+
+    fn watchers_at_or_above(&self, change: &Change) -> Vec<WatcherId> {
+        let paths = [KeyPath::default(), change.path.clone()];
+        let paths = paths.into_iter().chain(change.path.ancestors());
+        let ids = paths.filter_map(|path| self.by_path.get(&path)).flatten();
+        let sees = |watcher: &Watcher| {
+            change.is_at_or_below(&watcher.watch.path, watcher.watch.is_recursive)
+        };
+        ids.filter(|id| self.watchers.get(id).is_some_and(sees))
+            .copied()
+            .collect()
+    }
+
+    /// Adds the watchers of the nodes that are removed with a directory.
+    fn add_watchers_inside(
+        &self,
+        tree: &Tree<'_>,
+        change: &Change,
+        ids: &mut Vec<WatcherId>,
+    ) -> Result<(), Error> {
+        let [first, end] = [b"/", b"0"].map(|end| [change.path.as_bytes(), end].concat());
+        let inside = (Bound::Included(&first[..]), Bound::Excluded(&end[..]));
+        let before = tree.at(change.revision - 1);
+        let mut found = Vec::new();
+        for (path, watchers) in self.by_path.range::<[u8], _>(inside) {
+            if before.has_node(path, false)? || before.has_node(path, true)? {
+                found.extend(watchers);
+            }
+        }
+        ids.append(&mut found);
+        Ok(())
+    }
+
+    fn deliver(&mut self, change: &Arc<Change>, ids: Vec<WatcherId>) {
+        for id in ids {
+            let watcher = self.watchers.get_mut(&id);
+            let Some(watcher) = watcher.filter(|watcher| watcher.start_revision <= change.revision)
+            else {
+                continue;
+            };
+            if watcher.queue.is_empty() {
+                self.ready.push(id);
+            }
+            watcher.push(change);
+            if watcher.is_closed {
+                self.close(id);
+            }
+        }
+    }
+
+    fn encode(
+        &mut self,
+        now_ns: i64,
+        layout: &Layout,
+        reader: &Reader,
+        change: &Change,
+    ) -> Result<Option<Bytes>, Error> {
+        let key = (change.revision, change.path.clone());
+        if let Some(line) = self.encoded.get(&key) {
+            return Ok(Some(line.clone()));
+        }
+        let Some(event) = Tree::read(layout, reader, |tree| tree.event(now_ns, change))? else {
+            return Ok(None);
+        };
+        let line = Bytes::from(event.to_json());
+        while (self.encoded.len() >= CACHE_EVENTS_MAX || self.encoded_bytes > CACHE_BYTES_MAX)
+            && let Some((_, oldest)) = self.encoded.pop_first()
+        {
+            self.encoded_bytes -= oldest.len();
+        }
+        self.encoded_bytes += line.len();
+        self.encoded.insert(key, line.clone());
+        Ok(Some(line))
+    }
+}
+
+impl Watcher {
+    fn push(&mut self, change: &Arc<Change>) {
+        if !self.is_closed {
+            self.queue.push_back(change.clone());
+            self.is_closed = !self.watch.is_stream || self.queue.len() >= QUEUE_CHANGES_MAX;
+        }
+    }
+}

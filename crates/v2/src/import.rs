@@ -1,0 +1,131 @@
+//! The transactions of an import.
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
+
+use crate::auth::{put_role, put_user};
+use crate::layout::{IMPORT_RUNNING, Part, format_ttl};
+use crate::{Dump, Error, Layout, Node, txn};
+
+/// Maximum number of operations in a transaction, below the default of `max-txn-ops`.
+const TXN_OPS_MAX: usize = 120;
+
+/// Size from which a transaction takes no more nodes, in bytes.
+const TXN_BYTES_MAX: usize = 512 * 1024;
+
+/// The transactions that write a [`Dump`] into an empty tree.
+///
+/// The v2 API serves no request from the first transaction to the last. An import that was interrupted can be repeated.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Import {
+    /// Begins the import. It does not succeed if there are nodes, users or roles.
+    pub begin: TxnRequest,
+    /// Begins the import in place of `begin`, and removes the data of an earlier one. It succeeds only if that has not finished.
+    pub restart: TxnRequest,
+    /// Write the data and end the import, in this order. They do not succeed if another import has begun.
+    pub steps: Vec<TxnRequest>,
+}
+
+impl Import {
+    /// Creates the transactions. `token` must differ from that of any other import that runs.
+    ///
+    /// # Errors
+    /// The dump is not a tree, or has indexes above its own.
+    pub fn new(layout: &Layout, dump: &Dump, token: u64) -> Result<Self, Error> {
+        dump.check()?;
+        let running = Bytes::from(format!("{IMPORT_RUNNING} {token}"));
+        let mark = |value: &Bytes| txn::put(layout.import.clone(), value.clone());
+        let levels = (layout.named("/0"), layout.named("/:"));
+        let clear = ["/created", "/ttl", "-passwords"].map(|name| layout.all_of(name));
+        let clear = clear
+            .into_iter()
+            .chain([levels.clone()])
+            .map(txn::delete_range);
+        let start = |compare| TxnRequest {
+            compare: vec![compare],
+            success: clear.clone().chain([mark(&running)]).collect(),
+            failure: Vec::new(),
+        };
+        let step = |mut success: Vec<RequestOp>, value: &Bytes| {
+            success.push(mark(value));
+            TxnRequest {
+                compare: vec![txn::has_value(layout.import.clone(), running.clone())],
+                success,
+                failure: Vec::new(),
+            }
+        };
+        let mut steps: Vec<_> = batches(layout, dump)
+            .into_iter()
+            .map(|ops| step(ops, &running))
+            .collect();
+        steps.push(step(Vec::new(), &dump.index.to_string().into()));
+        // The value of a finished import is a number, and digits come before letters.
+        let any_running = TargetUnion::Value(IMPORT_RUNNING.into());
+        let import_key = (layout.import.clone(), Bytes::new());
+        Ok(Self {
+            begin: start(txn::empty(levels)),
+            restart: start(txn::compare(
+                import_key,
+                CompareResult::Greater,
+                any_running,
+            )),
+            steps,
+        })
+    }
+}
+
+/// Returns all operations in batches. Those of one node are in the same batch, since its keys must have the same revision.
+fn batches(layout: &Layout, dump: &Dump) -> Vec<Vec<RequestOp>> {
+    let nodes = dump.nodes.values().map(|node| put_node(layout, node));
+    let users = dump.users.iter().map(|user| put_user(layout, user));
+    let roles = dump.roles.iter().map(|role| vec![put_role(layout, role)]);
+    let switch = dump
+        .is_auth_enabled
+        .then(|| vec![txn::put(layout.auth_enabled.clone(), "true")]);
+    let mut batches: Vec<Vec<RequestOp>> = Vec::new();
+    let mut batch_bytes = 0;
+    for ops in nodes.chain(users).chain(roles).chain(switch) {
+        let bytes: usize = ops.iter().map(put_bytes).sum();
+        match batches.last_mut() {
+            Some(batch)
+                if batch.len() + ops.len() < TXN_OPS_MAX
+                    && batch_bytes + bytes <= TXN_BYTES_MAX =>
+            {
+                batch.extend(ops);
+                batch_bytes += bytes;
+            }
+            _ => {
+                batches.push(ops);
+                batch_bytes = bytes;
+            }
+        }
+    }
+    batches
+}
+
+fn put_node(layout: &Layout, node: &Node) -> Vec<RequestOp> {
+    let indexes = format!("{} {}", node.created_index, node.modified_index);
+    let mut ops = vec![
+        txn::put(
+            layout.node(&node.path, node.is_dir),
+            node.value.clone().unwrap_or_default(),
+        ),
+        txn::put(layout.part(Part::Created, &node.path), indexes),
+    ];
+    if let Some(expiration_ns) = node.expiration_ns {
+        ops.push(txn::put(
+            layout.part(Part::Ttl, &node.path),
+            format_ttl(expiration_ns, 0),
+        ));
+    }
+    ops
+}
+
+fn put_bytes(op: &RequestOp) -> usize {
+    match &op.request {
+        Some(Request::RequestPut(put)) => put.key.len() + put.value.len(),
+        _ => 0,
+    }
+}

@@ -1,0 +1,238 @@
+//! Keys and values in the v3 store.
+use bytes::Bytes;
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::form::decimal;
+use crate::{Error, ErrorCode, KeyPath, Node};
+
+/// Default prefix of the keys.
+pub const PREFIX_DEFAULT: &str = "/v2store";
+
+/// Value of the action key for a change that no watch sees.
+pub(crate) const REFRESH: &str = "refresh";
+
+/// Begin of the import key's value while an import runs.
+pub(crate) const IMPORT_RUNNING: &str = "running";
+
+/// Names of the keys in the v3 store.
+///
+/// **Shape**, with the prefix `P`; `DDD` is the number of names in the path plus one:
+///
+/// | key | value |
+/// |---|---|
+/// | `P/DDD/k//1/a/b` | value of the file `/a/b` |
+/// | `P/DDD/k//1/a/b/` | empty, for the directory `/a/b`. It hides a file of the same path |
+/// | `P/created/DDD/a/b` | empty: its mod revision is the creation of the node. After an import: created and modified index |
+/// | `P/ttl/DDD/a/b` | expiration in nanoseconds since 1970, and the granted TTL in seconds |
+/// | `P/act` | action of the last change. Its version counts the changes |
+/// | `P/time` | time of the last change of a node with a TTL, in nanoseconds since 1970 |
+/// | `P/import` | index of the imported tree, or `running` and a token |
+/// | `P/003/k//2/users/NAME`, `P/003/k//2/roles/NAME`, `P/002/k//2/enabled` | JSON |
+/// | `P-passwords/NAME` | bcrypt hash of a user's password |
+///
+/// Numbers are decimal, with a blank between them. A `created` key counts only if it is not older than the creation of the
+/// node's key, and a `ttl` key only if it is not older than its last change. So v3 clients need not know of them.
+///
+/// Source: etcd v3.4.16 etcdserver/api/v2v3/store.go `mkPath`, `mkActionKey`, for the keys with `/k/` and `act`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout {
+    prefix: Bytes,
+    pub(crate) action: Bytes,
+    pub(crate) time: Bytes,
+    pub(crate) import: Bytes,
+    pub(crate) auth_enabled: Bytes,
+}
+
+/// Keys that belong to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Node,
+    Created,
+    Ttl,
+}
+
+impl Default for Layout {
+    fn default() -> Self {
+        Self::new(PREFIX_DEFAULT)
+    }
+}
+
+impl Layout {
+    /// Creates the layout below a prefix.
+    pub fn new(prefix: &str) -> Self {
+        let key = |name| Bytes::from(format!("{prefix}{name}"));
+        Self {
+            prefix: key(""),
+            action: key("/act"),
+            time: key("/time"),
+            import: key("/import"),
+            auth_enabled: key("/002/k//2/enabled"),
+        }
+    }
+
+    /// Returns start and end of the ranges with all keys: that of the tree, and that of the passwords.
+    pub fn ranges(&self) -> [(Bytes, Bytes); 2] {
+        [self.all_of(""), self.all_of("-passwords")]
+    }
+
+    /// Returns the key with this text after the prefix.
+    pub(crate) fn named(&self, name: &str) -> Bytes {
+        [&self.prefix[..], name.as_bytes()].concat().into()
+    }
+
+    /// Returns the range of all keys with this text and a slash after the prefix.
+    pub(crate) fn all_of(&self, name: &str) -> (Bytes, Bytes) {
+        (
+            self.named(&format!("{name}/")),
+            self.named(&format!("{name}0")),
+        )
+    }
+
+    pub(crate) fn user(&self, name: &str) -> Bytes {
+        self.named(&format!("/003/k//2/users/{name}"))
+    }
+
+    pub(crate) fn role(&self, name: &str) -> Bytes {
+        self.named(&format!("/003/k//2/roles/{name}"))
+    }
+
+    pub(crate) fn password(&self, name: &str) -> Bytes {
+        self.named(&format!("-passwords/{name}"))
+    }
+
+    pub(crate) fn node(&self, path: &KeyPath, is_dir: bool) -> Bytes {
+        let end: &[u8] = if is_dir { b"/" } else { b"" };
+        self.key(Part::Node, path.depth(), path, end)
+    }
+
+    pub(crate) fn part(&self, part: Part, path: &KeyPath) -> Bytes {
+        self.key(part, path.depth(), path, b"")
+    }
+
+    /// Returns the range for the nodes at a depth below a directory.
+    pub(crate) fn level(&self, part: Part, depth: usize, dir: &KeyPath) -> (Bytes, Bytes) {
+        (
+            self.key(part, depth, dir, b"/"),
+            self.key(part, depth, dir, b"0"),
+        )
+    }
+
+    pub(crate) fn key(&self, part: Part, depth: usize, path: &KeyPath, end: &[u8]) -> Bytes {
+        let (before, after) = part.texts();
+        let digits = [100, 10, 1].map(|unit| b"0123456789"[(depth + 1) / unit % 10]);
+        [&self.prefix, before, &digits, after, path.as_bytes(), end]
+            .concat()
+            .into()
+    }
+
+    /// Returns the path in a key, and true if it is the key of a directory. Returns `None` for other keys.
+    pub(crate) fn parse(&self, part: Part, key: &Bytes) -> Option<(KeyPath, bool)> {
+        let (before, after) = part.texts();
+        let rest = key.strip_prefix(&self.prefix[..])?.strip_prefix(before)?;
+        let (digits, rest) = rest.split_at_checked(3)?;
+        let rest = rest.strip_prefix(after)?;
+        let dir = rest.strip_suffix(b"/").filter(|_| part == Part::Node);
+        let path = KeyPath::from_clean(key.slice_ref(dir.unwrap_or(rest)))?;
+        (decimal(digits)? == path.depth() as u64 + 1).then_some((path, dir.is_some()))
+    }
+}
+
+impl Part {
+    /// Returns the texts before and after the depth.
+    fn texts(self) -> (&'static [u8], &'static [u8]) {
+        match self {
+            Self::Node => (b"/", b"/k//1"),
+            Self::Created => (b"/created/", b""),
+            Self::Ttl => (b"/ttl/", b""),
+        }
+    }
+}
+
+/// Conversion between revisions and indexes. An index is the revision minus one, or more after an import.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Indexes {
+    /// Revision at which the import ended; 0 without one.
+    pub(crate) import_revision: i64,
+    /// Index of the imported tree.
+    pub(crate) import_index: u64,
+}
+
+impl Indexes {
+    /// Reads the import key.
+    pub(crate) fn new(import: Option<&KeyValue>) -> Result<Self, Error> {
+        let Some(import) = import else {
+            return Ok(Self::default());
+        };
+        let cause = "an import of v2 data has not finished";
+        Ok(Self {
+            import_revision: import.mod_revision,
+            import_index: decimal(&import.value)
+                .ok_or_else(|| Error::key(ErrorCode::RaftInternal, cause))?,
+        })
+    }
+
+    fn offset(self) -> u64 {
+        self.import_index
+            .saturating_sub(self.import_revision.unsigned_abs().saturating_sub(1))
+    }
+
+    pub(crate) fn index(self, revision: i64) -> u64 {
+        let index = revision.unsigned_abs().saturating_sub(1);
+        index.saturating_add(self.offset())
+    }
+
+    pub(crate) fn revision(self, index: u64) -> i64 {
+        let revision = index.saturating_sub(self.offset()).saturating_add(1);
+        i64::try_from(revision).unwrap_or(i64::MAX)
+    }
+
+    /// Creates a node from its keys.
+    pub(crate) fn node(
+        self,
+        (path, is_dir): (KeyPath, bool),
+        node: &KeyValue,
+        created: Option<&KeyValue>,
+        ttl: Option<&KeyValue>,
+    ) -> Node {
+        let created = created.filter(|created| created.mod_revision >= node.create_revision);
+        let imported = created.and_then(|created| parse_pair(&created.value));
+        let created_revision = created.map_or(node.create_revision, |created| created.mod_revision);
+        let created_index = imported.map_or(self.index(created_revision), |(created, _)| created);
+        let modified_index = match imported {
+            Some((_, modified)) if is_dir || node.mod_revision == created_revision => modified,
+            _ if is_dir => created_index,
+            _ => self.index(node.mod_revision),
+        };
+        let ttl = ttl.filter(|ttl| ttl.mod_revision >= node.mod_revision);
+        Node {
+            path,
+            value: (!is_dir).then(|| node.value.clone()),
+            is_dir,
+            expiration_ns: ttl.and_then(|ttl| parse_ttl(&ttl.value)).map(|ttl| ttl.0),
+            children: Vec::new(),
+            modified_index,
+            created_index,
+        }
+    }
+}
+
+pub(crate) fn format_ttl(expiration_ns: i64, ttl_s: u64) -> Bytes {
+    format!("{} {ttl_s}", expiration_ns.max(0)).into()
+}
+
+/// Returns the expiration in nanoseconds since 1970, and the granted TTL in seconds.
+pub(crate) fn parse_ttl(value: &[u8]) -> Option<(i64, u64)> {
+    let (expiration_ns, ttl_s) = parse_pair(value)?;
+    Some((i64::try_from(expiration_ns).ok()?, ttl_s))
+}
+
+fn parse_pair(value: &[u8]) -> Option<(u64, u64)> {
+    let mut numbers = value.splitn(2, |byte| *byte == b' ').map(decimal);
+    numbers.next()?.zip(numbers.next()?)
+}
+
+/// Decodes a record of the store.
+pub(crate) fn decode(record: &Bytes) -> Result<KeyValue, Error> {
+    quorate_proto::decode(record)
+        .map_err(|error| Error::key(ErrorCode::RaftInternal, error.to_string()))
+}

@@ -1,0 +1,470 @@
+//! Writes as v3 transactions.
+use bytes::Bytes;
+use quorate_mvcc::{OpResult, ReadLimit, TxnResult};
+use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use quorate_proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::form::decimal;
+use crate::layout::{Indexes, Part, REFRESH, decode, format_ttl};
+use crate::{
+    Action, Condition, DEPTH_MAX, Error, ErrorCode, Event, KeyPath, Node, Operation, Tree, Write,
+    txn,
+};
+
+/// Limit of the read of the children whose names are ahead of the index.
+const NAMES_AHEAD: ReadLimit = ReadLimit {
+    keys_max: 1 << 20,
+    bytes_max: 128 << 20,
+};
+
+/// Number of digits in the name of a node that is created in order.
+const NAME_DIGITS: usize = 20;
+
+/// Write whose transaction is on its way. It converts the result of the transaction to the event.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    action: Action,
+    /// Node after the write, without its indexes.
+    node: Node,
+    /// True if the node before the write is a directory, if there is one.
+    was_dir: bool,
+    is_refresh: bool,
+    number: u64,
+    indexes: Indexes,
+    time_ns: i64,
+}
+
+/// Transaction and plan while they are built.
+///
+/// **Invariant:** the first three operations return the previous records of the node's own, `created` and `ttl` key, unless
+/// the action is a creation.
+struct Draft {
+    compares: Vec<Compare>,
+    ops: Vec<RequestOp>,
+    plan: Plan,
+    /// True if the node has a TTL before or after the write.
+    has_ttl: bool,
+}
+
+impl Plan {
+    /// Returns the name of a node that is created in order; otherwise 0.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Returns the event, or `None` if the transaction did nothing because the tree had changed. Plan the write again then.
+    ///
+    /// # Errors
+    /// A record in the result cannot be decoded.
+    pub fn finish(self, result: &TxnResult) -> Result<Option<Event>, Error> {
+        if !result.succeeded {
+            return Ok(None);
+        }
+        let index = self.indexes.index(result.revision);
+        let prev_node = self.prev_node(&result.responses)?;
+        let mut node = Node {
+            modified_index: index,
+            created_index: index,
+            ..self.node
+        };
+        match &prev_node {
+            Some(prev) if self.action.is_removal() => node = prev.removed_at(index),
+            Some(prev) => {
+                if self.action != Action::Set {
+                    node.created_index = prev.created_index;
+                }
+                if self.is_refresh && !node.is_dir {
+                    node.value.clone_from(&prev.value);
+                }
+            }
+            None => {}
+        }
+        Ok(Some(Event {
+            action: self.action,
+            node,
+            prev_node,
+            index,
+            time_ns: self.time_ns,
+        }))
+    }
+
+    fn prev_node(&self, responses: &[OpResult]) -> Result<Option<Node>, Error> {
+        let record = |at: usize| -> Result<Option<KeyValue>, Error> {
+            let record = match responses.get(at) {
+                Some(OpResult::Put { prev, .. }) => prev.as_ref(),
+                Some(OpResult::Delete { prevs, .. }) => prevs.first(),
+                Some(OpResult::Range(range)) => range.kvs.first(),
+                _ => None,
+            };
+            record.map(decode).transpose()
+        };
+        let Some(own) = record(0)?.filter(|_| self.action != Action::Create) else {
+            return Ok(None);
+        };
+        let name = (self.node.path.clone(), self.was_dir);
+        let (created, ttl) = (record(1)?, record(2)?);
+        Ok(Some(self.indexes.node(
+            name,
+            &own,
+            created.as_ref(),
+            ttl.as_ref(),
+        )))
+    }
+}
+
+impl Tree<'_> {
+    /// Returns the transaction for a write, and the plan that takes its result.
+    ///
+    /// A node that is created in order is named by the next index, or by `number_min` if that is larger. A caller with several
+    /// such writes on their way passes the last [`Plan::number`] plus one, so that they do not conflict.
+    ///
+    /// Source: etcd v3.4.16 etcdserver/api/v2store/store.go, for the rules and the order of the errors.
+    ///
+    /// # Errors
+    /// The error of the write at this revision. It is final only if the revision was current after the request arrived.
+    pub fn plan(
+        &self,
+        now_ns: i64,
+        write: &Write,
+        number_min: u64,
+    ) -> Result<(TxnRequest, Plan), Error> {
+        let may_be_root = matches!(
+            write.operation,
+            Operation::CreateInOrder | Operation::CompareAndDelete(_)
+        );
+        if write.path.is_root() && !may_be_root {
+            return Err(self.error(ErrorCode::RootReadOnly, "/"));
+        }
+        let mut draft = self.draft(now_ns, write.operation.action(), &write.path);
+        match &write.operation {
+            Operation::Set | Operation::Create => self.create(&mut draft, write)?,
+            Operation::CreateInOrder => {
+                self.choose_name(&mut draft, number_min)?;
+                self.create(&mut draft, write)?;
+            }
+            Operation::Update => self.update(&mut draft, write, None)?,
+            Operation::CompareAndSwap(condition) => {
+                self.update(&mut draft, write, Some(condition))?
+            }
+            Operation::CompareAndDelete(condition) => {
+                let node = self.require(&mut draft, Some(condition))?;
+                self.remove(&mut draft, &node, false)?;
+            }
+            Operation::Delete | Operation::DeleteRecursively => {
+                let node = self.require(&mut draft, None)?;
+                let is_recursive = write.operation == Operation::DeleteRecursively;
+                if node.is_dir && !is_recursive && !write.is_dir {
+                    return Err(self.error(ErrorCode::NotFile, &write.path));
+                }
+                self.remove(&mut draft, &node, is_recursive)?;
+            }
+        }
+        Ok(self.complete(draft))
+    }
+
+    /// Returns the transaction that removes a node whose time is over, and its plan. If only a `ttl` key without effect is left,
+    /// the transaction removes that, and there is no plan. Returns `None` if there is nothing to do.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub fn plan_expiry(
+        &self,
+        now_ns: i64,
+        path: &KeyPath,
+    ) -> Result<Option<(TxnRequest, Option<Plan>)>, Error> {
+        let ttl_key = self.layout.part(Part::Ttl, path);
+        let Some(ttl) = self.record(&ttl_key)? else {
+            return Ok(None);
+        };
+        let is_unchanged = txn::modified_at(ttl_key.clone(), ttl.mod_revision);
+        match self.find(path)? {
+            Some((node, _)) if node.expiration_ns.is_some_and(|at| at > now_ns) => Ok(None),
+            Some((node, revision)) if node.expiration_ns.is_some() => {
+                let mut draft = self.draft(now_ns, Action::Expire, path);
+                let key = self.layout.node(path, node.is_dir);
+                draft
+                    .compares
+                    .extend([is_unchanged, txn::modified_at(key, revision)]);
+                self.remove(&mut draft, &node, true)?;
+                let (request, plan) = self.complete(draft);
+                Ok(Some((request, Some(plan))))
+            }
+            _ => {
+                let request = TxnRequest {
+                    compare: vec![is_unchanged],
+                    success: vec![txn::take(ttl_key)],
+                    failure: Vec::new(),
+                };
+                Ok(Some((request, None)))
+            }
+        }
+    }
+
+    fn draft(&self, time_ns: i64, action: Action, path: &KeyPath) -> Draft {
+        let mut compares = Vec::with_capacity(4);
+        compares.push(self.same_indexes());
+        let node = Node {
+            path: path.clone(),
+            ..Node::default()
+        };
+        Draft {
+            compares,
+            ops: Vec::with_capacity(5),
+            plan: Plan {
+                action,
+                node,
+                was_dir: false,
+                is_refresh: false,
+                number: 0,
+                indexes: self.indexes,
+                time_ns,
+            },
+            has_ttl: false,
+        }
+    }
+
+    /// Requires that no import has begun since this revision.
+    pub(crate) fn same_indexes(&self) -> Compare {
+        txn::modified_at(self.layout.import.clone(), self.indexes.import_revision)
+    }
+
+    fn complete(&self, mut draft: Draft) -> (TxnRequest, Plan) {
+        let plan = draft.plan;
+        let action = if plan.is_refresh {
+            REFRESH
+        } else {
+            plan.action.name()
+        };
+        draft.ops.push(txn::put(self.layout.action.clone(), action));
+        if draft.has_ttl && !plan.is_refresh {
+            draft
+                .ops
+                .push(txn::put(self.layout.time.clone(), plan.time_ns.to_string()));
+        }
+        let request = TxnRequest {
+            compare: draft.compares,
+            success: draft.ops,
+            failure: Vec::new(),
+        };
+        (request, plan)
+    }
+
+    /// Replaces the path of a directory by that of its next child.
+    ///
+    /// Differs from etcd: a transaction cannot know its own revision, so concurrent writes make the name differ from the index.
+    /// The names in a directory still grow in the order of the writes.
+    fn choose_name(&self, draft: &mut Draft, number_min: u64) -> Result<(), Error> {
+        let dir = draft.plan.node.path.clone();
+        let names_from = |number| -> Result<(Bytes, Bytes), Error> {
+            let first = self.layout.node(&dir.numbered_child(number)?, false);
+            Ok((
+                first,
+                self.layout.key(Part::Node, dir.depth() + 1, &dir, b"/:"),
+            ))
+        };
+        let mut number = number_min.max(self.index().saturating_add(1));
+        for record in self.records(names_from(number)?, true, &mut { NAMES_AHEAD })? {
+            let name = self
+                .layout
+                .parse(Part::Node, &record.key)
+                .and_then(|(path, _)| {
+                    let digits = path.below(&dir)?.get(1..)?;
+                    decimal(digits)
+                        .filter(|name| digits.len() == NAME_DIGITS && *name < u64::MAX / 2)
+                });
+            number = number.max(name.map_or(0, |name| name + 1));
+        }
+        let later = TargetUnion::ModRevision(self.revision + 1);
+        draft.compares.push(txn::compare(
+            names_from(number)?,
+            CompareResult::Less,
+            later,
+        ));
+        draft.plan.node.path = dir.numbered_child(number)?;
+        draft.plan.number = number;
+        Ok(())
+    }
+
+    /// Plans a set or a creation.
+    fn create(&self, draft: &mut Draft, write: &Write) -> Result<(), Error> {
+        let (layout, path) = (self.layout, draft.plan.node.path.clone());
+        let is_set = draft.plan.action == Action::Set;
+        draft.plan.is_refresh = is_set && write.is_refresh;
+        let prev = if draft.plan.is_refresh {
+            Some(self.existing(&path)?)
+        } else {
+            self.find(&path)?
+        };
+        let new_ancestors = self.require_ancestors(draft, &path)?;
+        match &prev {
+            Some(_) if !is_set => return Err(self.error(ErrorCode::NodeExists, &path)),
+            Some((prev, _)) if prev.is_dir => return Err(self.error(ErrorCode::NotFile, &path)),
+            Some((prev, _)) => draft.has_ttl = prev.expiration_ns.is_some(),
+            None => {}
+        }
+        let (file, dir) = (layout.node(&path, false), layout.node(&path, true));
+        let created = layout.part(Part::Created, &path);
+        draft.compares.push(txn::absent(dir.clone()));
+        if !is_set {
+            draft.compares.push(txn::absent(file.clone()));
+        } else if draft.plan.is_refresh {
+            draft.compares.push(txn::present(file.clone()));
+        }
+        if write.is_dir {
+            draft.ops.extend([txn::take(file), txn::take(created)]);
+        } else {
+            let value = (!draft.plan.is_refresh).then(|| write.value.clone());
+            draft.ops.push(txn::replace(file, value));
+            // A put keeps the create revision of an existing key, but a set renews the created index.
+            draft
+                .ops
+                .extend(is_set.then(|| txn::replace(created, Some(Bytes::new()))));
+        }
+        self.set_content(draft, write, write.is_dir);
+        draft.ops.extend(new_ancestors);
+        draft.ops.extend(write.is_dir.then(|| txn::put(dir, "")));
+        Ok(())
+    }
+
+    /// Requires that each ancestor stays a directory or stays missing. Returns the operations that create the missing ones.
+    fn require_ancestors(
+        &self,
+        draft: &mut Draft,
+        path: &KeyPath,
+    ) -> Result<Vec<RequestOp>, Error> {
+        let mut ops = Vec::new();
+        for ancestor in path.ancestors() {
+            let dir = self.layout.node(&ancestor, true);
+            if self.has_directory(&ancestor)? {
+                draft.compares.push(txn::present(dir));
+            } else {
+                let file = self.layout.node(&ancestor, false);
+                draft
+                    .compares
+                    .extend([txn::absent(dir.clone()), txn::absent(file)]);
+                ops.push(txn::put(dir, ""));
+            }
+        }
+        Ok(ops)
+    }
+
+    /// Sets the content of the planned node, and adds the operation for its `ttl` key.
+    fn set_content(&self, draft: &mut Draft, write: &Write, is_dir: bool) {
+        let node = &mut draft.plan.node;
+        node.is_dir = is_dir;
+        node.value = (!is_dir).then(|| write.value.clone());
+        node.expiration_ns = write.expiration_ns(draft.plan.time_ns);
+        draft.has_ttl |= write.ttl_s.is_some();
+        let key = self.layout.part(Part::Ttl, &node.path);
+        draft.ops.push(match node.expiration_ns.zip(write.ttl_s) {
+            Some((expiration_ns, ttl_s)) => {
+                txn::replace(key, Some(format_ttl(expiration_ns, ttl_s)))
+            }
+            None => txn::take(key),
+        });
+    }
+
+    /// Requires that the node exists, keeps its type, and is a file that meets the condition if there is one.
+    fn require(&self, draft: &mut Draft, condition: Option<&Condition>) -> Result<Node, Error> {
+        let (node, revision) = self.existing(&draft.plan.node.path)?;
+        let key = self.layout.node(&node.path, node.is_dir);
+        if !node.is_dir {
+            draft
+                .compares
+                .push(txn::absent(self.layout.node(&node.path, true)));
+        }
+        let Some(condition) = condition else {
+            draft.compares.push(txn::present(key));
+            return Ok(node);
+        };
+        let Some(value) = &node.value else {
+            return Err(self.error(ErrorCode::NotFile, &node.path));
+        };
+        if let Some(cause) = condition.mismatch(value, node.modified_index) {
+            return Err(self.error(ErrorCode::CompareFailed, cause));
+        }
+        draft.compares.push(match condition.index {
+            0 => txn::has_value(key, value.clone()),
+            _ => txn::modified_at(key, revision),
+        });
+        Ok(node)
+    }
+
+    fn update(
+        &self,
+        draft: &mut Draft,
+        write: &Write,
+        condition: Option<&Condition>,
+    ) -> Result<(), Error> {
+        let node = self.require(draft, condition)?;
+        if node.is_dir && !write.value.is_empty() {
+            return Err(self.error(ErrorCode::NotFile, &node.path));
+        }
+        draft.plan.was_dir = node.is_dir;
+        draft.plan.is_refresh = write.is_refresh;
+        draft.has_ttl = node.expiration_ns.is_some();
+        let value = (!write.is_refresh).then(|| write.value.clone());
+        draft.ops.extend([
+            txn::replace(self.layout.node(&node.path, node.is_dir), value),
+            txn::get(self.layout.part(Part::Created, &node.path)),
+        ]);
+        self.set_content(draft, write, node.is_dir);
+        Ok(())
+    }
+
+    fn remove(&self, draft: &mut Draft, node: &Node, is_recursive: bool) -> Result<(), Error> {
+        let (layout, path) = (self.layout, &node.path);
+        draft.plan.was_dir = node.is_dir;
+        draft.has_ttl = node.expiration_ns.is_some();
+        draft.ops.extend([
+            txn::take(layout.node(path, node.is_dir)),
+            txn::take(layout.part(Part::Created, path)),
+            txn::take(layout.part(Part::Ttl, path)),
+        ]);
+        if !node.is_dir {
+            return Ok(());
+        }
+        // A file that a v3 client has written, and that the directory has hidden, must not appear in its place.
+        draft
+            .ops
+            .push(txn::delete_range((layout.node(path, false), Bytes::new())));
+        let mut depth = path.depth() + 1;
+        let mut has_nodes = self.has_level(path, depth)?;
+        if has_nodes && !is_recursive {
+            return Err(self.error(ErrorCode::DirectoryNotEmpty, path));
+        }
+        // The first empty level is deleted too, so that new files at that level cause no conflict.
+        while is_recursive && depth <= DEPTH_MAX {
+            let parts = [Part::Node, Part::Created, Part::Ttl];
+            draft
+                .ops
+                .extend(parts.map(|part| txn::delete_range(layout.level(part, depth, path))));
+            depth += 1;
+            if !has_nodes {
+                break;
+            }
+            has_nodes = self.has_level(path, depth)?;
+        }
+        // Each node has its ancestors, so nothing is below an empty level.
+        if depth <= DEPTH_MAX && !self.has_level(path, depth)? {
+            draft
+                .compares
+                .push(txn::empty(layout.level(Part::Node, depth, path)));
+        }
+        Ok(())
+    }
+
+    /// Returns true if there are keys at a depth below a directory.
+    fn has_level(&self, dir: &KeyPath, depth: usize) -> Result<bool, Error> {
+        let (key, range_end) = self.layout.level(Part::Node, depth, dir);
+        let request = RangeRequest {
+            key,
+            range_end,
+            revision: self.revision,
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        Ok(self.reader.range(&request)?.count > 0)
+    }
+}

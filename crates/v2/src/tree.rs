@@ -1,0 +1,256 @@
+//! Reads of the tree.
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_mvcc::{Error as StoreError, ReadLimit, Reader};
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::layout::{Indexes, Part, decode};
+use crate::{Action, DEPTH_MAX, Error, ErrorCode, Event, KeyPath, Layout, Node};
+
+/// Maximum number of attempts of a read that compactions overtake.
+const READ_ATTEMPTS_MAX: usize = 8;
+
+/// The tree at one revision of the store.
+#[derive(Clone, Copy, Debug)]
+pub struct Tree<'a> {
+    pub(crate) layout: &'a Layout,
+    pub(crate) reader: &'a Reader,
+    pub(crate) revision: i64,
+    pub(crate) indexes: Indexes,
+}
+
+impl<'a> Tree<'a> {
+    /// Calls `read` with the tree at the current revision. Calls it again if a compaction removes this revision meanwhile.
+    ///
+    /// # Errors
+    /// Those of `read`; [`ErrorCode::RaftInternal`] while an import runs.
+    pub fn read<T>(
+        layout: &'a Layout,
+        reader: &'a Reader,
+        mut read: impl FnMut(&Tree<'a>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        for _ in 0..READ_ATTEMPTS_MAX {
+            match Self::current(layout, reader).and_then(|tree| read(&tree)) {
+                Err(Error::Store(StoreError::Compacted)) => {}
+                result => return result,
+            }
+        }
+        Err(StoreError::Compacted.into())
+    }
+
+    fn current(layout: &'a Layout, reader: &'a Reader) -> Result<Self, Error> {
+        let mut tree = Self {
+            layout,
+            reader,
+            revision: reader.current_revision(),
+            indexes: Indexes::default(),
+        };
+        tree.indexes = Indexes::new(tree.record(&layout.import)?.as_ref())?;
+        Ok(tree)
+    }
+
+    /// Returns the tree at an earlier revision.
+    pub(crate) fn at(&self, revision: i64) -> Self {
+        Self { revision, ..*self }
+    }
+
+    /// Returns the index of the tree.
+    pub fn index(&self) -> u64 {
+        self.indexes.index(self.revision)
+    }
+
+    /// Reads a node. A directory has its children that are not hidden, or with `is_recursive` its whole subtree.
+    ///
+    /// # Errors
+    /// [`ErrorCode::KeyNotFound`], [`ErrorCode::NotDirectory`]; `TooLarge` of the store if a listing exceeds `limit`.
+    pub fn get(
+        &self,
+        now_ns: i64,
+        path: &KeyPath,
+        is_recursive: bool,
+        limit: ReadLimit,
+    ) -> Result<Event, Error> {
+        let mut node = self.existing(path)?.0;
+        if node.is_dir {
+            let depth_max = if is_recursive {
+                DEPTH_MAX
+            } else {
+                path.depth() + 1
+            };
+            node.children = self.list(path, depth_max, limit)?;
+        }
+        Ok(Event {
+            action: Action::Get,
+            node,
+            prev_node: None,
+            index: self.index(),
+            time_ns: now_ns,
+        })
+    }
+
+    pub(crate) fn error(&self, code: ErrorCode, cause: impl AsRef<[u8]>) -> Error {
+        Error::key_at(self.index(), code, cause)
+    }
+
+    pub(crate) fn record(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
+        match self.reader.value_before(key, self.revision + 1)? {
+            Some(record) => decode(&record).map(Some),
+            None if self.revision < self.reader.compact_revision() => {
+                Err(StoreError::Compacted.into())
+            }
+            None => Ok(None),
+        }
+    }
+
+    pub(crate) fn has_node(&self, path: &KeyPath, is_dir: bool) -> Result<bool, Error> {
+        Ok(self.record(&self.layout.node(path, is_dir))?.is_some())
+    }
+
+    /// Returns a node without children, and the mod revision of its key.
+    pub(crate) fn find(&self, path: &KeyPath) -> Result<Option<(Node, i64)>, Error> {
+        if path.is_root() {
+            let root = Node {
+                is_dir: true,
+                ..Node::default()
+            };
+            return Ok(Some((root, 0)));
+        }
+        let dir_key = self.layout.node(path, true);
+        for (key, is_dir) in [(&dir_key[..], true), (&dir_key[..dir_key.len() - 1], false)] {
+            if let Some(record) = self.record(key)? {
+                let created = self.record(&self.layout.part(Part::Created, path))?;
+                let ttl = self.record(&self.layout.part(Part::Ttl, path))?;
+                let name = (path.clone(), is_dir);
+                let node = self
+                    .indexes
+                    .node(name, &record, created.as_ref(), ttl.as_ref());
+                return Ok(Some((node, record.mod_revision)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a node as [`Tree::find`] does, or the error for the first name of the path that is missing or a file.
+    pub(crate) fn existing(&self, path: &KeyPath) -> Result<(Node, i64), Error> {
+        if let Some(found) = self.find(path)? {
+            return Ok(found);
+        }
+        for ancestor in path.ancestors() {
+            if !self.has_directory(&ancestor)? {
+                return Err(self.error(ErrorCode::KeyNotFound, ancestor));
+            }
+        }
+        Err(self.error(ErrorCode::KeyNotFound, path))
+    }
+
+    /// Returns true if the node is a directory, false if it is missing, and an error if it is a file.
+    pub(crate) fn has_directory(&self, path: &KeyPath) -> Result<bool, Error> {
+        let is_dir = self.has_node(path, true)?;
+        if !is_dir && self.has_node(path, false)? {
+            return Err(self.error(ErrorCode::NotDirectory, path));
+        }
+        Ok(is_dir)
+    }
+
+    /// Reads a range, and subtracts its records from `limit`.
+    pub(crate) fn records(
+        &self,
+        (key, range_end): (Bytes, Bytes),
+        keys_only: bool,
+        limit: &mut ReadLimit,
+    ) -> Result<Vec<KeyValue>, Error> {
+        let request = RangeRequest {
+            key,
+            range_end,
+            revision: self.revision,
+            keys_only,
+            ..RangeRequest::default()
+        };
+        let records = self.reader.range_within(&request, *limit)?.kvs;
+        let bytes = records
+            .iter()
+            .map(|record| record.len() + size_of::<Node>());
+        limit.keys_max = limit.keys_max.saturating_sub(records.len());
+        limit.bytes_max = limit.bytes_max.saturating_sub(bytes.sum());
+        records.iter().map(decode).collect()
+    }
+
+    /// Returns the children of a directory, with their descendants down to a depth.
+    fn list(
+        &self,
+        dir: &KeyPath,
+        depth_max: usize,
+        mut limit: ReadLimit,
+    ) -> Result<Vec<Node>, Error> {
+        let mut levels = Vec::new();
+        for depth in dir.depth() + 1..=depth_max {
+            let mut nodes = self.level(dir, depth, &mut limit)?;
+            nodes.retain(|node| !node.path.is_hidden_from(dir));
+            let has_directories = nodes.iter().any(|node| node.is_dir);
+            levels.push(nodes);
+            if !has_directories {
+                break;
+            }
+        }
+        let mut children = levels.pop().unwrap_or_default();
+        while let Some(mut parents) = levels.pop() {
+            for child in children {
+                let parent = child.path.parent();
+                let found = parents.binary_search_by(|node| node.path.cmp(&parent));
+                if let Some(at) = found.ok().filter(|at| parents[*at].is_dir) {
+                    parents[at].children.push(child);
+                }
+            }
+            children = parents;
+        }
+        Ok(children)
+    }
+
+    /// Returns the nodes at a depth below a directory, ordered by path.
+    fn level(
+        &self,
+        dir: &KeyPath,
+        depth: usize,
+        limit: &mut ReadLimit,
+    ) -> Result<Vec<Node>, Error> {
+        let mut read = |part| self.records(self.layout.level(part, depth, dir), false, limit);
+        let (nodes, created, ttls) = (read(Part::Node)?, read(Part::Created)?, read(Part::Ttl)?);
+        Ok(assemble(
+            self.layout,
+            self.indexes,
+            [&nodes, &created, &ttls],
+        ))
+    }
+}
+
+/// Creates nodes without children from their own, their `created` and their `ttl` keys, ordered by path. Other keys are ignored.
+pub(crate) fn assemble(
+    layout: &Layout,
+    indexes: Indexes,
+    [nodes, created, ttls]: [&[KeyValue]; 3],
+) -> Vec<Node> {
+    let (created, ttls) = (
+        by_path(layout, Part::Created, created),
+        by_path(layout, Part::Ttl, ttls),
+    );
+    let node = |record: &KeyValue| {
+        let name = layout.parse(Part::Node, &record.key)?;
+        let (created, ttl) = (created.get(&name.0).copied(), ttls.get(&name.0).copied());
+        Some(indexes.node(name, record, created, ttl))
+    };
+    let mut nodes: Vec<Node> = nodes.iter().filter_map(node).collect();
+    nodes.sort_by(|a, b| (&a.path, b.is_dir).cmp(&(&b.path, a.is_dir)));
+    nodes.dedup_by(|file, dir| file.path == dir.path);
+    nodes
+}
+
+fn by_path<'r>(
+    layout: &Layout,
+    part: Part,
+    records: &'r [KeyValue],
+) -> BTreeMap<KeyPath, &'r KeyValue> {
+    let entry = |record: &'r KeyValue| Some((layout.parse(part, &record.key)?.0, record));
+    records.iter().filter_map(entry).collect()
+}

@@ -1,0 +1,96 @@
+//! Imports and exports.
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_v2::{Dump, ErrorCode, Import};
+
+use crate::harness::{Member, body};
+
+const DUMP: &str = r#"{"index":5000,"authEnabled":true,"users":[{"user":"root","password":"HASH","roles":["root"]}],"roles":[],"nodes":[
+{"key":"/_hidden","value":"h","modifiedIndex":9,"createdIndex":8},
+{"key":"/q","dir":true,"expiration":"1970-01-01T01:00:00Z","ttl":2600,"modifiedIndex":40,"createdIndex":40},
+{"key":"/q/00000000000000004000","value":"job","modifiedIndex":4500,"createdIndex":4000}
+]}
+"#;
+
+fn export(member: &Member) -> String {
+    let [(_, range_end), (key, _)] = member.layout.ranges();
+    let request = RangeRequest {
+        key,
+        range_end,
+        ..RangeRequest::default()
+    };
+    let range = member.reader.range(&request).expect("the store works");
+    let decode = |record| quorate_proto::decode(record).expect("it is a record");
+    let records: Vec<_> = range.kvs.iter().map(decode).collect();
+    let dump =
+        Dump::from_records(&member.layout, range.revision, &records).expect("no import runs");
+    String::from_utf8(dump.to_json(member.now_ns)).expect("JSON is text")
+}
+
+fn transactions(member: &Member, token: u64) -> Import {
+    let dump = Dump::from_json(DUMP.as_bytes()).expect("the dump is valid");
+    Import::new(&member.layout, &dump, token).expect("the dump is a tree")
+}
+
+#[test]
+fn import_keeps_indexes_and_watches_continue() {
+    let mut member = Member::new();
+    let early = member
+        .watch("GET /q?wait=true&recursive=true&waitIndex=5001")
+        .unwrap();
+    let import = transactions(&member, 1);
+    assert!(
+        [&import.begin]
+            .into_iter()
+            .chain(&import.steps)
+            .all(|txn| member.apply(txn).succeeded)
+    );
+    assert_eq!(export(&member), DUMP);
+    assert_eq!(member.events(early), (Vec::new(), true));
+
+    let error = member.watch("GET /q?wait=true&waitIndex=5000").unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::EventIndexCleared));
+    let swap = member
+        .call("PUT /q/00000000000000004000?prevIndex=4500&value=done")
+        .unwrap();
+    assert_eq!(
+        (swap.node.created_index, swap.node.modified_index),
+        (4000, 5001)
+    );
+    assert!(body(member.call("POST /q")).contains("/q/00000000000000005002"));
+    let watcher = member
+        .watch("GET /q?wait=true&recursive=true&waitIndex=5001")
+        .unwrap();
+    assert_eq!(member.events(watcher).0, [swap.to_json()]);
+
+    let again = transactions(&member, 2);
+    assert!(!member.apply(&again.begin).succeeded && !member.apply(&again.restart).succeeded);
+}
+
+#[test]
+fn interrupted_import_serves_nothing_and_can_be_repeated() {
+    let mut member = Member::new();
+    let (first, second) = (transactions(&member, 1), transactions(&member, 2));
+    assert!(member.apply(&first.begin).succeeded && member.apply(&first.steps[0]).succeeded);
+    assert_eq!(
+        member.call("GET /q").unwrap_err().code(),
+        Some(ErrorCode::RaftInternal)
+    );
+    assert!(!member.apply(&second.begin).succeeded && member.apply(&second.restart).succeeded);
+    assert!(!member.apply(&first.steps[1]).succeeded);
+    assert!(second.steps.iter().all(|txn| member.apply(txn).succeeded));
+    assert_eq!(export(&member), DUMP);
+}
+
+#[test]
+fn dump_that_is_no_tree_is_rejected() {
+    for (nodes, reason) in [
+        (r#"{"key":"/a/b"}"#, "has no directory"),
+        (r#"{"key":"/a"},{"key":"/a/b"}"#, "has no directory"),
+        (r#"{"key":"/a","modifiedIndex":2}"#, "has an index above"),
+    ] {
+        let dump =
+            Dump::from_json(format!(r#"{{"index":1,"nodes":[{nodes}]}}"#).as_bytes()).unwrap();
+        let error = Import::new(&Member::new().layout, &dump, 1).unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+}

@@ -22,6 +22,12 @@ const TEST_COMMAND: &str = "cargo xtask ci";
 /// Packages that may have a `clippy.toml` of their own: those that use threads, clocks or files, and tools.
 const OWN_CLIPPY: &[&str] = &[
     "crates/disk",
+    "crates/dns",
+    "crates/tls",
+    "crates/client",
+    "crates/discovery",
+    "crates/trace",
+    "crates/profile",
     "crates/transport",
     "crates/rpc",
     "crates/log",

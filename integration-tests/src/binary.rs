@@ -4,12 +4,14 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::{env, thread};
 
+use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
 
 /// Executable of a server.
 #[derive(Debug, Clone)]
 pub struct Binary {
     path: PathBuf,
+    tls: Option<TlsFiles>,
 }
 
 impl Binary {
@@ -31,7 +33,7 @@ impl Binary {
         let path = found.ok_or_else(|| {
             Failure::new("the server is not built: run `cargo build --bin quorate` first, or set QUORATE_BIN")
         })?;
-        Ok(Binary { path })
+        Ok(Binary { path, tls: None })
     }
 
     /// Returns the real etcd in `QUORATE_REFERENCE_ETCD`, to check the tests themselves. Without the variable, prints that the
@@ -76,7 +78,31 @@ impl Binary {
         }
         Ok(Binary {
             path: path.to_path_buf(),
+            tls: None,
         })
+    }
+
+    /// Makes single servers demand TLS with a certificate of their clients, and members of a cluster of one another.
+    #[must_use]
+    pub fn with_tls(mut self, files: &TlsFiles) -> Binary {
+        self.tls = Some(files.clone());
+        self
+    }
+
+    /// Returns the files of [`Binary::with_tls`].
+    #[must_use]
+    pub fn tls(&self) -> Option<&TlsFiles> {
+        self.tls.as_ref()
+    }
+
+    /// Returns the scheme of the URLs that [`Binary::with_tls`] concerns.
+    pub(crate) fn scheme(&self) -> &'static str {
+        self.tls.as_ref().map_or("http", |_| "https")
+    }
+
+    /// Returns the flags for TLS, with this prefix.
+    pub(crate) fn tls_args(&self, prefix: &str) -> Vec<String> {
+        self.tls.iter().flat_map(|tls| tls.args(prefix)).collect()
     }
 
     /// Returns the path of the executable.

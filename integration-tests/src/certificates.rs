@@ -3,9 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_tls::{ClientTls, TlsOptions};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
+    date_time_ymd,
 };
 
 use crate::{Failure, Outcome};
@@ -28,6 +30,40 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
+/// Files of one side of a connection: its certificate, and the authority that it trusts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The certificate of this side.
+    pub own: CertificateFiles,
+    /// File of the trusted authorities.
+    pub authority: PathBuf,
+}
+
+impl TlsFiles {
+    /// Returns the flags of a server. `prefix` is empty for clients, or `peer-`.
+    #[must_use]
+    pub fn args(&self, prefix: &str) -> Vec<String> {
+        let flag = |name: &str, path: &Path| format!("--{prefix}{name}={}", path.display());
+        vec![
+            flag("cert-file", &self.own.cert),
+            flag("key-file", &self.own.key),
+            flag("trusted-ca-file", &self.authority),
+        ]
+    }
+
+    /// Returns the client side of TLS with these files, for one application protocol.
+    ///
+    /// # Errors
+    /// If a file cannot be used.
+    pub fn client(&self, protocol: &str) -> Outcome<ClientTls> {
+        let mut options = TlsOptions::default();
+        options.cert_file = Some(self.own.cert.clone());
+        options.key_file = Some(self.own.key.clone());
+        options.trusted_ca_file = Some(self.authority.clone());
+        ClientTls::new(&options, &[protocol.as_bytes()]).map_err(|e| Failure::new(e.to_string()))
+    }
+}
+
 impl Authority {
     /// Creates an authority, and writes its certificate to `ca.pem` in `dir`.
     ///
@@ -41,7 +77,7 @@ impl Authority {
             .push(DnType::CommonName, "Quorate local authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(failure)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failure)?;
         let issuer = CertifiedIssuer::self_signed(params, key).map_err(failure)?;
         let authority = Authority {
             dir: dir.to_owned(),
@@ -61,6 +97,19 @@ impl Authority {
     /// # Errors
     /// If a file cannot be written.
     pub fn issue(&self, name: &str, common_name: &str) -> Outcome<CertificateFiles> {
+        Ok(self.issue_with(name, common_name, |_| {})?.own)
+    }
+
+    /// Issues a certificate as [`Authority::issue`] does, after `change` has changed it. Its owner trusts this authority.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub fn issue_with(
+        &self,
+        name: &str,
+        common_name: &str,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Outcome<TlsFiles> {
         let mut params = CertificateParams::new(LOCAL_HOSTS.map(str::to_owned)).map_err(failure)?;
         params
             .distinguished_name
@@ -71,7 +120,8 @@ impl Authority {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(failure)?;
+        change(&mut params);
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failure)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failure)?;
         let files = CertificateFiles {
             cert: self.dir.join(format!("{name}.pem")),
@@ -79,7 +129,36 @@ impl Authority {
         };
         fs::write(&files.cert, certificate.pem())?;
         fs::write(&files.key, key.serialize_pem())?;
-        Ok(files)
+        Ok(TlsFiles {
+            own: files,
+            authority: self.file(),
+        })
+    }
+
+    /// Returns a list of revoked serial numbers in DER.
+    ///
+    /// # Errors
+    /// If it cannot be signed.
+    pub fn revocation_list(&self, serials: &[u64]) -> Outcome<Vec<u8>> {
+        let revoked = |serial: &u64| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2020, 2, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        Ok(params
+            .signed_by(&self.issuer)
+            .map_err(failure)?
+            .der()
+            .to_vec())
     }
 }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
+use hyper_util::rt::TokioIo;
 use prost::Message;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tonic::codec::Codec;
 use tonic::metadata::MetadataMap;
@@ -11,6 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
+use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
 
 /// Time limit of a unary call.
@@ -43,6 +46,30 @@ impl Client {
         let channel = Endpoint::from_shared(format!("http://{endpoint}"))?
             .connect_timeout(CONNECT_TIMEOUT)
             .connect()
+            .await?;
+        Ok(Client { channel })
+    }
+
+    /// Connects to a server with TLS.
+    ///
+    /// # Errors
+    /// Nobody listens at the endpoint, or the handshake fails.
+    ///
+    /// # Cancel safety
+    /// A cancelled call has no effect.
+    pub async fn connect_tls(endpoint: &str, files: &TlsFiles) -> Outcome<Client> {
+        let (tls, address) = (files.client("h2")?, endpoint.to_owned());
+        let connector = tower::service_fn(move |_| {
+            let (tls, address) = (tls.clone(), address.clone());
+            async move {
+                let socket = TcpStream::connect(address).await?;
+                socket.set_nodelay(true)?;
+                tls.connect("127.0.0.1", socket).await.map(TokioIo::new)
+            }
+        });
+        let channel = Endpoint::from_shared(format!("http://{endpoint}"))?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_with_connector(connector)
             .await?;
         Ok(Client { channel })
     }

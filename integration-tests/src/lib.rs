@@ -21,7 +21,7 @@ mod server;
 mod verified_writes;
 
 pub use binary::Binary;
-pub use certificates::{Authority, CertificateFiles};
+pub use certificates::{Authority, CertificateFiles, TlsFiles};
 pub use client::{Client, Sender, error_text};
 pub use crash::{CrashOptions, CrashReport, crash_loop};
 pub use failure::{Failure, Outcome};

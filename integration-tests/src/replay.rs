@@ -26,6 +26,7 @@ use tonic::metadata::{MetadataKey, MetadataMap};
 use tonic::{Code, Status};
 
 use crate::binary::Binary;
+use crate::certificates::TlsFiles;
 use crate::client::Client;
 use crate::dynamic_api::{DynamicApi, DynamicCodec, from_json, path, to_json};
 use crate::failure::{Failure, Outcome};
@@ -131,7 +132,7 @@ fn describe_differences(file: &Path, replayed: &Replayed) -> Option<String> {
 fn replay_on_new_server(binary: &Binary, file: &Path) -> Outcome<Replayed> {
     let setup = ServerSetup::new(binary)?;
     let mut server = setup.start()?;
-    let replayed = replay_file(&setup.endpoint(), file)?;
+    let replayed = replay_at(&setup.endpoint(), binary.tls(), file)?;
     // If the server ended by itself, the recording fails, even if all responses were right.
     server.kill()?;
     Ok(replayed)
@@ -142,6 +143,10 @@ fn replay_on_new_server(binary: &Binary, file: &Path) -> Outcome<Replayed> {
 /// # Errors
 /// The file is not a recording, or the server cannot be reached.
 pub fn replay_file(endpoint: &str, file: &Path) -> Outcome<Replayed> {
+    replay_at(endpoint, None, file)
+}
+
+fn replay_at(endpoint: &str, tls: Option<&TlsFiles>, file: &Path) -> Outcome<Replayed> {
     let text = fs::read_to_string(file)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -149,7 +154,10 @@ pub fn replay_file(endpoint: &str, file: &Path) -> Outcome<Replayed> {
     runtime.block_on(async {
         let mut player = Player {
             api: DynamicApi::new(),
-            client: Client::connect(endpoint).await?,
+            client: match tls {
+                Some(files) => Client::connect_tls(endpoint, files).await?,
+                None => Client::connect(endpoint).await?,
+            },
             streams: BTreeMap::new(),
             saved: BTreeMap::new(),
         };

@@ -92,6 +92,12 @@ impl ServerSetup {
         format!("127.0.0.1:{}", self.client_port)
     }
 
+    /// Returns host and port for members.
+    #[must_use]
+    pub fn peer_endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.peer_port)
+    }
+
     /// Returns the data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
@@ -124,8 +130,8 @@ impl ServerSetup {
 
     /// Returns the command that starts the server.
     fn command(&self) -> Command {
-        let client = format!("http://{}", self.endpoint());
-        let peer = format!("http://127.0.0.1:{}", self.peer_port);
+        let client = format!("{}://{}", self.binary.scheme(), self.endpoint());
+        let peer = format!("http://{}", self.peer_endpoint());
         let mut command = self.program();
         // The server runs in the temporary directory, so that it creates no files in the working directory of the tests.
         command
@@ -137,6 +143,7 @@ impl ServerSetup {
             .arg(format!("--listen-peer-urls={peer}"))
             .arg(format!("--initial-advertise-peer-urls={peer}"))
             .arg(format!("--initial-cluster=default={peer}"))
+            .args(self.binary.tls_args(""))
             .args(&self.extra)
             .stdin(Stdio::null());
         for (name, _) in std::env::vars_os() {

@@ -120,7 +120,7 @@ impl Member {
     /// Returns the URL for other members.
     #[must_use]
     pub fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.proxy_port)
+        format!("{}://127.0.0.1:{}", self.binary.scheme(), self.proxy_port)
     }
 
     /// Returns the name.
@@ -174,13 +174,15 @@ impl Member {
             .arg(format!("--listen-client-urls={client}"))
             .arg(format!("--advertise-client-urls={client}"))
             .arg(format!(
-                "--listen-peer-urls=http://127.0.0.1:{}",
+                "--listen-peer-urls={}://127.0.0.1:{}",
+                self.binary.scheme(),
                 self.peer_port
             ))
             .arg(format!("--initial-advertise-peer-urls={}", self.peer_url()))
             .arg("--initial-cluster-token=chaos")
             .arg(format!("--initial-cluster={}", self.initial_cluster))
             .arg(format!("--initial-cluster-state={state}"))
+            .args(self.binary.tls_args("peer-"))
             .args(&self.args)
             .stdin(Stdio::null());
         for (name, _) in std::env::vars_os() {

@@ -13,6 +13,8 @@ use quorate_integration_tests::cluster::{
     ChaosOptions, DiskKind, RecordedRun, Report, Scenario, record, run,
 };
 
+use crate::tls::Secured;
+
 /// Duration of the faults per scenario.
 const SCENARIO_TIME: Duration = Duration::from_secs(8);
 /// Scenarios for clusters of three members. The next list is for clusters of five.
@@ -106,6 +108,34 @@ fn five_members_keep_guarantees_under_faults() {
     run_each(
         &options(vec![quorate()], 5, SCENARIO_TIME),
         scenarios_named(SCENARIOS_OF_FIVE),
+    );
+}
+
+#[test]
+fn three_members_keep_guarantees_over_tls() {
+    let secured = Secured::new();
+    run_each(
+        &options(vec![secured.quorate()], 3, SCENARIO_TIME),
+        scenarios_named(&["flip", "snapshot"]),
+    );
+}
+
+#[test]
+fn mixed_clusters_keep_guarantees_and_migrate_over_tls() {
+    let Some(etcd) = etcd() else {
+        return;
+    };
+    let secured = Secured::new();
+    let (etcd, quorate) = (etcd.with_tls(&secured.server), secured.quorate());
+    for binaries in [[&etcd, &etcd, &quorate], [&etcd, &quorate, &quorate]] {
+        run_each(
+            &options(binaries.map(Binary::clone).to_vec(), 3, SCENARIO_TIME),
+            scenarios_named(&["kill", "snapshot", "replace"]),
+        );
+    }
+    run_each(
+        &options(vec![etcd, quorate], 3, SCENARIO_TIME),
+        scenarios_named(&["migrate"]),
     );
 }
 

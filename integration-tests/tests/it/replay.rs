@@ -37,6 +37,14 @@ fn mixed_responses_match_recording() {
     check_group("mixed");
 }
 
+#[test]
+fn all_responses_match_recording_over_tls() {
+    let secured = crate::tls::Secured::new();
+    for group in ["kv", "txn", "watch", "lease", "auth", "mixed"] {
+        assert!(replay_group(&secured.quorate(), group).unwrap() > 0);
+    }
+}
+
 /// Checks the player itself with a real etcd, if one is available.
 #[test]
 fn real_etcd_responses_match_all_recordings() {

@@ -1,0 +1,121 @@
+//! Kinds of listeners: self-signed certificates, Unix sockets, separate ports for HTTP, shared ports.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use quorate_integration_tests::{Binary, ServerSetup, free_port};
+use tempfile::TempDir;
+
+use crate::tls::{Secured, ctl, members, start_all, with_args};
+
+/// Returns the response to a request of HTTP/1.1 without TLS; empty if there is none.
+fn get(endpoint: &str, path: &str) -> String {
+    let mut socket = TcpStream::connect(endpoint).unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes()).unwrap();
+    let mut response = String::new();
+    // The connection may be reset.
+    let _ = socket.read_to_string(&mut response);
+    response
+}
+
+#[test]
+fn members_make_their_own_certificates_and_keep_them() {
+    let secure = format!("https://127.0.0.1:{}", free_port());
+    let setups: [_; 2] = members(&Binary::quorate().unwrap(), "https", |number| {
+        let mut args = vec!["--peer-auto-tls".to_owned()];
+        if number == 0 {
+            args.extend([
+                "--auto-tls".into(),
+                format!("--listen-client-urls={secure}"),
+            ]);
+        }
+        args
+    });
+    let mut servers = start_all(&setups);
+    let fixtures = setups[0].data_dir().join("fixtures");
+    let trusting = format!("--cacert={}", fixtures.join("client/cert.pem").display());
+    ctl(&secure, None, &format!("{trusting} put a 1")).unwrap();
+    let before = fs::read(fixtures.join("peer/key.pem")).unwrap();
+    servers[0].terminate().unwrap();
+    servers[0] = setups[0].start().unwrap();
+    assert_eq!(fs::read(fixtures.join("peer/key.pem")).unwrap(), before);
+    assert_eq!(ctl(&setups[1].endpoint(), None, "get a").unwrap(), "a\n1\n");
+}
+
+#[test]
+fn members_and_clients_use_unix_sockets_with_and_without_tls() {
+    let (secured, dir) = (Secured::new(), TempDir::new().unwrap());
+    let url = |scheme: &str, name: &str| format!("{scheme}://{}/{name}", dir.path().display());
+    let peers = [url("unix", "peer0"), url("unixs", "peer1")];
+    let clients = [url("unixs", "client0"), url("unix", "client1")];
+    let setups: [_; 2] = members(&secured.quorate(), "http", |number| {
+        let mut args = secured.server.args("peer-");
+        args.extend([
+            format!("--listen-client-urls={}", clients[number]),
+            format!("--listen-peer-urls={}", peers[number]),
+            format!("--initial-advertise-peer-urls={}", peers[number]),
+            format!("--initial-cluster=m0={},m1={}", peers[0], peers[1]),
+        ]);
+        args
+    });
+    let mut servers = start_all(&setups);
+    // The files that a killed member leaves are in nobody's way.
+    servers[1].kill().unwrap();
+    servers[1] = setups[1].start().unwrap();
+    ctl(&clients[1], None, "put a 1").unwrap();
+    let named = secured.authority.issue_with("server", "server", |params| {
+        params
+            .subject_alt_names
+            .push(rcgen::SanType::DnsName("client0".try_into().unwrap()));
+    });
+    assert_eq!(
+        ctl(&clients[0], named.ok().as_ref(), "get a").unwrap(),
+        "a\n1\n"
+    );
+    for server in &mut servers {
+        server.terminate().unwrap();
+    }
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn http_urls_take_http_away_from_the_client_urls() {
+    let http = format!("127.0.0.1:{}", free_port());
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = with_args(setup, &[format!("--listen-client-http-urls=http://{http}")]);
+    let mut server = setup.start().unwrap();
+    ctl(&setup.endpoint(), None, "put a 1").unwrap();
+    assert!(get(&http, "/version").contains("etcdserver"));
+    assert_eq!(get(&setup.endpoint(), "/version"), "");
+    server.terminate().unwrap();
+    assert!(
+        setup
+            .log()
+            .contains(&format!(r#""traffic":"http","address":"{http}""#))
+    );
+    let same = format!("--listen-client-http-urls=http://{}", setup.endpoint());
+    let (_, log) = with_args(setup, &[same]).start_refused().unwrap();
+    assert!(log.contains("cannot bind both"), "{log}");
+}
+
+#[test]
+fn one_address_serves_http_and_https_and_can_be_shared() {
+    let secured = Secured::new();
+    let address = format!("127.0.0.1:{}", free_port());
+    let args = [
+        format!("--listen-client-urls=http://{address},https://{address}"),
+        "--socket-reuse-port".to_owned(),
+        "--socket-reuse-address".to_owned(),
+    ];
+    let setups = [(); 2].map(|()| with_args(ServerSetup::new(&secured.quorate()).unwrap(), &args));
+    let _servers = start_all(&setups);
+    ctl(&format!("http://{address}"), None, "put a 1").unwrap();
+    ctl(
+        &format!("https://{address}"),
+        Some(&secured.server),
+        "put a 1",
+    )
+    .unwrap();
+}

@@ -201,6 +201,13 @@ impl Client {
         }
     }
 
+    /// Makes the next call try the endpoint with this index first. The index wraps around.
+    pub fn prefer_endpoint(&self, index: usize) {
+        let index = index % self.settings.endpoints.len();
+        self.channel.borrow_mut().take_if(|(at, _)| *at != index);
+        *self.next.borrow_mut() = index;
+    }
+
     async fn call_once<Q, A>(
         &self,
         method: &str,

@@ -2,5 +2,6 @@
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod mock_service;
+mod reference;
 mod service;
 mod srv;

@@ -1,5 +1,6 @@
 //! Log lines on standard error, in the format of etcd's client.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_go_std::time::push_rfc3339_micros;
@@ -7,10 +8,15 @@ use quorate_go_std::time::push_rfc3339_micros;
 use crate::go::json::Object;
 use crate::terminal::print_error;
 
+static IS_CONSOLE: AtomicBool = AtomicBool::new(false);
+
+/// Switches to the format of etcdutl: columns that are separated by tabs.
+pub(crate) fn use_console_format() {
+    IS_CONSOLE.store(true, Ordering::Relaxed);
+}
+
 /// Writes a log line with a timestamp, `message` and `fields`.
 pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
-    let mut line = Vec::new();
-    let mut object = Object::new(&mut line);
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -19,6 +25,18 @@ pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
         &mut time,
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX),
     );
+    if IS_CONSOLE.load(Ordering::Relaxed) {
+        let pairs: Vec<String> = fields
+            .iter()
+            .map(|(name, value)| format!("\"{name}\": {}", json_string(value)))
+            .collect();
+        return print_error(&format!(
+            "{time}\t{level}\t{message}\t{{{}}}",
+            pairs.join(", ")
+        ));
+    }
+    let mut line = Vec::new();
+    let mut object = Object::new(&mut line);
     object
         .field("level", level)
         .field("ts", time.as_str())
@@ -29,4 +47,10 @@ pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
     }
     object.end();
     print_error(&String::from_utf8_lossy(&line));
+}
+
+fn json_string(text: &str) -> String {
+    let mut out = Vec::new();
+    quorate_go_std::json::push_string(&mut out, text.as_bytes());
+    String::from_utf8_lossy(&out).into_owned()
 }

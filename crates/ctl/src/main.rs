@@ -2,12 +2,13 @@
 //!
 //! [`cli`] parses the arguments into a command and its flags. [`run`] executes the command through [`quorate_client`].
 //! [`print`](mod@print) formats responses as etcdctl does, and [`go`] implements the text functions of Go's standard
-//! library that etcdctl uses. If the program is started as `etcdctl`, its texts use that name.
+//! library that etcdctl uses. If the program is started as `etcdctl` or `etcdutl`, it has the commands of that program.
 
 mod cli;
 mod failure;
 mod go;
 mod log;
+mod metrics;
 mod print;
 mod range;
 mod run;
@@ -37,10 +38,11 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns the program's name for its texts. Scripts that run it as `etcdctl` expect that name.
+/// Returns the program's name for its texts. Scripts that run it as `etcdctl` or `etcdutl` expect that name.
 fn program_name(path: &[u8]) -> &'static str {
     match path.rsplit(|byte| *byte == b'/').next() {
         Some(b"etcdctl") => "etcdctl",
+        Some(b"etcdutl") => "etcdutl",
         _ => "quoratectl",
     }
 }

@@ -1,5 +1,13 @@
 //! Ends of key ranges.
 
+use bytes::Bytes;
+
+/// Returns the key and the range end for all keys with a prefix, which may be empty.
+pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
+    let key = if prefix.is_empty() { FROM_KEY } else { prefix };
+    (key.to_vec().into(), prefix_end(prefix).into())
+}
+
 /// Returns the range end for all keys with a prefix. If no greater key exists, returns one zero byte, which means no
 /// end.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {

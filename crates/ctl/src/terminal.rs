@@ -36,6 +36,32 @@ pub(crate) fn print_failure(message: &str) {
     let _ = err.write_all(&line);
 }
 
+/// Replaces the current line of standard error, if that is a terminal. An empty text removes the line.
+pub(crate) fn show_progress(text: &str) {
+    if io::stderr().is_terminal() {
+        // A write error cannot be reported anywhere.
+        let _ = write!(io::stderr(), "\r\x1b[K{text}");
+    }
+}
+
+/// Prints the next frame of a live display. A terminal shows only this frame; other outputs get all frames. Returns false if the
+/// output is closed.
+pub(crate) fn print_frame(frame: &[u8]) -> bool {
+    let mut out = io::stdout().lock();
+    let (before, after): (&[u8], &[u8]) = if out.is_terminal() {
+        (b"\x1b[H\x1b[J", b"")
+    } else {
+        (b"", b"\n")
+    };
+    let frame = [
+        before,
+        &escape_for_stream(&out, frame, ALLOWED_CONTROLS),
+        after,
+    ]
+    .concat();
+    out.write_all(&frame).and_then(|()| out.flush()).is_ok()
+}
+
 /// Escapes a key or a name for a line of standard output, so that it cannot break the line on a terminal.
 pub(crate) fn escape_name(name: &[u8]) -> Cow<'_, [u8]> {
     escape_for_stream(&io::stdout(), name, &[])

@@ -12,8 +12,12 @@ pub(crate) enum Action {
     AuthDisable,
     AuthEnable,
     AuthStatus,
+    CheckDatascale,
+    CheckPerf,
     Compaction,
+    Completion,
     Defrag,
+    DefragOffline,
     Del,
     DowngradeCancel,
     DowngradeEnable,
@@ -23,6 +27,7 @@ pub(crate) enum Action {
     EndpointHealth,
     EndpointStatus,
     Get,
+    HashKv,
     Help,
     LeaseGrant,
     LeaseKeepAlive,
@@ -30,11 +35,13 @@ pub(crate) enum Action {
     LeaseRevoke,
     LeaseTimeToLive,
     Lock,
+    MakeMirror,
     MemberAdd,
     MemberList,
     MemberPromote,
     MemberRemove,
     MemberUpdate,
+    Migrate,
     MoveLeader,
     Options,
     Put,
@@ -47,6 +54,7 @@ pub(crate) enum Action {
     SnapshotRestore,
     SnapshotSave,
     SnapshotStatus,
+    Top,
     Txn,
     UserAdd,
     UserDelete,
@@ -60,7 +68,7 @@ pub(crate) enum Action {
 }
 
 /// Command with its flags and help texts.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Command {
     /// Name of the command, followed by its arguments as help shows them.
     pub(crate) usage: &'static str,

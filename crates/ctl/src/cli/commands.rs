@@ -2,6 +2,7 @@
 
 use super::command::{Action, Command};
 use super::flags::{Flag, Kind};
+use super::utility::{CHECK, COMPLETION, HELP, MAKE_MIRROR, VERSION};
 
 /// Headings under which help lists the commands.
 pub(crate) const GROUPS: [&str; 5] = [
@@ -12,12 +13,12 @@ pub(crate) const GROUPS: [&str; 5] = [
     "Utility commands",
 ];
 const KV: Option<usize> = Some(0);
-const CLUSTER: Option<usize> = Some(1);
+pub(super) const CLUSTER: Option<usize> = Some(1);
 const CONCURRENCY: Option<usize> = Some(2);
 const AUTH: Option<usize> = Some(3);
-const UTILITY: Option<usize> = Some(4);
+pub(super) const UTILITY: Option<usize> = Some(4);
 
-const EMPTY_COMMAND: Command = Command {
+pub(super) const EMPTY_COMMAND: Command = Command {
     usage: "",
     short: "",
     long: "",
@@ -28,7 +29,7 @@ const EMPTY_COMMAND: Command = Command {
     action: None,
 };
 
-const fn subcommand(
+pub(super) const fn subcommand(
     usage: &'static str,
     short: &'static str,
     flags: &'static [Flag],
@@ -43,7 +44,7 @@ const fn subcommand(
     }
 }
 
-const fn top_level_command(
+pub(super) const fn top_level_command(
     group: Option<usize>,
     usage: &'static str,
     short: &'static str,
@@ -56,7 +57,7 @@ const fn top_level_command(
     }
 }
 
-const fn command_group(
+pub(super) const fn command_group(
     group: Option<usize>,
     usage: &'static str,
     short: &'static str,
@@ -153,18 +154,20 @@ pub(crate) const GLOBAL: [Flag; 21] = [
         "user",
         "username[:password] to authenticate with, asked for when there is no password",
     ),
-    Flag::new(
-        "write-out",
-        Kind::Text,
-        "simple",
-        "the output format (fields, json, protobuf, simple, table)",
-    )
-    .short(b'w'),
+    WRITE_OUT,
 ];
 
-/// Root of the command tree: the program itself.
+pub(super) const WRITE_OUT: Flag = Flag::new(
+    "write-out",
+    Kind::Text,
+    "simple",
+    "the output format (fields, json, protobuf, simple, table)",
+)
+.short(b'w');
+
+/// Root of the commands of etcdctl.
 pub(crate) static ROOT: Command = Command {
-    usage: "quoratectl",
+    usage: "etcdctl",
     short: "A command line client for Quorate and etcd v3.",
     persistent: &GLOBAL,
     children: &[
@@ -195,13 +198,7 @@ pub(crate) static ROOT: Command = Command {
             SNAPSHOT,
         ),
         WATCH,
-        top_level_command(
-            UTILITY,
-            "version",
-            "Prints the version",
-            &[],
-            Action::Version,
-        ),
+        VERSION,
         command_group(
             KV,
             "lease <subcommand>",
@@ -254,13 +251,10 @@ pub(crate) static ROOT: Command = Command {
             &[],
             Action::Options,
         ),
-        top_level_command(
-            UTILITY,
-            "help [command]",
-            "Explains a command",
-            &[],
-            Action::Help,
-        ),
+        MAKE_MIRROR,
+        CHECK,
+        COMPLETION,
+        HELP,
     ],
     ..EMPTY_COMMAND
 };
@@ -402,7 +396,7 @@ const ALARM: &[Command] = &[
     subcommand("list", "Lists all alarms", &[], Action::AlarmList),
 ];
 
-const SNAPSHOT: &[Command] = &[
+pub(super) const SNAPSHOT: &[Command] = &[
     subcommand(
         "restore <filename> --data-dir {output dir} [options]",
         "Restores a backup to a new data directory",
@@ -687,6 +681,7 @@ const DOWNGRADE: &[Command] = &[
 
 #[cfg(test)]
 mod tests {
+    use super::super::programs::{ETCDUTL, QUORATECTL};
     use super::*;
 
     fn each(command: &'static Command, check: &mut dyn FnMut(&'static Command)) {
@@ -696,21 +691,26 @@ mod tests {
         }
     }
 
+    fn each_of_all_programs(check: &mut dyn FnMut(&'static Command)) {
+        each(&QUORATECTL, check);
+        each(&ETCDUTL, check);
+    }
+
     #[test]
     fn every_command_has_either_action_or_subcommands() {
-        each(&ROOT, &mut |c| {
+        each_of_all_programs(&mut |c| {
             assert_ne!(c.action.is_some(), !c.children.is_empty(), "{}", c.usage)
         });
     }
 
     #[test]
     fn flags_and_subcommands_are_sorted_by_name() {
-        each(&ROOT, &mut |c| {
+        each_of_all_programs(&mut |c| {
             for flags in [c.flags, c.persistent] {
                 assert!(flags.is_sorted_by_key(|f| f.name), "{}", c.usage);
             }
             assert!(
-                c.usage == ROOT.usage || c.children.is_sorted_by_key(Command::name),
+                c.usage == QUORATECTL.usage || c.children.is_sorted_by_key(Command::name),
                 "{}",
                 c.usage
             );
@@ -719,7 +719,7 @@ mod tests {
 
     #[test]
     fn default_values_of_flags_are_valid() {
-        each(&ROOT, &mut |c| {
+        each_of_all_programs(&mut |c| {
             for flag in c.flags.iter().chain(c.persistent) {
                 let mut flags = super::super::flags::Flags::new(vec![flag]);
                 flags.set(flag.name, flag.default.as_bytes());

@@ -3,9 +3,13 @@
 use super::command::{Chosen, Command};
 use super::commands::{GLOBAL, GROUPS};
 use super::flags::{Flag, Kind};
+use super::programs::is_etcdutl;
 
 /// Returns the text of `--help`: description, usage, and how to list the global flags.
 pub(crate) fn help(chosen: &Chosen, program: &str) -> String {
+    if is_etcdutl(chosen) {
+        return usage(chosen, program);
+    }
     let command = chosen.command();
     let description = if command.long.is_empty() {
         command.short
@@ -33,7 +37,7 @@ pub(crate) fn usage(chosen: &Chosen, program: &str) -> String {
         out += &children(command);
     }
     let is_root = chosen.path.len() == 1;
-    if !is_root {
+    if !is_root || is_etcdutl(chosen) {
         let help = format!("help for {}", command.name());
         let mut own: Vec<Row> = command
             .flags
@@ -49,7 +53,8 @@ pub(crate) fn usage(chosen: &Chosen, program: &str) -> String {
         out += &format!("\nFlags:\n{}", table(own));
     }
     let mut inherited = chosen.inherited();
-    inherited.retain(|flag| GLOBAL.iter().all(|global| global.name != flag.name));
+    inherited
+        .retain(|flag| is_etcdutl(chosen) || GLOBAL.iter().all(|global| global.name != flag.name));
     if !inherited.is_empty() {
         out += &format!(
             "\nGlobal Flags:\n{}",

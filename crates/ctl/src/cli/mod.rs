@@ -2,6 +2,9 @@
 
 pub(crate) mod command;
 pub(crate) mod commands;
+pub(crate) mod completion;
 pub(crate) mod env;
 pub(crate) mod flags;
 pub(crate) mod help;
+pub(crate) mod programs;
+mod utility;

@@ -7,8 +7,10 @@ mod table;
 
 pub(crate) use json::Members;
 pub(crate) use simple::event_type;
+pub(crate) use table::render as render_table;
 
 use prost::Message;
+use quorate_core::quorate_mvcc::HashKv;
 use quorate_proto::etcdserverpb::{
     AlarmResponse, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse,
     AuthUserGetResponse, AuthUserListResponse, DeleteRangeResponse, DowngradeResponse,
@@ -19,7 +21,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::Event;
 
 use crate::failure::{Failure, Outcome};
-use crate::go::json::Json;
+use crate::go::json::{Json, Object};
 use crate::terminal::escape_name;
 
 /// Output format.
@@ -402,6 +404,39 @@ impl Printer {
                     &table::BACKUP_HEADS,
                     &[table::backup(backup)],
                 ));
+            }
+            Format::Protobuf => return Err(self.unsupported()),
+        }
+        Ok(out)
+    }
+
+    /// Formats the hash of a file.
+    pub(crate) fn file_hash(&self, hash: &HashKv) -> Printed {
+        let row = vec![
+            hash.hash.to_string(),
+            hash.hash_revision.to_string(),
+            hash.compact_revision.to_string(),
+        ];
+        let mut out = Vec::new();
+        match self.format {
+            Format::Simple => simple::rows(&[row], &mut out),
+            Format::Fields => out.extend(
+                format!(
+                    "\"Hash\" : {}\n\"Hash revision\" : {}\n\"Compact revision\" : {}\n",
+                    row[0], row[1], row[2]
+                )
+                .bytes(),
+            ),
+            Format::Json => {
+                Object::new(&mut out)
+                    .field("hash", &hash.hash)
+                    .field("hashRevision", &hash.hash_revision)
+                    .field("compactRevision", &hash.compact_revision)
+                    .end();
+                out.push(b'\n');
+            }
+            Format::Table => {
+                out = table::render(&["HASH", "HASH REVISION", "COMPACT REVISION"], &[row])
             }
             Format::Protobuf => return Err(self.unsupported()),
         }

@@ -128,7 +128,7 @@ fn bytes(size: i64) -> String {
 }
 
 /// Formats a table with centred headings and right-aligned cells.
-pub(super) fn render(heads: &[&str], rows: &[Vec<String>]) -> Vec<u8> {
+pub(crate) fn render(heads: &[&str], rows: &[Vec<String>]) -> Vec<u8> {
     let shown = |row: &Vec<String>| {
         row.iter()
             .map(|cell| escape_name_text(cell).into_owned())

@@ -1,15 +1,8 @@
 //! Commands `endpoint health`, `status` and `hashkv`, `defrag` and `move-leader`, which call servers individually.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use quorate_backend::{Backend, DefragmentOptions, Options};
 use quorate_client::{CallError, Client, Deadline, RetryPolicy, Settings};
-use quorate_core::backend_path;
-use quorate_disk::RealDisk;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse, HashKvRequest,
     MemberListRequest, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse, RangeRequest,
@@ -56,7 +49,10 @@ async fn endpoints(s: &Connected) -> Outcome<Vec<String>> {
 }
 
 /// Creates a client for a single endpoint.
-async fn client_for_endpoint(settings: &Settings, endpoint: &str) -> Result<Client, CallError> {
+pub(super) async fn client_for_endpoint(
+    settings: &Settings,
+    endpoint: &str,
+) -> Result<Client, CallError> {
     let mut settings = settings.clone();
     settings.endpoints = vec![endpoint.to_owned()];
     Client::new(settings).await
@@ -240,29 +236,7 @@ pub(super) async fn hash_kv(session: Session) -> Outcome {
     }
 }
 
-/// Defragments the database of a stopped member, as `etcdutl defrag` does.
-fn defrag_offline(data_dir: &Path) -> Outcome {
-    let path = backend_path(data_dir);
-    let options = Options {
-        create: false,
-        ..Options::default()
-    };
-    let begun = Instant::now();
-    let defragmented = Backend::open(Arc::new(RealDisk), &path, options)
-        .and_then(|backend| backend.defragment(DefragmentOptions::default())?.run());
-    let dir = data_dir.display();
-    let failed = |error| Failure::error(format!("Failed to defragment etcd data[{dir}] ({error})"));
-    defragmented.map_err(failed)?;
-    let took = duration::format(begun.elapsed());
-    print(format!("Finished defragmenting directory[{dir}]. took {took}\n").as_bytes());
-    Ok(())
-}
-
 pub(super) async fn defrag(session: Session) -> Outcome {
-    let data_dir = session.flags.bytes("data-dir");
-    if !data_dir.is_empty() {
-        return defrag_offline(Path::new(&OsString::from_vec(data_dir)));
-    }
     let s = session.connect().await?;
     let mut failed = false;
     for endpoint in endpoints(&s).await? {

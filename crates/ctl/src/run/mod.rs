@@ -3,6 +3,7 @@
 mod alarm;
 mod auth;
 mod candidate;
+mod check;
 mod elect;
 mod endpoint;
 mod kv;
@@ -10,18 +11,22 @@ mod kv_requests;
 mod lease;
 mod lock;
 mod member;
+mod mirror;
+mod offline;
 mod role;
 mod session;
 mod snapshot;
+mod top;
 mod txn;
 mod user;
 mod watch;
 
-use crate::cli::command::{Action, Chosen, Command, choose};
-use crate::cli::commands::ROOT;
+use crate::cli::command::{Action, Chosen, choose};
 use crate::cli::flags::{Flags, ParseError};
-use crate::cli::help;
+use crate::cli::programs::{is_etcdutl, root};
+use crate::cli::{completion, help};
 use crate::failure::{Failure, Outcome, exit_status};
+use crate::log;
 use crate::terminal::{print, print_error};
 
 pub(crate) use session::Session;
@@ -32,38 +37,107 @@ const API_VERSION: &str = "3.7";
 
 /// Runs the command given by `args`, which do not include the program's name.
 pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
-    let chosen = match choose(&ROOT, program, args) {
+    if let Some((first, words)) = args.split_first()
+        && let Some(candidates) = completion::respond(program, first, words)
+    {
+        print(candidates.as_bytes());
+        return Ok(());
+    }
+    let chosen = match choose(root(program), program, args) {
         Ok(chosen) => chosen,
         Err(text) => {
             print_error(&format!("Error: {text}\nRun '{program} --help' for usage."));
-            return Err(Failure::silent(exit_status::ERROR));
+            return Err(usage_failure(program, &text));
         }
     };
     let mut flags = Flags::new(chosen.flags());
-    let left = match flags.parse(&chosen.args) {
+    let parsed = flags.parse(&chosen.args);
+    let left = match parsed
+        .and_then(|left| check_usage(&chosen, program, &flags, left).map_err(ParseError::Bad))
+    {
         Ok(left) => left,
         Err(ParseError::Help) => return show_help(&chosen, program),
         Err(ParseError::Bad(text)) => {
             print_error(&format!("Error: {text}\n{}", help::usage(&chosen, program)));
-            return Err(Failure::silent(exit_status::ERROR));
+            return Err(usage_failure(program, &text));
         }
     };
-    match chosen.command().action {
-        None => show_help(&chosen, program),
-        Some(Action::Help) => help_on(program, &left),
-        Some(Action::Options) => {
-            print(help::options().as_bytes());
-            Ok(())
+    if is_etcdutl(&chosen) {
+        log::use_console_format();
+    }
+    let text = match chosen.command().action {
+        None => return show_help(&chosen, program),
+        Some(Action::Help) => return help_on(program, &left),
+        Some(Action::Options) => help::options(),
+        Some(Action::Completion) => completion::script(program, &left[0]).unwrap_or_default(),
+        Some(Action::Version) => format!(
+            "{} version: {ETCD_VERSION}\nAPI version: {API_VERSION}\n",
+            if is_etcdutl(&chosen) {
+                "etcdutl"
+            } else {
+                "etcdctl"
+            }
+        ),
+        Some(action) => return run_session(action, Session::new(chosen, flags, left)),
+    };
+    print(text.as_bytes());
+    Ok(())
+}
+
+/// Checks the arguments and flags for whose lack etcd's programs print the usage. Returns the arguments.
+fn check_usage(
+    chosen: &Chosen,
+    program: &str,
+    flags: &Flags,
+    args: Vec<Vec<u8>>,
+) -> Result<Vec<Vec<u8>>, String> {
+    let required: &[&str] = match chosen.command().action {
+        Some(Action::HashKv | Action::Completion) if args.len() != 1 => {
+            return Err(format!("accepts 1 arg(s), received {}", args.len()));
         }
-        Some(Action::Version) => {
-            print(
-                format!("etcdctl version: {ETCD_VERSION}\nAPI version: {API_VERSION}\n").as_bytes(),
-            );
-            Ok(())
+        Some(Action::Completion) if completion::script(program, &args[0]).is_none() => {
+            return Err(format!(
+                "invalid argument {} for \"{program} completion\"",
+                quorate_go_std::quote(&args[0])
+            ));
         }
-        Some(Action::SnapshotRestore) => snapshot::restore(&Session::new(chosen, flags, left)),
-        Some(Action::SnapshotStatus) => snapshot::status(&Session::new(chosen, flags, left)),
-        Some(action) => with_runtime(action, Session::new(chosen, flags, left)),
+        Some(Action::DefragOffline) => &["data-dir"],
+        Some(Action::Migrate) => &["data-dir", "target-version"],
+        _ => &[],
+    };
+    let missing: Vec<&str> = required
+        .iter()
+        .copied()
+        .filter(|name| !flags.is_given(name))
+        .collect();
+    if missing.is_empty() {
+        return Ok(args);
+    }
+    Err(format!(
+        "required flag(s) \"{}\" not set",
+        missing.join("\", \"")
+    ))
+}
+
+/// Returns the failure after a usage error that was printed. etcdutl repeats the error in its last line.
+fn usage_failure(program: &str, text: &str) -> Failure {
+    if program == "etcdutl" {
+        print_error(&format!("Error: {text}"));
+    }
+    Failure::silent(exit_status::ERROR)
+}
+
+fn run_session(action: Action, session: Session) -> Outcome {
+    match action {
+        Action::SnapshotRestore => snapshot::restore(&session),
+        Action::SnapshotStatus => snapshot::status(&session),
+        Action::HashKv => offline::hash_kv(&session),
+        Action::Migrate => offline::migrate(&session.flags),
+        Action::DefragOffline => offline::defrag_with_log(&session.flags),
+        Action::Defrag if !session.flags.bytes("data-dir").is_empty() => {
+            offline::defrag(&session.flags)
+        }
+        action => with_runtime(action, session),
     }
 }
 
@@ -74,11 +148,11 @@ fn show_help(chosen: &Chosen, program: &str) -> Outcome {
 
 /// Runs `help COMMAND...`.
 fn help_on(program: &str, words: &[Vec<u8>]) -> Outcome {
-    let root = Chosen {
-        path: vec![&ROOT as &'static Command],
+    let top = Chosen {
+        path: vec![root(program)],
         args: Vec::new(),
     };
-    match choose(&ROOT, program, words) {
+    match choose(root(program), program, words) {
         Ok(chosen) if chosen.path.len() > 1 || words.is_empty() => show_help(&chosen, program),
         _ => {
             let topics: Vec<String> = words
@@ -88,7 +162,7 @@ fn help_on(program: &str, words: &[Vec<u8>]) -> Outcome {
             print_error(&format!(
                 "Unknown help topic [{}]\n{}",
                 topics.join(" "),
-                help::usage(&root, program).trim_end()
+                help::usage(&top, program).trim_end()
             ));
             Ok(())
         }
@@ -101,7 +175,7 @@ fn with_runtime(action: Action, session: Session) -> Outcome {
         .build();
     let runtime = runtime.map_err(|e| Failure::error(e.to_string()))?;
     // Boxed because the future is as large as that of the largest command.
-    let outcome = runtime.block_on(Box::pin(run(action, session)));
+    let outcome = tokio::task::LocalSet::new().block_on(&runtime, Box::pin(run(action, session)));
     // A thread may still be waiting for standard input; the program must not wait for it.
     runtime.shutdown_background();
     outcome
@@ -155,7 +229,15 @@ async fn run(action: Action, session: Session) -> Outcome {
         Action::RoleList => role::list(s).await,
         Action::RoleGrantPermission => role::grant_permission(s).await,
         Action::RoleRevokePermission => role::revoke_permission(s).await,
-        Action::Help
+        Action::MakeMirror => mirror::make_mirror(s).await,
+        Action::CheckPerf => check::perf(s).await,
+        Action::CheckDatascale => check::datascale(s).await,
+        Action::Top => top::top(s).await,
+        Action::Completion
+        | Action::DefragOffline
+        | Action::HashKv
+        | Action::Migrate
+        | Action::Help
         | Action::Options
         | Action::SnapshotRestore
         | Action::SnapshotStatus

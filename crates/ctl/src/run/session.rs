@@ -170,20 +170,11 @@ impl Session {
         if !token.is_empty() {
             return Ok(Some(Credentials::Token(token)));
         }
-        let user = self.flags.string("user");
-        if user.is_empty() {
-            return Ok(None);
-        }
-        let given = self.flags.string("password");
-        let (name, password) = match user.split_once(':') {
-            _ if !given.is_empty() => (user, given),
-            Some((name, password)) => (name.to_owned(), password.to_owned()),
-            None => {
-                let password = ask_secret("Password: ")?;
-                (user, password)
-            }
-        };
-        Ok(Some(Credentials::Password { name, password }))
+        password_credentials(
+            self.flags.string("user"),
+            self.flags.string("password"),
+            "Password: ",
+        )
     }
 }
 
@@ -217,6 +208,21 @@ impl Connected {
     }
 }
 
+/// Returns the credentials from `name[:password]` and a password that may be empty. Prompts if neither has a password.
+pub(crate) fn password_credentials(
+    user: String,
+    given: String,
+    prompt: &str,
+) -> Outcome<Option<Credentials>> {
+    let (name, password) = match user.split_once(':') {
+        _ if user.is_empty() => return Ok(None),
+        _ if !given.is_empty() => (user, given),
+        Some((name, password)) => (name.to_owned(), password.to_owned()),
+        None => (user, ask_secret(prompt)?),
+    };
+    Ok(Some(Credentials::Password { name, password }))
+}
+
 /// Returns the path in a flag, or `None` if it is empty.
 pub(crate) fn file_flag(flags: &Flags, name: &str) -> Option<PathBuf> {
     let path = flags.bytes(name);
@@ -229,7 +235,7 @@ pub(crate) fn to_failure(error: CallError) -> Failure {
 }
 
 /// Returns an endpoint without the user name and password of its URL. They have no effect, and must not appear in logs.
-fn strip_credentials(endpoint: &str) -> String {
+pub(super) fn strip_credentials(endpoint: &str) -> String {
     match (endpoint.find("//"), endpoint.rfind('@')) {
         (Some(slashes), Some(at)) if slashes < at && !endpoint.starts_with("unix") => {
             format!("{}{}", &endpoint[..slashes + 2], &endpoint[at + 1..])

@@ -5,7 +5,6 @@
 //! Differs from etcd: the hash after the image is verified. `-` means standard output. A target that is not a regular
 //! file is written to instead of being replaced.
 
-use std::io::{IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,7 +21,7 @@ use crate::go::duration;
 use crate::log;
 use crate::run::Session;
 use crate::run::session::Connected;
-use crate::terminal::{print, print_error};
+use crate::terminal::{print, print_error, show_progress};
 
 /// Size of a disk sector. The image is a multiple of it, and the hash follows.
 const SECTOR_BYTES: u64 = 512;
@@ -174,18 +173,17 @@ impl Download {
         let due = self
             .progress_drawn_at
             .is_none_or(|drawn| now - drawn >= PROGRESS_INTERVAL);
-        if !due || !std::io::stderr().is_terminal() {
+        if !due {
             return;
         }
         self.progress_drawn_at = Some(now);
         let (done, all) = (humanized(self.size), humanized(self.size + remaining));
-        // A write error cannot be reported anywhere.
-        let _ = write!(std::io::stderr(), "\r\x1b[K{done} of {all}");
+        show_progress(&format!("{done} of {all}"));
     }
 
     fn end_progress(&mut self) {
         if self.progress_drawn_at.take().is_some() {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
+            show_progress("");
         }
     }
 }

@@ -1,0 +1,151 @@
+//! Completion in shells.
+//!
+//! A script calls the hidden command `__complete` with the words up to the cursor. The response has a line `CANDIDATE<tab>TEXT`
+//! for each candidate, and then `:0` if the shell should complete file names, or `:4` if not.
+//!
+//! Source: the protocol of `github.com/spf13/cobra`, so that scripts which etcdctl has installed keep working.
+
+use super::command::{Action, Chosen, choose};
+use super::flags::{Flag, Kind};
+use super::programs::root;
+
+/// Shells with their scripts, in which `PROGRAM` stands for the name of the program.
+const SCRIPTS: [(&str, &str); 4] = [
+    ("bash", include_str!("completion/script.bash")),
+    ("zsh", include_str!("completion/script.zsh")),
+    ("fish", include_str!("completion/script.fish")),
+    ("powershell", include_str!("completion/script.ps1")),
+];
+
+/// A word with its description, which may be empty.
+type Candidate = (String, &'static str);
+
+/// Returns the script for a shell, or `None` for an unknown shell.
+pub(crate) fn script(program: &str, shell: &[u8]) -> Option<String> {
+    let (_, script) = SCRIPTS.iter().find(|(name, _)| name.as_bytes() == shell)?;
+    Some(script.replace("PROGRAM", program))
+}
+
+/// Returns the response if `command` is one of the hidden commands. The last word is the one to complete.
+pub(crate) fn respond(program: &str, command: &[u8], words: &[Vec<u8>]) -> Option<String> {
+    let has_texts = match command {
+        b"__complete" => true,
+        b"__completeNoDesc" => false,
+        _ => return None,
+    };
+    let (word, before) = words
+        .split_last()
+        .map_or((&[][..], words), |(word, before)| (word, before));
+    let Some((start, candidates)) = candidates(program, before, &String::from_utf8_lossy(word))
+    else {
+        return Some(":0\n".to_owned());
+    };
+    let mut lines: Vec<String> = candidates
+        .into_iter()
+        .filter(|(name, _)| name.starts_with(&start))
+        .map(|(name, text)| {
+            if has_texts && !text.is_empty() {
+                format!("{name}\t{text}\n")
+            } else {
+                name + "\n"
+            }
+        })
+        .collect();
+    lines.sort();
+    Some(lines.concat() + ":4\n")
+}
+
+/// Returns the part of `word` that is completed, and all words that may stand there. Returns `None` if that may be a file.
+fn candidates(program: &str, before: &[Vec<u8>], word: &str) -> Option<(String, Vec<Candidate>)> {
+    let chosen = choose(root(program), program, before).ok()?;
+    if before.iter().any(|word| word == b"--") {
+        return None;
+    }
+    let previous = String::from_utf8_lossy(before.last().map_or(&[], Vec::as_slice));
+    if let Some(flag) = flag(&chosen, &previous).filter(|flag| flag.kind != Kind::Bool) {
+        return Some((word.to_owned(), values(flag)?));
+    }
+    if let Some((name, value)) = word.split_once('=') {
+        return Some((value.to_owned(), values(flag(&chosen, name)?)?));
+    }
+    let command = chosen.command();
+    let candidates = match command.action {
+        _ if word.starts_with('-') => {
+            let flags = chosen
+                .flags()
+                .into_iter()
+                .map(|flag| (format!("--{}", flag.name), flag.usage));
+            flags
+                .chain([("--help".to_owned(), "explain the command")])
+                .collect()
+        }
+        Some(Action::Completion) => SCRIPTS.map(|(shell, _)| (shell.to_owned(), "")).into(),
+        Some(Action::Help) => return candidates(program, &chosen.args, word),
+        Some(_) => return None,
+        None => command
+            .children
+            .iter()
+            .map(|child| (child.name().to_owned(), child.short))
+            .collect(),
+    };
+    Some((word.to_owned(), candidates))
+}
+
+/// Returns the flag that `word` names in its long or short form.
+fn flag(chosen: &Chosen, word: &str) -> Option<&'static Flag> {
+    chosen
+        .flags()
+        .into_iter()
+        .find(|flag| match word.as_bytes() {
+            [b'-', b'-', name @ ..] => name == flag.name.as_bytes(),
+            [b'-', letter] => flag.short == Some(*letter),
+            _ => false,
+        })
+}
+
+/// Returns the values of a flag that has only a few.
+fn values(flag: &Flag) -> Option<Vec<Candidate>> {
+    let values: &[&str] = match flag.name {
+        _ if flag.kind == Kind::Bool => &["false", "true"],
+        "write-out" => &["fields", "json", "protobuf", "simple", "table"],
+        "consistency" => &["l", "s"],
+        "order" => &["ASCEND", "DESCEND"],
+        "sort-by" => &["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"],
+        "load" => &["small", "medium", "large", "xLarge"],
+        _ => return None,
+    };
+    Some(
+        values
+            .iter()
+            .map(|value| ((*value).to_owned(), ""))
+            .collect(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_flags_and_values_are_completed() {
+        for (program, line, expected) in [
+            ("quoratectl", "t", "top txn :4"),
+            ("etcdctl", "t", "txn :4"),
+            ("etcdutl", "snapshot ", "restore status :4"),
+            ("etcdctl", "--endpoints a le l", "list :4"),
+            ("etcdctl", "help lease k", "keep-alive :4"),
+            ("etcdctl", "get k --pr", "--prefix --print-value-only :4"),
+            ("etcdctl", "get -w j", "json :4"),
+            ("etcdctl", "get --order=D", "DESCEND :4"),
+            ("etcdctl", "completion z", "zsh :4"),
+            ("etcdctl", "--cacert ", ":0"),
+            ("etcdctl", "snapshot save b", ":0"),
+            ("etcdctl", "lock l -- ls -", ":0"),
+            ("etcdctl", "bogus ", ":0"),
+        ] {
+            let words: Vec<Vec<u8>> = line.split(' ').map(Vec::from).collect();
+            let response = respond(program, b"__completeNoDesc", &words).unwrap();
+            assert_eq!(response.trim_end().replace('\n', " "), expected, "{line}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The commands for each name of the program.
+//!
+//! `etcdctl` has no further commands, since they would make abbreviations in scripts ambiguous.
+
+use super::command::{Action, Chosen, Command};
+use super::commands::{
+    CLUSTER, EMPTY_COMMAND, ROOT, SNAPSHOT, WRITE_OUT, command_group, subcommand, top_level_command,
+};
+use super::flags::{Flag, Kind};
+use super::utility::{COMPLETION, HELP, VERSION};
+
+/// Returns the root of the commands of the program with this name.
+pub(crate) fn root(program: &str) -> &'static Command {
+    match program {
+        "etcdctl" => &ROOT,
+        "etcdutl" => &ETCDUTL,
+        _ => &QUORATECTL,
+    }
+}
+
+pub(crate) fn is_etcdutl(chosen: &Chosen) -> bool {
+    chosen.path[0].usage == ETCDUTL.usage
+}
+
+/// The commands of both programs of etcd, and `top`.
+pub(super) static QUORATECTL: Command = Command {
+    usage: "quoratectl",
+    children: &ALL,
+    ..ROOT
+};
+
+const ADDED: [Command; 3] = [HASH_KV, MIGRATE, TOP];
+
+static ALL: [Command; ROOT.children.len() + ADDED.len()] = {
+    let mut all = [EMPTY_COMMAND; _];
+    let (common, added) = all.split_at_mut(ROOT.children.len());
+    common.copy_from_slice(ROOT.children);
+    added.copy_from_slice(&ADDED);
+    all
+};
+
+pub(super) static ETCDUTL: Command = Command {
+    usage: "etcdutl",
+    short: "Works on backups and on the files of a stopped member.",
+    persistent: &[
+        Flag::new(
+            "timeout",
+            Kind::Duration,
+            "10s",
+            "how long to wait for a database that is in use (0 for no limit)",
+        ),
+        WRITE_OUT,
+    ],
+    children: &[
+        without_group(COMPLETION),
+        subcommand(
+            "defrag",
+            "Defragments the storage of a stopped member",
+            &[DATA_DIR],
+            Action::DefragOffline,
+        ),
+        without_group(HASH_KV),
+        without_group(HELP),
+        without_group(MIGRATE),
+        command_group(
+            None,
+            "snapshot <subcommand>",
+            "Examines and restores backups",
+            RESTORE_AND_STATUS,
+        ),
+        without_group(VERSION),
+    ],
+    ..EMPTY_COMMAND
+};
+
+const RESTORE_AND_STATUS: &[Command] = &[SNAPSHOT[0], SNAPSHOT[2]];
+
+const fn without_group(command: Command) -> Command {
+    Command {
+        group: None,
+        ..command
+    }
+}
+
+const DATA_DIR: Flag = Flag::text("data-dir", "the data directory of a stopped member");
+
+const HASH_KV: Command = top_level_command(
+    CLUSTER,
+    "hashkv <filename>",
+    "Prints the hash of the key history in a backup or a data directory",
+    &[Flag::int(
+        "rev",
+        "the last revision to hash (default: the newest)",
+    )],
+    Action::HashKv,
+);
+
+const MIGRATE: Command = top_level_command(
+    CLUSTER,
+    "migrate",
+    "Sets the storage version of a stopped member",
+    &[
+        DATA_DIR,
+        Flag::boolean("force", "set a version that is not supported"),
+        Flag::text("target-version", "the new version as X.Y, at least 3.5"),
+    ],
+    Action::Migrate,
+);
+
+const TOP: Command = top_level_command(
+    CLUSTER,
+    "top [options]",
+    "Shows members, rates, latencies, sizes and alarms live",
+    &[
+        Flag::new(
+            "cluster",
+            Kind::Bool,
+            "true",
+            "show all members, not only the given endpoints",
+        ),
+        Flag::new(
+            "interval",
+            Kind::Duration,
+            "1s",
+            "the time between two updates",
+        ),
+        Flag::int("iterations", "the number of updates (0 for no limit)").short(b'n'),
+    ],
+    Action::Top,
+);

@@ -1,0 +1,239 @@
+//! Puts from many clients, and their statistics.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::{Client, RetryPolicy};
+use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::deadline;
+use crate::failure::{Failure, Outcome, exit_status};
+use crate::run::candidate::Interrupt;
+use crate::run::session::Connected;
+use crate::terminal::show_progress;
+
+/// Longest delay that later puts make up for. Timers are too coarse for high rates, but a stall must lower the result.
+const CATCH_UP_MAX: Duration = Duration::from_millis(10);
+/// Number of different errors that are counted separately.
+const ERROR_KINDS_MAX: usize = 100;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_COLUMNS: u64 = 40;
+
+/// Puts of random keys under `--prefix`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Load {
+    /// Number of connections, each with one put at a time.
+    pub(super) clients: usize,
+    /// Length of a key after its prefix.
+    pub(super) key_bytes: usize,
+    pub(super) value_bytes: usize,
+    pub(super) limit: Limit,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Limit {
+    /// A fixed number of puts, as fast as possible.
+    Count(u32),
+    /// A fixed rate, for some time.
+    Rate { per_second: u32, duration: Duration },
+}
+
+impl Load {
+    /// Sends the puts. After a signal, it only waits for those that were sent, so that none arrives after the keys are deleted.
+    pub(super) async fn run(self, s: &Connected, interrupt: &mut Interrupt) -> Outcome<Report> {
+        let clients = tokio::select! {
+            clients = self.clients(s) => clients?,
+            () = interrupt.wait() => Vec::new(),
+        };
+        let begun = Instant::now();
+        let run = Rc::new(Run {
+            load: self,
+            prefix: s.flags.bytes("prefix"),
+            value: vec![0; self.value_bytes].into(),
+            random: RandomState::new(),
+            begun,
+            next_at: Cell::new(begun),
+            started: Cell::new(0),
+            report: RefCell::new(Report {
+                is_interrupted: clients.is_empty(),
+                ..Report::default()
+            }),
+        });
+        let mut workers = JoinSet::new();
+        for client in clients {
+            workers.spawn_local(Rc::clone(&run).work(client));
+        }
+        let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
+        while !workers.is_empty() {
+            tokio::select! {
+                _ = workers.join_next() => {}
+                _ = ticks.tick() => show_progress(&run.progress()),
+                () = interrupt.wait() => run.report.borrow_mut().is_interrupted = true,
+            }
+        }
+        show_progress("");
+        Ok(Report {
+            duration: begun.elapsed(),
+            ..run.report.take()
+        })
+    }
+
+    /// Creates the clients. They begin with different endpoints, so that all members get load.
+    async fn clients(self, s: &Connected) -> Outcome<Vec<Client>> {
+        // The usual soft limit of 1,024 files is too low for the largest load. If it cannot be raised, puts fail and are reported.
+        let files = getrlimit(Resource::Nofile);
+        let _ = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: files.maximum,
+                ..files
+            },
+        );
+        let mut clients = Vec::new();
+        for number in 0..self.clients {
+            let client = Client::new(s.settings.clone()).await;
+            let client = client
+                .map_err(|error| Failure::new(exit_status::BAD_CONNECTION, error.to_string()))?;
+            client.prefer_endpoint(number);
+            clients.push(client);
+        }
+        Ok(clients)
+    }
+}
+
+/// State that all clients share.
+struct Run {
+    load: Load,
+    prefix: Vec<u8>,
+    value: Bytes,
+    random: RandomState,
+    begun: Instant,
+    /// Time of the next put, if the rate is limited.
+    next_at: Cell<Instant>,
+    started: Cell<u32>,
+    report: RefCell<Report>,
+}
+
+impl Run {
+    async fn work(self: Rc<Self>, client: Client) {
+        while let Some(number) = self.next_put().await {
+            let mut key = [
+                &self.prefix[..],
+                &self.random.hash_one(number).to_be_bytes(),
+            ]
+            .concat();
+            key.resize(self.prefix.len() + self.load.key_bytes, 0);
+            let request = PutRequest {
+                key: key.into(),
+                value: self.value.clone(),
+                ..PutRequest::default()
+            };
+            let sent = Instant::now();
+            let result = client
+                .call::<_, PutResponse>("KV/Put", &request, deadline(), RetryPolicy::NonRepeatable)
+                .await;
+            self.report.borrow_mut().record(
+                result
+                    .map(|_| sent.elapsed())
+                    .map_err(|error| error.to_string()),
+            );
+        }
+    }
+
+    /// Waits for the time of the next put, and returns its number. Returns `None` at the end.
+    async fn next_put(&self) -> Option<u32> {
+        match self.load.limit {
+            Limit::Count(count) if self.started.get() >= count => return None,
+            Limit::Count(_) => {}
+            Limit::Rate {
+                per_second,
+                duration,
+            } => {
+                let at = self.next_at.get().max(Instant::now() - CATCH_UP_MAX);
+                if at >= self.begun + duration {
+                    return None;
+                }
+                self.next_at.set(at + Duration::from_secs(1) / per_second);
+                tokio::time::sleep_until(at).await;
+            }
+        }
+        (!self.report.borrow().is_interrupted).then(|| self.started.replace(self.started.get() + 1))
+    }
+
+    fn progress(&self) -> String {
+        let (done, all, unit) = match self.load.limit {
+            Limit::Count(count) => (self.started.get().into(), count.into(), "keys"),
+            Limit::Rate { duration, .. } => (
+                self.begun.elapsed().min(duration).as_secs(),
+                duration.as_secs(),
+                "s",
+            ),
+        };
+        let bar: String = (0..PROGRESS_COLUMNS)
+            .map(|column| {
+                if column * all < done * PROGRESS_COLUMNS {
+                    '='
+                } else {
+                    ' '
+                }
+            })
+            .collect();
+        format!("[{bar}] {done} / {all} {unit}")
+    }
+}
+
+/// Results of a load. Failed puts count only as errors.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    pub(super) duration: Duration,
+    pub(super) slowest_seconds: f64,
+    /// Texts of errors, with their numbers.
+    pub(super) errors: BTreeMap<String, u32>,
+    pub(super) is_interrupted: bool,
+    puts: u32,
+    sum_seconds: f64,
+    sum_of_squares: f64,
+}
+
+impl Report {
+    pub(super) fn record(&mut self, result: Result<Duration, String>) {
+        match result.map(|latency| latency.as_secs_f64()) {
+            Ok(seconds) => {
+                self.puts += 1;
+                self.sum_seconds += seconds;
+                self.sum_of_squares += seconds * seconds;
+                self.slowest_seconds = self.slowest_seconds.max(seconds);
+            }
+            Err(error) => {
+                let has_room =
+                    self.errors.len() < ERROR_KINDS_MAX || self.errors.contains_key(&error);
+                *self
+                    .errors
+                    .entry(if has_room {
+                        error
+                    } else {
+                        "other errors".to_owned()
+                    })
+                    .or_default() += 1;
+            }
+        }
+    }
+
+    pub(super) fn puts_per_second(&self) -> f64 {
+        f64::from(self.puts) / self.duration.as_secs_f64().max(f64::EPSILON)
+    }
+
+    pub(super) fn stddev_seconds(&self) -> f64 {
+        let count = f64::from(self.puts.max(1));
+        (self.sum_of_squares / count - (self.sum_seconds / count).powi(2))
+            .max(0.0)
+            .sqrt()
+    }
+}

@@ -1,0 +1,312 @@
+//! Commands `check perf` and `check datascale`, which write keys under a prefix and delete them again.
+//!
+//! Source: etcd v3.7.1 `etcdctl/ctlv3/command/check.go`.
+
+mod load;
+
+use std::time::Duration;
+
+use quorate_client::{Deadline, RetryPolicy};
+use quorate_go_std::quote;
+use quorate_proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
+    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse,
+};
+use tokio::time::Instant;
+
+use self::load::{Limit, Load, Report};
+use super::Session;
+use super::candidate::Interrupt;
+use super::endpoint::client_for_endpoint;
+use super::session::{Connected, to_failure};
+use crate::failure::{Failure, Outcome, exit_status};
+use crate::metrics::Metrics;
+use crate::range::prefix_range;
+use crate::terminal::print;
+
+/// Longest time of a request of a check.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const PERF_DURATION: Duration = Duration::from_secs(60);
+/// Limits of a passed `check perf`: the share of the wanted rate, and two latencies.
+const RATE_SHARE_MIN: f64 = 0.9;
+const SLOWEST_SECONDS_MAX: f64 = 0.5;
+const STDDEV_SECONDS_MAX: f64 = 0.1;
+
+const MEMORY_METRIC: &str = "process_resident_memory_bytes";
+
+/// A value of `--load`.
+struct Size {
+    clients: usize,
+    puts_per_second: u32,
+    keys: u32,
+}
+
+impl Size {
+    fn of(session: &Session) -> Outcome<Size> {
+        let (clients, puts_per_second, keys) = match session.flags.string("load").as_str() {
+            "s" | "small" => (50, 150, 10_000),
+            "m" | "medium" => (200, 1_000, 100_000),
+            "l" | "large" => (500, 8_000, 1_000_000),
+            "xl" | "xLarge" => (1_000, 15_000, 3_000_000),
+            other => return Err(Failure::bad_feature(format!("unknown load option {other}"))),
+        };
+        Ok(Size {
+            clients,
+            puts_per_second,
+            keys,
+        })
+    }
+}
+
+pub(super) async fn perf(session: Session) -> Outcome {
+    let size = Size::of(&session)?;
+    let s = session.connect().await?;
+    check_prefix_is_unused(&s, "'").await?;
+    let limit = Limit::Rate {
+        per_second: size.puts_per_second,
+        duration: PERF_DURATION,
+    };
+    let load = Load {
+        clients: size.clients,
+        key_bytes: 256,
+        value_bytes: 1024,
+        limit,
+    };
+    let report = load.run(&s, &mut Interrupt::new()?).await?;
+    match delete_keys(&s).await {
+        Ok(revision) => compact(&s, revision).await?,
+        Err(failure) => line(&format!(
+            "FAIL: Cleanup failed during key deletion: ERROR({})",
+            failure.message.unwrap_or_default()
+        )),
+    }
+    defragment(&s).await?;
+    let (lines, has_passed) = perf_verdict(&report, size.puts_per_second);
+    conclude(&lines, has_passed)
+}
+
+pub(super) async fn datascale(session: Session) -> Outcome {
+    let size = Size::of(&session)?;
+    let s = session.connect().await?;
+    check_prefix_is_unused(&s, "").await?;
+    let before = memory_bytes(&s, "before").await?;
+    let mut interrupt = Interrupt::new()?;
+    line(&format!(
+        "Start data scale check for work load [{} key-value pairs, 1024 bytes per key-value, {} concurrent clients].",
+        size.keys, size.clients
+    ));
+    let load = Load {
+        clients: size.clients,
+        key_bytes: 512,
+        value_bytes: 512,
+        limit: Limit::Count(size.keys),
+    };
+    let report = load.run(&s, &mut interrupt).await?;
+    // Differs from etcd: the keys are also deleted if the metric is missing or the check is interrupted.
+    let after = memory_bytes(&s, "after").await;
+    compact(&s, delete_keys(&s).await?).await?;
+    defragment(&s).await?;
+    let megabytes = (after? - before) / f64::from(1 << 20);
+    match error_lines(&report) {
+        _ if report.is_interrupted => Err(Failure::new(
+            exit_status::INTERRUPTED,
+            "the check was interrupted",
+        )),
+        errors if errors.is_empty() => conclude(
+            &[format!(
+                "PASS: Approximate system memory used : {megabytes:.2} MB."
+            )],
+            true,
+        ),
+        errors => conclude(&errors, false),
+    }
+}
+
+/// Returns the lines of the result, and true if the check has passed.
+fn perf_verdict(report: &Report, wanted_rate: u32) -> (Vec<String>, bool) {
+    let (rate, slowest, stddev) = (
+        report.puts_per_second(),
+        report.slowest_seconds,
+        report.stddev_seconds(),
+    );
+    let checks = [
+        (
+            rate / f64::from(wanted_rate) > RATE_SHARE_MIN,
+            "PASS: Throughput is",
+            "FAIL: Throughput too low:",
+            format!("{} writes/s", rate.floor() + 1.0),
+        ),
+        (
+            slowest <= SLOWEST_SECONDS_MAX,
+            "PASS: Slowest request took",
+            "Slowest request took too long:",
+            format!("{slowest:.6}s"),
+        ),
+        (
+            stddev <= STDDEV_SECONDS_MAX,
+            "PASS: Stddev is",
+            "Stddev too high:",
+            format!("{stddev:.6}s"),
+        ),
+    ];
+    let mut lines = error_lines(report);
+    let has_passed = lines.is_empty() && checks.iter().all(|(is_good, ..)| *is_good);
+    lines.extend(checks.map(|(is_good, good, bad, value)| {
+        format!("{} {value}", if is_good { good } else { bad })
+    }));
+    lines.push(if has_passed { "PASS" } else { "FAIL" }.to_owned());
+    (lines, has_passed)
+}
+
+fn error_lines(report: &Report) -> Vec<String> {
+    let head = (!report.errors.is_empty()).then(|| "FAIL: too many errors".to_owned());
+    let errors = report
+        .errors
+        .iter()
+        .map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}"));
+    head.into_iter().chain(errors).collect()
+}
+
+fn conclude(lines: &[String], has_passed: bool) -> Outcome {
+    line(&lines.join("\n"));
+    if has_passed {
+        Ok(())
+    } else {
+        Err(Failure::silent(exit_status::ERROR))
+    }
+}
+
+/// Fails if there are keys that the check would delete. `mark` surrounds the command in the message, as in etcd.
+async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
+    let prefix = s.flags.bytes("prefix");
+    let (key, range_end) = prefix_range(&prefix);
+    let request = RangeRequest {
+        key,
+        range_end,
+        limit: 1,
+        keys_only: true,
+        ..RangeRequest::default()
+    };
+    let found: RangeResponse = s
+        .call("KV/Range", request, deadline(), RetryPolicy::Repeatable)
+        .await?;
+    if found.kvs.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::invalid_input(format!(
+        "prefix {} has keys. Delete with {mark}etcdctl del --prefix {}{mark} first",
+        quote(&prefix),
+        s.flags.string("prefix")
+    )))
+}
+
+async fn memory_bytes(s: &Connected, when: &str) -> Outcome<f64> {
+    let metrics = Metrics::fetch(&s.settings, &s.settings.endpoints[0], REQUEST_TIMEOUT).await;
+    let reason = match metrics.map(|metrics| metrics.value(MEMORY_METRIC)) {
+        Ok(Some(bytes)) => return Ok(bytes),
+        Ok(None) => format!("could not find: {MEMORY_METRIC}"),
+        Err(error) => format!("fetch error: {error}"),
+    };
+    line(&format!(
+        "{reason}\nFAIL: Could not read {MEMORY_METRIC} {when} the put operations."
+    ));
+    Err(Failure::silent(exit_status::ERROR))
+}
+
+/// Deletes the keys of the check, and returns the revision after that.
+async fn delete_keys(s: &Connected) -> Outcome<i64> {
+    let (key, range_end) = prefix_range(&s.flags.bytes("prefix"));
+    let request = DeleteRangeRequest {
+        key,
+        range_end,
+        prev_kv: false,
+    };
+    let deleted: DeleteRangeResponse = s
+        .call(
+            "KV/DeleteRange",
+            request,
+            deadline(),
+            RetryPolicy::Repeatable,
+        )
+        .await?;
+    Ok(deleted.header.map_or(0, |header| header.revision))
+}
+
+async fn compact(s: &Connected, revision: i64) -> Outcome {
+    if s.flags.bool("auto-compact") {
+        line(&format!("Compacting with revision {revision}"));
+        let request = CompactionRequest {
+            revision,
+            physical: true,
+        };
+        s.call::<_, CompactionResponse>(
+            "KV/Compact",
+            request,
+            deadline(),
+            RetryPolicy::NonRepeatable,
+        )
+        .await?;
+        line(&format!("Compacted with revision {revision}"));
+    }
+    Ok(())
+}
+
+async fn defragment(s: &Connected) -> Outcome {
+    for endpoint in s
+        .settings
+        .endpoints
+        .iter()
+        .filter(|_| s.flags.bool("auto-defrag"))
+    {
+        line(&format!("Defragmenting {endpoint:?}"));
+        let client = client_for_endpoint(&s.settings, endpoint)
+            .await
+            .map_err(to_failure)?;
+        let call = client.call::<_, DefragmentResponse>(
+            "Maintenance/Defragment",
+            &DefragmentRequest {},
+            deadline(),
+            RetryPolicy::NonRepeatable,
+        );
+        call.await.map_err(to_failure)?;
+        line(&format!("Defragmented {endpoint:?}"));
+    }
+    Ok(())
+}
+
+fn deadline() -> Deadline {
+    Instant::now().checked_add(REQUEST_TIMEOUT)
+}
+
+fn line(text: &str) {
+    print(format!("{text}\n").as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(results: &[Result<u64, &str>], wanted_rate: u32) -> (String, bool) {
+        let mut report = Report::default();
+        report.duration = Duration::from_secs(1);
+        for result in results {
+            report.record(result.map(Duration::from_millis).map_err(str::to_owned));
+        }
+        let (lines, has_passed) = perf_verdict(&report, wanted_rate);
+        (lines.join("\n"), has_passed)
+    }
+
+    #[test]
+    fn verdict_has_the_lines_of_etcdctl() {
+        let passed = "PASS: Throughput is 3 writes/s\nPASS: Slowest request took 0.030000s\nPASS: Stddev is 0.010000s\nPASS";
+        assert_eq!(verdict(&[Ok(10), Ok(30)], 2), (passed.to_owned(), true));
+        let failed = "FAIL: too many errors\nFAIL: ERROR(full) -> 2\nFAIL: Throughput too low: 3 writes/s\n\
+            Slowest request took too long: 0.600000s\nStddev too high: 0.250000s\nFAIL";
+        assert_eq!(
+            verdict(&[Ok(100), Err("full"), Ok(600), Err("full")], 3),
+            (failed.to_owned(), false)
+        );
+        assert!(!verdict(&[Ok(10), Err("full")], 1).1);
+        assert!(!verdict(&[], 1).1);
+    }
+}

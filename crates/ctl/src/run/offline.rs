@@ -1,0 +1,266 @@
+//! Commands `defrag --data-dir`, `hashkv` and `migrate` of etcdutl, which work on the files of a stopped member.
+
+use std::ffi::OsStr;
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_backend::{Backend, DefragmentOptions, Options, Table};
+use quorate_core::quorate_mvcc::{self, HashKv, Store};
+use quorate_core::{BACKEND_FILE, Import, backend_path, import_image};
+use quorate_disk::RealDisk;
+use quorate_snap::ImageReader;
+
+use super::Session;
+use super::session::file_flag;
+use crate::cli::flags::Flags;
+use crate::failure::{Failure, Outcome};
+use crate::go::duration;
+use crate::go::number::parse_int;
+use crate::log;
+use crate::print::Printer;
+use crate::terminal::print;
+
+/// Pause between two attempts to open a database that is in use.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
+/// Oldest storage version. It is stored as the absence of a version.
+const VERSION_MIN: Version = (3, 5);
+const VERSION_MAX: Version = (3, 7);
+
+/// Major and minor version.
+type Version = (i64, i64);
+type AnyResult<T> = Result<T, Box<dyn std::error::Error>>;
+
+/// Defragments a data directory, and prints the result.
+pub(super) fn defrag(flags: &Flags) -> Outcome {
+    let (dir, took) = defragment(flags)?;
+    print(format!("Finished defragmenting directory[{dir}]. took {took}\n").as_bytes());
+    Ok(())
+}
+
+/// Defragments a data directory, and logs the result as etcdutl does.
+pub(super) fn defrag_with_log(flags: &Flags) -> Outcome {
+    let (dir, took) = defragment(flags)?;
+    log::write(
+        "info",
+        "finished defragmenting directory",
+        &[("path", &dir), ("took", &took)],
+    );
+    Ok(())
+}
+
+/// Prints the hash of a backup, of etcd's database, or of Quorate's database or data directory.
+///
+/// Source: etcd v3.7.1 `etcdutl/etcdutl/hashkv_command.go`.
+pub(super) fn hash_kv(session: &Session) -> Outcome {
+    let printer = Printer::new(&session.flags.string("write-out"), false)?;
+    let hash = hash_of_file(
+        Path::new(OsStr::from_bytes(&session.args[0])),
+        &session.flags,
+    );
+    print(&printer.file_hash(&hash.map_err(|error| Failure::error(error.to_string()))?)?);
+    Ok(())
+}
+
+/// Sets the storage version of a data directory.
+///
+/// Source: etcd v3.7.1 `etcdutl/etcdutl/migrate_command.go`.
+///
+/// Differs from etcd: the log is not searched for entries that an older etcd cannot read, since etcd never reads this log.
+pub(super) fn migrate(flags: &Flags) -> Outcome {
+    let target = target_version(&flags.string("target-version")).map_err(Failure::bad_args)?;
+    set_storage_version(flags, target).map_err(|error| Failure::error(error.to_string()))
+}
+
+/// Returns the directory and the duration, as texts.
+fn defragment(flags: &Flags) -> Outcome<(String, String)> {
+    let (dir, begun) = (flags.string("data-dir"), Instant::now());
+    let run = || -> AnyResult<()> {
+        open_data_dir(flags)?
+            .defragment(DefragmentOptions::default())?
+            .run()?;
+        Ok(())
+    };
+    run().map_err(|error| {
+        Failure::error(format!("Failed to defragment etcd data[{dir}] ({error})"))
+    })?;
+    Ok((dir, duration::format(begun.elapsed())))
+}
+
+fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
+    let path = database_path(path);
+    check_exists(&path)?;
+    let backend = match ImageReader::open(&RealDisk, &path) {
+        Ok(image) => load_image(&image)?,
+        Err(not_an_image) => open(&path, flags).map_err(|error| -> Box<dyn std::error::Error> {
+            match error {
+                quorate_backend::Error::ForeignFile { .. } => not_an_image.into(),
+                error => error.into(),
+            }
+        })?,
+    };
+    let (store, _) = Store::restore(&backend, quorate_mvcc::Options::default())?;
+    store
+        .reader()
+        .hash_kv(flags.int("rev"))
+        .map_err(|error| match error {
+            quorate_mvcc::Error::Compacted => "mvcc: required revision has been compacted".into(),
+            quorate_mvcc::Error::FutureRevision => {
+                "mvcc: required revision is a future revision".into()
+            }
+            error => error.into(),
+        })
+}
+
+/// Returns Quorate's database for a data directory, and for the place where etcd has its database.
+fn database_path(path: &Path) -> PathBuf {
+    let sibling = path.with_file_name(BACKEND_FILE);
+    if path.is_dir() {
+        backend_path(path)
+    } else if path.ends_with("db") && !path.exists() && sibling.exists() {
+        sibling
+    } else {
+        path.to_owned()
+    }
+}
+
+/// Loads an image into a temporary database, so that the hash is computed by the same code as in a member.
+fn load_image(image: &ImageReader) -> AnyResult<Backend> {
+    let dir = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()?;
+    let backend = Backend::open(
+        Arc::new(RealDisk),
+        &dir.path().join(BACKEND_FILE),
+        Options::default(),
+    )?;
+    // The open file stays usable. Without a name, no copy of the data remains if the program is killed.
+    dir.close()?;
+    import_image(image, &backend, Import::default())?;
+    Ok(backend)
+}
+
+fn target_version(text: &str) -> Result<Version, String> {
+    let parts: Vec<&str> = text.split('.').collect();
+    let [major, minor] = parts[..] else {
+        return Err(format!(
+            "wrong target version format, expected \"X.Y\", got {text:?}"
+        ));
+    };
+    let number = |part: &str| {
+        parse_int(part.as_bytes(), 10)
+            .map_err(|error| format!("failed to parse target version: {error}"))
+    };
+    match (number(major)?, number(minor)?) {
+        (major, minor) if (major, minor) < VERSION_MIN => Err(format!(
+            "target version \"{major}.{minor}\" not supported. Minimal \"3.5\""
+        )),
+        version => Ok(version),
+    }
+}
+
+fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
+    let backend = open_data_dir(flags)?;
+    let current = match backend.read()?.get(Table::Meta, STORAGE_VERSION_KEY)? {
+        Some(stored) => target_version(
+            String::from_utf8_lossy(&stored)
+                .rsplit_once('.')
+                .unwrap_or_default()
+                .0,
+        )?,
+        None => VERSION_MIN,
+    };
+    let text = format!("{}.{}", target.0, target.1);
+    if current == target {
+        log::write(
+            "info",
+            "storage version up-to-date",
+            &[("storage-version", &text)],
+        );
+        return Ok(());
+    }
+    let refusal = migration_error(current, target);
+    if let Some(error) = refusal.as_ref().filter(|_| !flags.bool("force")) {
+        return Err(format!("cannot create migration plan: {error}").into());
+    }
+    let mut txn = backend.maintenance()?;
+    if target == VERSION_MIN {
+        txn.delete(Table::Meta, STORAGE_VERSION_KEY);
+    } else {
+        txn.put(Table::Meta, STORAGE_VERSION_KEY, format!("{text}.0").into());
+    }
+    txn.commit()?;
+    match refusal {
+        Some(_) => log::write(
+            "warn",
+            "forcefully set storage version",
+            &[("storage-version", &text)],
+        ),
+        None => log::write(
+            "info",
+            "updated storage version",
+            &[("new-storage-version", &format!("{text}.0"))],
+        ),
+    }
+    Ok(())
+}
+
+/// Source: etcd v3.7.1 `server/storage/schema/migration.go` `newPlan`.
+fn migration_error(current: Version, target: Version) -> Option<String> {
+    if current.0 != target.0 {
+        return Some("changing major storage version is not supported".to_owned());
+    }
+    let (major, minor) = if current > VERSION_MAX {
+        current
+    } else {
+        (VERSION_MAX.0, VERSION_MAX.1 + 1)
+    };
+    (current.max(target) > VERSION_MAX)
+        .then(|| format!("version \"{major}.{minor}.0\" is not supported"))
+}
+
+fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
+    let path = backend_path(&file_flag(flags, "data-dir").unwrap_or_default());
+    check_exists(&path)?;
+    Ok(open(&path, flags)?)
+}
+
+/// Opens a database. If it is in use and the program has the flag `--timeout`, waits that long, or without a limit for zero.
+fn open(path: &Path, flags: &Flags) -> Result<Backend, quorate_backend::Error> {
+    let (timeout, begun) = (flags.duration("timeout"), Instant::now());
+    let may_wait =
+        || flags.kind("timeout").is_some() && (timeout.is_zero() || begun.elapsed() < timeout);
+    loop {
+        match Backend::open(
+            Arc::new(RealDisk),
+            path,
+            Options {
+                create: false,
+                ..Options::default()
+            },
+        ) {
+            Err(quorate_backend::Error::Locked { .. }) if may_wait() => {
+                std::thread::sleep(LOCK_POLL_INTERVAL)
+            }
+            opened => return opened,
+        }
+    }
+}
+
+fn check_exists(path: &Path) -> Result<(), String> {
+    match path.metadata() {
+        Ok(metadata) if metadata.is_file() => Ok(()),
+        Ok(_) => Err(format!("{} is not a regular file", path.display())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(format!(
+            "stat {}: no such file or directory",
+            path.display()
+        )),
+        Err(error) => Err(format!("stat {}: {error}", path.display())),
+    }
+}

@@ -1,0 +1,164 @@
+//! Command `top`: shows the members live, from their status and their metrics. It works with etcd too.
+
+mod frame;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_client::{CallError, Client, RetryPolicy, Settings};
+use quorate_proto::etcdserverpb::{
+    Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse,
+};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use self::frame::{Row, Sample};
+use super::Session;
+use super::endpoint::client_for_endpoint;
+use super::session::{Connected, to_failure};
+use crate::failure::{Failure, Outcome};
+use crate::metrics::Metrics;
+use crate::terminal::print_frame;
+
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Shortest time that a member has for a response. Above it, the time is one interval, so that a dead member hardly delays the frames.
+const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+pub(super) async fn top(session: Session) -> Outcome {
+    let interval = session.flags.duration("interval");
+    if interval < INTERVAL_MIN || session.flags.int("iterations") < 0 {
+        return Err(Failure::bad_args(
+            "--interval must be at least 100ms, and --iterations must not be negative",
+        ));
+    }
+    let s = session.connect().await?;
+    let mut members = member_list(&s.client, s.flags.duration("command-timeout"))
+        .await
+        .map_err(to_failure)?;
+    let mut settings = s.settings.clone();
+    // Errors are a part of the frame, and log lines would destroy it.
+    settings.warn = |_| {};
+    let (settings, timeout) = (Rc::new(settings), interval.max(RESPONSE_TIMEOUT_MIN));
+    let mut ticks = tokio::time::interval(interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut probes = Vec::new();
+    // Rates need two samples, so the first round prints nothing.
+    for round in 0.. {
+        ticks.tick().await;
+        probes = sample_all(endpoints(&s, &members), probes, &settings, timeout).await;
+        let responding = probes
+            .iter()
+            .filter(|probe| probe.row.now.is_ok())
+            .find_map(|probe| probe.client.as_ref());
+        if let Some(client) = responding {
+            members = member_list(client, timeout).await.unwrap_or(members);
+        }
+        let rows: Vec<&Row> = probes.iter().map(|probe| &probe.row).collect();
+        if round > 0
+            && (!print_frame(&frame::render(&members, &rows)) || round == s.flags.int("iterations"))
+        {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the members as one server knows them. That needs no quorum.
+async fn member_list(client: &Client, timeout: Duration) -> Result<Vec<Member>, CallError> {
+    let (request, deadline) = (
+        MemberListRequest {
+            linearizable: false,
+        },
+        Instant::now().checked_add(timeout),
+    );
+    let list: MemberListResponse = client
+        .call(
+            "Cluster/MemberList",
+            &request,
+            deadline,
+            RetryPolicy::Repeatable,
+        )
+        .await?;
+    Ok(list.members)
+}
+
+fn endpoints(s: &Connected, members: &[Member]) -> Vec<String> {
+    let advertised: Vec<String> = members
+        .iter()
+        .filter_map(|member| member.client_ur_ls.first().cloned())
+        .collect();
+    if s.flags.bool("cluster") && !advertised.is_empty() {
+        advertised
+    } else {
+        s.settings.endpoints.clone()
+    }
+}
+
+/// Samples all endpoints in parallel. Endpoints in `known` keep their connection and their last sample.
+async fn sample_all(
+    endpoints: Vec<String>,
+    mut known: Vec<Probe>,
+    settings: &Rc<Settings>,
+    timeout: Duration,
+) -> Vec<Probe> {
+    let mut tasks = JoinSet::new();
+    for endpoint in endpoints {
+        let old = known
+            .iter()
+            .position(|probe| probe.row.endpoint == endpoint)
+            .map(|at| known.swap_remove(at));
+        let (mut client, before) =
+            old.map_or((None, None), |probe| (probe.client, probe.row.now.ok()));
+        let settings = Rc::clone(settings);
+        tasks.spawn_local(async move {
+            let now = sample(&mut client, &settings, &endpoint, timeout)
+                .await
+                .map_err(|error| error.to_string());
+            Probe {
+                client,
+                row: Row {
+                    endpoint,
+                    before,
+                    now,
+                },
+            }
+        });
+    }
+    let mut probes = tasks.join_all().await;
+    probes.sort_by(|a, b| a.row.endpoint.cmp(&b.row.endpoint));
+    probes
+}
+
+/// An endpoint with its client.
+struct Probe {
+    /// `None` until the login has succeeded.
+    client: Option<Client>,
+    row: Row,
+}
+
+async fn sample(
+    client: &mut Option<Client>,
+    settings: &Settings,
+    endpoint: &str,
+    timeout: Duration,
+) -> Result<Sample, CallError> {
+    let client = match client {
+        Some(client) => client,
+        None => client.insert(client_for_endpoint(settings, endpoint).await?),
+    };
+    let deadline = Instant::now().checked_add(timeout);
+    let status: StatusResponse = client
+        .call(
+            "Maintenance/Status",
+            &StatusRequest {},
+            deadline,
+            RetryPolicy::Repeatable,
+        )
+        .await?;
+    let metrics = Metrics::fetch(settings, endpoint, timeout).await;
+    Ok(Sample {
+        at: Instant::now(),
+        status,
+        metrics,
+    })
+}

@@ -4,6 +4,11 @@
 //! begin with `! `. If `QUORATE_REWRITE` is set, the expected part is written again with the programs in `QUORATECTL_BIN` and
 //! `QUORATE_BIN`, which were the real etcdctl and etcd. Ids, ports, leases and times are replaced by fixed names.
 
+mod connections;
+mod offline;
+mod program;
+mod utilities;
+
 use std::env;
 use std::fs;
 use std::io::Write as _;
@@ -20,17 +25,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// Returns a link with the name etcdctl to the command line under test, since the program prints its own name.
 fn program(dir: &Path) -> PathBuf {
-    let own = env::current_exe().unwrap();
-    let beside = own.ancestors().nth(2).unwrap().join("quoratectl");
-    let path = env::var_os("QUORATECTL_BIN").map_or(beside, PathBuf::from);
-    assert!(
-        path.is_file(),
-        "{} is not built: run `cargo build --bin quoratectl` first, or set QUORATECTL_BIN",
-        path.display()
-    );
-    let link = dir.join("etcdctl");
-    std::os::unix::fs::symlink(path, &link).unwrap();
-    link
+    program::link(dir, "etcdctl")
 }
 
 struct Session {

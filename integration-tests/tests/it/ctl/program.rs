@@ -1,0 +1,146 @@
+//! Runs the command line under one of its names.
+
+use std::env;
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_integration_tests::{Binary, Server, ServerSetup};
+use tempfile::TempDir;
+
+use super::{read, split, wait};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// Returns a link with this name to the command line under test.
+pub(super) fn link(dir: &Path, name: &str) -> PathBuf {
+    let own = env::current_exe().unwrap();
+    let beside = own.ancestors().nth(2).unwrap().join("quoratectl");
+    let path = env::var_os("QUORATECTL_BIN").map_or(beside, PathBuf::from);
+    assert!(
+        path.is_file(),
+        "{} is not built: run `cargo build --bin quoratectl` first, or set QUORATECTL_BIN",
+        path.display()
+    );
+    let link = dir.join(name);
+    std::os::unix::fs::symlink(path, &link).unwrap();
+    link
+}
+
+/// Starts a server with further arguments.
+pub(super) fn server(args: &[&str]) -> (ServerSetup, Server) {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap())
+        .unwrap()
+        .with_args(args);
+    let server = setup.start().unwrap();
+    (setup, server)
+}
+
+/// The command line with a working directory and `ETCDCTL_` variables.
+pub(super) struct Program {
+    pub(super) path: PathBuf,
+    pub(super) dir: TempDir,
+    variables: Vec<(String, String)>,
+}
+
+impl Program {
+    pub(super) fn new(name: &str) -> Program {
+        let dir = tempfile::tempdir().unwrap();
+        Program {
+            path: link(dir.path(), name),
+            dir,
+            variables: Vec::new(),
+        }
+    }
+
+    /// Returns etcdctl for one server.
+    pub(super) fn etcdctl(setup: &ServerSetup) -> Program {
+        Program::new("etcdctl").with("ENDPOINTS", &setup.endpoint())
+    }
+
+    pub(super) fn with(mut self, variable: &str, value: &str) -> Program {
+        self.variables
+            .push((format!("ETCDCTL_{variable}"), value.to_owned()));
+        self
+    }
+
+    pub(super) fn spawn(&self, line: &str) -> Running {
+        let mut command = Command::new(&self.path);
+        command
+            .env_clear()
+            .envs(self.variables.clone())
+            .current_dir(self.dir.path())
+            .args(split(line));
+        Running(
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped())
+                .spawn()
+                .unwrap(),
+        )
+    }
+
+    /// Returns standard output, standard error and the exit status, in this order.
+    pub(super) fn run(&self, line: &str) -> String {
+        self.spawn(line).finish()
+    }
+
+    /// Returns the output of a command that must succeed.
+    #[track_caller]
+    pub(super) fn ok(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert!(output.ends_with("exit 0"), "{line}: {output}");
+        output.trim_end_matches("exit 0").trim_end().to_owned()
+    }
+
+    /// Repeats a command until its output is as wanted.
+    #[track_caller]
+    pub(super) fn until(&self, line: &str, is_wanted: impl Fn(&str) -> bool) {
+        let begun = Instant::now();
+        loop {
+            let output = self.run(line);
+            if is_wanted(&output) {
+                return;
+            }
+            assert!(begun.elapsed() < LIMIT, "{line}: {output}");
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+/// A running command. It is killed when this value is dropped.
+pub(super) struct Running(Child);
+
+impl Running {
+    pub(super) fn interrupt(&self) {
+        let pid = rustix::process::Pid::from_child(&self.0);
+        rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+    }
+
+    pub(super) fn first_error_line(&mut self) -> String {
+        let lines = BufReader::new(self.0.stderr.take().unwrap()).lines();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        thread::spawn(move || sender.send(lines.map_while(Result::ok).next()));
+        receiver.recv_timeout(LIMIT).unwrap().unwrap()
+    }
+
+    pub(super) fn finish(mut self) -> String {
+        let status = wait(&mut self.0, LIMIT);
+        read(self.0.stdout.take().unwrap()) + &read(self.0.stderr.take().unwrap()) + &status
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[track_caller]
+pub(super) fn assert_ends(output: &str, end: &str) {
+    assert!(output.ends_with(end), "{output}\ndoes not end with\n{end}");
+}

@@ -1,0 +1,142 @@
+//! Commands `make-mirror`, `check`, `top` and `completion`.
+
+use std::process::Command;
+
+use super::program::{Program, assert_ends, server};
+
+#[test]
+fn mirror_copies_keys_and_follows_changes_across_a_restart() {
+    let ((from, mut running), (to, _destination)) = (server(&[]), server(&[]));
+    let (source, copy) = (Program::etcdctl(&from), Program::etcdctl(&to));
+    for line in ["put a/1 x", "put a/2 y", "put other z"] {
+        source.ok(line);
+    }
+    let _mirror = source.spawn(&format!(
+        "make-mirror --prefix a/ --dest-prefix b/ {}",
+        to.endpoint()
+    ));
+    let expect = |keys: &str| {
+        copy.until("get '' --prefix", |output| {
+            output.replace('\n', " ") == format!("{keys} exit 0")
+        })
+    };
+    expect("b/1 x b/2 y");
+    source.ok("del a/ --prefix");
+    source.ok("put a/3 v");
+    expect("b/3 v");
+    running.kill().unwrap();
+    let _running = from.start().unwrap();
+    source.ok("put a/4 w");
+    expect("b/3 v b/4 w");
+    // Both deletions were one transaction, and nothing was copied twice.
+    assert!(copy.ok("get b/4 -w fields").contains("\"Revision\" : 6\n"));
+}
+
+#[test]
+fn mirror_starts_at_a_revision_unless_it_is_compacted() {
+    let ((from, _source), (to, _destination)) = (server(&[]), server(&["--max-txn-ops=2"]));
+    let (source, copy) = (Program::etcdctl(&from), Program::etcdctl(&to));
+    for line in [
+        "put a/0 x",
+        "put a/1 x",
+        "put a/2 x",
+        "del a/ --prefix",
+        "put a/3 y",
+        "compaction 3",
+    ] {
+        source.ok(line);
+    }
+    let line = format!("make-mirror {} --prefix a/ --max-txn-ops 2", to.endpoint());
+    let compacted = source.run(&format!("{line} --rev 2"));
+    assert_ends(
+        &compacted,
+        "Error: etcdserver: mvcc: required revision has been compacted\nexit 1",
+    );
+    assert_ends(
+        &source.run(&format!("{line} --no-dest-prefix --dest-prefix b")),
+        "choose one\nexit 128",
+    );
+    let _mirrors = [
+        source.spawn(&format!("{line} --rev 4")),
+        source.spawn(&format!("{line} --rev 6 --no-dest-prefix")),
+    ];
+    copy.until("get '' --prefix", |output| output == "3\ny\na/3\ny\nexit 0");
+}
+
+#[test]
+fn checks_report_and_leave_no_keys() {
+    let (setup, _server) = server(&[]);
+    let ctl = Program::etcdctl(&setup);
+    ctl.ok("put used/k v");
+    assert_eq!(
+        ctl.run("check perf --load x"),
+        "Error: unknown load option x\nexit 4"
+    );
+    assert_eq!(
+        ctl.run("check perf --prefix used/"),
+        "Error: prefix \"used/\" has keys. Delete with 'etcdctl del --prefix used/' first\nexit 3"
+    );
+    let output = ctl.ok("check datascale --auto-compact --auto-defrag");
+    assert!(
+        output.contains("Compacted with revision 10003\nDefragmenting"),
+        "{output}"
+    );
+    assert!(
+        output.contains("\nPASS: Approximate system memory used : "),
+        "{output}"
+    );
+    let perf = ctl.spawn("check perf");
+    ctl.until(
+        "get /etcdctl-check-perf/ --prefix --count-only -w fields",
+        |output| !output.contains("\"Count\" : 0\n"),
+    );
+    perf.interrupt();
+    let output = perf.finish();
+    assert!(
+        output.contains(" writes/s\n") && !output.contains("ERROR"),
+        "{output}"
+    );
+    assert_eq!(ctl.ok("get '' --prefix"), "used/k\nv");
+}
+
+#[test]
+fn top_shows_the_member_with_its_metrics() {
+    let (setup, _server) = server(&[]);
+    let ctl = Program::new("quoratectl").with("ENDPOINTS", &setup.endpoint());
+    ctl.ok("put a b");
+    ctl.until("top -n 1 --interval 100ms", |output| {
+        let row = output
+            .lines()
+            .find(|line| line.contains(" default \u{2502}"))
+            .unwrap_or_default();
+        let cells: Vec<&str> = row.split('\u{2502}').map(str::trim).collect();
+        // The role, the rate of puts, and the number of keys.
+        output.contains("members 1, leader default")
+            && cells.len() == 15
+            && [cells[2], cells[4], cells[9]] == ["leader", "0", "1"]
+    });
+}
+
+#[test]
+fn bash_completes_with_the_script() {
+    for (name, line, expected) in [
+        (
+            "etcdctl",
+            "lease ",
+            "grant keep-alive list revoke timetolive",
+        ),
+        ("etcdutl", "hashkv --write-out=j", "json"),
+    ] {
+        let program = Program::new(name);
+        let script = program.ok("completion bash");
+        let call = format!(
+            "{script}\nCOMP_LINE=$1; COMP_POINT=${{#1}}; _{name}_complete; echo -n \"${{COMPREPLY[*]}}\""
+        );
+        let line = format!("{} {line}", program.path.display());
+        let output = Command::new("bash")
+            .args(["-c", &call, "bash", &line])
+            .output()
+            .unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
+    }
+}

@@ -1,6 +1,7 @@
 //! Connections to gRPC servers on loopback that respond with the URL of the request.
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ fn certificates(dir: &Path) -> Security {
     let key = KeyPair::generate().unwrap();
     let leaf = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
     let write = |name: &str, text: String| {
-        std::fs::write(dir.join(name), text).unwrap();
+        let mut file = std::fs::File::create(dir.join(name)).unwrap();
+        file.write_all(text.as_bytes()).unwrap();
         Some(dir.join(name))
     };
     let mut security = Security::default();

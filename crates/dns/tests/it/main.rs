@@ -1,7 +1,7 @@
 //! Look-ups against name servers on loopback.
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write as _};
 use std::net::IpAddr;
 
 use quorate_dns::{MockServer, Resolver};
@@ -10,7 +10,7 @@ use tokio::net::UdpSocket;
 
 async fn resolver(zone: &str, hosts: &str) -> (Resolver, NamedTempFile) {
     let file = NamedTempFile::new().unwrap();
-    std::fs::write(&file, hosts).unwrap();
+    file.as_file().write_all(hosts.as_bytes()).unwrap();
     let server = MockServer::parse(zone).unwrap().start().await.unwrap();
     (Resolver::new(server, file.path()), file)
 }

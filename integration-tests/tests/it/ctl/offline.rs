@@ -1,7 +1,5 @@
 //! Commands of etcdutl, on backups and on the data directory of a stopped member.
 
-use std::io::Write as _;
-
 use quorate_integration_tests::Binary;
 
 use super::program::{Program, assert_ends, server};
@@ -69,11 +67,7 @@ fn hashes_of_backup_and_data_directory_equal_that_of_the_member() {
         "Error: mvcc: required revision has been compacted\nexit 1"
     );
     let Some(etcd) = Binary::reference().unwrap() else {
-        return writeln!(
-            std::io::stderr(),
-            "skipped the comparison with etcdutl: QUORATE_REFERENCE_ETCD is not set"
-        )
-        .unwrap();
+        return;
     };
     utl.path = etcd.path().with_file_name("etcdutl");
     assert_eq!(ours, lines.map(|line| utl.run(&line)));

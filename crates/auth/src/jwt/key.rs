@@ -1,15 +1,22 @@
 //! Signing methods, and keys from files.
-use aws_lc_rs::hmac;
+use std::ops::RangeInclusive;
+
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{
     self, ED25519, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _,
-    ParsedPublicKey, RsaEncoding, RsaKeyPair, VerificationAlgorithm,
+    ParsedPublicKey, RsaEncoding, RsaKeyPair, RsaParameters, VerificationAlgorithm,
 };
+use aws_lc_rs::{hmac, rsa};
 use x509_cert::certificate::{CertificateInner, Raw};
 use x509_cert::der::{Decode as _, Encode as _};
 
 use super::{JwtOptions, pem};
 use crate::Error;
+
+/// Sizes of RSA keys, in bits.
+///
+/// Differs from etcd: etcd takes keys from 1024 bits on, which are no longer considered safe.
+const RSA_BITS: RangeInclusive<u32> = 2048..=8192;
 
 /// Signing method with its algorithms.
 enum SignMethod {
@@ -84,8 +91,11 @@ impl SignMethod {
         {
             der = key;
         }
-        self.public_key(&der)
-            .ok_or_else(|| self.invalid_key("public"))
+        // A key of another size is parsed, but accepts no signature.
+        let is_usable = !matches!(self, Self::Rsa(..))
+            || rsa_bits(&der).is_some_and(|bits| RSA_BITS.contains(&bits));
+        let key = self.public_key(&der).filter(|_| is_usable);
+        key.ok_or_else(|| self.invalid_key("public"))
     }
 
     fn public_key(&self, bytes: &[u8]) -> Option<ParsedPublicKey> {
@@ -99,10 +109,22 @@ impl SignMethod {
 
     fn invalid_key(&self, kind: &str) -> Error {
         let name = self.key_name();
-        Error::InvalidKey(format!(
-            "key is not a valid {name} {kind} key for the sign-method"
-        ))
+        let mut text = format!("key is not a valid {name} {kind} key for the sign-method");
+        if matches!(self, Self::Rsa(..)) {
+            text += &format!(
+                ", which needs {} to {} bits",
+                RSA_BITS.start(),
+                RSA_BITS.end()
+            );
+        }
+        Error::InvalidKey(text)
     }
+}
+
+/// Returns the size of a public RSA key, in bits.
+fn rsa_bits(der: &[u8]) -> Option<u32> {
+    let key = rsa::PublicKey::from_der(der).ok()?;
+    RsaParameters::public_modulus_len(key.as_ref()).ok()
 }
 
 fn not_pem() -> Error {

@@ -108,6 +108,19 @@ fn private_keys_are_read_in_their_older_forms() {
 }
 
 #[test]
+fn short_rsa_key_is_rejected_at_once() {
+    // PKCS#1 with a modulus of 1024 bits and the exponent 65537.
+    let der = [
+        &b"\x30\x81\x89\x02\x81\x81\0"[..],
+        &[0xc5; 128],
+        b"\x02\x03\x01\0\x01",
+    ];
+    let short = options("RS256", b"", &pem("RSA PUBLIC KEY", &der.concat()));
+    let text = JwtKeys::new(short).unwrap_err().to_string();
+    assert!(text.ends_with("which needs 2048 to 8192 bits"), "{text}");
+}
+
+#[test]
 fn unusable_keys_are_rejected() {
     let text = |options| JwtKeys::new(options).unwrap_err().to_string();
     let rsa = key_pair(&rcgen::PKCS_RSA_SHA256).serialize_pem();

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use http_body_util::BodyExt as _;
@@ -22,6 +23,10 @@ use crate::message_reader::PREFIX_BYTES;
 use crate::send_buffer::{ByteBudget, SendBuf};
 use crate::service_api::Service;
 use crate::thread_state::ThreadState;
+
+/// Time that the end of a response waits for the end of its request. Otherwise the stream is reset, and some clients,
+/// such as curl 7.88, then drop the response.
+const LINGER: Duration = Duration::from_millis(500);
 
 /// Returns true if a connection serves other requests than gRPC.
 pub(super) fn serves_http(client: &ConnectionInfo) -> bool {
@@ -119,7 +124,6 @@ impl BodyWriter<'_> {
     async fn send(&self, response: Response<HttpBody>, is_head: bool) -> Result<(), StreamClosed> {
         let (head, mut body) = response.into_parts();
         let length = body.size_hint().exact().map(|length| length.to_string());
-        let is_end = is_head || body.is_end_stream();
         let fields = head.headers.iter();
         let fields = [(":status", head.status.as_str().as_bytes())]
             .into_iter()
@@ -130,11 +134,8 @@ impl BodyWriter<'_> {
                     .map(|text| ("content-length", text.as_bytes())),
             );
         self.stream
-            .send(|http2, id| http2.send_header(id, fields, is_end))?;
-        if is_end {
-            return Ok(());
-        }
-        while let Some(frame) = body.frame().await {
+            .send(|http2, id| http2.send_header(id, fields, false))?;
+        while !is_head && let Some(frame) = body.frame().await {
             let Ok(Ok(data)) = frame.map(Frame::into_data) else {
                 // The client must not take the part that it has for the whole body.
                 return self.stream.send(|http2, id| {
@@ -148,7 +149,12 @@ impl BodyWriter<'_> {
                 poll_fn(|cx| self.poll_room(cx)).await;
             }
         }
+        let _ = tokio::time::timeout(LINGER, self.discard_request()).await;
         self.stream.send(|http2, id| http2.end_data(id))
+    }
+
+    async fn discard_request(&self) {
+        while let Some(Ok(_)) = poll_fn(|cx| self.stream.poll_data(cx)).await {}
     }
 
     /// Becomes ready when the stream has room for more. A paused connection must not stop it: the messages that the

@@ -161,6 +161,35 @@ fn responses_above_the_limit_of_the_connection_arrive_and_do_not_stop_other_stre
 }
 
 #[test]
+fn early_response_ends_after_its_request() {
+    let authority = Authority::new();
+    let member = start(&authority, Setup::default());
+    run(async {
+        let client = authority.connect(member.addr, "").await;
+        let mut sender = client.clone().ready().await.unwrap();
+        let began = std::time::Instant::now();
+        let (response, mut send) = sender
+            .send_request(request("POST", "/v3/nope"), false)
+            .unwrap();
+        let mut body = response.await.unwrap().into_body();
+        assert!(
+            body.data()
+                .await
+                .unwrap()
+                .unwrap()
+                .starts_with(b"{\"code\":5")
+        );
+        // A reset would arrive before this response. On a busy machine, the server may have stopped waiting.
+        get(&client, "/version").await;
+        let is_open = send.send_data("{}".into(), true).is_ok();
+        assert!(is_open || began.elapsed().as_millis() >= 500);
+        while let Some(Ok(rest)) = body.data().await {
+            assert!(rest.is_empty());
+        }
+    });
+}
+
+#[test]
 fn idle_client_may_ping_on_a_port_with_tls_and_http() {
     let authority = Authority::new();
     let member = start(&authority, Setup::default());

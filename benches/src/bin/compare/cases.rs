@@ -1,10 +1,19 @@
 //! Cases of the comparison, as arguments of the load generator.
 
+use crate::own_loads::{self, OwnLoad};
+
+/// Generator of a load.
+pub(crate) enum Load {
+    /// etcd's `benchmark` with these arguments; `{n}` is the number of operations.
+    Tool(&'static str),
+    /// A load that this tool cannot make.
+    Own(OwnLoad),
+}
+
 /// One benchmark case.
 pub(crate) struct Case {
     pub(crate) name: &'static str,
-    /// Arguments of the load; `{n}` is the number of operations.
-    pub(crate) load: &'static str,
+    pub(crate) load: Load,
     /// Arguments of a load that runs first and is not measured; may be empty.
     pub(crate) before: &'static str,
     pub(crate) operations: u64,
@@ -18,7 +27,9 @@ pub(crate) struct Case {
 pub(crate) const CASES: &[Case] = &[
     Case {
         name: "put, 1 client, 256 B",
-        load: "--clients 1 --conns 1 put --key-size 32 --val-size 256 --key-space-size 100000 --total {n}",
+        load: Load::Tool(
+            "--clients 1 --conns 1 put --key-size 32 --val-size 256 --key-space-size 100000 --total {n}",
+        ),
         before: "",
         operations: 4_000,
         last_summary: false,
@@ -26,7 +37,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "put, 1000 clients on 100 connections, 256 B",
-        load: "--clients 1000 --conns 100 put --key-size 32 --val-size 256 --key-space-size 100000 --total {n}",
+        load: Load::Tool(
+            "--clients 1000 --conns 100 put --key-size 32 --val-size 256 --key-space-size 100000 --total {n}",
+        ),
         before: "",
         operations: 100_000,
         last_summary: false,
@@ -34,7 +47,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "put, 64 clients, 1 KiB",
-        load: "--clients 64 --conns 16 put --key-size 32 --val-size 1024 --key-space-size 100000 --total {n}",
+        load: Load::Tool(
+            "--clients 64 --conns 16 put --key-size 32 --val-size 1024 --key-space-size 100000 --total {n}",
+        ),
         before: "",
         operations: 40_000,
         last_summary: false,
@@ -42,7 +57,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "put, 64 clients, 10 KiB",
-        load: "--clients 64 --conns 16 put --key-size 32 --val-size 10240 --key-space-size 100000 --total {n}",
+        load: Load::Tool(
+            "--clients 64 --conns 16 put --key-size 32 --val-size 10240 --key-space-size 100000 --total {n}",
+        ),
         before: "",
         operations: 15_000,
         last_summary: false,
@@ -50,7 +67,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "put, 16 clients, 100 KiB",
-        load: "--clients 16 --conns 16 put --key-size 32 --val-size 102400 --key-space-size 1000 --total {n}",
+        load: Load::Tool(
+            "--clients 16 --conns 16 put --key-size 32 --val-size 102400 --key-space-size 1000 --total {n}",
+        ),
         before: "",
         operations: 2_000,
         last_summary: false,
@@ -58,7 +77,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "txn of 16 puts, 100 clients",
-        load: "--clients 100 --conns 10 txn-put --key-size 32 --val-size 256 --key-space-size 100000 --txn-ops 16 --total {n}",
+        load: Load::Tool(
+            "--clients 100 --conns 10 txn-put --key-size 32 --val-size 256 --key-space-size 100000 --txn-ops 16 --total {n}",
+        ),
         before: "",
         operations: 10_000,
         last_summary: false,
@@ -66,7 +87,7 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "range one key, serializable, 1000/100",
-        load: "--clients 1000 --conns 100 range {key} --consistency s --total {n}",
+        load: Load::Tool("--clients 1000 --conns 100 range {key} --consistency s --total {n}"),
         before: "--clients 1 --conns 1 put --key-size 1 --key-space-size 2 --sequential-keys --val-size 256 --total 2",
         operations: 150_000,
         last_summary: false,
@@ -74,7 +95,7 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "range one key, linearizable, 1000/100",
-        load: "--clients 1000 --conns 100 range {key} --consistency l --total {n}",
+        load: Load::Tool("--clients 1000 --conns 100 range {key} --consistency l --total {n}"),
         before: "--clients 1 --conns 1 put --key-size 1 --key-space-size 2 --sequential-keys --val-size 256 --total 2",
         operations: 150_000,
         last_summary: false,
@@ -82,23 +103,49 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "range one key, linearizable, 1 client",
-        load: "--clients 1 --conns 1 range {key} --consistency l --total {n}",
+        load: Load::Tool("--clients 1 --conns 1 range {key} --consistency l --total {n}"),
         before: "--clients 1 --conns 1 put --key-size 1 --key-space-size 2 --sequential-keys --val-size 256 --total 2",
         operations: 10_000,
         last_summary: false,
         per: 1,
     },
     Case {
-        name: "range one key, each on a new connection",
-        load: "--clients {n} --conns {n} range {key} --consistency s --total {n}",
-        before: "--clients 1 --conns 1 put --key-size 1 --key-space-size 2 --sequential-keys --val-size 256 --total 2",
-        operations: 3_000,
+        name: "new connections, 32 clients",
+        load: Load::Own(own_loads::new_connections),
+        before: "",
+        operations: 6_000,
+        last_summary: false,
+        per: 1,
+    },
+    Case {
+        name: "put by the JSON gateway, 64 clients",
+        load: Load::Own(own_loads::gateway_puts),
+        before: "",
+        operations: 40_000,
+        last_summary: false,
+        per: 1,
+    },
+    Case {
+        name: "put, 1,000/s, without stalled connections",
+        load: Load::Own(own_loads::paced_puts),
+        before: "",
+        operations: 6_000,
+        last_summary: false,
+        per: 1,
+    },
+    Case {
+        name: "put, 1,000/s, with 10,000 stalled connections",
+        load: Load::Own(own_loads::paced_puts_with_stalled_connections),
+        before: "",
+        operations: 6_000,
         last_summary: false,
         per: 1,
     },
     Case {
         name: "list 10,000 keys of 1 KiB, 2 clients",
-        load: "--clients 2 --conns 2 range {empty} --prefix --consistency s --total {n}",
+        load: Load::Tool(
+            "--clients 2 --conns 2 range {empty} --prefix --consistency s --total {n}",
+        ),
         before: "--clients 64 --conns 16 put --key-size 32 --val-size 1024 --key-space-size 10000 --sequential-keys --total 10000",
         operations: 60,
         last_summary: false,
@@ -106,7 +153,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "watch, 1000 watchers of one key, events",
-        load: "--clients 16 --conns 16 watch --streams 10 --watch-per-stream 100 --watched-key-total 1 --put-total {n}",
+        load: Load::Tool(
+            "--clients 16 --conns 16 watch --streams 10 --watch-per-stream 100 --watched-key-total 1 --put-total {n}",
+        ),
         before: "",
         operations: 3_000,
         last_summary: true,
@@ -114,7 +163,7 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "watch latency, 500 puts/s",
-        load: "--clients 1 --conns 1 watch-latency --put-rate 500 --put-total {n}",
+        load: Load::Tool("--clients 1 --conns 1 watch-latency --put-rate 500 --put-total {n}"),
         before: "",
         operations: 3_000,
         last_summary: true,
@@ -122,7 +171,7 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "lease keep-alive, 1000/100",
-        load: "--clients 1000 --conns 100 lease-keepalive --total {n}",
+        load: Load::Tool("--clients 1000 --conns 100 lease-keepalive --total {n}"),
         before: "",
         operations: 100_000,
         last_summary: false,
@@ -130,7 +179,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "put, 2,000/s, compacted every 2 s",
-        load: "--clients 20 --conns 20 put --key-size 32 --val-size 256 --key-space-size 20000 --rate 2000 --compact-interval 2s --compact-index-delta 1000 --total {n}",
+        load: Load::Tool(
+            "--clients 20 --conns 20 put --key-size 32 --val-size 256 --key-space-size 20000 --rate 2000 --compact-interval 2s --compact-index-delta 1000 --total {n}",
+        ),
         before: "--clients 100 --conns 20 put --key-size 32 --val-size 256 --key-space-size 20000 --total 300000",
         operations: 16_000,
         last_summary: false,
@@ -138,7 +189,9 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "1,000,000 puts, 500 clients, 256 B",
-        load: "--clients 500 --conns 100 put --key-size 32 --val-size 256 --key-space-size 1000000 --sequential-keys --total {n}",
+        load: Load::Tool(
+            "--clients 500 --conns 100 put --key-size 32 --val-size 256 --key-space-size 1000000 --sequential-keys --total {n}",
+        ),
         before: "",
         operations: 1_000_000,
         last_summary: false,

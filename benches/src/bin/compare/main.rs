@@ -14,6 +14,7 @@
     reason = "a tool for a terminal"
 )]
 mod cases;
+mod own_loads;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -26,9 +27,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_benches::{Outcome, Settings};
-use quorate_integration_tests::{Authority, CertificateFiles};
+use quorate_integration_tests::{Authority, TlsFiles};
 
-use self::cases::{CASES, Case};
+use self::cases::{CASES, Case, Load};
 
 /// Figures of one case on one server in one round. A figure is NaN if the tool did not print it.
 #[derive(Clone, Debug, Default)]
@@ -43,32 +44,15 @@ struct Figures {
     restart_s: f64,
 }
 
-/// Certificates of a comparison with TLS.
-struct Certificates {
-    authority: PathBuf,
-    files: CertificateFiles,
-}
-
-impl Certificates {
-    fn create(dir: &Path) -> Outcome<Self> {
-        let authority = Authority::create(dir)?;
-        Ok(Self {
-            authority: authority.file(),
-            files: authority.issue("member", "member")?,
-        })
-    }
-
-    /// Returns the arguments with these names for the authority, the certificate and its key.
-    fn arguments(&self, names: [&str; 3]) -> [String; 3] {
-        let files = [&self.authority, &self.files.cert, &self.files.key];
-        std::array::from_fn(|at| format!("--{}={}", names[at], files[at].display()))
-    }
+/// Creates the certificates of a comparison with TLS.
+fn create_certificates(dir: &Path) -> Outcome<TlsFiles> {
+    Ok(Authority::create(dir)?.issue_with("member", "member", |_| {})?)
 }
 
 fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--tls"])?;
     settings.tool()?;
-    let certificates = settings.given("--tls").map(Certificates::create);
+    let certificates = settings.given("--tls").map(create_certificates);
     let certificates = certificates.transpose()?;
     let mut table = BTreeMap::new();
     for (number, case) in CASES.iter().enumerate() {
@@ -101,7 +85,7 @@ struct Server {
 }
 
 impl Server {
-    fn start(binary: &Path, data: &Path, certificates: Option<&Certificates>) -> Outcome<Self> {
+    fn start(binary: &Path, data: &Path, certificates: Option<&TlsFiles>) -> Outcome<Self> {
         let (client, peer, health) = (free_port()?, free_port()?, free_port()?);
         let scheme = certificates.map_or("http", |_| "https");
         let (client_url, peer_url) = (
@@ -110,7 +94,7 @@ impl Server {
         );
         let mut command = Command::new(binary);
         if let Some(certificates) = certificates {
-            command.args(certificates.arguments(["trusted-ca-file", "cert-file", "key-file"]));
+            command.args(certificates.args(""));
         }
         let child = command
             .arg(format!("--listen-metrics-urls=http://127.0.0.1:{health}"))
@@ -201,7 +185,7 @@ fn measure(
     settings: &Settings,
     case: &Case,
     binary: &Path,
-    certificates: Option<&Certificates>,
+    certificates: Option<&TlsFiles>,
 ) -> Outcome<Figures> {
     let data = env::temp_dir().join(format!("compare-{}", std::process::id()));
     let _ = fs::remove_dir_all(&data);
@@ -212,8 +196,19 @@ fn measure(
     }
     let operations = settings.scaled(case.operations);
     let before = server.cpu_us()?;
-    let output = run_tool(settings, &server, certificates, case.load, operations)?;
-    let mut figures = read_output(&output, case.last_summary);
+    let mut figures = match case.load {
+        Load::Tool(load) => {
+            let output = run_tool(settings, &server, certificates, load, operations)?;
+            read_output(&output, case.last_summary)
+        }
+        Load::Own(load) => {
+            let target = own_loads::Target {
+                endpoint: format!("127.0.0.1:{}", server.client),
+                tls: certificates.cloned(),
+            };
+            load(&target, operations)?
+        }
+    };
     #[expect(clippy::cast_precision_loss, reason = "small counts")]
     let counted = (operations * case.per) as f64;
     figures.cpu_us = (server.cpu_us()? - before) / counted;
@@ -233,13 +228,15 @@ fn measure(
 fn run_tool(
     settings: &Settings,
     server: &Server,
-    certificates: Option<&Certificates>,
+    certificates: Option<&TlsFiles>,
     load: &str,
     operations: u64,
 ) -> Outcome<String> {
     let mut command = Command::new(settings.tool()?);
     if let Some(certificates) = certificates {
-        command.args(certificates.arguments(["cacert", "cert", "key"]));
+        command.arg("--cacert").arg(&certificates.authority);
+        command.arg("--cert").arg(&certificates.own.cert);
+        command.arg("--key").arg(&certificates.own.key);
     }
     command
         .arg("--endpoints")

@@ -8,6 +8,7 @@ mod elections;
 mod following;
 mod harness;
 mod lagging_follower;
+mod large_cluster;
 mod leading;
 mod leases;
 mod member;

@@ -17,6 +17,7 @@
 //! | a follower has committed more entries than this leader has in its log, as often | the voters of this leader have lost them | this member stops |
 //! | one such message alone | a bit may have changed in transit | the message is rejected |
 //! | an unknown member contacts this one by its id | it may have been added, and this member may be behind | the server requests its member list |
+//! | this initial member has had no leader yet, and another one that may have had one sends a message | this member may have lost its data, and its vote would then elect a leader that lacks committed entries | the message is dropped until the list of the sender is checked; see [`Member::expect_member_lists`] |
 //! | a removed member contacts this one | it does not know of its removal | it is told |
 //! | a message of another cluster arrives | none | it is rejected on receipt |
 //!
@@ -24,12 +25,14 @@
 //! ignores the member that showed it the loss. Otherwise the two would vote for each other, and mix two histories.
 //!
 //! Differs from etcd, which panics in some of these cases, and does not notice the others.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
+use super::publish::PublishState;
 use crate::actions::LogEvent;
 use crate::message_validation::RejectReason;
 
@@ -43,6 +46,11 @@ const IGNORED_MEMBERS_MAX: usize = 64;
 /// Time after the start in which a member with a restarted history accepts only members that are known to share it, in
 /// milliseconds. A member of the previous history would become its leader, because it has the longer log.
 const CONFIRMED_ONLY_MS: u64 = 5_000;
+/// Time for which an initial member waits for the list of a member that keeps sending messages, in milliseconds. After that, it
+/// accepts them: a member that cannot be asked must not keep a new cluster from starting.
+const LIST_WAIT_MS: u64 = 5_000;
+/// Number of election timeouts without a message after which that time begins again. A candidate is silent for up to two.
+const SILENT_ELECTIONS_MAX: u64 = 3;
 /// Advice for the operator.
 const ADVICE: &str = "data was lost; remove this member and add it anew";
 /// Term of the entries that create a cluster. A member that has led, or has received any message of a leader, has a higher term.
@@ -53,6 +61,8 @@ const INITIAL_TERM: u64 = 1;
 pub(super) struct DataLossDetector {
     /// True if this member cannot have published itself with its current data.
     is_unpublished: bool,
+    /// True if this member had neither led nor followed when it started.
+    has_no_history: bool,
     /// True if this history was restarted on purpose.
     is_new_history: bool,
     /// Ids of ignored members, which have another history.
@@ -61,18 +71,55 @@ pub(super) struct DataLossDetector {
     confirmed_members: BTreeSet<u64>,
     /// Time until which only those are accepted.
     confirmed_only_until_ms: u64,
-    evidence: Option<Evidence>,
+    /// Senders of messages, by id, if this is an initial member that waits for their lists.
+    senders: Option<BTreeMap<u64, Sender>>,
+    /// Rejected messages that show a loss of data, with the reason of their rejection.
+    evidence: Option<(RejectReason, MessageSeries)>,
     /// Time at which this member stops, with the reason.
     scheduled_failure: Option<(u64, String)>,
 }
 
-/// Rejected messages that show a loss of data.
+/// Member that has contacted an initial member without history.
 #[derive(Clone, Copy, Debug)]
-struct Evidence {
-    kind: RejectReason,
+enum Sender {
+    /// Its messages are dropped, because its list is not checked yet.
+    Unchecked(MessageSeries),
+    /// Its messages are accepted.
+    Accepted,
+}
+
+/// Messages of one kind that arrived without a long gap.
+#[derive(Clone, Copy, Debug)]
+struct MessageSeries {
+    /// Number of ticks in which one arrived.
     count: u32,
     first_ms: u64,
     last_ms: u64,
+}
+
+impl MessageSeries {
+    /// Returns the series with one more message. A new one begins after a gap of more than `gap_ms`.
+    fn extended(previous: Option<Self>, now_ms: u64, tick_ms: u64, gap_ms: u64) -> Self {
+        match previous.filter(|series| now_ms <= series.last_ms + gap_ms) {
+            None => Self {
+                count: 1,
+                first_ms: now_ms,
+                last_ms: now_ms,
+            },
+            // Heartbeats may arrive a little early or late.
+            Some(series) if now_ms < series.last_ms + tick_ms / 2 => series,
+            Some(series) => Self {
+                count: series.count + 1,
+                last_ms: now_ms,
+                ..series
+            },
+        }
+    }
+
+    /// Returns true if the series has [`EVIDENCE_MIN`] messages and began at least `ms` ago.
+    fn has_lasted(&self, now_ms: u64, ms: u64) -> bool {
+        self.count >= EVIDENCE_MIN && now_ms >= self.first_ms + ms
+    }
 }
 
 impl DataLossDetector {
@@ -80,10 +127,12 @@ impl DataLossDetector {
     pub(super) fn new(term: u64) -> Self {
         Self {
             is_unpublished: term <= INITIAL_TERM,
+            has_no_history: term <= INITIAL_TERM,
             is_new_history: false,
             ignored_members: BTreeSet::new(),
             confirmed_members: BTreeSet::new(),
             confirmed_only_until_ms: 0,
+            senders: None,
             evidence: None,
             scheduled_failure: None,
         }
@@ -108,7 +157,7 @@ impl DataLossDetector {
 
     /// Discards the evidence of this kind, because a message has contradicted it.
     pub(super) fn clear_evidence(&mut self, kind: RejectReason) {
-        self.evidence.take_if(|signs| signs.kind == kind);
+        self.evidence.take_if(|(known, _)| *known == kind);
     }
 
     /// Counts a rejected message, at most once per tick. Returns true if the loss is certain now.
@@ -119,31 +168,25 @@ impl DataLossDetector {
         tick_ms: u64,
         forget_ms: u64,
     ) -> bool {
-        let previous = self
-            .evidence
-            .filter(|signs| signs.kind == kind && now_ms <= signs.last_ms + forget_ms);
-        let signs = match previous {
-            None => Evidence {
-                kind,
-                count: 1,
-                first_ms: now_ms,
-                last_ms: now_ms,
-            },
-            // Heartbeats may arrive a little early or late.
-            Some(signs) if now_ms < signs.last_ms + tick_ms / 2 => signs,
-            Some(signs) => Evidence {
-                count: signs.count + 1,
-                last_ms: now_ms,
-                ..signs
-            },
-        };
-        self.evidence = Some(signs);
+        let previous = self.evidence.filter(|(known, _)| *known == kind);
+        let previous = previous.map(|(_, series)| series);
+        let series = MessageSeries::extended(previous, now_ms, tick_ms, forget_ms);
+        self.evidence = Some((kind, series));
         let wait_ms = if kind == RejectReason::Conflict {
             CONTRADICTION_MS
         } else {
             0
         };
-        signs.count >= EVIDENCE_MIN && now_ms >= signs.first_ms + wait_ms
+        series.has_lasted(now_ms, wait_ms)
+    }
+
+    /// Records the state of a sender, if lists are expected and there is room. Known members always have room.
+    fn set_sender(&mut self, id: u64, sender: Sender, is_known: bool) {
+        if let Some(senders) = &mut self.senders
+            && (is_known || senders.len() < IGNORED_MEMBERS_MAX || senders.contains_key(&id))
+        {
+            senders.insert(id, sender);
+        }
     }
 }
 
@@ -154,6 +197,15 @@ enum MemberListVerdict {
     Consistent,
     /// The list shows that this member has lost data. Contains a description.
     DataLost(String),
+}
+
+/// Returns true if a message shows that the log of its sender has no entry of a leader, given that the receiver's log has none.
+fn shows_no_history(message: &Message) -> bool {
+    match message.r#type() {
+        MessageType::MsgPreVote | MessageType::MsgVote => message.log_term() <= INITIAL_TERM,
+        MessageType::MsgPreVoteResp | MessageType::MsgVoteResp => !message.reject(),
+        _ => false,
+    }
 }
 
 impl Member {
@@ -169,6 +221,60 @@ impl Member {
         detector.confirmed_members.extend(published);
     }
 
+    /// Announces that the caller requests the lists of members that contact this one, and passes them to
+    /// [`Self::handle_member_list`]. Call it before the first message.
+    ///
+    /// An initial member that has had no leader yet then waits for the list of a member before it votes for it or follows
+    /// it. The list shows whether this member has run before and lost its data. The first election of a cluster does not wait.
+    pub fn expect_member_lists(&mut self) {
+        // A joining member has no entries. It has seen a list before it started.
+        let is_initial = self.node.raft.raft_log.last_index() > 0;
+        if is_initial && self.data_loss.has_no_history {
+            self.data_loss.senders = Some(BTreeMap::new());
+        }
+    }
+
+    /// Returns true if this is an initial member that does not know yet whether its cluster existed before.
+    fn needs_member_lists(&self) -> bool {
+        let detector = &self.data_loss;
+        // The only voter elects itself. It rejects unknown members once it has applied its own entry.
+        let is_founding = detector.is_unpublished
+            || self.publish_state != PublishState::Done && self.is_sole_voter();
+        detector.senders.is_some() && !detector.is_new_history && is_founding
+    }
+
+    /// Decides whether a message is accepted, or dropped until the list of its sender is checked.
+    pub(super) fn admit_message(&mut self, message: &Message) -> bool {
+        if !self.needs_member_lists() {
+            return true;
+        }
+        if self.is_sole_voter() {
+            // It needs no other member, and has added none yet.
+            return false;
+        }
+        let (from, now_ms) = (message.from(), self.now_ms);
+        let senders = self.data_loss.senders.as_ref();
+        let previous = match senders.and_then(|senders| senders.get(&from)) {
+            Some(Sender::Accepted) => return true,
+            Some(Sender::Unchecked(series)) => Some(*series),
+            None => None,
+        };
+        let gap_ms = SILENT_ELECTIONS_MAX * self.config.election_timeout_ms();
+        let series = MessageSeries::extended(previous, now_ms, self.config.tick_ms, gap_ms);
+        let is_accepted = shows_no_history(message) || series.has_lasted(now_ms, LIST_WAIT_MS);
+        let sender = match is_accepted {
+            true => Sender::Accepted,
+            false => Sender::Unchecked(series),
+        };
+        self.record_sender(from, sender);
+        is_accepted
+    }
+
+    fn record_sender(&mut self, id: u64, sender: Sender) {
+        let is_known = self.node.raft.prs().get(id).is_some();
+        self.data_loss.set_sender(id, sender, is_known);
+    }
+
     /// Handles the member list of another member. The server requests it after that member has contacted this one.
     /// `is_read_since` is true if a linearizable read succeeded on this member after the response.
     pub fn handle_member_list(
@@ -182,6 +288,10 @@ impl Member {
         }
         let is_read_since = is_read_since || self.has_applied_all();
         let verdict = self.check_member_list(members, is_read_since);
+        // A list without its sender is incomplete: that member has only begun to apply the log.
+        if verdict == MemberListVerdict::Consistent && members.iter().any(|m| m.id == from.0) {
+            self.record_sender(from.0, Sender::Accepted);
+        }
         let detector = &mut self.data_loss;
         let MemberListVerdict::DataLost(description) = verdict else {
             // Once this member has published itself, a list proves nothing without a read.

@@ -56,7 +56,7 @@ impl Member {
         let own = self.config.member_id;
         let kind = message_validation::validate(&message, own, |id| cluster.is_removed(id))?;
         self.check_sender(&message)?;
-        if self.is_outdated_rejection(kind, &message) {
+        if !self.admit_message(&message) || self.is_outdated_rejection(kind, &message) {
             return Ok(());
         }
         self.check_against_log(kind, &message)?;

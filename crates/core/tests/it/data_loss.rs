@@ -3,8 +3,9 @@ use quorate_core::{LogEvent, Member};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Entry, EntryType, Message, MessageType};
+use quorate_wal::Wal;
 
-use crate::following::{LEADER, follower, from_leader};
+use crate::following::{LEADER, follower, follower_with_entries, from_leader};
 use crate::harness::{Harness, MEMBER, config};
 use crate::leading::{LeaderHarness, OTHER};
 
@@ -275,4 +276,85 @@ fn leader_does_not_resend_acknowledged_entries() {
     let is_again =
         |m: &&Message| m.to == Some(OTHER) && m.entries.iter().any(|e| e.index() <= last);
     assert_eq!(sent.iter().find(is_again), None);
+}
+
+/// Creates an initial member of three that has had no leader yet, and whose server requests lists of members.
+fn founding_member() -> (Member, Wal) {
+    let first = quorate_wal::Entry {
+        index: 1,
+        term: 1,
+        kind: 0,
+        data: bytes::Bytes::new(),
+    };
+    let (mut member, wal) = follower_with_entries(config(), vec![first]);
+    member.expect_member_lists();
+    (member, wal)
+}
+
+/// Returns true if a member votes for a candidate whose last entry has this term.
+fn request_vote(member: &mut Member, wal: &mut Wal, log_term: u64) -> bool {
+    member.handle_messages(vec![Message {
+        term: Some(9),
+        log_term: Some(log_term),
+        index: Some(5),
+        ..from_leader(MessageType::MsgVote)
+    }]);
+    let mut actions = member.take_actions();
+    if !actions.persist.is_empty() {
+        member.handle_synced(&wal.append(&actions.persist).unwrap());
+        actions.send.extend(member.take_actions().send);
+    }
+    let is_vote = |m: &Message| m.r#type() == MessageType::MsgVoteResp && !m.reject();
+    actions.send.iter().any(is_vote)
+}
+
+/// The candidate may lack entries that this member acknowledged before it lost its data.
+#[test]
+fn initial_member_votes_for_candidate_with_history_only_after_its_list() {
+    let (mut member, mut wal) = founding_member();
+    assert!(!request_vote(&mut member, &mut wal, 4));
+    member.handle_member_list(MemberId(LEADER), &[], false);
+    assert!(!request_vote(&mut member, &mut wal, 4), "it is incomplete");
+    let members = [listed_member(MEMBER, false), listed_member(LEADER, true)];
+    member.handle_member_list(MemberId(LEADER), &members, false);
+    assert!(request_vote(&mut member, &mut wal, 4));
+}
+
+#[test]
+fn first_election_and_joining_member_wait_for_no_list() {
+    let (mut member, mut wal) = founding_member();
+    assert!(request_vote(&mut member, &mut wal, 1));
+    member.handle_messages(vec![heartbeat(LEADER, 9, 0)]);
+    assert_eq!(member_leader(&member), LEADER);
+    let (mut joining, mut wal) = follower();
+    joining.expect_member_lists();
+    assert!(request_vote(&mut joining, &mut wal, 4));
+}
+
+#[test]
+fn initial_member_follows_leader_without_list_after_five_seconds_of_messages() {
+    let (mut member, _wal) = founding_member();
+    let (beat, mut ticks) = (heartbeat(LEADER, 9, 0), 0);
+    deliver_one_per_tick(&mut member, &mut ticks, vec![beat.clone(); 10]);
+    // A pause does not count.
+    ticks += 100;
+    deliver_one_per_tick(&mut member, &mut ticks, vec![beat.clone(); 50]);
+    assert_eq!(member_leader(&member), 0);
+    deliver_one_per_tick(&mut member, &mut ticks, [beat]);
+    assert_eq!(member_leader(&member), LEADER);
+}
+
+/// The leader of its former cluster must not depose it between its election and its first applied entry.
+#[test]
+fn sole_initial_member_ignores_former_leader_while_its_log_is_slow() {
+    let mut harness = Harness::new();
+    harness.member.expect_member_lists();
+    // Without a read, this list proves nothing to a member that has begun to publish itself.
+    let members = [listed_member(MEMBER, false), listed_member(OTHER, true)];
+    for _ in 0..60 {
+        harness.tick();
+        deliver_member_list(&mut harness.member, &members, false);
+        harness.member.handle_messages(vec![heartbeat(OTHER, 9, 0)]);
+        assert_ne!(member_leader(&harness.member), OTHER);
+    }
 }

@@ -24,6 +24,14 @@ pub(crate) fn follower() -> (Member, Wal) {
 }
 
 pub(crate) fn follower_with(config: Config) -> (Member, Wal) {
+    follower_with_entries(config, Vec::new())
+}
+
+/// Creates a follower that starts with these entries of term 1.
+pub(crate) fn follower_with_entries(
+    config: Config,
+    entries: Vec<quorate_wal::Entry>,
+) -> (Member, Wal) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     disk.create_dir_all(Path::new("/d")).unwrap();
     let options = quorate_backend::Options::default();
@@ -33,10 +41,17 @@ pub(crate) fn follower_with(config: Config) -> (Member, Wal) {
         member_id: MEMBER,
     };
     let options = quorate_wal::Options::default();
-    let wal = Wal::create(disk, Path::new("/d/wal"), identity, options).unwrap();
+    let mut wal = Wal::create(disk, Path::new("/d/wal"), identity, options).unwrap();
+    if !entries.is_empty() {
+        let batch = quorate_wal::Batch {
+            entries: entries.clone(),
+            ..quorate_wal::Batch::default()
+        };
+        let _synced = wal.append(&[batch]).unwrap();
+    }
     let log = RecoveredLog {
         snapshot: quorate_wal::SnapshotMark::default(),
-        entries: Vec::new(),
+        entries,
         hard_state: HardState {
             term: 1,
             ..HardState::default()

@@ -9,6 +9,8 @@ pub const NAMES: &[&str] = &[
     "leader deposed with writes in flight", "leader changed with writes in flight", "leader handed over for a slow disk", "leader handed over to be removed", "heartbeats sent late",
     "list of members judged", "member applied its own removal", "member was told that it is removed", "member joined", "member joined at the address of another", "learner was promoted",
     "member's addresses were updated",
+    "initial member started again without its data", "second cluster was created", "member without its data stopped",
+    "member started again with an older copy", "member with an older copy stopped",
     "member lost all its data", "only voter wrote its log itself",
     // Starts and stops.
     "process killed", "process killed inside a disk operation", "power lost", "power lost everywhere at once",

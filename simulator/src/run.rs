@@ -255,6 +255,10 @@ impl Run<'_> {
     /// Waits until all members run, serve writes and have applied the same entries.
     fn converge(&mut self, when: &str) -> CheckResult {
         let limit_ms = self.timeout_ms();
+        let stop = format!("{when}, members without their data stop");
+        self.run_until("no second cluster", &stop, limit_ms, |run| {
+            Ok(run.world.has_no_member_without_data())
+        })?;
         let whole = format!("{when}, all members run and one leads");
         self.run_until("liveness", &whole, limit_ms, |run| {
             Ok(run.world.is_fully_running() && run.world.leader().is_some())

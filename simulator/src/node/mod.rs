@@ -30,8 +30,11 @@ pub(crate) use start::{CLUSTER_VERSION, StartReport};
 /// Damage of a machine whose member continues with a different state than the others.
 pub(crate) const STATE_DIVERGED: &str = "state went another way";
 
-/// Damage of a machine whose member was started again without its data, or with older data.
-pub(crate) const LOST_DISK: &str = "disk was lost";
+/// Damage of a machine whose member was started again without its data.
+pub(crate) const EMPTY_DISK: &str = "disk was replaced by an empty one";
+
+/// Damage of a machine whose member was started again with older data.
+pub(crate) const OLD_COPY: &str = "disk was replaced by an older copy";
 
 /// Data directory of the member on every machine.
 const DATA_DIR: &str = "/data";
@@ -164,6 +167,11 @@ impl Machine {
     /// Returns the member, if it runs.
     pub fn member(&self) -> Option<&Member> {
         self.running.as_ref().map(|r| &r.member)
+    }
+
+    /// Returns the member, if it runs and its state counts for the cluster: not after a start without its data.
+    pub(crate) fn counted_member(&self) -> Option<&Member> {
+        self.member().filter(|_| self.damage != Some(EMPTY_DISK))
     }
 
     /// Returns true if its member was removed from the cluster.

@@ -212,6 +212,7 @@ impl Machine {
         let mut member = Member::new(config, log, stores, &logger, self.clock.at(now_ms))
             .map_err(|e| format!("cannot start raft: {e}"))?;
         let has_new_history = has_new_history(&self.disk, Path::new(DATA_DIR));
+        member.expect_member_lists();
         if has_new_history.map_err(|e| e.to_string())? {
             member.set_new_history();
         }

@@ -126,6 +126,10 @@ kinds! {
     Standstill "standstill" EveryMs [6_000, 2_500];
     /// Several members are paused at the same time, each for any duration.
     Freeze "freeze" EveryMs [15_000, 6_000];
+    /// An initial member gets an empty disk, and starts again with its first flags.
+    EmptyDisk "empty-disk" EveryMs [5_000, 2_000];
+    /// The disk of a member is copied, or replaced by the copy that was made before.
+    OldCopy "old-copy" EveryMs [3_000, 1_000];
 }
 
 impl FaultKind {
@@ -220,6 +224,7 @@ impl FaultKind {
 
     /// Returns true if the fault may destroy a member, so that it must be replaced.
     pub(crate) fn may_cost_a_member(self) -> bool {
-        self.is_damage() || matches!(self, FaultKind::Wipe | FaultKind::Diverge)
+        use FaultKind as K;
+        self.is_damage() || matches!(self, K::Wipe | K::Diverge | K::EmptyDisk | K::OldCopy)
     }
 }

@@ -19,7 +19,7 @@ pub struct ShrinkOptions {
     pub faults: Option<u64>,
     /// Maximum number of operations that clients begin.
     pub operations: Option<u64>,
-    /// Number of initial members.
+    /// Number of initial members, with those that join at the beginning.
     pub members: Option<u64>,
     /// Length of the first phase, in simulated milliseconds.
     pub length_ms: Option<u64>,
@@ -32,6 +32,8 @@ pub struct Plan {
     pub seed: u64,
     /// Number of initial members. Their ids are 1, 2 and so on.
     pub members: u64,
+    /// Number of voters that the operator adds at the beginning.
+    pub joiners: u64,
     /// Limits of the first member. The others may draw some of their own.
     pub limits: Limits,
     /// Length of the first phase, in simulated milliseconds.
@@ -72,9 +74,16 @@ impl Plan {
             faults.draw_damage(&mut Random::for_purpose(seed, "beyond"));
         }
         faults.remove(&options.without);
+        // A member that has created its cluster alone can create it again.
+        let grows = faults.rate(FaultKind::EmptyDisk) > 0
+            && !is_beyond
+            && Random::for_purpose(seed, "growth").one_in(3);
+        let members = options.members.unwrap_or(members).max(1);
+        let joiners = if grows { members - 1 } else { 0 };
         Self {
             seed,
-            members: options.members.unwrap_or(members).max(1),
+            members: members - joiners,
+            joiners,
             limits,
             length_ms: options.length_ms.unwrap_or(length_ms),
             faults,
@@ -92,6 +101,7 @@ impl Plan {
         Self {
             seed,
             members,
+            joiners: 0,
             limits: Limits::default(),
             length_ms: 0,
             faults: Faults::none(),
@@ -109,8 +119,9 @@ impl Plan {
         let rates: BTreeMap<_, _> = self.faults.iter().collect();
         let kinds: Vec<String> = rates.iter().map(|(k, r)| format!("{k}={r}")).collect();
         format!(
-            "{} members, {} clients every {} ms, {} s{}\n{:?}\nfaults: {}",
+            "{} members and {} that join, {} clients every {} ms, {} s{}\n{:?}\nfaults: {}",
             self.members,
+            self.joiners,
             self.clients,
             self.think_ms,
             self.length_ms / 1_000,

@@ -62,6 +62,7 @@ impl World {
     }
 
     fn run_actions_once(&mut self, number: u64, mut actions: Actions, appends_inline: bool) {
+        let counts = !self.has_empty_disk(number);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return;
         };
@@ -81,7 +82,9 @@ impl World {
             }
             let (index, entry) = CommittedEntry::of(entry);
             let place = (index, entry.term);
-            self.uncommitted_origins.entry(place).or_insert(origin);
+            if counts {
+                self.uncommitted_origins.entry(place).or_insert(origin);
+            }
             machine.log.insert(index, entry);
         }
         let removed = actions.take_removed_peers();
@@ -200,7 +203,11 @@ impl World {
             self.write_trace(|| format!("m{number} applies its own removal"));
             self.hit("member applied its own removal");
         }
-        if actions.ready {
+        if actions.ready && self.has_empty_disk(number) {
+            // Clients stay away, since a member does not promise to keep the writes that it accepts now.
+            self.write_trace(|| format!("m{number} has created a second cluster"));
+            self.hit("second cluster was created");
+        } else if actions.ready {
             if let Some(running) = self.running(number) {
                 running.is_ready = true;
             }

@@ -1,4 +1,5 @@
 //! Tracks the members of the cluster, which members know of the latest change, and whether it could be lost.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::{MemberStatus, Submission};
@@ -14,7 +15,9 @@ pub(super) struct Configuration {
     /// Highest applied index.
     applied: u64,
     /// Index of the last change of the voters. Members that have applied it agree on the voters.
-    since: u64,
+    pub(super) since: u64,
+    /// Index from which each member is known to have run, by id.
+    pub(super) published: BTreeMap<u64, u64>,
     members: Arc<Vec<pb::Member>>,
 }
 
@@ -31,12 +34,15 @@ impl Configuration {
             if !members.iter().map(who).eq(self.members.iter().map(who)) {
                 self.since = applied;
             }
+            for member in members.iter().filter(|m| !m.client_ur_ls.is_empty()) {
+                self.published.entry(member.id).or_insert(applied);
+            }
             self.members = members;
         }
         self.applied = applied;
     }
 
-    fn voters(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(super) fn voters(&self) -> impl Iterator<Item = u64> + '_ {
         let voters = self.members.iter().filter(|m| !m.is_learner);
         voters.map(|m| m.id)
     }

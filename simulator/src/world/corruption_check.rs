@@ -119,7 +119,7 @@ impl World {
         let to = running.machine_of(id)?;
         let other = self.machines.get(&to)?;
         let answers = other.member_id == id
-            && other.running.is_some()
+            && other.counted_member().is_some()
             && !other.is_paused(self.now_ms)
             && !self.network.is_cut(number, to, self.now_ms)
             && !self.network.is_cut(to, number, self.now_ms);

@@ -255,6 +255,9 @@ impl World {
             return Ok(());
         }
         running.learn_peer(from, delivery.from);
+        if self.has_empty_disk(number) {
+            self.request_member_list(number, delivery.from);
+        }
         if delivery.image.is_some() {
             self.receive_snapshot(number, delivery);
         } else {

@@ -7,7 +7,7 @@ use super::corruption_check::STOPPED_BY_OPERATOR;
 use super::{Event, WorkloadEvent, World};
 use crate::Machine;
 use crate::check::{KvSummary, Violation};
-use crate::node::{CLUSTER_VERSION, REVISION_BUMP, Status};
+use crate::node::{CLUSTER_VERSION, EMPTY_DISK, OLD_COPY, REVISION_BUMP, Status};
 use crate::plan::FaultKind;
 
 /// Milliseconds that a stopping member waits for a new leader, as in the server's raft loop.
@@ -122,7 +122,11 @@ impl World {
             return self.fail(Violation::new("who is sound is not suspected", text));
         }
         self.count_damage_found(damage);
-        if why == DIVERGED_MESSAGE {
+        if why.contains("data was lost") && damage == Some(EMPTY_DISK) {
+            self.hit("member without its data stopped");
+        } else if why.contains("data was lost") && damage == Some(OLD_COPY) {
+            self.hit("member with an older copy stopped");
+        } else if why == DIVERGED_MESSAGE {
             self.hit("member whose state differs stopped");
         } else if why == STOPPED_BY_OPERATOR {
             self.hit("member whose state differs was taken away");
@@ -216,7 +220,7 @@ impl World {
     }
 
     /// Draws the downtime of a machine.
-    fn draw_downtime_ms(&mut self) -> u64 {
+    pub(super) fn draw_downtime_ms(&mut self) -> u64 {
         let election_ms = self.plan.limits.election_ms();
         if self.random.one_in(4) {
             return self.random.below(6 * election_ms) + election_ms;
@@ -235,11 +239,15 @@ impl World {
             return;
         };
         let ran = machine.running.is_some();
+        let forgets_loss = machine.would_forget_loss();
         machine.end_process(lost_power);
         (machine.is_faulty, machine.has_met_fault) = (false, false);
         if hidden {
             // A lost record at the end of the log looks like an unwritten one, so this member must not start again.
             machine.status = Status::Failed("its log's end was damaged".to_owned());
+        }
+        if forgets_loss {
+            machine.status = Status::Failed("it has stored a term without its data".to_owned());
         }
         let lost: Vec<_> = self
             .waiting

@@ -11,6 +11,8 @@ use super::{Event, World};
 const RETRY_MS: u64 = 2_000;
 /// Milliseconds until the response arrives.
 const ANSWER_MS: u64 = 2;
+/// Possible times until the response reaches a member without its data, in milliseconds. Messages of raft may arrive before it.
+const SLOW_ANSWER_MS: [u64; 4] = [ANSWER_MS, 50, 400, 900];
 
 /// List of members, as another member knows it.
 #[derive(Clone, Debug)]
@@ -22,37 +24,42 @@ pub(super) struct MemberList {
 impl World {
     /// Lets a member contact its peers. Peers that do not know it request its list of members.
     pub(super) fn exchange_member_lists(&mut self, number: u64) {
-        let now_ms = self.now_ms;
-        let Some(machine) = self.machines.get(&number) else {
-            return;
-        };
-        let (from, Some(running)) = (machine.member_id, machine.running.as_ref()) else {
-            return;
-        };
-        let dialed: Vec<(MemberId, u64)> = running.dialed_peers().collect();
-        let members = running.member.status().members();
+        let running = self.machines.get(&number).and_then(|m| m.running.as_ref());
+        let dialed: Vec<_> = running.iter().flat_map(|r| r.dialed_peers()).collect();
         for (id, to) in dialed {
-            let is_cut = |a, b| self.network.is_cut(a, b, now_ms);
-            let is_apart = is_cut(number, to) || is_cut(to, number);
-            let other = self.machines.get_mut(&to).filter(|m| m.member_id == id);
-            let Some(running) = other.and_then(|m| m.running.as_mut()) else {
-                continue;
-            };
-            let known = running.member.status().members();
-            let has_run = |m: &pb::Member| m.id == from.0 && !m.client_ur_ls.is_empty();
-            let asked_ms = running.member_lists_asked_ms.get(&from);
-            let is_due = asked_ms.is_none_or(|ms| now_ms >= ms + RETRY_MS);
-            if is_apart || !is_due || known.iter().any(has_run) {
-                continue;
+            let is_cut = |a, b| self.network.is_cut(a, b, self.now_ms);
+            let is_there = self.machines.get(&to).is_some_and(|m| m.member_id == id);
+            if is_there && !is_cut(number, to) && !is_cut(to, number) {
+                self.request_member_list(to, number);
             }
-            running.member_lists_asked_ms.insert(from, now_ms);
-            let members = members.to_vec();
-            self.after(
-                ANSWER_MS,
-                to,
-                Event::MemberList(MemberList { from, members }),
-            );
         }
+    }
+
+    /// Lets a member request the list of another one, unless it knows that this one has run, or has asked it recently.
+    pub(super) fn request_member_list(&mut self, number: u64, asked: u64) {
+        let now_ms = self.now_ms;
+        let Some((from, members)) = self.machines.get(&asked).and_then(|machine| {
+            let members = machine.member()?.status().members();
+            Some((machine.member_id, members))
+        }) else {
+            return;
+        };
+        let Some(running) = self.running(number) else {
+            return;
+        };
+        let known = running.member.status().members();
+        let has_run = |m: &pb::Member| m.id == from.0 && !m.client_ur_ls.is_empty();
+        let asked_ms = running.member_lists_asked_ms.get(&from);
+        if asked_ms.is_some_and(|ms| now_ms < ms + RETRY_MS) || known.iter().any(has_run) {
+            return;
+        }
+        running.member_lists_asked_ms.insert(from, now_ms);
+        let ms = match self.has_empty_disk(number) {
+            true => self.member_list_random.choose(&SLOW_ANSWER_MS),
+            false => ANSWER_MS,
+        };
+        let members = members.to_vec();
+        self.after(ms, number, Event::MemberList(MemberList { from, members }));
     }
 
     /// Passes a list of members to a member and starts a linearizable read. The member gets the list again after the read.

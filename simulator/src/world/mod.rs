@@ -27,7 +27,6 @@ mod disk_damage;
 mod event_queue;
 mod events;
 mod lifecycle;
-#[cfg(test)]
 mod lost_disks;
 mod member_lists;
 mod nemesis;
@@ -43,6 +42,7 @@ use configuration::Configuration;
 use corruption_check::ComparisonStep;
 use digest::Digest;
 use event_queue::QueuedEvent;
+use lost_disks::DiskCopy;
 use member_lists::MemberList;
 use nemesis::Nemesis;
 use operator::Operator;
@@ -209,11 +209,15 @@ pub struct World {
     snapshot_random: Random,
     /// Random durations of digest requests.
     comparison_random: Random,
+    /// Random durations of requests for lists of members.
+    member_list_random: Random,
     next_token: u64,
     /// Machines that must respond to pending tokens.
     waiting: BTreeMap<Token, u64>,
     /// Lists of members that are checked again after a linearizable read.
     member_lists: BTreeMap<Token, MemberList>,
+    /// Copy of a disk that may replace the original later.
+    disk_copy: Option<DiskCopy>,
     /// Tokens whose callers are gone.
     cancelled: BTreeSet<Token>,
     workload_events: VecDeque<WorkloadEvent>,
@@ -256,9 +260,11 @@ impl World {
             random: Random::for_purpose(plan.seed, "world"),
             snapshot_random: Random::for_purpose(plan.seed, "forms"),
             comparison_random: Random::for_purpose(plan.seed, "comparisons"),
+            member_list_random: Random::for_purpose(plan.seed, "member lists"),
             next_token: 1,
             waiting: BTreeMap::new(),
             member_lists: BTreeMap::new(),
+            disk_copy: None,
             cancelled: BTreeSet::new(),
             workload_events: VecDeque::new(),
             committed: Vec::new(),
@@ -456,7 +462,7 @@ impl World {
     pub fn leader(&self) -> Option<u64> {
         self.machines
             .values()
-            .filter_map(|m| Some((m.number, m.member()?)))
+            .filter_map(|m| Some((m.number, m.counted_member()?)))
             .filter(|(_, member)| member.leads())
             .max_by_key(|(_, member)| member.status().term())
             .map(|(number, _)| number)

@@ -180,6 +180,8 @@ impl World {
                     .push_back(WorkloadEvent::CutOff { machine: victim });
             }
             FaultKind::Wipe => self.wipe_disk(victim),
+            FaultKind::EmptyDisk => self.empty_disk(random),
+            FaultKind::OldCopy => self.copy_or_restore_disk(victim),
             FaultKind::Diverge if is_up => self.corrupt_state(victim),
             FaultKind::Membership => self.operator.draw_random_change(random),
             FaultKind::Transfer => self.transfer_leadership(victim, &machines, random),

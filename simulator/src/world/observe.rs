@@ -1,7 +1,7 @@
 //! Checks of a member after every step, and collection of the committed log.
 use super::{CommittedEntry, Origin, WorkloadEvent, World};
 use crate::check::Violation;
-use crate::node::{LOST_DISK, STATE_DIVERGED};
+use crate::node::{EMPTY_DISK, STATE_DIVERGED};
 
 impl World {
     /// Checks the invariants of a member and records newly committed entries.
@@ -9,7 +9,7 @@ impl World {
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
         };
-        if machine.damage == Some(LOST_DISK) {
+        if machine.damage == Some(EMPTY_DISK) {
             // The actions of this member do not count for the cluster.
             return;
         }

@@ -67,7 +67,7 @@ pub(super) struct Operator {
 impl Operator {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
-            target: usize::try_from(plan.members).unwrap_or(usize::MAX),
+            target: usize::try_from(plan.members + plan.joiners).unwrap_or(usize::MAX),
             next_number: plan.members + 1,
             addresses: Random::for_purpose(plan.seed, "addresses"),
             started_members: (1..=plan.members).collect(),
@@ -127,7 +127,7 @@ impl Operator {
 impl World {
     /// Returns the members of the cluster, as the running member with the highest applied index knows them.
     pub fn members(&self) -> Vec<pb::Member> {
-        let running = self.machines.values().filter_map(|m| m.member());
+        let running = self.machines.values().filter_map(Machine::counted_member);
         let newest = running.max_by_key(|member| member.status().applied());
         newest.map_or_else(
             || self.operator.members.clone(),
@@ -278,7 +278,8 @@ impl World {
             Some(leader) if is_promotion || self.random.one_in(2) => Some(leader),
             _ if is_promotion => None,
             _ => {
-                let up = self.up();
+                let mut up = self.up();
+                up.retain(|number| !self.has_empty_disk(*number));
                 self.random.pick(&up)
             }
         };
@@ -354,6 +355,9 @@ impl World {
             };
             if matches!(machine.status, Status::Failed(_)) {
                 self.set_status(number, Status::Removed);
+            } else if machine.running.is_some() && self.has_empty_disk(number) {
+                // Nobody contacts it any more, so nothing would stop it.
+                self.remove_for_good(number, "is let go, since it was removed without its data");
             } else if machine.running.is_some() && !machine.has_joined {
                 // This member knows no others that could tell it, so it would wait forever.
                 let why = "is let go, since it was removed before it had joined";
@@ -394,7 +398,8 @@ impl World {
             });
         }
         if members.len() < self.operator.target {
-            return Some(self.add_member(self.operator.is_finishing));
+            let as_voter = self.operator.is_finishing || self.plan.joiners > 0;
+            return Some(self.add_member(as_voter));
         }
         let (kind, number) = self.operator.random_change.take()?;
         let learner = members.iter().find(|m| m.is_learner);

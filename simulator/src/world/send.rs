@@ -59,6 +59,7 @@ impl World {
                 None
             };
             self.check_vote(from, &message);
+            self.check_support(from, &message);
             self.send(from, message, image);
         }
     }

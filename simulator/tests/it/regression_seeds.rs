@@ -1,18 +1,20 @@
 //! Seeds that reproduced bugs of the product, of the checks or of the simulator. Each runs long enough to reach its case.
-use quorate_simulator::plan::ShrinkOptions;
+use quorate_simulator::plan::{FaultKind, ShrinkOptions};
 use quorate_simulator::{RunResult, Trace, run_seed};
 
 fn assert_clean(seed: u64, seconds: u64) {
     let length_ms = seconds * 1_000;
     let options = ShrinkOptions {
         length_ms: Some(length_ms),
+        // These faults would lead the seeds away from their cases.
+        without: [FaultKind::EmptyDisk, FaultKind::OldCopy].into(),
         ..ShrinkOptions::default()
     };
     let report = run_seed(seed, &options, Trace::Off);
     assert_eq!(
         report.ended,
         RunResult::Clean,
-        "cargo xtask sim --seed {seed} --length-ms {length_ms}"
+        "cargo xtask sim --seed {seed} --length-ms {length_ms} --without empty-disk,old-copy"
     );
     assert!(report.committed > 30, "seed {seed} does something");
 }
@@ -387,4 +389,17 @@ fn seed_2976683_member_too_old_for_cluster_stops() {
 #[test]
 fn seed_71000207_revocation_of_many_expired_leases_takes_long() {
     assert_clean(71_000_207, 30);
+}
+
+/// The only initial member leads at once after it has lost its data. It must not follow its former cluster while its log is slow.
+#[test]
+fn seed_5798_only_initial_member_without_data_follows_nobody() {
+    let options = ShrinkOptions {
+        length_ms: Some(5_000),
+        ..ShrinkOptions::default()
+    };
+    let report = run_seed(5_798, &options, Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+    let losses = "initial member started again without its data";
+    assert!(report.coverage.count(losses) > 0);
 }

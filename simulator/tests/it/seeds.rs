@@ -1,5 +1,5 @@
 //! Tests that run whole clusters. `cargo xtask sim` runs many more.
-use quorate_simulator::plan::ShrinkOptions;
+use quorate_simulator::plan::{FaultKind, Plan, ShrinkOptions};
 use quorate_simulator::{Canary, Report, RunResult, Trace, run_canary_seed, run_seed, shrink};
 
 /// Returns options for runs that are shorter than those of the program, since tests are built without optimization.
@@ -58,6 +58,35 @@ fn seeds_pass_all_checks_and_cover_basic_events() {
         "put acknowledged",
     ] {
         assert!(coverage.count(name) > 0, "{name:?} never happened");
+    }
+}
+
+#[test]
+fn drawn_losses_of_disks_stop_their_members_and_pass_all_checks() {
+    let options = ShrinkOptions {
+        length_ms: Some(8_000),
+        members: Some(3),
+        operations: Some(100),
+        ..ShrinkOptions::default()
+    };
+    let cases = [
+        (FaultKind::EmptyDisk, "member without its data stopped"),
+        (FaultKind::EmptyDisk, "second cluster was created"),
+        (FaultKind::OldCopy, "member with an older copy stopped"),
+    ];
+    for (kind, name) in cases {
+        // With few other faults, the cluster can soon spare a member.
+        let has_fault = |seed: &u64| {
+            let faults = Plan::draw(*seed, &options).faults;
+            faults.rate(kind) > 0 && faults.iter().count() <= 6
+        };
+        let is_reached = |seed| {
+            let report = run_seed(seed, &options, Trace::Off);
+            assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
+            report.coverage.count(name) > 0
+        };
+        let mut seeds = (1..).filter(has_fault).take(40);
+        assert!(seeds.any(is_reached), "{name:?} never happened");
     }
 }
 

@@ -1,8 +1,8 @@
 //! One cluster member as a deterministic state machine: submissions, log completions and ticks in, actions out.
 //!
-//! A [`Member`] owns raft and all replicated state ([`Stores`]). It has no threads, clocks, files or sockets. Its
-//! driver reports events with `handle_*`, takes [`Actions`], executes them, and reports their completion. The same
-//! member runs on the server's threads and in the simulator.
+//! A [`Member`] owns raft and all replicated state ([`Stores`]). It has no threads, clocks or sockets, and leaves the
+//! writing of files to its driver. The driver reports events with `handle_*`, takes [`Actions`], executes them, and
+//! reports their completion. The same member runs on the server's threads and in the simulator.
 //!
 //! ```text
 //! submissions --> admit --> raft --> Actions::persist --> (log) --> handle_synced --> raft: committed
@@ -120,6 +120,18 @@
 //! be complete before it can be read. Rows are read once, and they fill the new database ([`BulkLoad`]) while they
 //! arrive. In both formats, the received snapshot is durable under its final name before raft gets the message. The
 //! remaining steps are the same.
+//!
+//! # Files
+//!
+//! A member only reads its database. Apart from it, this crate has functions that work on files through a
+//! [`quorate_disk::Disk`]. They are here because the server, the command line and the simulator must use the same names and
+//! the same order of syncs. A member never calls them:
+//!
+//! | work | items |
+//! |---|---|
+//! | store a received snapshot, and install it | [`IncomingImage`], [`BulkLoad`], [`rename_received`], [`rename_received_for_removal`], [`install_image`], [`install_received`] |
+//! | check a backup, and create a database or a data directory from it | [`check_image`], [`import_image`], [`restore_backup`] |
+//! | mark a history that was restarted on purpose | [`mark_new_history`], [`has_new_history`] |
 
 mod actions;
 mod alarms;
@@ -186,10 +198,11 @@ pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles}
 pub use ids::{cluster_id, member_id};
 pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
-    InitialMember, RECEIVED_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,
+    IncomingImage, InitialMember, RECEIVED_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,
     RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image, has_new_history,
     image_file, import_image, install_image, install_image_with, install_received,
-    mark_new_history, received_file, restore_backup,
+    is_received_file, mark_new_history, received_file, rename_received,
+    rename_received_for_removal, restore_backup,
 };
 pub use member::{Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;

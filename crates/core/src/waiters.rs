@@ -1,4 +1,8 @@
 //! Waiters for the results of proposals, and their deadlines.
+//!
+//! This table maps the id in a log entry to the [`Token`] of its submission. It alone decides the result of a proposal and
+//! its timeout. It holds no wakers or channels, because a member must also run without tasks, as in the simulator. So a
+//! driver maps each token to its waiting task, on that task's thread, and the raft loop takes no lock per request.
 use std::collections::VecDeque;
 
 use bytes::Bytes;

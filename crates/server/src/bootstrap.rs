@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use quorate_backend::{Backend, COPY_SUFFIX};
 use quorate_core::{
-    BACKEND_FILE, Cluster, ClusterMember, RECEIVED_SUFFIX, RecoveredLog, Stores, image_file,
+    BACKEND_FILE, Cluster, ClusterMember, RecoveredLog, Stores, image_file, is_received_file,
     mark_new_history, received_file,
 };
 use quorate_disk::{Disk, File, OpenMode, create_dir_durable};
@@ -18,13 +18,12 @@ use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 use crate::{force_new_cluster, recovery};
 
 mod error;
-mod snapshot_dir;
 mod start;
 
 pub use crate::renamed::bootstrap::*;
+pub use crate::snapshot::SnapshotDir;
 pub use error::Error;
 use error::disk_error;
-pub use snapshot_dir::SnapshotDir;
 pub use start::Start;
 
 /// Options for [`open`].
@@ -76,10 +75,6 @@ pub struct Opened {
 /// Term of the entries that add the initial members. Source: etcd v3.7.1 raft Bootstrap.
 const INITIAL_TERM: u64 = 1;
 const LOCK_FILE: &str = "lock";
-/// Suffix of the names of received images. Source: etcd v3.7.1 server/etcdserver/api/snap/db.go.
-const IMAGE_SUFFIX: &str = ".snap.db";
-/// Prefix of the names of an unfinished database that was being built from an image, and of its temporary file.
-const UNFINISHED_PREFIX: &str = "quorate.db.install";
 const ETCD_BACKEND_FILE: &str = "db";
 /// Entry type of a configuration change.
 const CONF_CHANGE: u8 = 1;
@@ -237,11 +232,7 @@ fn open_backend(snapshot_dir: &SnapshotDir, recovered: &Recovered) -> Result<Bac
     let names = snapshot_dir.disk.read_dir(&snapshot_dir.snap_dir);
     for name in names.map_err(disk_error("list", &snapshot_dir.snap_dir))? {
         let text = name.to_string_lossy();
-        if text.ends_with(IMAGE_SUFFIX)
-            || text.contains(RECEIVED_SUFFIX)
-            || text.starts_with(UNFINISHED_PREFIX)
-            || text.ends_with(COPY_SUFFIX)
-        {
+        if is_received_file(&text) || text.ends_with(COPY_SUFFIX) {
             let path = snapshot_dir.snap_dir.join(&name);
             let removed = snapshot_dir.disk.remove_file(&path);
             removed.map_err(disk_error("remove", &path))?;

@@ -54,7 +54,7 @@ mod run;
 mod runtime_thread;
 mod scheduling;
 mod signals;
-mod snapshot_installer;
+mod snapshot;
 mod startup_log;
 mod telemetry;
 mod tls;

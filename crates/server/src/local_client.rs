@@ -1,4 +1,9 @@
-//! Requests to the raft loop from the server itself, mostly for peers. The API server has a client of its own.
+//! Requests to the raft loop from the server itself, mostly for peers.
+//!
+//! The member decides the result and the timeout of each request, and returns the result with a token. This client only
+//! maps tokens to waiting tasks. The API server has its own map (`rpc/src/raft_client.rs`), which cannot serve these
+//! callers: it belongs to one connection thread and needs no lock, while these few requests come from any thread, also
+//! before the API server runs.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

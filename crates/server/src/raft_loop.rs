@@ -12,7 +12,7 @@ use crate::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
 use crate::operator_log::OperatorLog;
 use crate::peers::PeerConnections;
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
-use crate::snapshot_installer::SnapshotInstaller;
+use crate::snapshot::SnapshotInstaller;
 use crate::wal_thread::{InlineAppend, WalCommand};
 
 mod stopping;

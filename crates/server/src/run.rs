@@ -40,7 +40,7 @@ use crate::readiness;
 use crate::recovery;
 use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
 use crate::signals;
-use crate::snapshot_installer::SnapshotInstaller;
+use crate::snapshot::SnapshotInstaller;
 use crate::startup_log;
 use crate::telemetry::{self, MetricsServer};
 use crate::tls::{self, Acceptors};

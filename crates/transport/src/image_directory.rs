@@ -1,4 +1,5 @@
-//! Directory of received images.
+//! Directory of received images, for programs that use this crate alone. The server has its own [`ImageStore`], which
+//! also loads rows and works on any disk.
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

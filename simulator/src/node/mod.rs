@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use quorate_core::{Member, image_file};
+use quorate_core::Member;
 use quorate_disk::{CrashPolicy, Disk as _, SimDisk};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_server::bootstrap::Start;
@@ -205,10 +205,6 @@ impl Machine {
 
     pub(crate) fn wal_dir() -> PathBuf {
         Path::new(DATA_DIR).join("member/wal")
-    }
-
-    pub(crate) fn image_path(index: u64) -> PathBuf {
-        Self::snap_dir().join(image_file(index))
     }
 
     /// Returns true if the machine has power.

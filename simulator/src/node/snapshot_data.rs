@@ -1,17 +1,17 @@
 //! Data of a snapshot, as an image or as rows: reading it on the sender, storing and checking it on the receiver.
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{
-    BboltEncoder, CONF_STATE_KEY, ImageError, ImageHash, RowEncoder, SnapshotSource,
+    BboltEncoder, CONF_STATE_KEY, ImageError, IncomingImage, RowEncoder, SnapshotSource,
 };
-use quorate_disk::{Disk as _, OpenMode};
+use quorate_disk::Disk;
 use quorate_proto::raftpb::Message;
 use quorate_server::bootstrap::SnapshotDir;
 
 use super::Machine;
-use super::start::UNFINISHED_IMAGE;
 
 /// Data of a snapshot on its way.
 #[derive(Clone, Debug)]
@@ -88,37 +88,18 @@ fn describe_error(e: &ImageError) -> (String, bool) {
 const CHUNK_BYTES: usize = 64 << 10;
 
 impl Machine {
-    /// Stores a received image like the transport does, and returns its path.
+    /// Stores a received image, and returns its path.
     ///
     /// # Errors
     /// The error of the disk. Nothing of the image is left then.
     pub(crate) fn store_image(&mut self, index: u64, image: &[u8]) -> io::Result<PathBuf> {
-        let kept = Self::image_path(index);
         self.images_received += 1;
-        let name = format!("{}{UNFINISHED_IMAGE}", self.images_received);
-        let unfinished = Self::snap_dir().join(name);
-        let file = self.disk.open(&unfinished, OpenMode::Create)?;
-        let written = (|| {
-            let mut offset = 0;
-            for piece in image.chunks(CHUNK_BYTES) {
-                file.write_all_at(piece, offset)?;
-                offset += piece.len() as u64;
-            }
-            file.write_all_at(&ImageHash::of(image), offset)?;
-            file.sync_all()?;
-            let is_new = !self.disk.exists(&kept)?;
-            if is_new {
-                self.disk.rename(&unfinished, &kept)?;
-            }
-            let synced = self.disk.sync_dir(&Self::snap_dir());
-            if synced.is_err() && is_new {
-                let _ = self.disk.remove_file(&kept);
-            }
-            synced
-        })();
-        // If the image was kept, this file no longer exists.
-        let _ = self.disk.remove_file(&unfinished);
-        written.map(|()| kept)
+        let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
+        let mut incoming = IncomingImage::begin(&disk, &Self::snap_dir(), self.images_received)?;
+        for chunk in image.chunks(CHUNK_BYTES) {
+            incoming.append(chunk)?;
+        }
+        incoming.persist(index)
     }
 
     /// Matches a received snapshot with the metadata in its message, like the server's snapshot installer.

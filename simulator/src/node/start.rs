@@ -20,8 +20,6 @@ const WALL_CLOCK_START_MS: u64 = 1_700_000_000_000;
 pub(crate) const CLUSTER_VERSION: &str = "3.7.0";
 /// Maximum number of initial members.
 const FOUNDERS_MAX: u64 = 7;
-/// Suffix of an image file that is being received.
-pub(super) const UNFINISHED_IMAGE: &str = ".snap.db.tmp";
 
 /// Report of a start.
 pub(crate) struct StartReport {
@@ -61,7 +59,6 @@ impl Machine {
         let (names, _) = self.files();
         let opened = bootstrap::open(&disk, &options).map_err(|e| e.to_string())?;
         let received = find_leftover_snapshots(&names, &opened);
-        self.remove_unfinished_images().map_err(|e| e.to_string())?;
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {
             self.damage = None;
         }
@@ -90,16 +87,6 @@ impl Machine {
             backend: self.limits.backend_options(),
             recovery: self.limits.recovery_options(),
         }
-    }
-
-    /// Removes incomplete images, like the transport does when it opens its directory.
-    fn remove_unfinished_images(&self) -> std::io::Result<()> {
-        for name in self.disk.read_dir(&Self::snap_dir())? {
-            if name.to_string_lossy().ends_with(UNFINISHED_IMAGE) {
-                self.disk.remove_file(&Self::snap_dir().join(name))?;
-            }
-        }
-        Ok(())
     }
 
     /// Creates the report of a start.

@@ -2,25 +2,27 @@
 //!
 //! [`BboltEncoder`] encodes all tables as etcd's database image, in bounded memory. [`import_image`] fills a new
 //! backend from an image, and [`restore_backup`] creates a data directory from one. Between two Quorate members, a
-//! snapshot consists of rows: [`RowEncoder`], [`BulkLoad`].
+//! snapshot consists of rows: [`RowEncoder`], [`BulkLoad`]. [`received`] has all files of a received snapshot.
 
-mod bulk_load;
 mod check;
 mod error;
 mod export;
 mod import;
-mod install;
 mod new_history_marker;
+mod received;
 mod restore;
 mod row_format;
 
-pub use bulk_load::{BulkLoad, RECEIVED_SUFFIX, received_file};
 pub use check::{SnapshotInfo, check_image};
 pub use error::ImageError;
 pub use export::{BboltEncoder, BboltSizer};
 pub use import::{BatchPipeline, Import, Sequential, import_image};
-pub use install::{image_file, install_image, install_image_with, install_received};
 pub use new_history_marker::{has_new_history, mark_new_history};
+pub use received::{
+    BulkLoad, IncomingImage, RECEIVED_SUFFIX, image_file, install_image, install_image_with,
+    install_received, is_received_file, received_file, rename_received,
+    rename_received_for_removal,
+};
 pub use restore::{
     BACKEND_FILE, InitialMember, RestoreConfig, Restored, backend_path, restore_backup,
 };

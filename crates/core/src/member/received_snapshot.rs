@@ -13,7 +13,7 @@
 //!
 //! A received database needs no image. It gets its final name when it is completely synced, including the applied index
 //! and term. An image gets its name at the same point: before raft knows of the snapshot. The received database then
-//! replaces the old one with a single rename.
+//! replaces the old one with a single rename. `image/received.rs` has the names and the work on these files.
 use quorate_proto::{MemberId, raftpb};
 use quorate_wal::Batch;
 

@@ -7,7 +7,7 @@ use quorate_transport::Receiver;
 
 use super::member_list_probe::MemberListProbe;
 use crate::queue::{Event, Queue};
-use crate::snapshot_installer::SnapshotInstaller;
+use crate::snapshot::SnapshotInstaller;
 
 /// Puts received messages into the raft loop's queue.
 pub(crate) struct PeerMessageHandler {

@@ -6,8 +6,6 @@ mod message_handler;
 mod metrics;
 mod monitor;
 mod service;
-mod snapshot_receiver;
-mod snapshot_sender;
 mod start;
 
 use std::collections::BTreeMap;
@@ -17,10 +15,11 @@ use quorate_core::{Actions, PeerChange};
 use quorate_proto::MemberId;
 use quorate_transport::Transport;
 
+use crate::snapshot::PendingSnapshots;
+
 pub(crate) use leader_client::PeerLeaderClient;
 pub(crate) use metrics::source as metrics_source;
 pub(crate) use monitor::Monitor;
-pub(crate) use snapshot_sender::PendingSnapshots;
 pub(crate) use start::{StartArgs, start};
 
 /// Parts of the peer connections that the raft loop uses.

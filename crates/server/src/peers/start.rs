@@ -7,21 +7,20 @@ use quorate_net::Listener;
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_rpc::Clock;
 use quorate_tls::ClientTls;
-use quorate_transport::{ImageDirectory, Parts, Transport};
+use quorate_transport::{Parts, Transport};
 
 use super::member_list_probe::MemberListProbe;
 use super::message_handler::PeerMessageHandler;
 use super::monitor::UnansweredRequests;
 use super::service::PeerService;
-use super::snapshot_receiver::SnapshotReceiver;
-use super::{Monitor, PeerConnections, PendingSnapshots, monitor};
+use super::{Monitor, PeerConnections, monitor};
 use crate::config::{Config, Gate, Url};
 use crate::connection_limits::ConnectionLimits;
 use crate::crate_options::ms;
 use crate::local_client::LocalClient;
 use crate::queue::Queue;
 use crate::runtime_thread::spawn_runtime;
-use crate::snapshot_installer::SnapshotInstaller;
+use crate::snapshot::{PendingSnapshots, SnapshotInstaller, SnapshotReceiver};
 use crate::version;
 
 /// Parts of the server that the peer connections need.
@@ -49,8 +48,6 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
         .map_err(|e| format!("cannot start the links to other members: {e}"))?;
     let view = args.handles.view.clone();
     let pending_snapshots = PendingSnapshots::new(view.clone(), args.queue.clone());
-    let images = ImageDirectory::open(&args.installer.snapshot_dir.snap_dir)
-        .map_err(|e| format!("cannot use the directory of snapshots: {e}"))?;
     let election_ms = ms(args.config.election_timeout());
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
     let shared_transport = Arc::new(OnceLock::new());
@@ -78,7 +75,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
             members_at_join: args.remotes.into(),
         }),
         images: Arc::new(pending_snapshots.clone()),
-        store: Arc::new(SnapshotReceiver::new(images, args.installer.clone())),
+        store: Arc::new(SnapshotReceiver::new(args.installer.clone())),
     };
     let transport = Transport::start_with_tls(
         transport_config(&args),

@@ -272,7 +272,7 @@ impl Fixture {
 
 /// Builds a database from the rows of a snapshot.
 fn receive(place: &SnapshotDir, number: u64, state: &[u8]) -> Result<PathBuf, String> {
-    let text = |e: quorate_core::ImageError| e.to_string();
+    let text = |e: ImageError| e.to_string();
     let filling = BulkLoad::begin(&place.disk, &place.snap_dir, number, place.options);
     let filling = filling.map_err(text)?;
     let mut reader = RowDecoder::default();

@@ -10,11 +10,12 @@ use std::time::Instant;
 
 use quorate_backend::TableRow;
 use quorate_background::lower_thread_priority;
-use quorate_core::{BulkLoad, ImageError, ImageHash, RowDecoder};
+use quorate_core::{BulkLoad, ImageError, IncomingImage, RowDecoder};
 use quorate_mvcc::KeyIndexBuilder;
-use quorate_transport::{ImageDirectory, ImageFile, ImageStore, SnapshotFormat};
+use quorate_transport::{ImageFile, ImageStore, SnapshotFormat};
 
-use crate::snapshot_installer::{SnapshotInstaller, bulk_load};
+use super::SnapshotInstaller;
+use super::parallel_load::bulk_load;
 
 /// Largest number of batches of rows that wait to be loaded.
 const QUEUED_BATCHES_MAX: usize = 8;
@@ -22,17 +23,18 @@ const QUEUED_BATCHES_MAX: usize = 8;
 /// Receives snapshots of both formats. The start of a new row snapshot aborts those in progress, each when its next
 /// bytes arrive, so that only one key index is built at a time.
 pub(crate) struct SnapshotReceiver {
-    images: Arc<ImageDirectory>,
     installer: SnapshotInstaller,
+    /// Number of transfers so far.
+    transfers: AtomicU64,
     /// Number of the newest row snapshot.
     newest: Arc<AtomicU64>,
 }
 
 impl SnapshotReceiver {
-    pub(crate) fn new(images: ImageDirectory, installer: SnapshotInstaller) -> Self {
+    pub(crate) fn new(installer: SnapshotInstaller) -> Self {
         Self {
-            images: Arc::new(images),
             installer,
+            transfers: AtomicU64::new(0),
             newest: Arc::default(),
         }
     }
@@ -42,7 +44,7 @@ impl ImageStore for SnapshotReceiver {
     fn create(&self) -> io::Result<Box<dyn ImageFile>> {
         Ok(Box::new(IncomingSnapshot {
             payload: Payload::Unknown(Vec::new()),
-            images: Arc::clone(&self.images),
+            transfer: self.transfers.fetch_add(1, Ordering::Relaxed),
             installer: self.installer.clone(),
             newest: Arc::clone(&self.newest),
             started: self.installer.metrics.now(),
@@ -52,7 +54,8 @@ impl ImageStore for SnapshotReceiver {
 
 struct IncomingSnapshot {
     payload: Payload,
-    images: Arc<ImageDirectory>,
+    /// Number of this transfer.
+    transfer: u64,
     installer: SnapshotInstaller,
     newest: Arc<AtomicU64>,
     started: Instant,
@@ -61,22 +64,21 @@ struct IncomingSnapshot {
 enum Payload {
     /// The first bytes, which are too few to detect the format.
     Unknown(Vec<u8>),
-    /// An image. It is stored with the hash of its bytes at the end, which is checked when the image is installed.
-    Image(Box<dyn ImageFile>, ImageHash),
+    Image(Box<IncomingImage>),
     Rows(Box<IncomingRows>),
 }
 
 impl IncomingSnapshot {
-    fn detect_format(&mut self, first_bytes: &[u8]) -> io::Result<&mut Payload> {
+    fn detect_format(&mut self, first_bytes: &[u8]) -> io::Result<()> {
         self.payload = if RowDecoder::is_row_format(first_bytes) {
-            Payload::Rows(Box::new(IncomingRows::start(
-                &self.installer,
-                &self.newest,
-            )?))
+            let rows = IncomingRows::start(&self.installer, &self.newest)?;
+            Payload::Rows(Box::new(rows))
         } else {
-            Payload::Image(self.images.create()?, ImageHash::default())
+            let dir = &self.installer.snapshot_dir;
+            let image = IncomingImage::begin(&dir.disk, &dir.snap_dir, self.transfer)?;
+            Payload::Image(Box::new(image))
         };
-        Ok(&mut self.payload)
+        Ok(())
     }
 }
 
@@ -92,10 +94,7 @@ impl ImageFile for IncomingSnapshot {
                 self.detect_format(&begin)?;
                 self.append(&begin)
             }
-            Payload::Image(image, hash) => {
-                hash.update(bytes);
-                image.append(bytes)
-            }
+            Payload::Image(image) => image.append(bytes),
             Payload::Rows(state) => state.append(bytes),
         }
     }
@@ -103,7 +102,7 @@ impl ImageFile for IncomingSnapshot {
     fn form(&self) -> SnapshotFormat {
         match self.payload {
             Payload::Rows(_) => SnapshotFormat::Rows,
-            Payload::Unknown(_) | Payload::Image(..) => SnapshotFormat::Image,
+            Payload::Unknown(_) | Payload::Image(_) => SnapshotFormat::Image,
         }
     }
 
@@ -116,10 +115,9 @@ impl ImageFile for IncomingSnapshot {
         let metrics = &self.installer.metrics;
         let kept = match self.payload {
             Payload::Unknown(_) => unreachable!("it was decided"),
-            Payload::Image(mut image, hash) => {
-                image.append(&hash.finish())?;
+            Payload::Image(image) => {
                 let started = metrics.now();
-                let kept = image.keep(index);
+                let kept = image.persist(index);
                 metrics.observe_received_sync(started);
                 kept
             }

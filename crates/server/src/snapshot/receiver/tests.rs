@@ -10,16 +10,15 @@ use quorate_proto::raftpb::{Message, Snapshot, SnapshotMetadata};
 use super::*;
 use crate::metrics::Metrics;
 use crate::queue::{Event, InboxBatch, Queue};
-use crate::snapshot_installer::tests::{
+use crate::snapshot::installer::tests::{
     FIRST, Rows, SECOND, SNAP_DIR, SentFormat as SentForm, open, options, rows, state_of_leader,
     with_trailing_hash,
 };
 
-/// A member that receives snapshots: rows go to a simulated disk, images to a directory.
+/// A member that receives snapshots on a simulated disk.
 struct Fixture {
     disk: SimDisk,
     installer: SnapshotInstaller,
-    images: tempfile::TempDir,
     receiver: SnapshotReceiver,
 }
 
@@ -34,13 +33,10 @@ impl Fixture {
             metrics: Metrics::new(),
             key_index: Arc::default(),
         };
-        let images = tempfile::tempdir().unwrap();
-        let directory = ImageDirectory::open(images.path()).unwrap();
-        let arrivals = SnapshotReceiver::new(directory, installer.clone());
+        let arrivals = SnapshotReceiver::new(installer.clone());
         Self {
             disk,
             installer,
-            images,
             receiver: arrivals,
         }
     }
@@ -79,7 +75,9 @@ impl Fixture {
     }
 
     fn images(&self) -> usize {
-        std::fs::read_dir(self.images.path()).unwrap().count()
+        let names = self.disk.read_dir(Path::new(SNAP_DIR)).unwrap();
+        let is_image = |name: &&OsString| name.to_string_lossy().contains(".snap.db");
+        names.iter().filter(is_image).count()
     }
 
     /// Checks that nothing is left of received snapshots, and that no thread works on them.
@@ -125,8 +123,8 @@ fn row_snapshot_becomes_database_with_key_index_and_image_is_stored() {
 
     let (_, image) = state_of_leader(SECOND, SentForm::Image);
     let path = fixture.receive(&image, SECOND).unwrap();
-    assert_eq!(path.parent(), Some(fixture.images.path()));
-    assert!(std::fs::read(path).unwrap() == with_trailing_hash(&image));
+    assert_eq!(path.parent(), Some(Path::new(SNAP_DIR)));
+    assert!(fixture.disk.peek(&path).unwrap() == with_trailing_hash(&image));
     assert!(fixture.installer.take_index(SECOND).is_none());
     assert_eq!(fixture.received_databases(), [received(FIRST)]);
     fixture.assert_measured(2, 2);
@@ -167,8 +165,11 @@ fn short_data_is_stored_as_image_and_unknown_row_format_is_rejected() {
         arrival.append(piece).unwrap();
     }
     let path = arrival.keep(7).unwrap();
-    assert_eq!(std::fs::read(&path).unwrap(), with_trailing_hash(b"QUORR"));
-    std::fs::remove_file(path).unwrap();
+    assert_eq!(
+        fixture.disk.peek(&path).unwrap(),
+        with_trailing_hash(b"QUORR")
+    );
+    fixture.disk.remove_file(&path).unwrap();
 
     let (_, mut newer) = state(FIRST);
     newer[7] = 2;

@@ -53,7 +53,7 @@ fn build_index(
 ///
 /// # Errors
 /// Returns an error if the database cannot be written or synced, or if the index rejects a row.
-pub(crate) fn bulk_load(
+pub(super) fn bulk_load(
     load: &BulkLoad,
     options: &Options,
     batches: &Receiver<Vec<TableRow>>,

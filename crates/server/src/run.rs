@@ -360,6 +360,7 @@ fn start_raft_loop(
     if config.feature_gates.is_enabled(Gate::PriorityRequest) {
         member.enable_priority_requests();
     }
+    member.expect_member_lists();
     if has_new_history {
         member.set_new_history();
     }

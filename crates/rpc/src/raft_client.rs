@@ -1,4 +1,8 @@
 //! Client of the raft loop for connection threads. Submissions and results are exchanged in batches.
+//!
+//! The member decides the result and the timeout of each request (`core/src/waiters.rs`), and returns the result with a
+//! token. This client only maps tokens to waiting tasks. Each connection thread has its own map, so a request takes no lock
+//! and needs no channel of its own.
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! Trusted authorities, and the verification of a chain of certificates up to one of them.
 //!
-//! `webpki` verifies the chain. It rejects some leaves that Go accepts and that clusters use: those of X.509 version 1, and those
-//! that are authorities themselves. `PathSearch` verifies these.
+//! `webpki` verifies the chain. It rejects some leaves that Go accepts and that clusters use: those of X.509 version 1, those
+//! that are authorities themselves, and those that are valid since before 1970. `PathSearch` verifies these.
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -45,6 +45,9 @@ const TOO_LONG: ChainError =
     ChainError::Invalid("too many intermediates for path length constraint");
 const WRONG_NAME: ChainError = ChainError::Invalid(
     "a root or intermediate certificate is not authorized to sign for this name",
+);
+const CONSTRAINED: ChainError = ChainError::Invalid(
+    "an issuer has name constraints, so the certificate must be of version 3, no authority, and for specific key usages",
 );
 
 impl ChainError {
@@ -146,7 +149,7 @@ impl Authorities {
     ///
     /// Source: Go 1.26 crypto/x509/verify.go `Verify`.
     pub(crate) fn verify(&self, chain: &Chain<'_>) -> Result<(), ChainError> {
-        check_period_and_usage(chain.leaf, chain)?;
+        check_certificate(chain.leaf, chain)?;
         if (self.certificates.iter()).any(|trusted| trusted.der == chain.leaf.der) {
             return Ok(());
         }
@@ -162,6 +165,7 @@ impl Authorities {
             Ok(()) => Ok(()),
             Err(
                 webpki::Error::UnsupportedCertVersion
+                | webpki::Error::BadDerTime
                 | webpki::Error::CaUsedAsEndEntity
                 | webpki::Error::UnsupportedCriticalExtension
                 | webpki::Error::RequiredEkuNotFoundContext(_),
@@ -172,19 +176,34 @@ impl Authorities {
         }
     }
 
+    /// Returns the time until which a verified chain stays valid at least, whichever of the certificates its path has.
+    pub(crate) fn next_expiry(&self, chain: &Chain<'_>) -> Duration {
+        let issuers = chain.intermediates.iter().chain(&self.certificates);
+        let ends = issuers.map(|issuer| issuer.validity().1);
+        let ends = ends.filter(|end| *end >= chain.now);
+        ends.fold(chain.leaf.validity().1, Duration::min)
+    }
+
     fn verify_with_webpki(&self, chain: &Chain<'_>) -> Result<(), webpki::Error> {
         let leaf = CertificateDer::from(&chain.leaf.der[..]);
         let intermediates = chain.intermediates.iter();
         let intermediates: Vec<CertificateDer<'_>> =
             intermediates.map(|one| one.der[..].into()).collect();
-        // `webpki` looks only at the name, the key and the name constraints of an authority.
+        // `webpki` looks only at the name, the key and the name constraints of a trusted authority, and at no key usage of an
+        // intermediate one.
         let check_authority = |path: &VerifiedPath<'_>| {
             let mut trusted = self.anchors.iter().zip(&self.certificates);
             let below = path.intermediate_certificates().count();
             let is_valid = trusted.any(|(anchor, certificate)| {
                 anchor == path.anchor() && check_issuer(certificate, true, below, chain).is_ok()
             });
-            is_valid.then_some(()).ok_or(webpki::Error::UnknownIssuer)
+            let may_issue = path.intermediate_certificates().all(|used| {
+                let mut sent = chain.intermediates.iter();
+                sent.any(|one| one.der == *used.der() && one.may_issue(false))
+            });
+            (is_valid && may_issue)
+                .then_some(())
+                .ok_or(webpki::Error::UnknownIssuer)
         };
         let usage = match chain.usage {
             Usage::Server => KeyUsage::server_auth(),
@@ -215,9 +234,6 @@ impl PathSearch<'_> {
     /// Looks for the rest of a path that ends with `child` and has `intermediates` certificates after its leaf.
     fn extend(&mut self, child: &Certificate, intermediates: usize) -> Result<(), ChainError> {
         let chain = self.chain;
-        if child.has_unknown_critical_extension() {
-            return Err(ChainError::Invalid("unhandled critical extension"));
-        }
         let trusted = self.trusted.iter().map(|issuer| (issuer, true));
         let sent = chain.intermediates.iter().map(|issuer| (issuer, false));
         let mut result = Err(ChainError::UnknownAuthority);
@@ -230,7 +246,7 @@ impl PathSearch<'_> {
                 continue;
             }
             result = match check_issuer(issuer, is_trusted, intermediates, chain) {
-                Ok(()) if issuer.has_name_constraints() => Err(WRONG_NAME),
+                Ok(()) if issuer.has_name_constraints() => Err(CONSTRAINED),
                 Ok(()) if !is_trusted => self.extend(issuer, intermediates + 1),
                 checked => checked,
             };
@@ -249,7 +265,7 @@ fn check_issuer(
     intermediates: usize,
     chain: &Chain<'_>,
 ) -> Result<(), ChainError> {
-    check_period_and_usage(issuer, chain)?;
+    check_certificate(issuer, chain)?;
     if !issuer.may_issue(is_trusted) {
         return Err(NO_ISSUER);
     }
@@ -259,7 +275,11 @@ fn check_issuer(
     Ok(())
 }
 
-fn check_period_and_usage(certificate: &Certificate, chain: &Chain<'_>) -> Result<(), ChainError> {
+/// Makes the checks that apply to every certificate of a path.
+fn check_certificate(certificate: &Certificate, chain: &Chain<'_>) -> Result<(), ChainError> {
+    if certificate.has_unknown_critical_extension() {
+        return Err(ChainError::Invalid("unhandled critical extension"));
+    }
     if let Some(dates) = certificate.invalidity(chain.now) {
         return Err(ChainError::Expired(dates));
     }

@@ -5,22 +5,26 @@ use std::time::Duration;
 use rustls::pki_types::SignatureVerificationAlgorithm;
 use x509_cert::certificate::{CertificateInner, Raw, Version};
 use x509_cert::der::asn1::{AnyRef, ObjectIdentifier};
-use x509_cert::der::{self, DateTime, Decode as _, Encode as _, Reader as _, SliceReader};
+use x509_cert::der::{
+    self, DateTime, Decode as _, Encode as _, Reader as _, SliceReader, Tag, Tagged as _,
+};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{ExtendedKeyUsage, KeyUsage, SubjectAltName};
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+const BASIC_CONSTRAINTS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.19");
 const NAME_CONSTRAINTS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.30");
 const ANY_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.37.0");
 
 /// Extensions that a certificate may mark as critical: key identifiers, key usages, names, constraints, and policies.
 ///
 /// Source: Go 1.26 crypto/x509/parser.go `processExtensions`.
-const KNOWN_EXTENSIONS: [ObjectIdentifier; 8] = [
+const KNOWN_EXTENSIONS: [ObjectIdentifier; 9] = [
+    NAME_CONSTRAINTS,
     ObjectIdentifier::new_unwrap("2.5.29.14"),
     ObjectIdentifier::new_unwrap("2.5.29.15"),
     ObjectIdentifier::new_unwrap("2.5.29.17"),
-    ObjectIdentifier::new_unwrap("2.5.29.19"),
+    BASIC_CONSTRAINTS,
     ObjectIdentifier::new_unwrap("2.5.29.31"),
     ObjectIdentifier::new_unwrap("2.5.29.32"),
     ObjectIdentifier::new_unwrap("2.5.29.35"),
@@ -60,7 +64,7 @@ pub(crate) struct Certificate {
     pub(crate) dns_names: Vec<String>,
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) extended_usages: Vec<ObjectIdentifier>,
-    constraints: Option<BasicConstraints>,
+    constraints: Option<Constraints>,
     /// False if the key usage says that the key does not sign certificates.
     may_sign: bool,
 }
@@ -68,7 +72,7 @@ pub(crate) struct Certificate {
 impl Certificate {
     /// Parses the DER form.
     pub(crate) fn parse(der: &[u8]) -> der::Result<Self> {
-        let inner = CertificateInner::<Raw>::from_der(der)?;
+        let inner = CertificateInner::<Raw>::from_der(&with_begin_from_1970(der)?)?;
         let body = inner.tbs_certificate();
         let names = body.get_extension::<SubjectAltName>()?;
         let mut dns_names = Vec::new();
@@ -82,6 +86,8 @@ impl Certificate {
         }
         let common_names = body.subject().iter().filter(|part| part.oid == COMMON_NAME);
         let common_name = common_names.last().map(|part| part.value.value());
+        let mut extensions = body.extensions().into_iter().flatten();
+        let constraints = extensions.find(|one| one.extn_id == BASIC_CONSTRAINTS);
         let usages = body.get_extension::<ExtendedKeyUsage>()?;
         let key_usage = body.get_extension::<KeyUsage>()?;
         Ok(Self {
@@ -90,7 +96,9 @@ impl Certificate {
             dns_names,
             addresses,
             extended_usages: usages.map(|(_, usages)| usages.0).unwrap_or_default(),
-            constraints: body.get_extension()?.map(|(_, constraints)| constraints),
+            constraints: constraints
+                .map(|one| Constraints::parse(one.extn_value.as_bytes()))
+                .transpose()?,
             may_sign: key_usage
                 .is_none_or(|(_, usage)| usage.0.is_empty() || usage.key_cert_sign()),
             der: der.to_vec(),
@@ -173,14 +181,15 @@ impl Certificate {
     pub(crate) fn may_issue(&self, is_trusted: bool) -> bool {
         let is_old = self.inner.tbs_certificate().version() != Version::V3;
         let constraints = self.constraints.as_ref();
-        self.may_sign && constraints.map_or(is_trusted && is_old, |constraints| constraints.ca)
+        self.may_sign
+            && constraints.map_or(is_trusted && is_old, |constraints| constraints.is_authority)
     }
 
     /// Returns true if this many intermediate authorities may be between it and a leaf.
     pub(crate) fn allows_intermediates(&self, count: usize) -> bool {
         let constraints = self.constraints.as_ref();
-        let limit = constraints.and_then(|constraints| constraints.path_len_constraint);
-        limit.is_none_or(|limit| count <= usize::from(limit))
+        let limit = constraints.and_then(|constraints| constraints.intermediates_max);
+        limit.is_none_or(|limit| count as u64 <= limit)
     }
 
     /// Returns true if it restricts the names of the certificates that it issues.
@@ -198,6 +207,60 @@ impl Certificate {
         let extensions = self.inner.tbs_certificate().extensions();
         extensions.into_iter().flatten()
     }
+}
+
+/// Basic constraints of a certificate. The type of `x509_cert` rejects a limit above 255, which Java's tools write for "none".
+#[derive(Clone, Copy, Debug)]
+struct Constraints {
+    is_authority: bool,
+    intermediates_max: Option<u64>,
+}
+
+impl Constraints {
+    fn parse(der: &[u8]) -> der::Result<Self> {
+        AnyRef::from_der(der)?.sequence(|fields| {
+            Ok(Self {
+                is_authority: Option::decode(fields)?.unwrap_or(false),
+                intermediates_max: Option::decode(fields)?,
+            })
+        })
+    }
+}
+
+/// Returns a copy whose validity begins in 1970 at the earliest, since `x509_cert` rejects earlier dates. Go writes the year 1 if a
+/// program sets none.
+fn with_begin_from_1970(der: &[u8]) -> der::Result<Vec<u8>> {
+    let parts = elements(AnyRef::from_der(der)?)?;
+    let body = parts
+        .first()
+        .map_or(Ok(Vec::new()), |body| elements(*body))?;
+    let mut sequences = body
+        .into_iter()
+        .filter(|field| field.tag() == Tag::Sequence);
+    // The algorithm and the issuer come before the validity.
+    let validity = sequences.nth(2).map_or(Ok(Vec::new()), elements)?;
+    let mut copy = der.to_vec();
+    let (text, first): (_, &[u8]) = match validity.first().map(|time| (time.tag(), time.value())) {
+        Some((Tag::UtcTime, text @ [b'5' | b'6', ..])) => (text, b"700101000000Z"),
+        Some((Tag::GeneralizedTime, text)) if text < &b"1970"[..] => (text, b"19700101000000Z"),
+        _ => return Ok(copy),
+    };
+    if text.len() == first.len() {
+        let at = text.as_ptr().addr() - der.as_ptr().addr();
+        copy[at..at + first.len()].copy_from_slice(first);
+    }
+    Ok(copy)
+}
+
+/// Returns the elements of a sequence.
+pub(crate) fn elements(sequence: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
+    sequence.tag().assert_eq(Tag::Sequence)?;
+    let mut reader = SliceReader::new(sequence.value())?;
+    let mut elements = Vec::new();
+    while !reader.is_finished() {
+        elements.push(AnyRef::decode(&mut reader)?);
+    }
+    Ok(elements)
 }
 
 fn address_of(bytes: &[u8]) -> Option<IpAddr> {

@@ -87,11 +87,6 @@ impl<C> ConfigCache<C> {
         Ok(config)
     }
 
-    /// Lets the next handshake build a new configuration.
-    pub(crate) fn invalidate(&self) {
-        *self.cached.lock() = None;
-    }
-
     /// Reads changed files, and returns the validity of those with certificates.
     pub(crate) fn refresh(&self) -> Vec<Validity> {
         drop(self.revocations.as_ref().map(Watched::current));

@@ -33,6 +33,7 @@ mod pem;
 mod revocations;
 mod self_signed;
 mod server;
+mod tickets;
 mod validity;
 mod verifier;
 mod watched;

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use x509_cert::der::asn1::AnyRef;
-use x509_cert::der::{self, Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
+use x509_cert::der::{self, Decode as _, Tag, Tagged as _};
 
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, elements};
 use crate::error::Error;
 use crate::files::Files;
 use crate::watched::Watched;
@@ -73,16 +73,6 @@ fn read_serials(list: &[u8], serials: &mut BTreeSet<Vec<u8>>) -> der::Result<()>
         serials.insert(without_leading_zeros(serial.value()).to_vec());
     }
     Ok(())
-}
-
-fn elements(sequence: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
-    sequence.tag().assert_eq(Tag::Sequence)?;
-    let mut reader = SliceReader::new(sequence.value())?;
-    let mut elements = Vec::new();
-    while !reader.is_finished() {
-        elements.push(AnyRef::decode(&mut reader)?);
-    }
-    Ok(elements)
 }
 
 fn without_leading_zeros(number: &[u8]) -> &[u8] {

@@ -2,16 +2,15 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use rustls::crypto::aws_lc_rs::Ticketer;
-use rustls::server::Acceptor;
+use rustls::server::{Acceptor, NoServerSessionStorage};
 use rustls::sign::SingleCertAndKey;
-use rustls::{HandshakeKind, ServerConfig, ServerConnection};
+use rustls::{ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::LazyConfigAcceptor;
 
-use crate::authorities::{AuthoritySource, ChainError};
+use crate::authorities::AuthoritySource;
 use crate::certificate::Certificate;
 use crate::client_address::verify_address;
 use crate::credentials::{ConfigCache, Credentials};
@@ -20,7 +19,8 @@ use crate::go_errors::timed_out;
 use crate::identity::Identity;
 use crate::options::TlsOptions;
 use crate::revocations::Revocations;
-use crate::validity::{Validity, since_epoch};
+use crate::tickets::{ExpiringTickets, with_tickets};
+use crate::validity::Validity;
 use crate::verifier::{Reason, with_reason};
 
 /// Longest time of a handshake.
@@ -138,7 +138,7 @@ impl ServerTls {
             let start = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
             server_name.push_str(start.client_hello().server_name().unwrap_or(""));
             let config = self.0.config().map_err(io::Error::other)?;
-            let stream = match with_reason(start.into_stream(config)).await {
+            let stream = match with_reason(with_tickets(start.into_stream(config))).await {
                 (_, Some(reason)) => return Err(Rejection::from(reason)),
                 (stream, None) => stream?,
             };
@@ -153,28 +153,19 @@ impl ServerTls {
         })
     }
 
-    /// Makes the checks that the verifier cannot make: it does not run for resumed sessions, and it cannot wait for DNS.
+    /// Compares the client's certificate with its address. The verifier cannot do so: it does not run for resumed sessions, and it
+    /// cannot wait for DNS.
     async fn check_client(
         &self,
         connection: &ServerConnection,
         address: Option<IpAddr>,
     ) -> Result<(), Reason> {
         let address = address.filter(|_| self.0.options.verifies_client_address);
-        let is_resumed = connection.handshake_kind() == Some(HandshakeKind::Resumed);
-        let leaf = (is_resumed || address.is_some()).then(|| leaf(connection));
-        let Some(leaf) = leaf.flatten() else {
+        let Some((address, leaf)) = address.and_then(|address| Some((address, leaf(connection)?)))
+        else {
             return Ok(());
         };
-        let checked = match (leaf.invalidity(since_epoch(SystemTime::now())), address) {
-            (Some(dates), _) => {
-                // Without new keys for the tickets, the client would resume this session again instead of showing its renewed
-                // certificate.
-                self.0.invalidate();
-                Err(ChainError::Expired(dates).text())
-            }
-            (None, Some(address)) => verify_address(&leaf, address.to_canonical()).await,
-            (None, None) => Ok(()),
-        };
+        let checked = verify_address(&leaf, address.to_canonical()).await;
         checked.map_err(|text| Reason {
             text,
             certificate: Some(leaf),
@@ -197,7 +188,8 @@ fn build_config(
     let key = Arc::clone(&identity.expect("a server has a certificate").key);
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     config.alpn_protocols.clone_from(&cache.alpn);
-    config.ticketer = Ticketer::new()?;
+    config.ticketer = Arc::new(ExpiringTickets::new()?);
+    config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 1;
     Ok(config)
 }

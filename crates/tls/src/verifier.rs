@@ -15,6 +15,7 @@ use crate::certificate::{Certificate, Usage};
 use crate::host_name::verify_host;
 use crate::options::TlsOptions;
 use crate::revocations::Revocations;
+use crate::tickets::end_tickets_at;
 
 /// Error for which `rustls` sends the alert `bad_certificate` (42).
 const BAD_CERTIFICATE: CertificateError = CertificateError::BadEncoding;
@@ -95,14 +96,14 @@ impl Verifier {
             if let Some(name) = server_name {
                 verify_host(leaf, name).map_err(|reason| (BAD_CERTIFICATE, failed(reason)))?;
             }
-            let verified = authorities.verify(&Chain {
+            let chain = Chain {
                 leaf,
                 intermediates,
                 usage: server_name.map_or(Usage::Client, |_| Usage::Server),
                 now: Duration::from_secs(now.as_secs()),
                 algorithms: self.algorithms.all,
-            });
-            verified.map_err(|reason| {
+            };
+            authorities.verify(&chain).map_err(|reason| {
                 let error = match (&reason, server_name) {
                     (ChainError::UnknownAuthority, None) => CertificateError::UnknownIssuer,
                     (ChainError::Expired(_), None) => CertificateError::Expired,
@@ -110,6 +111,7 @@ impl Verifier {
                 };
                 (error, failed(reason.text()))
             })?;
+            end_tickets_at(authorities.next_expiry(&chain));
         }
         if !self.is_allowed(leaf) {
             let text = "client certificate authentication failed";

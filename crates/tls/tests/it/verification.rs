@@ -2,7 +2,7 @@
 use quorate_tls::{ClientTls, ServerTls, TlsOptions, TlsVersion};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, GeneralSubtree,
-    IsCa, NameConstraints, date_time_ymd,
+    IsCa, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
 
 use crate::authority::{
@@ -67,7 +67,7 @@ type Change = fn(&mut CertificateParams);
 
 /// Returns changes of a chain: the position from the leaf on, the change, and the texts of server and client.
 #[rustfmt::skip]
-fn changes() -> [(usize, Change, &'static str, &'static str); 13] {
+fn changes() -> [(usize, Change, &'static str, &'static str); 19] {
     let expire: Change = |params| params.not_after = date_time_ymd(2020, 1, 1);
     let only_server: Change =
         |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -75,6 +75,11 @@ fn changes() -> [(usize, Change, &'static str, &'static str); 13] {
         let mut extension = CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]);
         extension.set_criticality(true);
         params.custom_extensions.push(extension);
+    };
+    let long_path: Change = |params| {
+        let constraints = vec![0x30, 9, 1, 1, 0xff, 2, 4, 0x7f, 0xff, 0xff, 0xff];
+        params.is_ca = IsCa::NoCa;
+        params.custom_extensions.push(CustomExtension::from_oid_content(&[2, 5, 29, 19], constraints));
     };
     let other_names: Change = |params| {
         params.name_constraints = Some(NameConstraints {
@@ -91,11 +96,17 @@ fn changes() -> [(usize, Change, &'static str, &'static str); 13] {
         (0, |p| p.not_before = date_time_ymd(4000, 1, 1), "is before 4000", "expired"),
         (0, only_server, "incompatible key usage", BAD),
         (1, only_server, "incompatible key usage", BAD),
+        (0, |p| p.not_before = date_time_ymd(1, 1, 1), "", ""),
+        (1, |p| p.not_before = date_time_ymd(1960, 1, 1), "", ""),
+        (2, long_path, "", ""),
+        (1, |p| p.key_usages = vec![KeyUsagePurpose::DigitalSignature], "not authorized to sign other", BAD),
+        (1, critical, "unhandled critical extension", BAD),
+        (2, critical, "unhandled critical extension", BAD),
         (0, critical, "unhandled critical extension", BAD),
         (1, |p| p.is_ca = IsCa::ExplicitNoCa, "not authorized to sign other", BAD),
         (2, |p| p.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), "too many", BAD),
-        (1, other_names, "not authorized to sign for this name", BAD),
-        (2, other_names, "not authorized to sign for this name", BAD),
+        (1, other_names, " name", BAD),
+        (2, other_names, " name", BAD),
     ]
 }
 

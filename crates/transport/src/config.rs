@@ -18,7 +18,7 @@ pub struct Config {
     /// URLs on which other members reach this one. They are sent with every request, for members that do not know this one yet.
     pub peer_urls: Vec<String>,
     /// Election timeout. Opening a stream takes at most this long, from the dial to the response headers, and attempts are at
-    /// most half of it apart. So a repaired connection is used again within one election timeout.
+    /// most half of it apart. So a repaired connection is used again within one election timeout. TLS adds two seconds.
     pub election_timeout: Duration,
     /// Maximum time without received bytes. It applies to the body of a request, to an idle connection, and to a stream whose
     /// peer sends link heartbeats often enough. This member sends at least three link heartbeats in this time.

@@ -221,7 +221,7 @@ impl Pool {
 /// Cancel safe.
 async fn dial(url: &PeerUrl, options: &DialOptions) -> Result<SendRequest<RequestBody>, Error> {
     let connecting = connect(url, options.local_address, options.tls.as_ref());
-    let socket = timeout(options.connect_timeout, connecting)
+    let socket = timeout(url.connect_timeout(options.connect_timeout), connecting)
         .await
         .unwrap_or(Err(Error::TimedOut("no connection")))?;
     let (sender, connection) = http1::Builder::new()

@@ -117,7 +117,7 @@ async fn open_stream(
 ) -> Result<OpenedStream, Error> {
     let url = peer.picker.pick();
     let request = request_stream(shared, peer, kind, &url);
-    let opened = timeout(shared.config.election_timeout, request)
+    let opened = timeout(url.connect_timeout(shared.config.election_timeout), request)
         .await
         .unwrap_or(Err(Error::TimedOut("no stream")));
     if opened.is_err() {

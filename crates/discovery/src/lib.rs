@@ -20,5 +20,5 @@ mod srv;
 pub use error::Error;
 pub use quorate_client::Security;
 pub use quorate_dns::Resolver;
-pub use service::{ServiceOptions, fetch_cluster, join_cluster};
+pub use service::{ServiceOptions, join_cluster};
 pub use srv::{SrvCluster, SrvOptions, client_endpoints, srv_cluster};

@@ -125,30 +125,6 @@ pub fn join_cluster(
     })
 }
 
-/// Waits until a cluster is complete, without registering. Returns it in the format of `--initial-cluster`.
-///
-/// Source: etcd v3.7.1 server/etcdserver/api/v3discovery/discovery.go `GetCluster`.
-///
-/// # Errors
-///
-/// If the client cannot be created, the size is missing or invalid, or a member has an invalid URL.
-///
-/// # Panics
-///
-/// If it is called from an asynchronous task.
-pub fn fetch_cluster(options: &ServiceOptions) -> Result<String, Error> {
-    block_on(async {
-        let fetched = Discovery::new(options).await?.wait_for_cluster(None).await;
-        match &fetched {
-            Ok(cluster) => log!(info, options, cluster, "discovery got cluster successfully"),
-            Err(error) => {
-                log!(error, options, cluster = "", %error, "discovery failed to get cluster")
-            }
-        }
-        fetched
-    })
-}
-
 struct Discovery<'a> {
     options: &'a ServiceOptions,
     client: Client,
@@ -192,7 +168,7 @@ impl<'a> Discovery<'a> {
             return Err(Error::FullCluster);
         }
         self.register(&key, member).await;
-        self.wait_for_cluster(Some(&key)).await
+        self.wait_for_cluster(&key).await
     }
 
     async fn register(&mut self, key: &str, member: &str) {
@@ -223,7 +199,7 @@ impl<'a> Discovery<'a> {
     /// Returns the cluster once it is complete. `own_key` must be in it.
     ///
     /// Differs from etcd: if the watch ends, the members are read again, so that a compaction does not stop the discovery.
-    async fn wait_for_cluster(&mut self, own_key: Option<&str>) -> Result<String, Error> {
+    async fn wait_for_cluster(&mut self, own_key: &str) -> Result<String, Error> {
         loop {
             let (mut registry, revision) = self.read().await?;
             if !registry.is_complete()
@@ -238,7 +214,7 @@ impl<'a> Discovery<'a> {
                 self.back_off("watch cluster members").await;
                 continue;
             }
-            if own_key.is_some_and(|key| registry.is_full_without(key)) {
+            if registry.is_full_without(own_key) {
                 return Err(Error::FullCluster);
             }
             return registry.initial_cluster();

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_discovery::{Error, ServiceOptions, fetch_cluster, join_cluster};
+use quorate_discovery::{Error, ServiceOptions, join_cluster};
 use tokio::task::spawn_blocking;
 
 use crate::mock_service::{State, start};
@@ -50,14 +50,8 @@ async fn oldest_members_form_the_cluster() {
     let expected = Ok("c=http://c:1,b=http://b:1,d=http://d:1".to_owned());
     assert_eq!(join(options.clone()).await, expected);
     assert!(state.lock().unwrap().keys.contains(&member("b")));
-    // A member that starts again before it has data gets the same result, and so does an observer.
-    assert_eq!(join(options.clone()).await, expected);
-    assert_eq!(
-        spawn_blocking(move || fetch_cluster(&options))
-            .await
-            .unwrap(),
-        expected
-    );
+    // A member that starts again before it has data gets the same result.
+    assert_eq!(join(options).await, expected);
 }
 
 #[tokio::test]

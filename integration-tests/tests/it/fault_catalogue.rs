@@ -9,7 +9,7 @@ use quorate_integration_tests::cluster::Scenario;
 const TABLE: &str = include_str!("../../faults.md");
 
 /// Rows that no test in this repository can cover. The table names the reasons.
-const LEFT_OUT: [&str; 2] = ["A4", "O4"];
+const LEFT_OUT: [&str; 1] = ["O4"];
 
 /// Returns the rows that must exist: those of the second section, and those of the groups in the third.
 fn expected_rows() -> BTreeSet<String> {

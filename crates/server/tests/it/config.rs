@@ -65,15 +65,11 @@ fn rejected_configuration_exits_with_status_1_and_creates_no_data_dir() {
             &[][..],
             "--heartbeat-interval must be >0 (set to 0ms)",
         ),
+        (&["--tls-min-version=TLS1.1"], &[], "unexpected TLS version"),
         (
-            &["--cert-file=a", "--key-file=b"],
+            &["--discovery-token=a"],
             &[],
-            "--cert-file is set to \"a\", which is not built yet",
-        ),
-        (
-            &["--discovery-srv=example.org"],
-            &[],
-            "--discovery-srv is set to \"example.org\"",
+            "both --discovery-token and --discovery-endpoints must be set",
         ),
         (
             &[
@@ -81,7 +77,7 @@ fn rejected_configuration_exits_with_status_1_and_creates_no_data_dir() {
                 "--advertise-client-urls=https://127.0.0.1:0",
             ],
             &[],
-            "--listen-client-urls",
+            "must be provided for client url",
         ),
         (
             &["--initial-cluster-state=existing"],

@@ -1,4 +1,4 @@
-//! Plain HTTP requests to an endpoint, for its metrics.
+//! Plain HTTP requests to an endpoint, for its metrics or its v2 tree.
 
 use std::io;
 
@@ -20,6 +20,27 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 /// # Cancel safety
 /// Dropping it closes the connection.
 pub async fn http_get(settings: &Settings, endpoint: &str, path: &str) -> io::Result<String> {
+    let response = http_get_response(settings, endpoint, path, None, RESPONSE_BYTES_MAX).await?;
+    match response.status {
+        200 => Ok(String::from_utf8_lossy(&response.body).into_owned()),
+        status => Err(io::Error::other(format!("unexpected status {status}"))),
+    }
+}
+
+/// Returns the response to `GET path` as [`http_get`] does, with any status. `authorization` is the value of that header.
+///
+/// # Errors
+/// If the endpoint cannot be reached, or its response is malformed or has `bytes_max` bytes or more.
+///
+/// # Cancel safety
+/// Dropping it closes the connection.
+pub async fn http_get_response(
+    settings: &Settings,
+    endpoint: &str,
+    path: &str,
+    authorization: Option<&str>,
+    bytes_max: u64,
+) -> io::Result<HttpResponse> {
     let endpoint = Endpoint::parse(endpoint);
     let tls = endpoint
         .tls(settings.tls.as_ref())
@@ -31,31 +52,52 @@ pub async fn http_get(settings: &Settings, endpoint: &str, path: &str) -> io::Re
     let mut socket = socket::open(&endpoint, tls.as_ref(), settings.dial_timeout)
         .await
         .map_err(io::Error::other)?;
+    let authorization =
+        authorization.map_or_else(String::new, |value| format!("Authorization: {value}\r\n"));
     // In version 1.0 the body has no chunks, and ends with the connection.
     let request = format!(
-        "GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n",
+        "GET {path} HTTP/1.0\r\nHost: {}\r\n{authorization}\r\n",
         endpoint.authority()
     );
     socket.write_all(request.as_bytes()).await?;
     socket.flush().await?;
     let mut response = Vec::new();
-    let mut socket = socket.take(RESPONSE_BYTES_MAX);
+    let mut socket = socket.take(bytes_max);
     match socket.read_to_end(&mut response).await {
         // Some servers close the connection without the last message of TLS.
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
         _ if socket.limit() == 0 => return Err(io::Error::other("the response is too large")),
         _ => {}
     }
-    let response = String::from_utf8_lossy(&response);
-    match (
-        response
-            .split(' ')
-            .nth(1)
-            .and_then(|status| status.parse::<u16>().ok()),
-        response.split_once("\r\n\r\n"),
-    ) {
-        (Some(200), Some((_, body))) => Ok(body.to_owned()),
-        (Some(status), Some(_)) => Err(io::Error::other(format!("unexpected status {status}"))),
-        _ => Err(io::Error::other("malformed HTTP response")),
+    HttpResponse::parse(response).ok_or_else(|| io::Error::other("malformed HTTP response"))
+}
+
+/// Response to a plain HTTP request.
+#[derive(Debug, Clone)]
+pub struct HttpResponse {
+    /// Status code.
+    pub status: u16,
+    /// The body.
+    pub body: Vec<u8>,
+    head: String,
+}
+
+impl HttpResponse {
+    /// Returns the value of a header field.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        let mut fields = self.head.lines().filter_map(|line| line.split_once(':'));
+        let (_, value) = fields.find(|(own, _)| own.eq_ignore_ascii_case(name))?;
+        Some(value.trim())
+    }
+
+    fn parse(mut bytes: Vec<u8>) -> Option<Self> {
+        let head_bytes = bytes.windows(4).position(|end| end == b"\r\n\r\n")? + 4;
+        let head = String::from_utf8_lossy(&bytes[..head_bytes]).into_owned();
+        bytes.drain(..head_bytes);
+        Some(Self {
+            status: head.split(' ').nth(1)?.parse().ok()?,
+            body: bytes,
+            head,
+        })
     }
 }

@@ -34,5 +34,5 @@ mod socket;
 pub use call_error::{CallError, is_known, rpc_text};
 pub use channel::ConnectError;
 pub use client::{Client, Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached, with_deadline};
-pub use http_get::http_get;
+pub use http_get::{HttpResponse, http_get, http_get_response};
 pub use settings::{Credentials, Security, Settings, Tls, Warning};

@@ -63,6 +63,8 @@ pub(crate) enum Action {
     UserList,
     UserPasswd,
     UserRevokeRole,
+    V2Export,
+    V2Import,
     Version,
     Watch,
 }

@@ -8,3 +8,4 @@ pub(crate) mod flags;
 pub(crate) mod help;
 pub(crate) mod programs;
 mod utility;
+mod v2;

@@ -8,6 +8,7 @@ use super::commands::{
 };
 use super::flags::{Flag, Kind};
 use super::utility::{COMPLETION, HELP, VERSION};
+use super::v2::V2;
 
 /// Returns the root of the commands of the program with this name.
 pub(crate) fn root(program: &str) -> &'static Command {
@@ -22,14 +23,14 @@ pub(crate) fn is_etcdutl(chosen: &Chosen) -> bool {
     chosen.path[0].usage == ETCDUTL.usage
 }
 
-/// The commands of both programs of etcd, and `top`.
+/// The commands of both programs of etcd, `top` and `v2`.
 pub(super) static QUORATECTL: Command = Command {
     usage: "quoratectl",
     children: &ALL,
     ..ROOT
 };
 
-const ADDED: [Command; 3] = [HASH_KV, MIGRATE, TOP];
+const ADDED: [Command; 4] = [HASH_KV, MIGRATE, TOP, V2];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {
     let mut all = [EMPTY_COMMAND; _];

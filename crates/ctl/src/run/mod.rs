@@ -19,6 +19,7 @@ mod snapshot;
 mod top;
 mod txn;
 mod user;
+mod v2;
 mod watch;
 
 use crate::cli::command::{Action, Chosen, choose};
@@ -223,6 +224,8 @@ async fn run(action: Action, session: Session) -> Outcome {
         Action::UserPasswd => user::passwd(s).await,
         Action::UserGrantRole => user::grant_role(s).await,
         Action::UserRevokeRole => user::revoke_role(s).await,
+        Action::V2Export => v2::export(s).await,
+        Action::V2Import => v2::import(s).await,
         Action::RoleAdd => role::add(s).await,
         Action::RoleDelete => role::delete(s).await,
         Action::RoleGet => role::get(s).await,

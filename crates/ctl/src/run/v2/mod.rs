@@ -1,0 +1,121 @@
+//! Commands `v2 import` and `v2 export`, which etcdctl does not have.
+
+mod old_cluster;
+mod old_log;
+mod old_store;
+
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use quorate_client::RetryPolicy;
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+use quorate_v2::{Dump, Import, Layout};
+
+use super::Session;
+use super::session::Connected;
+use crate::failure::{Failure, Outcome};
+use crate::terminal::print;
+
+/// Number of keys that an export reads at once.
+const PAGE_KEYS: i64 = 500;
+
+pub(super) async fn import(session: Session) -> Outcome {
+    let [source] = &session.args[..] else {
+        return Err(Failure::bad_args(
+            "v2 import needs one argument: a URL, a data directory or a file",
+        ));
+    };
+    let path = Path::new(OsStr::from_bytes(source));
+    let dump = if source.starts_with(b"http://") || source.starts_with(b"https://") {
+        old_cluster::read(&String::from_utf8_lossy(source), &session.flags).await
+    } else if path.is_dir() {
+        old_store::read(path)
+    } else {
+        let json =
+            fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()));
+        json.and_then(|json| Dump::from_json(&json).map_err(|error| error.to_string()))
+    };
+    let dump = dump.map_err(Failure::error)?;
+    let layout = Layout::new(&session.flags.string("prefix"));
+    let import = Import::new(&layout, &dump, now_ns().unsigned_abs()).map_err(to_failure)?;
+    let s = session.connect().await?;
+    if !commit(&s, import.begin).await? && !commit(&s, import.restart).await? {
+        return Err(Failure::error(
+            "the cluster already has v2 keys, users or roles; an import needs an empty tree",
+        ));
+    }
+    for step in import.steps {
+        let failure = match commit(&s, step).await {
+            Ok(true) => continue,
+            Ok(false) => return Err(Failure::error("another import has begun")),
+            Err(failure) => failure.message.unwrap_or_default(),
+        };
+        return Err(Failure::error(format!(
+            "{failure}; the v2 API serves no keys until the import is repeated"
+        )));
+    }
+    let (nodes, users, roles) = (dump.nodes.len(), dump.users.len(), dump.roles.len());
+    print(
+        format!(
+            "Imported {nodes} nodes, {users} users and {roles} roles at index {}\n",
+            dump.index
+        )
+        .as_bytes(),
+    );
+    Ok(())
+}
+
+async fn commit(s: &Connected, txn: TxnRequest) -> Outcome<bool> {
+    let response: TxnResponse = s
+        .call("KV/Txn", txn, s.deadline(), RetryPolicy::NonRepeatable)
+        .await?;
+    Ok(response.succeeded)
+}
+
+pub(super) async fn export(session: Session) -> Outcome {
+    if !session.args.is_empty() {
+        return Err(Failure::bad_args("v2 export accepts no arguments"));
+    }
+    let layout = Layout::new(&session.flags.string("prefix"));
+    let s = session.connect().await?;
+    let (mut records, mut revision) = (Vec::new(), 0);
+    for (mut key, range_end) in layout.ranges() {
+        loop {
+            let request = RangeRequest {
+                key,
+                range_end: range_end.clone(),
+                limit: PAGE_KEYS,
+                revision,
+                ..RangeRequest::default()
+            };
+            let page: RangeResponse = s
+                .call("KV/Range", request, s.deadline(), RetryPolicy::Repeatable)
+                .await?;
+            if revision == 0 {
+                revision = page.header.map_or(0, |header| header.revision);
+            }
+            records.extend(page.kvs);
+            match records.last() {
+                Some(last) if page.more => key = [&last.key[..], b"\0"].concat().into(),
+                _ => break,
+            }
+        }
+    }
+    let dump = Dump::from_records(&layout, revision, &records).map_err(to_failure)?;
+    print(&dump.to_json(now_ns()));
+    Ok(())
+}
+
+fn to_failure(error: quorate_v2::Error) -> Failure {
+    Failure::error(error.to_string())
+}
+
+fn now_ns() -> i64 {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)
+}

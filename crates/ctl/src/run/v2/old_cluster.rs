@@ -1,0 +1,125 @@
+//! The v2 tree of a running cluster, read over HTTP.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorate_client::{HttpResponse, Security, Settings, http_get_response};
+use quorate_go_std::path::escape_path;
+use quorate_v2::Dump;
+
+use crate::cli::flags::Flags;
+use crate::run::session::file_flag;
+use crate::terminal::{ask_secret, print_error};
+
+/// Maximum size of a response, in bytes.
+const RESPONSE_BYTES_MAX: u64 = 4 << 30;
+
+/// Time limit of a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Maximum number of attempts to read the root and the hidden nodes at the same index.
+const ATTEMPTS_MAX: usize = 5;
+
+struct Source<'a> {
+    url: &'a str,
+    settings: Settings,
+    authorization: Option<String>,
+}
+
+/// Reads all nodes that are listed, and the hidden ones that the flags name.
+pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
+    let source = Source::new(url, flags)?;
+    let mut paths = flags.list("hidden");
+    paths.push(String::new());
+    for _ in 0..ATTEMPTS_MAX {
+        let Some(dump) = source.read_at_one_index(&paths).await? else {
+            continue;
+        };
+        if paths.len() == 1 {
+            print_error(
+                "Warning: nodes whose names begin with _ cannot be listed; name them with --hidden, or import the data directory",
+            );
+        }
+        if source
+            .get("/v2/auth/enable")
+            .await
+            .is_ok_and(|response| response.body.trim_ascii() == br#"{"enabled":true}"#)
+        {
+            print_error(
+                "Warning: authentication is on in the old cluster, and stays off here; only a data directory has users and roles",
+            );
+        }
+        return Ok(dump);
+    }
+    Err("the old cluster changes while it is read; stop its writers".to_owned())
+}
+
+impl<'a> Source<'a> {
+    fn new(url: &'a str, flags: &Flags) -> Result<Self, String> {
+        if url.contains('@') {
+            return Err("the URL must not have a user; use --from-user".to_owned());
+        }
+        let mut security = Security::default();
+        security.cacert = file_flag(flags, "from-cacert");
+        security.cert = file_flag(flags, "from-cert");
+        security.key = file_flag(flags, "from-key");
+        let mut settings = Settings::default();
+        settings.tls = security.load().map_err(|error| error.to_string())?;
+        let mut user = flags.string("from-user");
+        if !user.is_empty() && !user.contains(':') {
+            let password = ask_secret("Password of the v2 user: ");
+            user = format!(
+                "{user}:{}",
+                password.map_err(|failure| failure.message.unwrap_or_default())?
+            );
+        }
+        Ok(Self {
+            url: url.trim_end_matches('/'),
+            settings,
+            authorization: (!user.is_empty()).then(|| format!("Basic {}", STANDARD.encode(user))),
+        })
+    }
+
+    /// Returns the subtrees, or `None` if the tree has changed between two of them.
+    async fn read_at_one_index(&self, paths: &[String]) -> Result<Option<Dump>, String> {
+        let (mut dump, mut first_index) = (Dump::default(), None);
+        for path in paths {
+            let path = escape_path(path.trim_start_matches('/'));
+            let response = self
+                .get(&format!("/v2/keys/{path}?recursive=true&quorum=true"))
+                .await?;
+            let index = response
+                .header("X-Etcd-Index")
+                .and_then(|index| index.parse().ok());
+            dump.index = index.ok_or_else(|| format!("{} does not serve the v2 API", self.url))?;
+            if *first_index.get_or_insert(dump.index) != dump.index {
+                return Ok(None);
+            }
+            dump.add_response(&response.body)
+                .map_err(|error| error.to_string())?;
+        }
+        Ok(Some(dump))
+    }
+
+    async fn get(&self, path: &str) -> Result<HttpResponse, String> {
+        let request = http_get_response(
+            &self.settings,
+            self.url,
+            path,
+            self.authorization.as_deref(),
+            RESPONSE_BYTES_MAX,
+        );
+        let reason = match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
+            Ok(Ok(response)) if response.status == 200 => return Ok(response),
+            Ok(Ok(response)) => format!(
+                "status {}: {}",
+                response.status,
+                String::from_utf8_lossy(response.body.trim_ascii())
+            ),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no response in time".to_owned(),
+        };
+        Err(format!("cannot get {}{path}: {reason}", self.url))
+    }
+}

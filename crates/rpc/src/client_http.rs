@@ -11,6 +11,7 @@ use crate::connection_info::ConnectionInfo;
 use crate::gateway::{self, ClientConnection, Gateway, HttpBody, RequestBody};
 use crate::http1;
 use crate::redirect::{redirect, redirect_to};
+use crate::service::V2Api;
 use crate::service_api::{HttpRequest, HttpResponse, Service};
 use crate::thread_state::ThreadState;
 
@@ -77,6 +78,7 @@ fn allows(list: &[String], value: &str) -> bool {
 pub(crate) struct ClientHttp<S> {
     service: Rc<S>,
     gateway: Gateway<S>,
+    thread: Rc<ThreadState>,
     options: Arc<HttpOptions>,
 }
 
@@ -88,7 +90,8 @@ impl<S: Service> ClientHttp<S> {
         stop: watch::Receiver<bool>,
     ) -> Self {
         Self {
-            gateway: Gateway::new(service.clone(), thread, stop),
+            gateway: Gateway::new(service.clone(), thread.clone(), stop),
+            thread,
             service,
             options,
         }
@@ -114,6 +117,15 @@ impl<S: Service> ClientHttp<S> {
                 "rejecting HTTP request to prevent DNS rebinding attacks"
             );
             return http1::respond(unknown_host(host), false);
+        }
+        if let Some(v2) = self.service.v2_api()
+            && V2Api::serves(head.uri.path())
+            && head.method != hyper::Method::OPTIONS
+        {
+            // The box keeps the tasks of all other connections small.
+            let mut response = Box::pin(v2.respond(&head, body, client, &self.thread)).await;
+            self.allow_origin(&head.headers, response.headers_mut());
+            return response;
         }
         let mut request = http1::to_http_request(&head);
         if let Some(path) = request.path.strip_prefix(BETA_PREFIX) {

@@ -138,7 +138,9 @@ pub use options::{GRPC_OVERHEAD_BYTES, Options, STREAMS_MAX};
 pub use profiled_service::ProfiledService;
 pub use raft_client::Mailboxes;
 pub use renamed::*;
-pub use service::{DefragmentEvent, DefragmentLog, ServiceOptions, Services};
+pub use service::{
+    DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Api, V2Options,
+};
 pub use service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };

@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::redirect::redirect_to;
+use crate::service::V2Api;
 use crate::service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
@@ -115,6 +116,10 @@ impl<S: Service> Service for ProfiledService<S> {
             Some(_) => error(404, "Unknown profile"),
         };
         Box::pin(std::future::ready(response))
+    }
+
+    fn v2_api(&self) -> Option<&V2Api> {
+        self.inner.v2_api()
     }
 
     fn stop(&self) {

@@ -15,6 +15,7 @@ use crate::message::Message;
 use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::send_buffer::ByteBudget;
+use crate::service::V2Api;
 use crate::status::Status;
 use crate::traced_service::StreamSpans;
 
@@ -101,6 +102,11 @@ pub trait Service: 'static {
 
     /// Answers an HTTP/1.1 request.
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse>;
+
+    /// Returns the v2 API, if it is served. A service that wraps another one must return that one's.
+    fn v2_api(&self) -> Option<&V2Api> {
+        None
+    }
 
     /// Called once when the API server shuts down, before calls in progress are ended.
     fn stop(&self);

@@ -18,6 +18,7 @@ pub(crate) use self::stream_spans::StreamSpans;
 use crate::message::Message;
 use crate::metadata::Metadata;
 use crate::method::Method;
+use crate::service::V2Api;
 use crate::service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
@@ -108,6 +109,10 @@ impl<S: Service> Service for TracedService<S> {
 
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
         self.inner.http(request)
+    }
+
+    fn v2_api(&self) -> Option<&V2Api> {
+        self.inner.v2_api()
     }
 
     fn stop(&self) {

@@ -81,6 +81,8 @@ pub(crate) enum HttpBody {
     Full(Full<Bytes>),
     /// JSON that is written while the client reads it.
     Call(Box<CallBody>),
+    /// Events or a large response of the v2 API.
+    Other(Pin<Box<dyn Body<Data = Bytes, Error = BodyError>>>),
 }
 
 impl HttpBody {
@@ -102,6 +104,7 @@ impl Body for HttpBody {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 Poll::Ready(frame.map(|frame| frame.map_err(|never| match never {})))
             }
+            Self::Other(body) => body.as_mut().poll_frame(cx),
             Self::Call(body) => {
                 let text = ready!(body.poll_text(cx));
                 Poll::Ready(text.map(|text| text.map(|text| Frame::data(text.into()))))
@@ -112,6 +115,7 @@ impl Body for HttpBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Full(body) => body.is_end_stream(),
+            Self::Other(body) => body.is_end_stream(),
             Self::Call(_) => false,
         }
     }
@@ -119,6 +123,7 @@ impl Body for HttpBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Full(body) => body.size_hint(),
+            Self::Other(body) => body.size_hint(),
             Self::Call(_) => SizeHint::default(),
         }
     }

@@ -171,7 +171,7 @@ impl ClientConnection {
     /// Becomes ready when the client has closed its side of the connection.
     ///
     /// Source: Go 1.26 net/http/server.go `backgroundRead`, which then cancels the request.
-    pub(super) fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.io.as_ref().map_or(Poll::Pending, |io| io.poll_end(cx))
     }
 }

@@ -27,7 +27,7 @@ mod response;
 mod routes;
 mod websocket;
 
-pub(crate) use body::{HttpBody, RequestBody};
+pub(crate) use body::{BodyError, HttpBody, RequestBody};
 pub(crate) use client::{ClientConnection, SharedIo};
 pub(crate) use handler::Gateway;
 pub(crate) use handshake::{WebSocketCall, accept_websocket, is_websocket};

@@ -23,7 +23,7 @@ use crate::status::{Code, Status};
 const NAME_BYTES_MAX: usize = 32_768;
 
 /// Returns random bytes that are safe for secrets.
-fn random_bytes<const N: usize>() -> Result<[u8; N], Status> {
+pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N], Status> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| {
         Status::new(Code::Unknown, format!("cannot draw random bytes: {error}"))

@@ -149,7 +149,10 @@ async fn change_members(
 /// Rejects peer URLs at which another member responds, however they are written.
 ///
 /// Differs from etcd: etcd would treat that member as two.
-async fn reject_urls_in_use(context: &Context, change: &MemberChange) -> Result<(), Status> {
+pub(super) async fn reject_urls_in_use(
+    context: &Context,
+    change: &MemberChange,
+) -> Result<(), Status> {
     let (own, urls) = match change {
         MemberChange::Add { peer_urls, .. } => (None, peer_urls),
         MemberChange::Update { id, peer_urls } => (Some(*id), peer_urls),

@@ -92,6 +92,9 @@ pub(crate) struct Context {
     pub(crate) registry: Arc<Registry>,
     pub(crate) raft_client: Rc<RaftClient>,
     pub(crate) watch_driver: WatchDriver,
+    /// True if the v2 API has watchers, for which new revisions notify `published`.
+    pub(super) has_v2_watchers: Cell<bool>,
+    pub(super) published: tokio::sync::Notify,
     /// Stores, with the generation at which they were read.
     cached_stores: RefCell<(u64, StoreHandles)>,
     clock: Clock,
@@ -158,6 +161,8 @@ impl Context {
             options,
             registry,
             watch_driver: watch,
+            has_v2_watchers: Cell::new(false),
+            published: tokio::sync::Notify::new(),
             cached_stores: RefCell::new((generation, current)),
             clock,
             leader_watchdog: LeaderWatchdog::default(),
@@ -464,9 +469,13 @@ pub(crate) async fn run_driver(context: Rc<Context>) {
     poll_fn(|cx| {
         *context.watch_driver.driver_waker.borrow_mut() = Some(cx.waker().clone());
         let watch = &context.watch_driver;
-        let watches = watch.hub.borrow().stats().streams > 0;
+        let has_v2_watchers = context.has_v2_watchers.get();
+        let watches = has_v2_watchers || watch.hub.borrow().stats().streams > 0;
         if context.raft_client.exchange_batches(cx, watches) {
             watch.is_due.set(true);
+            if has_v2_watchers {
+                context.published.notify_one();
+            }
         }
         if watch.is_due.get() && watch.poll_throttle(cx).is_ready() {
             let more = watch.advance();

@@ -17,12 +17,14 @@ mod range_stream;
 mod read_metrics;
 mod reflection;
 mod snapshot;
+mod v2;
 mod watch;
 mod watch_driver;
 mod watchdog;
 
 pub use context::ServiceOptions;
 pub use defragment::{DefragmentEvent, DefragmentLog};
+pub use v2::{FollowerStats, V2Api, V2Options};
 
 use std::rc::Rc;
 
@@ -47,6 +49,7 @@ use crate::status::Status;
 pub struct Services {
     context: Rc<Context>,
     has_client_cert_auth: bool,
+    v2: Option<V2Api>,
 }
 
 impl std::fmt::Debug for Services {
@@ -72,6 +75,7 @@ impl Services {
         Self {
             context,
             has_client_cert_auth: false,
+            v2: None,
         }
     }
 
@@ -83,6 +87,18 @@ impl Services {
     #[must_use]
     pub fn with_client_cert_auth(mut self, is_enabled: bool) -> Self {
         self.has_client_cert_auth = is_enabled;
+        if let Some(v2) = &self.v2 {
+            v2.set_client_cert_auth(is_enabled);
+        }
+        self
+    }
+
+    /// Serves the v2 API too. Must be called where [`Services::new`] is, since it spawns tasks.
+    #[must_use]
+    pub fn with_v2(mut self, options: &V2Options) -> Self {
+        let v2 = V2Api::start(&self.context, options);
+        v2.set_client_cert_auth(self.has_client_cert_auth);
+        self.v2 = Some(v2);
         self
     }
 
@@ -210,6 +226,10 @@ impl Service for Services {
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
         let context = self.context.clone();
         Box::pin(async move { http_endpoints::handle_request(&context, &request).await })
+    }
+
+    fn v2_api(&self) -> Option<&V2Api> {
+        self.v2.as_ref()
     }
 
     fn stop(&self) {

@@ -1,0 +1,177 @@
+//! Permissions of v2 requests: those of the v2 API itself in the v3 store, and those of its own users.
+//!
+//! While v3 authentication is on, the v2 API acts as the v3 user [`V3_USER`], and serves nothing but statistics without it.
+//! Differs from etcd, whose v2 API ignores v3 authentication, even for changes of members.
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::AUTHORIZATION;
+use quorate_auth::{Access, Identity, KeyRange, password};
+use quorate_v2::{Error, ErrorCode, User};
+use sha1::{Digest as _, Sha1};
+
+use super::{Api, Exchange, cluster_error};
+use crate::blocking::hash_password_on_pool;
+
+/// Name of the v3 user whose permissions the v2 API has.
+const V3_USER: &str = "v2-api";
+
+/// Maximum number of users whose verified passwords one thread remembers.
+const VERIFIED_USERS_MAX: usize = 1_024;
+
+/// Interval at which the settings of both kinds of authentication are checked.
+const SETTINGS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Permission that a request needs while v2 authentication is on.
+#[derive(Clone, Copy)]
+pub(super) enum Need<'a> {
+    Nothing,
+    /// The role `root`.
+    Root,
+    /// Access to a path as the client has sent it.
+    Key {
+        path: &'a [u8],
+        is_write: bool,
+        is_recursive: bool,
+    },
+}
+
+/// For each user a digest of the stored hash and the password that matched it. Each request has the password, and bcrypt would
+/// allow only a few requests per second.
+#[derive(Default)]
+pub(super) struct VerifiedPasswords(BTreeMap<String, [u8; 20]>);
+
+/// Returns the error for a request that the v3 user of the v2 API may not make.
+pub(super) fn denied_by_v3() -> Error {
+    let cause = format!("v3 authentication is on, and the v3 user {V3_USER} lacks the permission");
+    Error::key(ErrorCode::Unauthorized, cause)
+}
+
+fn denied() -> Error {
+    Error::key(ErrorCode::Unauthorized, "Insufficient credentials")
+}
+
+/// Converts an error to the form of the endpoints other than `/v2/keys`.
+pub(super) fn to_message(error: Error) -> Error {
+    match &error {
+        Error::Key { cause, .. } => Error::message(error.status(), String::from_utf8_lossy(cause)),
+        Error::Message { .. } => error,
+        _ => Error::message(500, error.to_string()),
+    }
+}
+
+impl Api {
+    /// Returns the identity of the v2 API in the v3 store.
+    pub(super) fn v3_identity(&self) -> Identity {
+        self.context.auth().identity_of_common_name(V3_USER)
+    }
+
+    /// Checks that the v2 API may read its keys. Writes are checked when they are applied.
+    pub(super) fn check_v3_permission(&self) -> Result<(), Error> {
+        let auth = self.context.auth();
+        if !auth.is_enabled() {
+            return Ok(());
+        }
+        let ranges = self.shared.layout.ranges();
+        let accesses = ranges
+            .each_ref()
+            .map(|(key, range_end)| Access::Read(KeyRange { key, range_end }));
+        let checked = auth.authorize_accesses(&self.v3_identity(), &accesses, |_| Vec::new());
+        checked.map_err(|_| denied_by_v3())
+    }
+
+    /// Checks both kinds of permissions.
+    ///
+    /// Source: etcd v3.4.16 etcdserver/api/v2http/client_auth.go `hasRootAccess`, `hasKeyPrefixAccess`.
+    pub(super) async fn authorize(
+        &self,
+        exchange: &Exchange<'_>,
+        need: Need<'_>,
+    ) -> Result<(), Error> {
+        self.check_v3_permission()?;
+        if matches!(need, Need::Nothing) || !self.read(|tree| tree.is_auth_enabled())? {
+            return Ok(());
+        }
+        let user = Box::pin(self.identify(exchange)).await?;
+        let is_allowed = match need {
+            Need::Key {
+                path,
+                is_write,
+                is_recursive,
+            } => self.read(|tree| tree.allows(user.as_ref(), path, is_write, is_recursive))?,
+            Need::Root | Need::Nothing => user.is_some_and(|user| user.is_root()),
+        };
+        is_allowed.then_some(()).ok_or_else(denied)
+    }
+
+    /// Returns the user of a request, or `None` for a guest.
+    async fn identify(&self, exchange: &Exchange<'_>) -> Result<Option<User>, Error> {
+        let header = exchange.head.headers.get(AUTHORIZATION);
+        let Some(header) = header.filter(|header| !header.is_empty()) else {
+            let name = exchange.client.info().common_name.as_deref();
+            let name = name.filter(|_| self.has_client_cert_auth.get());
+            return name.map_or(Ok(None), |name| self.read(|tree| tree.user(name)));
+        };
+        let (name, password) = basic_credentials(header.as_bytes()).ok_or_else(denied)?;
+        let user = self.read(|tree| tree.user(&name))?.ok_or_else(denied)?;
+        // The hash has a salt that no client knows.
+        let digest = Sha1::new()
+            .chain_update(&user.password)
+            .chain_update(&password);
+        let digest: [u8; 20] = digest.finalize().into();
+        if self.passwords.borrow().0.get(&name) == Some(&digest) {
+            return Ok(Some(user));
+        }
+        let hash = user.password.clone();
+        let is_right = hash_password_on_pool(move || password::verify(&password, hash.as_bytes()));
+        if !is_right.await.map_err(cluster_error)? {
+            tracing::warn!("user-name" = name, "incorrect password of a v2 user");
+            return Err(denied());
+        }
+        let verified = &mut self.passwords.borrow_mut().0;
+        if verified.len() >= VERIFIED_USERS_MAX {
+            verified.pop_first();
+        }
+        verified.insert(name, digest);
+        Ok(Some(user))
+    }
+}
+
+/// Returns the name and the password in the header `Authorization`.
+fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
+    let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
+    let decoded = STANDARD
+        .decode(encoded)
+        .ok()
+        .filter(|_| scheme.eq_ignore_ascii_case(b"Basic "))?;
+    let (name, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
+/// Logs a warning whenever the two kinds of authentication begin to contradict each other.
+pub(super) async fn warn_of_weak_settings(api: Rc<Api>) {
+    let mut last = None;
+    while api.context.is_serving() {
+        let has_v2_auth = api.read(|tree| tree.is_auth_enabled()).unwrap_or(false);
+        let warning = match (has_v2_auth, api.context.auth().is_enabled()) {
+            (true, false) => Some(
+                "v2 authentication is on, but v3 authentication is off; every v3 client can read and change all v2 keys, users and password hashes",
+            ),
+            (_, true) if api.check_v3_permission().is_err() => Some(
+                "v3 authentication is on, and the v3 user v2-api may not read the v2 keys; the v2 API rejects all requests",
+            ),
+            (false, true) => Some(
+                "v3 authentication is on, but v2 authentication is off; every v2 client can use all v2 keys",
+            ),
+            _ => None,
+        };
+        if let Some(warning) = warning.filter(|_| warning != last) {
+            tracing::warn!("{warning}");
+        }
+        last = warning;
+        tokio::time::sleep(SETTINGS_CHECK_INTERVAL).await;
+    }
+}

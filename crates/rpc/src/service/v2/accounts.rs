@@ -1,0 +1,83 @@
+//! The endpoints below `/v2/auth`.
+use quorate_auth::password;
+use quorate_v2::{AuthCall, AuthRequest, AuthTarget, Error};
+
+use super::access::{Need, to_message};
+use super::response::{self, Reply, with_cluster_id};
+use super::{Api, Exchange, cluster_error};
+use crate::blocking::hash_password_on_pool;
+use crate::service::auth::random_bytes;
+use crate::status::Status;
+
+pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {
+    let target = match AuthTarget::parse(path) {
+        Ok(Some(target)) => target,
+        Ok(None) => return response::not_found(),
+        Err(error) => return response::error(&error),
+    };
+    let is_list = matches!(target, AuthTarget::Users | AuthTarget::Roles);
+    if let Some(rejection) = exchange.reject_method(if is_list { "GET" } else { "GET,PUT,DELETE" })
+    {
+        return rejection;
+    }
+    let call = match exchange.method() {
+        "PUT" => AuthCall::Put,
+        "DELETE" => AuthCall::Delete,
+        _ => AuthCall::Get,
+    };
+    let is_open = call == AuthCall::Get && target == AuthTarget::Enable;
+    let need = if is_open { Need::Nothing } else { Need::Root };
+    if let Err(error) = api.authorize(&exchange, need).await {
+        return response::error(&to_message(error));
+    }
+    let reply = serve(api, &mut exchange, call, target).await;
+    let reply = reply.unwrap_or_else(|error| response::error(&to_message(error)));
+    with_cluster_id(&api.context.handles.view, reply)
+}
+
+async fn serve(
+    api: &Api,
+    exchange: &mut Exchange<'_>,
+    call: AuthCall,
+    target: AuthTarget,
+) -> Result<Reply, Error> {
+    let context = &api.context;
+    let body = exchange.read_body().await;
+    let body = body.map_err(|reason| Error::message(400, reason))?;
+    let mut request = AuthRequest::parse(call, target, &body)?;
+    drop(body);
+    if let Some(password) = request.password_mut() {
+        *password = hash(api, std::mem::take(password)).await?;
+    }
+    let deadline_ms = context.now_ms() + context.request_timeout_ms();
+    if call != AuthCall::Get {
+        context.read_index().await.map_err(cluster_error)?;
+    }
+    while context.now_ms() < deadline_ms {
+        let plan = api.read(|tree| tree.plan_auth(&request))?;
+        if let Some(txn) = plan.txn {
+            let result = api.replicate(api.v3_identity(), txn).await;
+            if !result.map_err(cluster_error)?.succeeded {
+                continue;
+            }
+            let (method, path) = (exchange.method(), exchange.head.uri.path());
+            tracing::info!(method, path, "changed v2 authentication");
+        }
+        return Ok(response::json(
+            plan.status,
+            response::body(exchange.client, plan.body.into()),
+        ));
+    }
+    Err(cluster_error(Status::TIMEOUT))
+}
+
+async fn hash(api: &Api, text: String) -> Result<String, Error> {
+    let (cost, salt) = (
+        api.context.auth().bcrypt_cost(),
+        random_bytes().map_err(cluster_error)?,
+    );
+    let hashed = hash_password_on_pool(move || password::hash(&text, cost, salt)).await;
+    hashed
+        .map_err(cluster_error)?
+        .map_err(|error| Error::message(400, error.to_string()))
+}

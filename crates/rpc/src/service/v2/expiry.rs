@@ -1,0 +1,69 @@
+//! Removal of the nodes whose time is over.
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_core::{ApplyResult, Request};
+use quorate_v2::{Error, ExpiryQueue, KeyPath};
+
+use super::Api;
+
+/// Interval at which due nodes are removed. etcd's is twice as long.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Maximum number of removals that are on their way.
+const BATCH_NODES_MAX: usize = 256;
+
+/// Removes due nodes until the member stops.
+pub(super) async fn run(api: Rc<Api>) {
+    let view = &api.context.handles.view;
+    let mut queue = ExpiryQueue::new(false);
+    let mut has_failed = false;
+    while api.context.is_serving() {
+        let is_leader = view.leader() == view.member_id();
+        if queue.is_leader() != is_leader {
+            queue = ExpiryQueue::new(is_leader);
+        }
+        let has_more = step(&api, &mut queue).await;
+        if let (Err(Error::Store(error)), false) = (&has_more, has_failed) {
+            tracing::warn!(%error, "cannot remove expired v2 keys");
+        }
+        has_failed = has_more.is_err();
+        if matches!(has_more, Ok(true)) {
+            tokio::task::yield_now().await;
+        } else {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// Updates the queue or removes a batch of nodes. Returns true if there is more to do at once.
+async fn step(api: &Api, queue: &mut ExpiryQueue) -> Result<bool, Error> {
+    let (context, now_ns) = (&api.context, api.now_ns());
+    if queue.advance(now_ns, &api.shared.layout, &context.reader())? {
+        return Ok(true);
+    }
+    if context.handles.view.leader().0 == 0 {
+        return Ok(false);
+    }
+    let due: Vec<KeyPath> = queue.due(now_ns).take(BATCH_NODES_MAX).cloned().collect();
+    let mut removals = Vec::new();
+    for path in &due {
+        let Some((txn, plan)) = api.read(|tree| tree.plan_expiry(now_ns, path))? else {
+            queue.remove(path);
+            continue;
+        };
+        // The quota does not apply here, since it would raise an alarm for a request that frees space.
+        let proposal = context.propose(Request::Txn(txn), None, context.auth().root_identity());
+        removals.push(async move {
+            let result = context.wait_for_proposal(proposal).await;
+            let has_succeeded = matches!(&result, Ok(ApplyResult::Txn(result)) if result.succeeded);
+            if has_succeeded && plan.is_some() {
+                api.shared.stats.count_expiry();
+            }
+            has_succeeded
+        });
+    }
+    let has_progress = join_all(removals).await.contains(&true);
+    Ok(has_progress && due.len() == BATCH_NODES_MAX)
+}

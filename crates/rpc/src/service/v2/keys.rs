@@ -1,0 +1,166 @@
+//! The endpoint `/v2/keys`.
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use quorate_mvcc::{Error as StoreError, ReadLimit};
+use quorate_v2::{
+    Action, Call, Error, ErrorCode, Event, KeyPath, KeyRequest, Operation, Tree, Write,
+};
+
+use super::access::Need;
+use super::response::{self, Reply, key_error, key_success};
+use super::{Api, Exchange, cluster_error, watch};
+use crate::blocking::{SMALL_READ, read_on_pool};
+use crate::gateway::ClientConnection;
+use crate::memory_budget::with_connection_usage;
+use crate::status::Status;
+
+/// Bytes of memory that a listing needs for each byte that it reads: records, nodes and JSON.
+const LISTING_BYTES_PER_BYTE: usize = 4;
+
+pub(super) async fn respond(api: &Rc<Api>, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {
+    if let Some(rejection) = exchange.reject_method("HEAD,GET,PUT,POST,DELETE") {
+        return rejection;
+    }
+    let reply = serve(api, &mut exchange, path).await;
+    reply.unwrap_or_else(|error| key_error(&api.context.handles.view, exchange.client, &error))
+}
+
+async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Result<Reply, Error> {
+    let request = parse(exchange, path).await?;
+    let need = Need::Key {
+        path,
+        is_write: matches!(request.call, Call::Write(_)),
+        is_recursive: request.is_recursive,
+    };
+    api.authorize(exchange, need).await?;
+    let (client, stats) = (exchange.client, &api.shared.stats);
+    match &request.call {
+        Call::Get { path, is_quorum } => {
+            if *is_quorum {
+                api.context.read_index().await.map_err(cluster_error)?;
+            }
+            let reply = get(api, client, path, request.is_recursive).await;
+            stats.count(Action::Get, reply.is_ok());
+            reply
+        }
+        Call::Watch(watch) => watch::begin(api, client, watch),
+        Call::Write(write) => {
+            let event = replicate(api, write).await;
+            stats.count(write.operation.action(), event.is_ok());
+            Ok(event_reply(api, client, &event?, request.omits_nodes))
+        }
+    }
+}
+
+async fn parse(exchange: &mut Exchange<'_>, path: &[u8]) -> Result<KeyRequest, Error> {
+    let mut form = Bytes::new();
+    if matches!(exchange.method(), "PUT" | "POST")
+        && exchange.has_media_type("application/x-www-form-urlencoded")
+    {
+        let body = exchange.read_body().await;
+        form = body.map_err(|reason| Error::key(ErrorCode::InvalidForm, reason))?;
+    }
+    let query = exchange.head.uri.query().unwrap_or("");
+    KeyRequest::parse(exchange.method(), path, query.as_bytes(), &form)
+}
+
+fn event_reply(api: &Api, client: &ClientConnection, event: &Event, omits_nodes: bool) -> Reply {
+    let json = if omits_nodes {
+        event.to_json_without_nodes()
+    } else {
+        event.to_json()
+    };
+    key_success(
+        &api.context.handles.view,
+        event.status(),
+        event.index,
+        response::body(client, json),
+    )
+}
+
+/// Reads a node on this thread, or a large listing on the blocking pool.
+async fn get(
+    api: &Api,
+    client: &ClientConnection,
+    path: &KeyPath,
+    is_recursive: bool,
+) -> Result<Reply, Error> {
+    let now_ns = api.now_ns();
+    match api.read(|tree| tree.get(now_ns, path, is_recursive, SMALL_READ)) {
+        Err(Error::Store(StoreError::TooLarge)) => {
+            Box::pin(list(api, client, path.clone(), is_recursive)).await
+        }
+        event => Ok(event_reply(api, client, &event?, false)),
+    }
+}
+
+async fn list(
+    api: &Api,
+    client: &ClientConnection,
+    path: KeyPath,
+    is_recursive: bool,
+) -> Result<Reply, Error> {
+    let (shared, reader) = (api.shared.clone(), api.context.reader().clone());
+    let mut listing = pin!(read_on_pool(move |limit| {
+        let limit = ReadLimit {
+            bytes_max: limit.bytes_max / LISTING_BYTES_PER_BYTE,
+            ..limit
+        };
+        let now_ns = (shared.unix_time_ns)();
+        match Tree::read(&shared.layout, &reader, |tree| {
+            tree.get(now_ns, &path, is_recursive, limit)
+        }) {
+            Ok(event) => Ok((response::to_message(event.to_json()), Ok(event.index))),
+            Err(Error::Store(error)) => Err(error),
+            Err(error) => Ok((response::to_message(Vec::new()), Err(error))),
+        }
+    }));
+    let usage = client.unsent().connection_usage();
+    let listed = poll_fn(|cx| with_connection_usage(usage, || listing.as_mut().poll(cx))).await;
+    let (message, index) = listed.map_err(cluster_error)?;
+    Ok(key_success(
+        &api.context.handles.view,
+        200,
+        index?,
+        response::large_body(client, message),
+    ))
+}
+
+/// Plans and replicates a write until its transaction succeeds, or until it fails on a tree that is known to be current.
+async fn replicate(api: &Api, write: &Write) -> Result<Event, Error> {
+    let context = &api.context;
+    let deadline_ms = context.now_ms() + context.request_timeout_ms();
+    let mut is_current = context.handles.view.reads_are_linearizable();
+    let next_number = (write.operation == Operation::CreateInOrder).then(|| {
+        if Rc::strong_count(&api.next_number) == 1 {
+            api.next_number.set(0);
+        }
+        api.next_number.clone()
+    });
+    loop {
+        let number_min = next_number.as_ref().map_or(0, |next| next.get());
+        match api.read(|tree| tree.plan(api.now_ns(), write, number_min)) {
+            Ok((txn, plan)) => {
+                if let Some(next) = &next_number {
+                    next.set(plan.number().saturating_add(1));
+                }
+                let result = api
+                    .replicate(api.v3_identity(), txn)
+                    .await
+                    .map_err(cluster_error)?;
+                if let Some(event) = plan.finish(&result)? {
+                    return Ok(event);
+                }
+            }
+            Err(error) if is_current => return Err(error),
+            Err(_) => context.read_index().await.map_err(cluster_error)?,
+        }
+        is_current = true;
+        if context.now_ms() >= deadline_ms {
+            return Err(cluster_error(Status::TIMEOUT));
+        }
+    }
+}

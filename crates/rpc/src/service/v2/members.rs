@@ -1,0 +1,243 @@
+//! The endpoints `/v2/members` and `/v2/machines`.
+use std::time::Duration;
+
+use quorate_auth::Operation;
+use quorate_core::{MemberChange, Submission, SubmitResult};
+use quorate_go_std::Url;
+use quorate_go_std::json::escape_html;
+use quorate_proto::{MemberId, etcdserverpb as pb};
+use quorate_v2::Error;
+use serde::{Deserialize, Serialize};
+
+use super::access::{Need, denied_by_v3, to_message};
+use super::response::{self, Reply, with_cluster_id};
+use super::{Api, Exchange};
+use crate::gateway::HttpBody;
+use crate::service::cluster::reject_urls_in_use;
+use crate::service::context::unexpected_result_status;
+use crate::status::Status;
+
+#[derive(Serialize)]
+struct Member<'a> {
+    id: String,
+    name: &'a str,
+    #[serde(rename = "peerURLs")]
+    peer_urls: &'a [String],
+    #[serde(rename = "clientURLs")]
+    client_urls: &'a [String],
+}
+
+#[derive(Deserialize)]
+struct MemberRequest {
+    #[serde(
+        rename = "peerURLs",
+        alias = "PeerURLs",
+        alias = "peerUrls",
+        alias = "peerurls"
+    )]
+    peer_urls: Option<Vec<String>>,
+}
+
+/// Answers with the client URLs of all members.
+pub(super) fn machines(api: &Api, exchange: &Exchange<'_>) -> Reply {
+    if let Some(rejection) = exchange.reject_method("GET,HEAD") {
+        return rejection;
+    }
+    if let Err(error) = api.check_v3_permission() {
+        return response::error(&to_message(error));
+    }
+    let members = api.context.handles.view.members();
+    let mut urls: Vec<&str> = members
+        .iter()
+        .flat_map(|member| &member.client_ur_ls)
+        .map(String::as_str)
+        .collect();
+    urls.sort_unstable();
+    response::with_type(
+        200,
+        "text/plain; charset=utf-8",
+        HttpBody::full(urls.join(", ")),
+    )
+}
+
+pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {
+    if let Some(rejection) = exchange.reject_method("GET,POST,DELETE,PUT") {
+        return rejection;
+    }
+    if let Err(error) = authorize(api, &exchange).await {
+        return response::error(&to_message(error));
+    }
+    let name = String::from_utf8_lossy(path.strip_prefix(b"/").unwrap_or(path));
+    let reply = match (exchange.method(), &*name) {
+        ("GET", name) => read(api, name),
+        ("POST", _) => add(api, &mut exchange).await,
+        (_, "") => Ok(response::plain(405, "Method Not Allowed")),
+        (_, name) => update_or_remove(api, &mut exchange, name).await,
+    };
+    with_cluster_id(
+        &api.context.handles.view,
+        reply.unwrap_or_else(|error| response::error(&error)),
+    )
+}
+
+async fn authorize(api: &Api, exchange: &Exchange<'_>) -> Result<(), Error> {
+    if exchange.method() == "GET" {
+        return api.authorize(exchange, Need::Nothing).await;
+    }
+    api.authorize(exchange, Need::Root).await?;
+    let authorized = api
+        .context
+        .authorize(&api.v3_identity(), &Operation::MemberChange);
+    authorized.map_err(|_| denied_by_v3())
+}
+
+fn to_json(member: &pb::Member) -> String {
+    let member = Member {
+        id: format!("{:x}", member.id),
+        name: &member.name,
+        peer_urls: &member.peer_ur_ls,
+        client_urls: &member.client_ur_ls,
+    };
+    escape_html(serde_json::to_string(&member).expect("strings can be encoded"))
+}
+
+fn line(status: u16, json: String) -> Reply {
+    response::json(status, HttpBody::full(json + "\n"))
+}
+
+fn read(api: &Api, name: &str) -> Result<Reply, Error> {
+    let view = &api.context.handles.view;
+    let members = view.members();
+    match name {
+        "" => {
+            let members: Vec<String> = members.iter().map(to_json).collect();
+            Ok(line(
+                200,
+                format!(r#"{{"members":[{}]}}"#, members.join(",")),
+            ))
+        }
+        "leader" => {
+            let leader = members.iter().find(|member| member.id == view.leader().0);
+            Ok(line(
+                200,
+                to_json(leader.ok_or_else(|| Error::message(503, "During election"))?),
+            ))
+        }
+        _ => Err(Error::message(404, "Not found")),
+    }
+}
+
+async fn add(api: &Api, exchange: &mut Exchange<'_>) -> Result<Reply, Error> {
+    let peer_urls = read_peer_urls(exchange).await?;
+    let change = MemberChange::Add {
+        peer_urls: peer_urls.clone(),
+        is_learner: false,
+    };
+    let member = pb::Member {
+        id: change_members(api, change, "").await?.0,
+        peer_ur_ls: peer_urls,
+        ..pb::Member::default()
+    };
+    Ok(line(201, to_json(&member)))
+}
+
+async fn update_or_remove(
+    api: &Api,
+    exchange: &mut Exchange<'_>,
+    name: &str,
+) -> Result<Reply, Error> {
+    let id = u64::from_str_radix(name, 16)
+        .map(MemberId)
+        .map_err(|_| no_such_member(name))?;
+    let change = if exchange.method() == "PUT" {
+        let peer_urls = read_peer_urls(exchange).await?;
+        MemberChange::Update { id, peer_urls }
+    } else if api.context.handles.view.is_removed(id) {
+        return Err(Error::message(
+            410,
+            format!("Member permanently removed: {name}"),
+        ));
+    } else {
+        MemberChange::Remove { id }
+    };
+    change_members(api, change, name).await?;
+    Ok(response::json(204, HttpBody::full("")))
+}
+
+fn no_such_member(name: &str) -> Error {
+    Error::message(404, format!("No such member: {name}"))
+}
+
+/// Returns the sorted peer URLs in the body.
+async fn read_peer_urls(exchange: &mut Exchange<'_>) -> Result<Vec<String>, Error> {
+    if !exchange.has_media_type("application/json") {
+        let given = exchange.content_type().split(';').next().unwrap_or("");
+        return Err(Error::message(
+            415,
+            format!("Bad Content-Type {given}, accept application/json"),
+        ));
+    }
+    let body = exchange
+        .read_body()
+        .await
+        .map_err(|reason| Error::message(400, reason))?;
+    let request: MemberRequest =
+        serde_json::from_slice(&body).map_err(|error| json_error(&body, &error))?;
+    let parse = |text: &String| Url::parse_for_member(text).map(|url| url.to_string());
+    let urls: Result<Vec<String>, _> = request.peer_urls.iter().flatten().map(parse).collect();
+    let mut urls = urls.map_err(|error| Error::message(400, error))?;
+    if urls.is_empty() {
+        return Err(Error::message(400, "no valid URLs given"));
+    }
+    urls.sort();
+    Ok(urls)
+}
+
+/// Returns the error for invalid JSON, with Go's text for the common cases.
+fn json_error(body: &[u8], error: &serde_json::Error) -> Error {
+    let first = body
+        .trim_ascii_start()
+        .first()
+        .map(|byte| char::from(*byte));
+    let text = match first {
+        _ if error.is_eof() => "unexpected end of JSON input".to_owned(),
+        Some(first) if !first.is_ascii_digit() && !"{[\"-tfn".contains(first) => {
+            format!("invalid character {first:?} looking for beginning of value")
+        }
+        _ => error.to_string(),
+    };
+    Error::message(400, text)
+}
+
+async fn change_members(api: &Api, change: MemberChange, name: &str) -> Result<MemberId, Error> {
+    let context = &api.context;
+    let changed = async {
+        reject_urls_in_use(context, &change).await?;
+        match context
+            .raft_client
+            .submit(|token| Submission::ChangeMembers { token, change })
+            .await
+        {
+            SubmitResult::Members { id, .. } => Ok(id),
+            other => Err(unexpected_result_status(other)),
+        }
+    };
+    let timeout = Duration::from_millis(context.request_timeout_ms());
+    let changed = tokio::time::timeout(timeout, changed).await;
+    changed.unwrap_or(Err(Status::TIMEOUT)).map_err(|status| {
+        if status
+            .message()
+            .starts_with(Status::PEER_URL_EXIST.message())
+        {
+            Error::message(409, "membership: peerURL exists")
+        } else if status == Status::MEMBER_NOT_FOUND {
+            no_such_member(name)
+        } else {
+            tracing::warn!(
+                error = status.message(),
+                "failed to change the members through the v2 API"
+            );
+            Error::message(500, "Internal Server Error")
+        }
+    })
+}

@@ -1,0 +1,233 @@
+//! The v2 API of etcd 3.5 and older: HTTP requests below `/v2/`, served from the v3 store.
+//!
+//! | resource | limit |
+//! |---|---|
+//! | body of a request | 10 MiB, and the thread's limit for incomplete requests |
+//! | one write | the size of a replicated request |
+//! | listing | a quarter of the memory for a large response |
+//! | waiting watches | 100,000 in the process |
+//!
+//! Source: etcd v3.4.16 etcdserver/api/v2http/client.go.
+mod access;
+mod accounts;
+mod expiry;
+mod keys;
+mod members;
+mod options;
+mod response;
+mod stats;
+mod watch;
+
+pub use options::{FollowerStats, V2Options};
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::http::request::Parts;
+use quorate_auth::Identity;
+use quorate_core::{ApplyResult, Request, txn_cost};
+use quorate_mvcc::TxnResult;
+use quorate_proto::etcdserverpb::TxnRequest;
+use quorate_v2::{Error, ErrorCode, Tree, clean_path, unescape_path};
+
+use self::access::VerifiedPasswords;
+use self::options::Shared;
+use self::response::{Reply, method_not_allowed, moved};
+use self::watch::Watchers;
+use super::context::Context;
+use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
+use crate::gateway::{ClientConnection, RequestBody};
+use crate::status::Status;
+use crate::thread_state::ThreadState;
+
+/// Maximum size of the body of a request, in bytes.
+///
+/// Source: Go 1.12 net/http/request.go `parsePostForm`.
+const BODY_BYTES_MAX: usize = 10 << 20;
+
+/// The v2 API of one connection thread.
+#[derive(Clone)]
+pub struct V2Api(Rc<Api>);
+
+impl std::fmt::Debug for V2Api {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("V2Api").finish_non_exhaustive()
+    }
+}
+
+struct Api {
+    context: Rc<Context>,
+    shared: Arc<Shared>,
+    has_client_cert_auth: Cell<bool>,
+    watchers: RefCell<Watchers>,
+    passwords: RefCell<VerifiedPasswords>,
+    /// Smallest name for the next key in order. It is shared with the writes of such keys that are on their way.
+    next_number: Rc<Cell<u64>>,
+}
+
+/// Request with its connection.
+struct Exchange<'a> {
+    head: &'a Parts,
+    body: RequestBody,
+    client: &'a ClientConnection,
+    thread: &'a ThreadState,
+}
+
+impl V2Api {
+    /// Creates the API and spawns its tasks. The first one that uses the options also removes expired nodes.
+    pub(super) fn start(context: &Rc<Context>, options: &V2Options) -> Self {
+        let api = Rc::new(Api {
+            context: context.clone(),
+            shared: options.shared.clone(),
+            has_client_cert_auth: Cell::new(false),
+            watchers: RefCell::default(),
+            passwords: RefCell::default(),
+            next_number: Rc::default(),
+        });
+        tokio::task::spawn_local(watch::deliver(api.clone()));
+        if options.claim_periodic_work() {
+            tokio::task::spawn_local(expiry::run(api.clone()));
+            tokio::task::spawn_local(stats::sample(api.clone()));
+            tokio::task::spawn_local(access::warn_of_weak_settings(api.clone()));
+        }
+        Self(api)
+    }
+
+    pub(super) fn set_client_cert_auth(&self, is_enabled: bool) {
+        self.0.has_client_cert_auth.set(is_enabled);
+    }
+
+    /// Returns true if a request with this path is for the v2 API.
+    pub(crate) fn serves(path: &str) -> bool {
+        path.trim_start_matches('/').starts_with("v2/")
+    }
+
+    /// Answers a request.
+    pub(crate) async fn respond(
+        &self,
+        head: &Parts,
+        body: RequestBody,
+        client: &ClientConnection,
+        thread: &ThreadState,
+    ) -> Reply {
+        let Some(path) = unescape_path(head.uri.path()) else {
+            return response::plain(400, "400 Bad Request");
+        };
+        let clean = clean_path(&path);
+        if clean != *path {
+            return moved(head, &clean);
+        }
+        let (api, exchange) = (
+            &self.0,
+            Exchange {
+                head,
+                body,
+                client,
+                thread,
+            },
+        );
+        let below = |prefix: &[u8]| {
+            let rest = clean.strip_prefix(prefix)?;
+            (rest.is_empty() || rest.starts_with(b"/")).then_some(rest)
+        };
+        if let Some(path) = below(b"/v2/keys") {
+            keys::respond(api, exchange, path).await
+        } else if let Some(path) = below(b"/v2/members") {
+            Box::pin(members::respond(api, exchange, path)).await
+        } else if let Some(path) = below(b"/v2/auth") {
+            Box::pin(accounts::respond(api, exchange, path)).await
+        } else if let Some(path) = below(b"/v2/stats") {
+            stats::respond(api, &exchange, path)
+        } else if clean == b"/v2/machines" {
+            members::machines(api, &exchange)
+        } else {
+            response::not_found()
+        }
+    }
+}
+
+impl Api {
+    fn now_ns(&self) -> i64 {
+        (self.shared.unix_time_ns)()
+    }
+
+    /// Reads the local tree.
+    fn read<T>(&self, read: impl FnMut(&Tree<'_>) -> Result<T, Error>) -> Result<T, Error> {
+        Tree::read(&self.shared.layout, &self.context.reader(), read)
+    }
+
+    /// Replicates a transaction. Afterwards the local tree has all writes that were acknowledged before this call.
+    async fn replicate(&self, identity: Identity, txn: TxnRequest) -> Result<TxnResult, Status> {
+        let context = &self.context;
+        if exceeds_quota(context, txn_cost(&txn)) {
+            reject_over_quota(context).wait().await?;
+        }
+        let proposal = context.propose(Request::Txn(txn), None, identity);
+        match context.wait_for_proposal(proposal).await? {
+            ApplyResult::Txn(result) => Ok(result),
+            other => panic_on_unexpected_result(&other),
+        }
+    }
+}
+
+impl Exchange<'_> {
+    fn method(&self) -> &str {
+        self.head.method.as_str()
+    }
+
+    /// Returns the response for a method that is not in the list, whose items are separated by commas.
+    fn reject_method(&self, allowed: &'static str) -> Option<Reply> {
+        let is_allowed = allowed.split(',').any(|method| method == self.method());
+        (!is_allowed).then(|| method_not_allowed(allowed))
+    }
+
+    /// Returns the header `Content-Type`.
+    fn content_type(&self) -> &str {
+        let value = self.head.headers.get(hyper::header::CONTENT_TYPE);
+        value.and_then(|value| value.to_str().ok()).unwrap_or("")
+    }
+
+    /// Returns true if the body has this media type, with any parameters.
+    fn has_media_type(&self, wanted: &str) -> bool {
+        let media_type = self.content_type().split(';').next().unwrap_or("");
+        media_type.trim().eq_ignore_ascii_case(wanted)
+    }
+
+    /// Reads the whole body, or returns the reason why it cannot.
+    async fn read_body(&mut self) -> Result<Bytes, &'static str> {
+        let (mut first, mut joined) = (Bytes::new(), Vec::new());
+        let mut permit = self.thread.unfinished.hold(0);
+        while let Some(data) = poll_fn(|cx| self.body.poll_data(cx)).await {
+            let data = data.map_err(|_| "unexpected EOF")?;
+            if first.is_empty() && joined.is_empty() {
+                first = data;
+            } else {
+                joined.extend_from_slice(&std::mem::take(&mut first));
+                joined.extend_from_slice(&data);
+            }
+            permit.resize(first.len() + joined.len());
+            if joined.len() > BODY_BYTES_MAX {
+                return Err("http: POST too large");
+            }
+            if self.thread.unfinished.bytes() > self.thread.options.thread_unfinished_max_bytes {
+                return Err("too many incomplete requests");
+            }
+        }
+        Ok(if joined.is_empty() {
+            first
+        } else {
+            joined.into()
+        })
+    }
+}
+
+/// Converts a failure of the cluster.
+fn cluster_error(status: Status) -> Error {
+    if status == Status::PERMISSION_DENIED {
+        return access::denied_by_v3();
+    }
+    Error::key(ErrorCode::RaftInternal, status.message())
+}

@@ -1,0 +1,71 @@
+//! Options of the v2 API, and the state that all threads share.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorate_proto::MemberId;
+use quorate_v2::Layout;
+
+use super::stats::Stats;
+
+/// Options of the v2 API. All connection threads of a member must use clones of one value.
+#[derive(Clone)]
+pub struct V2Options {
+    pub(super) shared: Arc<Shared>,
+}
+
+/// Measurements of the connection to another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FollowerStats {
+    /// Id of the member.
+    pub id: MemberId,
+    /// Number of answered probes.
+    pub probes: u64,
+    /// Sum of their round-trip times.
+    pub round_trip_sum: Duration,
+    /// Number of messages that could not be sent.
+    pub failures: u64,
+}
+
+pub(super) struct Shared {
+    pub(super) layout: Layout,
+    pub(super) name: String,
+    pub(super) unix_time_ns: fn() -> i64,
+    pub(super) followers: Box<dyn Fn() -> Vec<FollowerStats> + Send + Sync>,
+    pub(super) stats: Stats,
+    has_periodic_work: AtomicBool,
+}
+
+impl V2Options {
+    /// Creates the options of the member with this name. The tree is stored below `prefix`. `unix_time_ns` returns the
+    /// nanoseconds since 1970, and `followers` measures the connections to the other members.
+    pub fn new(
+        name: &str,
+        prefix: &str,
+        unix_time_ns: fn() -> i64,
+        followers: impl Fn() -> Vec<FollowerStats> + Send + Sync + 'static,
+    ) -> Self {
+        let shared = Arc::new(Shared {
+            layout: Layout::new(prefix),
+            name: name.to_owned(),
+            unix_time_ns,
+            followers: Box::new(followers),
+            stats: Stats::new(unix_time_ns()),
+            has_periodic_work: AtomicBool::new(false),
+        });
+        Self { shared }
+    }
+
+    /// Returns true for the first caller.
+    pub(super) fn claim_periodic_work(&self) -> bool {
+        !self.shared.has_periodic_work.swap(true, Ordering::Relaxed)
+    }
+}
+
+impl std::fmt::Debug for V2Options {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut options = f.debug_struct("V2Options");
+        options.field("layout", &self.shared.layout);
+        options.finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,135 @@
+//! Long polls and streams of `/v2/keys`.
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame};
+use quorate_v2::{Error, Watch, WatchHub, WatchOutput, WatcherId};
+
+use super::response::{Reply, key_success};
+use super::{Api, cluster_error};
+use crate::gateway::{BodyError, ClientConnection, HttpBody};
+
+/// Maximum number of waiting watches in the process.
+const WATCHERS_MAX: usize = 100_000;
+
+/// Watchers of one thread, and the tasks that wait for them.
+#[derive(Default)]
+pub(super) struct Watchers {
+    hub: WatchHub,
+    wakers: BTreeMap<WatcherId, Waker>,
+}
+
+/// Adds a watcher, and returns the response whose body has its events.
+pub(super) fn begin(
+    api: &Rc<Api>,
+    client: &ClientConnection,
+    watch: &Watch,
+) -> Result<Reply, Error> {
+    if api.shared.stats.watchers() >= WATCHERS_MAX {
+        return Err(cluster_error(quorate_core::Error::TooManyRequests.into()));
+    }
+    let (id, index) = api.read(|tree| {
+        Ok((
+            api.watchers.borrow_mut().hub.add(tree, watch)?,
+            tree.index(),
+        ))
+    })?;
+    api.shared.stats.add_watcher();
+    if !api.context.has_v2_watchers.replace(true) {
+        // The raft loop wakes this thread for new revisions only after the driver has told it to.
+        api.context.watch_driver.schedule();
+    }
+    let body = WatchBody {
+        api: api.clone(),
+        client: client.clone(),
+        id,
+    };
+    Ok(key_success(
+        &api.context.handles.view,
+        200,
+        index,
+        HttpBody::Other(Box::pin(body)),
+    ))
+}
+
+/// Wakes the watchers that new revisions concern, and all of them when the member stops.
+pub(super) async fn deliver(api: Rc<Api>) {
+    let context = &api.context;
+    while context.is_serving() {
+        let has_more = {
+            let watchers = &mut *api.watchers.borrow_mut();
+            let has_more = watchers.hub.advance(&api.shared.layout, &context.reader());
+            let ready = watchers.hub.take_ready();
+            ready
+                .iter()
+                .filter_map(|id| watchers.wakers.get(id))
+                .for_each(Waker::wake_by_ref);
+            has_more
+        };
+        if has_more {
+            tokio::task::yield_now().await;
+            continue;
+        }
+        tokio::select! {
+            () = context.published.notified() => {}
+            () = context.stopping() => {}
+        }
+    }
+    api.watchers
+        .borrow()
+        .wakers
+        .values()
+        .for_each(Waker::wake_by_ref);
+}
+
+/// Events of one watcher, each in a chunk of its own.
+struct WatchBody {
+    api: Rc<Api>,
+    client: ClientConnection,
+    id: WatcherId,
+}
+
+impl Body for WatchBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let api = &self.api;
+        if !api.context.is_serving() || api.check_v3_permission().is_err() {
+            return Poll::Ready(None);
+        }
+        let mut watchers = api.watchers.borrow_mut();
+        match watchers.hub.take(
+            api.now_ns(),
+            &api.shared.layout,
+            &api.context.reader(),
+            self.id,
+        ) {
+            WatchOutput::Event(line) => Poll::Ready(Some(Ok(Frame::data(line)))),
+            WatchOutput::End => Poll::Ready(None),
+            WatchOutput::Pending => {
+                watchers.wakers.insert(self.id, cx.waker().clone());
+                self.client.poll_end(cx).map(|()| None)
+            }
+        }
+    }
+}
+
+impl Drop for WatchBody {
+    fn drop(&mut self) {
+        let mut watchers = self.api.watchers.borrow_mut();
+        watchers.hub.remove(self.id);
+        watchers.wakers.remove(&self.id);
+        self.api
+            .context
+            .has_v2_watchers
+            .set(!watchers.hub.is_empty());
+        self.api.shared.stats.remove_watcher();
+    }
+}

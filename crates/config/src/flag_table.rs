@@ -1,4 +1,4 @@
-//! The table of all flags of etcd 3.7.1.
+//! The table of all flags of etcd 3.7.1, and those of the v2 API.
 //!
 //! Source: etcd v3.7.1 server/embed/config.go `AddFlags`, server/etcdmain/config.go `newConfig`.
 
@@ -7,6 +7,7 @@ mod features;
 mod member;
 mod observability;
 mod security;
+mod v2;
 
 use crate::flag::{Flag, FlagSupport, Kind, YamlKey, flag};
 
@@ -49,6 +50,10 @@ pub(crate) const SECTIONS: &[Section] = &[
     Section {
         title: "Features",
         flags: features::FLAGS,
+    },
+    Section {
+        title: "v2 API",
+        flags: v2::FLAGS,
     },
     Section {
         title: "Unsafe feature",

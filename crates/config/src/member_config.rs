@@ -100,6 +100,8 @@ pub struct Config {
     pub host_whitelist: Vec<String>,
     /// True if the JSON gateway is served.
     pub enable_grpc_gateway: bool,
+    /// Prefix of the keys of the v2 API; `None` if it is not served.
+    pub v2_prefix: Option<String>,
     /// Automatic compaction.
     pub auto_compaction: AutoCompaction,
     /// Largest number of revisions that a step of a compaction removes.
@@ -285,6 +287,9 @@ impl Config {
             cors: flags.list("cors").to_vec(),
             host_whitelist: flags.list("host-whitelist").to_vec(),
             enable_grpc_gateway: flags.bool("enable-grpc-gateway"),
+            v2_prefix: flags
+                .bool("enable-v2")
+                .then(|| flags.text("v2-prefix").to_owned()),
             auto_compaction: AutoCompaction::parse(
                 flags.text("auto-compaction-mode"),
                 flags.text("auto-compaction-retention"),

@@ -78,9 +78,28 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
     }
     let known = flag_table::SECTIONS
         .iter()
+        .filter(|section| section.title != "v2 API")
         .map(|section| section.flags.len())
         .sum::<usize>();
     assert_eq!(known, rows.len(), "and no other");
+}
+
+#[test]
+fn v2_api_is_enabled_by_flag_variable_or_file() {
+    let prefix = |args: &[&str], variables| match load_with(args, variables) {
+        Loaded::Start { config, .. } => config.v2_prefix,
+        Loaded::Exit(exit) => panic!("{exit:?}"),
+    };
+    assert_eq!(prefix(&[], &[]), None);
+    assert_eq!(prefix(&["--enable-v2"], &[]).unwrap(), "/v2store");
+    assert_eq!(
+        prefix(&[], &[("ETCD_ENABLE_V2", "true")]).unwrap(),
+        "/v2store"
+    );
+    let from_file = with_file("enable-v2: true\nv2-prefix: /old\n", |file| {
+        prefix(&[file], &[])
+    });
+    assert_eq!(from_file.unwrap(), "/old");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
     ApiServer, Clock, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions, Services,
-    Stop, Traffic,
+    Stop, Traffic, V2Options,
 };
 use quorate_trace::Tracer;
 
@@ -34,6 +34,8 @@ pub(crate) struct ServiceParts {
     pub(crate) registry: Arc<Registry>,
     pub(crate) clock: Clock,
     pub(crate) leader: Arc<dyn LeaderClient>,
+    /// `None` if the v2 API is not served.
+    pub(crate) v2: Option<V2Options>,
 }
 
 impl ServiceParts {
@@ -129,9 +131,14 @@ pub(crate) fn start_connection_threads(
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move || {
             let services = || {
-                parts
+                let v2 = parts.v2.clone();
+                let services = parts
                     .services(index, options)
-                    .with_client_cert_auth(client_cert_auth)
+                    .with_client_cert_auth(client_cert_auth);
+                match &v2 {
+                    Some(v2) => services.with_v2(v2),
+                    None => services,
+                }
             };
             if let Err(e) = worker.run(|| instrumentation.wrap(services())) {
                 tracing::error!(error = %e, "a connection thread ended");

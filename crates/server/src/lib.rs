@@ -58,6 +58,7 @@ mod snapshot;
 mod startup_log;
 mod telemetry;
 mod tls;
+mod v2;
 mod wal_thread;
 
 // Public signatures contain types of these crates and of their re-exports.

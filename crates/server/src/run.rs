@@ -131,6 +131,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     signals::mark_started();
     let handles = &started.handles;
     let mut registry = telemetry::registry(config, logger, &metrics, handles, threads + 1);
+    let v2 = crate::v2::options(config, &started.transport);
     registry.add_source(peers::metrics_source(
         started.transport,
         handles.view.member_id(),
@@ -143,6 +144,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
         registry: Arc::new(registry),
         clock,
         leader: started.leader,
+        v2,
     };
     let metrics_server = MetricsServer::start(listeners.metrics, &parts, service_options(config))
         .map_err(|e| format!("cannot serve metrics: {e}"))?;

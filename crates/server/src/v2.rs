@@ -1,0 +1,38 @@
+//! Options of the v2 API.
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quorate_rpc::{FollowerStats, V2Options};
+use quorate_transport::{PeerMetrics, Transport};
+
+use crate::config::Config;
+
+/// Returns the options of the v2 API, or `None` if it is not served.
+pub(crate) fn options(config: &Config, transport: &Transport) -> Option<V2Options> {
+    let (prefix, transport) = (config.v2_prefix.as_ref()?, transport.clone());
+    let followers = move || {
+        let peers = transport.metrics().into_iter().filter(|peer| peer.known);
+        peers.map(follower_stats).collect()
+    };
+    Some(V2Options::new(
+        &config.name,
+        prefix,
+        unix_time_ns,
+        followers,
+    ))
+}
+
+fn follower_stats(peer: PeerMetrics) -> FollowerStats {
+    FollowerStats {
+        id: peer.id,
+        probes: peer.round_trip_time.count,
+        round_trip_sum: Duration::try_from_secs_f64(peer.round_trip_time.sum_s).unwrap_or_default(),
+        failures: peer.sent_failures,
+    }
+}
+
+fn unix_time_ns() -> i64 {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)
+}

@@ -18,6 +18,7 @@ mod ports;
 mod random;
 mod replay;
 mod server;
+pub mod v2;
 mod verified_writes;
 
 pub use binary::Binary;

@@ -31,4 +31,5 @@ mod server_log;
 mod snapshots;
 mod tls;
 mod traces;
+mod v2;
 mod wall_clock;

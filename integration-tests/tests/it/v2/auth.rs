@@ -1,0 +1,127 @@
+//! The two kinds of authentication, and how they meet.
+
+use quorate_integration_tests::v2::{Connection, Request};
+
+use super::{Member, wait_until};
+
+fn put(member: &Member, target: &str, body: &str) {
+    let response = member.send(
+        &Request::new(format!("PUT /v2/auth/{target}"))
+            .user("root:r")
+            .body(body),
+    );
+    assert!(response.status < 300, "{response:?}");
+}
+
+#[test]
+fn roles_decide_about_keys() {
+    let member = Member::start(&[]);
+    put(&member, "users/root", r#"{"user":"root","password":"r"}"#);
+    put(
+        &member,
+        "roles/guest",
+        r#"{"role":"guest","permissions":{"kv":{"read":["/public"]}}}"#,
+    );
+    put(
+        &member,
+        "roles/dev",
+        r#"{"role":"dev","permissions":{"kv":{"read":["/dev/*","/one"],"write":["/dev/a"]}}}"#,
+    );
+    put(
+        &member,
+        "users/ann",
+        r#"{"user":"ann","password":"a","roles":["dev"]}"#,
+    );
+    put(&member, "enable", "");
+    let status = |user: &str, line: &str| match user {
+        "" => member.call(line).status,
+        _ => member.send(&Request::new(line).user(user)).status,
+    };
+    for (user, line, wanted) in [
+        ("", "GET /v2/keys/public", 404),
+        ("", "PUT /v2/keys/public", 401),
+        ("", "GET /v2/keys/dev/a?wait=true", 401),
+        ("", "DELETE /v2/members/1", 401),
+        ("ann:a", "PUT /v2/keys/dev/a", 201),
+        ("ann:b", "PUT /v2/keys/dev/a", 401),
+        ("ann:a", "PUT /v2/keys/dev/b", 401),
+        ("ann:a", "GET /v2/keys/dev/?recursive=true", 200),
+        ("ann:a", "GET /v2/keys/dev", 401),
+        ("ann:a", "GET /v2/keys/one?recursive=true", 401),
+        ("ann:a", "GET /v2/keys/dev/%2e%2e%2fother", 301),
+        ("nobody:a", "GET /v2/keys/public", 401),
+        ("root:r", "DELETE /v2/keys/dev?recursive=true", 200),
+    ] {
+        assert_eq!(status(user, line), wanted, "{user} {line}");
+    }
+    put(&member, "users/ann", r#"{"user":"ann","password":"new"}"#);
+    assert_eq!(status("ann:a", "GET /v2/keys/one"), 401);
+    assert_eq!(status("ann:new", "GET /v2/keys/one"), 404);
+
+    assert!(
+        !member
+            .ctl(&["get", "--prefix", "/v2store/"])
+            .unwrap()
+            .contains("$2a$")
+    );
+    assert!(
+        member
+            .ctl(&["get", "/v2store-passwords/ann"])
+            .unwrap()
+            .contains("$2a$")
+    );
+    wait_until("the warning", || {
+        member
+            .server
+            .log_since_start()
+            .contains("but v3 authentication is off")
+    });
+}
+
+#[test]
+fn v3_authentication_limits_the_v2_api_to_the_permissions_of_its_v3_user() {
+    let member = Member::start(&[]);
+    let root = |line: &str| {
+        member
+            .ctl(&[&["--user=root:r"], &line.split(' ').collect::<Vec<_>>()[..]].concat())
+            .unwrap()
+    };
+    member.call("PUT /v2/keys/a?value=1");
+    let mut stream = Connection::open(&member.setup.endpoint()).unwrap();
+    stream
+        .begin(&Request::new("GET /v2/keys/a?wait=true&stream=true"))
+        .unwrap();
+    member.ctl(&["user", "add", "root:r"]).unwrap();
+    member.ctl(&["auth", "enable"]).unwrap();
+    root("put /v2store/002/k//1/a secret");
+    assert_eq!(stream.next_chunk().unwrap(), None);
+    for line in [
+        "GET /v2/keys/a",
+        "PUT /v2/keys/a",
+        "GET /v2/auth/users",
+        "GET /v2/members",
+        "GET /v2/machines",
+    ] {
+        let response = member.call(line);
+        assert!(
+            response.status == 401 && response.body.contains("v2-api"),
+            "{line}: {response:?}"
+        );
+    }
+
+    root("role add v2");
+    root("role grant-permission v2 --prefix read /v2store");
+    root("user add v2-api --no-password");
+    root("user grant-role v2-api v2");
+    assert_eq!(
+        member.call("GET /v2/keys/a").json()["node"]["value"],
+        "secret"
+    );
+    assert_eq!(member.call("PUT /v2/keys/a").status, 401);
+    root("role grant-permission v2 --prefix readwrite /v2store");
+    assert_eq!(member.call("PUT /v2/keys/a?ttl=0").status, 200);
+    wait_until("the expiry", || member.call("GET /v2/keys/a").status == 404);
+    assert_eq!(member.call("DELETE /v2/members/1").status, 401);
+    root("user grant-role v2-api root");
+    assert_eq!(member.call("DELETE /v2/members/1").status, 404);
+}

@@ -1,0 +1,90 @@
+//! The v2 API in a cluster.
+
+use std::thread;
+
+use quorate_integration_tests::Binary;
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_integration_tests::v2::{Connection, Request};
+
+use super::wait_until;
+
+#[test]
+fn any_member_serves_and_watches_and_ttls_survive_the_leader() {
+    let _machine_lock = crate::cluster::lock_machine();
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &["--enable-v2"]);
+    let mut cluster = Cluster::start(&setup).unwrap();
+    let leader = cluster.wait_leader().unwrap();
+    let endpoints: Vec<String> = (0..3)
+        .map(|place| cluster.member(place).endpoint())
+        .collect();
+    let call = |place: usize, line: &str| Request::new(line).send(&endpoints[place]).unwrap();
+    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    wait_until("all are listed", || {
+        call(first, "GET /v2/machines").body.split(", ").count() == 3
+    });
+    let leader_id = call(first, "GET /v2/members/leader").json()["id"].clone();
+    assert_eq!(
+        call(second, "GET /v2/stats/self").json()["leaderInfo"]["leader"],
+        leader_id
+    );
+    assert_eq!(call(first, "GET /v2/stats/leader").status, 403);
+    assert_eq!(
+        call(leader, "GET /v2/stats/leader").json()["followers"]
+            .as_object()
+            .unwrap()
+            .len(),
+        2
+    );
+
+    // Each client adds a key to one queue and increments one counter.
+    call(leader, "PUT /v2/keys/counter?value=0");
+    let work = |place| {
+        for _ in 0..5 {
+            assert_eq!(call(place, "POST /v2/keys/queue").status, 201);
+            wait_until("the swap", || {
+                let read = call(place, "GET /v2/keys/counter").json();
+                let (count, index) = (
+                    read["node"]["value"].as_str().unwrap_or("0"),
+                    read["node"]["modifiedIndex"].as_u64(),
+                );
+                let query = format!(
+                    "prevIndex={}&value={}",
+                    index.unwrap_or(u64::MAX),
+                    count.parse::<u64>().unwrap() + 1
+                );
+                call(place, &format!("PUT /v2/keys/counter?{query}")).status == 200
+            });
+        }
+    };
+    thread::scope(|scope| (0..6).for_each(|client| drop(scope.spawn(move || work(client % 3)))));
+    assert_eq!(
+        call(first, "GET /v2/keys/counter?quorum=true").json()["node"]["value"],
+        "30"
+    );
+    let queue = call(second, "GET /v2/keys/queue?quorum=true&sorted=true").json();
+    let queue = queue["node"]["nodes"].as_array().unwrap();
+    assert!(queue.len() == 30 && queue.is_sorted_by_key(|node| node["createdIndex"].as_u64()));
+
+    let index = call(leader, "PUT /v2/keys/lock?ttl=1").json()["node"]["modifiedIndex"]
+        .as_u64()
+        .unwrap();
+    cluster.kill(leader).unwrap();
+    let watch = Request::new(format!(
+        "GET /v2/keys/lock?wait=true&waitIndex={}",
+        index + 1
+    ));
+    let event = Connection::open(&endpoints[first])
+        .unwrap()
+        .call(&watch)
+        .unwrap()
+        .json();
+    assert_eq!(event["action"], "expire");
+
+    let remove = format!("DELETE /v2/members/{}", leader_id.as_str().unwrap());
+    wait_until("the removal", || {
+        matches!(call(first, &remove).status, 204 | 410)
+    });
+    wait_until("the member is known as removed", || {
+        call(second, &remove).status == 410
+    });
+}

@@ -1,0 +1,116 @@
+//! `quoratectl v2 import` and `v2 export`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use quorate_integration_tests::v2::Request;
+use serde_json::Value;
+
+use super::Member;
+
+fn golden(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("golden-v2")
+        .join(name)
+}
+
+/// Removes the remaining TTLs.
+fn without_ttls(mut value: Value) -> Value {
+    match &mut value {
+        Value::Object(fields) => {
+            fields.remove("ttl");
+            fields
+                .values_mut()
+                .for_each(|field| *field = without_ttls(field.take()));
+        }
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|item| *item = without_ttls(item.take())),
+        _ => {}
+    }
+    value
+}
+
+fn export(member: &Member) -> Value {
+    without_ttls(serde_json::from_str(&member.ctl(&["v2", "export"]).unwrap()).unwrap())
+}
+
+#[test]
+fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
+    let recorded =
+        without_ttls(serde_json::from_slice(&fs::read(golden("data-dir.json")).unwrap()).unwrap());
+    let first = Member::start(&[]);
+    let source = golden("data-dir").display().to_string();
+    first.ctl(&["v2", "import", &source]).unwrap();
+    let listing =
+        first.send(&Request::new("GET /v2/keys/?recursive=true&sorted=true").user("root:secret"));
+    assert_eq!(without_ttls(listing.json())["node"], recorded["node"]);
+    assert_eq!(
+        listing.header("X-Etcd-Index"),
+        Some(&recorded["index"].to_string()[..])
+    );
+    assert_eq!(
+        first.call("GET /v2/keys/_hidden/a").json()["node"]["value"],
+        "h"
+    );
+    assert_eq!(first.call("GET /v2/auth/users").status, 401);
+    assert!(
+        first
+            .ctl(&["v2", "import", &source])
+            .unwrap_err()
+            .contains("needs an empty tree")
+    );
+
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tree.json");
+    fs::write(&file, first.ctl(&["v2", "export"]).unwrap()).unwrap();
+    let second = Member::start(&[]);
+    second
+        .ctl(&["v2", "import", file.to_str().unwrap()])
+        .unwrap();
+    assert_eq!(export(&second), export(&first));
+
+    let third = Member::start(&[]);
+    let url = format!("http://{}", first.setup.endpoint());
+    assert!(
+        third
+            .ctl(&["v2", "import", &url, "--from-user=root:wrong"])
+            .unwrap_err()
+            .contains("status 401")
+    );
+    third
+        .ctl(&[
+            "v2",
+            "import",
+            &url,
+            "--from-user=root:secret",
+            "--hidden=/_hidden",
+        ])
+        .unwrap();
+    assert_eq!(export(&third)["nodes"], export(&first)["nodes"]);
+}
+
+#[test]
+fn damaged_data_directory_is_rejected() {
+    let member = Member::start(&[]);
+    for damaged in ["snap", "wal"] {
+        let dir = tempfile::tempdir().unwrap();
+        for kind in ["snap", "wal"] {
+            let copy = dir.path().join("member").join(kind);
+            fs::create_dir_all(&copy).unwrap();
+            for entry in fs::read_dir(golden("data-dir/member").join(kind))
+                .unwrap()
+                .map(Result::unwrap)
+            {
+                let mut bytes = fs::read(entry.path()).unwrap();
+                bytes[300] ^= u8::from(kind == damaged);
+                fs::write(copy.join(entry.file_name()), bytes).unwrap();
+            }
+        }
+        let error = member
+            .ctl(&["v2", "import", dir.path().to_str().unwrap()])
+            .unwrap_err();
+        assert!(error.contains(&format!(".{damaged} is damaged")), "{error}");
+    }
+    assert_eq!(export(&member)["nodes"], Value::Array(Vec::new()));
+}

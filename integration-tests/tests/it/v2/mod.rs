@@ -1,0 +1,67 @@
+//! Tests of the v2 API.
+
+mod auth;
+mod cluster;
+mod import;
+mod limits;
+mod recordings;
+
+use std::process::Command;
+
+use quorate_integration_tests::v2::{Request, Response};
+use quorate_integration_tests::{Binary, Server, ServerSetup};
+
+/// A server with the v2 API.
+struct Member {
+    server: Server,
+    setup: ServerSetup,
+}
+
+impl Member {
+    fn start(args: &[&str]) -> Self {
+        let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+        let setup = setup
+            .with_args(&["--enable-v2", "--bcrypt-cost=4"])
+            .with_args(args);
+        let server = setup.start().unwrap();
+        Self { server, setup }
+    }
+
+    fn send(&self, request: &Request) -> Response {
+        request.send(&self.setup.endpoint()).unwrap()
+    }
+
+    fn call(&self, line: &str) -> Response {
+        self.send(&Request::new(line))
+    }
+
+    /// Runs `quoratectl`, and returns its output or its errors.
+    fn ctl(&self, args: &[&str]) -> Result<String, String> {
+        let program = Binary::quorate()
+            .unwrap()
+            .path()
+            .with_file_name("quoratectl");
+        let program = std::env::var_os("QUORATECTL_BIN").map_or(program, Into::into);
+        let mut command = Command::new(program);
+        let output = command
+            .arg(format!("--endpoints={}", self.setup.endpoint()))
+            .args(args)
+            .output()
+            .unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        if output.status.success() {
+            Ok(text(output.stdout))
+        } else {
+            Err(text(output.stderr))
+        }
+    }
+}
+
+/// Waits until a condition holds, at most a minute.
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    while !holds() {
+        assert!(std::time::Instant::now() < deadline, "never true: {what}");
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+}

@@ -75,6 +75,37 @@ impl<'a> Form<'a> {
     }
 }
 
+/// Returns true if a body with this `Content-Type` is a form. The body of any other type is ignored.
+///
+/// Source: Go 1.12 mime/mediatype.go `ParseMediaType`.
+///
+/// # Errors
+/// [`ErrorCode::InvalidForm`] if the type is malformed.
+pub fn is_form(content_type: &str) -> Result<bool, Error> {
+    let is_token_char = |c: char| c.is_ascii_graphic() && !"()<>@,;:\\\"/[]?=".contains(c);
+    let (media_type, parameters) = content_type.split_once(';').unwrap_or((content_type, ""));
+    let media_type = media_type.trim();
+    let after_type = media_type.trim_start_matches(is_token_char);
+    let first_parameter = parameters.split(';').next().unwrap_or("").trim();
+    let reason = match after_type.strip_prefix('/') {
+        _ if content_type.is_empty() => return Ok(false),
+        _ if after_type.len() == media_type.len() => "no media type",
+        None if !after_type.is_empty() => "expected slash after first token",
+        Some(subtype) if !subtype.starts_with(is_token_char) => "expected token after slash",
+        Some(subtype) if !subtype.chars().all(is_token_char) => {
+            "unexpected content after media subtype"
+        }
+        _ if !first_parameter.is_empty() && !first_parameter.contains('=') => {
+            "invalid media parameter"
+        }
+        _ => return Ok(media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded")),
+    };
+    Err(Error::key(
+        ErrorCode::InvalidForm,
+        format!("mime: {reason}"),
+    ))
+}
+
 /// Parses decimal digits, without a sign.
 pub(crate) fn decimal(text: &[u8]) -> Option<u64> {
     let digits = str::from_utf8(text).ok()?;
@@ -108,4 +139,23 @@ fn unescape(text: &[u8], plus: u8) -> Result<Cow<'_, [u8]>, Error> {
         rest = &after[2..];
     }
     Ok(Cow::Owned(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn malformed_content_types_are_rejected_and_others_are_ignored() {
+        for (content_type, wanted) in [
+            ("APPLICATION/x-www-form-urlencoded; param=value", Some(true)),
+            ("application/x-www-form-urlencoded;", Some(true)),
+            ("application/x-www-form-urlencoded; x", None),
+            ("a/b/c", None),
+            ("text", Some(false)),
+            ("", Some(false)),
+        ] {
+            assert_eq!(is_form(content_type).ok(), wanted, "{content_type}");
+        }
+    }
 }

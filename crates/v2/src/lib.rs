@@ -67,7 +67,7 @@ pub use auth_request::{AuthCall, AuthRequest, AuthTarget};
 pub use dump::Dump;
 pub use error::{Error, ErrorCode};
 pub use expiry::ExpiryQueue;
-pub use form::unescape_path;
+pub use form::{is_form, unescape_path};
 pub use history::HISTORY_CHANGES_MAX;
 pub use hub::{WatchHub, WatchOutput, WatcherId};
 pub use import::Import;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use quorate_mvcc::{Error as StoreError, ReadLimit};
 use quorate_v2::{
-    Action, Call, Error, ErrorCode, Event, KeyPath, KeyRequest, Operation, Tree, Write,
+    Action, Call, Error, ErrorCode, Event, KeyPath, KeyRequest, Operation, Tree, Write, is_form,
 };
 
 use super::access::Need;
@@ -57,9 +57,7 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
 
 async fn parse(exchange: &mut Exchange<'_>, path: &[u8]) -> Result<KeyRequest, Error> {
     let mut form = Bytes::new();
-    if matches!(exchange.method(), "PUT" | "POST")
-        && exchange.has_media_type("application/x-www-form-urlencoded")
-    {
+    if matches!(exchange.method(), "PUT" | "POST") && is_form(exchange.content_type())? {
         let body = exchange.read_body().await;
         form = body.map_err(|reason| Error::key(ErrorCode::InvalidForm, reason))?;
     }

@@ -149,6 +149,7 @@ async fn update_or_remove(
     let id = u64::from_str_radix(name, 16)
         .map(MemberId)
         .map_err(|_| no_such_member(name))?;
+    let name = &format!("{:x}", id.0);
     let change = if exchange.method() == "PUT" {
         let peer_urls = read_peer_urls(exchange).await?;
         MemberChange::Update { id, peer_urls }
@@ -181,10 +182,11 @@ async fn read_peer_urls(exchange: &mut Exchange<'_>) -> Result<Vec<String>, Erro
         .read_body()
         .await
         .map_err(|reason| Error::message(400, reason))?;
-    let request: MemberRequest =
+    let request: Option<MemberRequest> =
         serde_json::from_slice(&body).map_err(|error| json_error(&body, &error))?;
+    let texts = request.and_then(|request| request.peer_urls);
     let parse = |text: &String| Url::parse_for_member(text).map(|url| url.to_string());
-    let urls: Result<Vec<String>, _> = request.peer_urls.iter().flatten().map(parse).collect();
+    let urls: Result<Vec<String>, _> = texts.iter().flatten().map(parse).collect();
     let mut urls = urls.map_err(|error| Error::message(400, error))?;
     if urls.is_empty() {
         return Err(Error::message(400, "no valid URLs given"));
@@ -195,18 +197,24 @@ async fn read_peer_urls(exchange: &mut Exchange<'_>) -> Result<Vec<String>, Erro
 
 /// Returns the error for invalid JSON, with Go's text for the common cases.
 fn json_error(body: &[u8], error: &serde_json::Error) -> Error {
-    let first = body
-        .trim_ascii_start()
-        .first()
-        .map(|byte| char::from(*byte));
-    let text = match first {
-        _ if error.is_eof() => "unexpected end of JSON input".to_owned(),
-        Some(first) if !first.is_ascii_digit() && !"{[\"-tfn".contains(first) => {
-            format!("invalid character {first:?} looking for beginning of value")
-        }
-        _ => error.to_string(),
+    let text = error.to_string();
+    let at = error.column().saturating_sub(1);
+    let line = body
+        .split(|byte| *byte == b'\n')
+        .nth(error.line().saturating_sub(1));
+    let found = char::from(line.and_then(|line| line.get(at)).copied().unwrap_or(b' '));
+    let context = if error.is_eof() {
+        return Error::message(400, "unexpected end of JSON input");
+    } else if text.starts_with("expected value") {
+        "looking for beginning of value"
+    } else if text.starts_with("key must be a string") {
+        "looking for beginning of object key string"
+    } else if text.starts_with("expected ident") && at == 1 && body.starts_with(b"n") {
+        "in literal null (expecting 'u')"
+    } else {
+        return Error::message(400, text);
     };
-    Error::message(400, text)
+    Error::message(400, format!("invalid character {found:?} {context}"))
 }
 
 async fn change_members(api: &Api, change: MemberChange, name: &str) -> Result<MemberId, Error> {

@@ -39,7 +39,7 @@ use self::response::{Reply, method_not_allowed, moved};
 use self::watch::Watchers;
 use super::context::Context;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
-use crate::gateway::{ClientConnection, RequestBody};
+use crate::gateway::{ClientConnection, HttpBody, RequestBody};
 use crate::status::Status;
 use crate::thread_state::ThreadState;
 
@@ -114,7 +114,11 @@ impl V2Api {
         thread: &ThreadState,
     ) -> Reply {
         let Some(path) = unescape_path(head.uri.path()) else {
-            return response::plain(400, "400 Bad Request");
+            return response::with_type(
+                400,
+                "text/plain; charset=utf-8",
+                HttpBody::full("400 Bad Request"),
+            );
         };
         let clean = clean_path(&path);
         if clean != *path {

@@ -83,6 +83,9 @@ pub(super) fn moved(head: &Parts, path: &[u8]) -> Reply {
         String::new()
     };
     let mut reply = with_type(301, "text/html; charset=utf-8", HttpBody::full(body));
+    if !matches!(head.method, Method::GET | Method::HEAD) {
+        reply.headers_mut().remove(CONTENT_TYPE);
+    }
     if let Ok(location) = HeaderValue::from_str(&location) {
         reply.headers_mut().insert(LOCATION, location);
     }

@@ -36,7 +36,7 @@ pub use canary::{Canary, run_canary_seed};
 pub use clock::Clock;
 pub use node::Machine;
 pub use random::Random;
-pub use run::{MIXED_SEEDS_FROM, Report, RunResult, run, run_seed};
+pub use run::{MIXED_SEEDS_FROM, Report, RunResult, V2_SEEDS_FROM, run, run_seed};
 pub use shrink::shrink;
 pub use trace::{Trace, print_line};
 pub use world::{CommittedEntry, Origin, WorkloadEvent, World};

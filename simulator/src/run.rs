@@ -7,7 +7,7 @@ use crate::check::{
     EXPIRY_SPREAD_S_MAX, KvSummary, Violation, can_be_read, check_agreement, check_leaks,
     check_log_growth, kv_summary,
 };
-use crate::client::{MixedWorkload, PutWorkload, Workload};
+use crate::client::{MixedWorkload, PutWorkload, V2Workload, Workload};
 use crate::coverage::Coverage;
 use crate::node::Machine;
 use crate::plan::{Plan, ShrinkOptions};
@@ -82,11 +82,18 @@ impl Report {
 /// use a workload that mostly puts, and therefore puts more often.
 pub const MIXED_SEEDS_FROM: u64 = 1_000_000;
 
+/// First seed of the workload whose clients use the v2 API.
+pub const V2_SEEDS_FROM: u64 = 1_000_000_000_000;
+
 /// Runs a seed with the workload that belongs to it.
 pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
     let plan = Plan::draw(seed, options);
     if seed < MIXED_SEEDS_FROM {
         let mut workload = PutWorkload::new(&plan);
+        return run(plan, &mut workload, trace);
+    }
+    if seed >= V2_SEEDS_FROM {
+        let mut workload = V2Workload::new(&plan);
         return run(plan, &mut workload, trace);
     }
     let mut workload = MixedWorkload::new(&plan);

@@ -24,9 +24,11 @@ use crate::world::WorkloadEvent;
 
 mod mixed_workload;
 mod put_workload;
+mod v2_workload;
 
 pub use mixed_workload::MixedWorkload;
 pub use put_workload::PutWorkload;
+pub use v2_workload::{V2Counts, V2Workload};
 
 /// Operations of clients in a run, and the checks of their responses.
 ///

@@ -47,6 +47,7 @@
 //! ```
 
 mod atomic;
+mod copy_on_write;
 mod direct;
 mod directory;
 mod error_hints;
@@ -57,6 +58,7 @@ mod sim;
 mod traits;
 
 pub use atomic::replace_atomic;
+pub use copy_on_write::CopyOnWriteDisk;
 pub use directory::{create_dir_durable, is_volume_metadata};
 pub use error_hints::explain;
 pub use mapped::Mapped;
@@ -65,4 +67,4 @@ pub use renamed::*;
 pub use sim::{
     CrashPolicy, Fault, FaultEvent, Operation, OperationKind, SECTOR_BYTES, SimDisk, Unsynced,
 };
-pub use traits::{Disk, File, OpenMode, read_exact_at};
+pub use traits::{Disk, File, FreeSpace, OpenMode, read_exact_at};

@@ -2,16 +2,17 @@
 
 use crate::direct::DirectFile;
 use crate::error_hints::{explain, explain_lock, explain_write};
-use crate::{Disk, File, Mapped, OpenMode};
+use crate::{Disk, File, FreeSpace, Mapped, OpenMode};
 use rustix::fs::{
     Access, AtFlags, CWD, FallocateFlags, OFlags, accessat, fallocate, fcntl_getfl, fcntl_setfl,
-    fsync,
+    fsync, statvfs,
 };
 use rustix::io::Errno;
+use rustix::process::{Flock, FlockType, fcntl_getlk};
 use std::ffi::OsString;
 use std::fs::{DirBuilder, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 /// Mode of new files.
@@ -149,6 +150,30 @@ impl Disk for RealDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.sync_dir_if_supported(path)?;
         Ok(())
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        std::fs::remove_dir(path).map_err(|error| explain(parent_of(path), error))
+    }
+
+    fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
+        let device = std::fs::metadata(path)?.dev();
+        // Some file systems in user space do not support the call, or report no blocks at all.
+        let known = statvfs(path).ok().filter(|found| found.f_blocks > 0);
+        Ok(known.map(|found| FreeSpace {
+            bytes: found.f_bavail.saturating_mul(found.f_frsize),
+            device,
+        }))
+    }
+
+    fn has_record_lock(&self, path: &Path) -> io::Result<bool> {
+        let file = RealFile::open(path, OpenMode::Read)?;
+        match fcntl_getlk(&file.0, &Flock::from(FlockType::WriteLock)) {
+            Ok(conflict) => Ok(conflict.is_some()),
+            // Nobody holds a lock on a file system that has none.
+            Err(Errno::INVAL | Errno::NOLCK | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

@@ -18,7 +18,7 @@ pub enum OpenMode {
     CreateOrOpen,
 }
 
-/// A directory tree. Two implementations: [`RealDisk`](crate::RealDisk) and [`SimDisk`](crate::SimDisk).
+/// A directory tree. The main implementations are [`RealDisk`](crate::RealDisk) and [`SimDisk`](crate::SimDisk).
 pub trait Disk: Send + Sync {
     /// Opens a file. A new file gets mode 0600.
     ///
@@ -81,6 +81,40 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// Any I/O error. Do not retry.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
+
+    /// Removes an empty directory.
+    ///
+    /// # Errors
+    /// `DirectoryNotEmpty`, `Unsupported` if the implementation cannot remove directories, or any other I/O error.
+    fn remove_dir(&self, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Returns the free space of the file system that holds a path; `None` if it is unknown or unlimited.
+    ///
+    /// # Errors
+    /// `NotFound`, or any other I/O error.
+    fn free_space(&self, _path: &Path) -> io::Result<Option<FreeSpace>> {
+        Ok(None)
+    }
+
+    /// Returns true if another process holds a record lock (`fcntl`) on a file, as etcd does on its log. These locks are
+    /// independent of those of [`File::try_lock`].
+    ///
+    /// # Errors
+    /// `NotFound`, or any other I/O error.
+    fn has_record_lock(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+}
+
+/// Free space of a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FreeSpace {
+    /// Number of bytes that an unprivileged process may still write.
+    pub bytes: u64,
+    /// Number of the device. Paths with the same device share their free space.
+    pub device: u64,
 }
 
 /// An open file. All positions are explicit, so that one handle serves several readers and the writer.

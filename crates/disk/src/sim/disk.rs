@@ -4,7 +4,7 @@ use super::fault::{Fault, FaultEvent, Operation, OperationKind};
 use super::file::Content;
 use super::state::{CrashPolicy, State, Unsynced, flip_bit, io_error};
 use super::tree::{NodeId, Tree};
-use crate::{Disk, File, Mapped, OpenMode};
+use crate::{Disk, File, FreeSpace, Mapped, OpenMode};
 use parking_lot::Mutex;
 use std::ffi::OsString;
 use std::io;
@@ -264,6 +264,24 @@ impl Disk for SimDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.begin(OperationKind::SyncDir, path)?;
         self.state.lock().tree.sync_dir(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.begin(OperationKind::Remove, path)?;
+        self.state.lock().tree.remove_dir(path)
+    }
+
+    fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
+        self.begin(OperationKind::Exists, path)?;
+        let state = self.state.lock();
+        state.tree.find(path)?;
+        let files = state.tree.files();
+        let sectors: usize = files.map(|(_, file)| file.content.reserved_sectors()).sum();
+        let used = u64::try_from(sectors * super::SECTOR_BYTES).unwrap_or(u64::MAX);
+        Ok(state.capacity_bytes.map(|capacity| FreeSpace {
+            bytes: capacity.saturating_sub(used),
+            device: 0,
+        }))
     }
 }
 

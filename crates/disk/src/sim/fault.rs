@@ -15,11 +15,11 @@ pub enum OperationKind {
     CreateDir,
     /// [`Disk::read_dir`](crate::Disk::read_dir).
     ReadDir,
-    /// [`Disk::exists`](crate::Disk::exists).
+    /// [`Disk::exists`](crate::Disk::exists) and [`Disk::free_space`](crate::Disk::free_space).
     Exists,
     /// [`Disk::rename`](crate::Disk::rename).
     Rename,
-    /// [`Disk::remove_file`](crate::Disk::remove_file).
+    /// [`Disk::remove_file`](crate::Disk::remove_file) and [`Disk::remove_dir`](crate::Disk::remove_dir).
     Remove,
     /// [`Disk::sync_dir`](crate::Disk::sync_dir).
     SyncDir,

@@ -234,3 +234,20 @@ fn direct_writes_larger_than_one_transfer_keep_order() {
         assert!(content(disk, &path) == expected);
     });
 }
+
+#[test]
+fn only_empty_directories_are_removed() {
+    on_both(|disk, dir| {
+        let (inner, file) = (dir.join("inner"), dir.join("inner/file"));
+        disk.create_dir_all(&inner).unwrap();
+        disk.open(&file, OpenMode::Create).unwrap();
+        assert!(!disk.has_record_lock(&file).unwrap());
+        let error = disk.remove_dir(&inner).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
+        disk.remove_file(&file).unwrap();
+        disk.remove_dir(&inner).unwrap();
+        assert!(!disk.exists(&inner).unwrap());
+        let error = disk.free_space(&inner).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::NotFound);
+    });
+}

@@ -105,6 +105,11 @@ impl Cluster {
         conf_state.learners.sort_unstable();
         conf_state
     }
+
+    /// Returns the value of the row [`CONF_STATE_KEY`] for a configuration.
+    pub fn conf_state_row(conf_state: &raftpb::ConfState) -> String {
+        conf_state_json(&conf_state_to_raft(conf_state))
+    }
 }
 
 /// Serializes a configuration as etcd stores it in the `meta` table. Empty lists are omitted. The order matters,

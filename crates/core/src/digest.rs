@@ -35,6 +35,20 @@ const EPOCH_ENTRIES: u64 = 1 << 14;
 const SEED: u64 = 0x5175_6f72_6174_6531;
 /// Value of an unknown digest.
 const UNKNOWN: u64 = 0;
+/// Largest known digest. A larger value is unknown too, and stays so for as many further epochs as it is larger.
+const KNOWN_MAX: u64 = u64::MAX - 0xffff;
+
+/// Returns an unknown digest for the applied index that stays unknown until an epoch begins after `last_index`.
+///
+/// A database of etcd 3.4 may contain the effects of some entries after its consistent index. Applying them again
+/// results in the same state, but not in the same digest as on other members.
+pub fn unknown_digest_until(applied_index: u64, last_index: u64) -> u64 {
+    let epochs_begun = |index: u64| index.div_ceil(EPOCH_ENTRIES);
+    match epochs_begun(last_index).saturating_sub(epochs_begun(applied_index)) {
+        0 => UNKNOWN,
+        epochs => KNOWN_MAX.saturating_add(epochs),
+    }
+}
 
 /// Adds an entry and its effect to the digest. An unknown digest stays unknown until the next epoch begins.
 ///
@@ -51,9 +65,12 @@ pub fn fold_digest(digest: u64, entry: &Entry, effect: u64) -> u64 {
     if digest == UNKNOWN && !starts_epoch {
         return UNKNOWN;
     }
+    if digest > KNOWN_MAX {
+        let next = digest - u64::from(starts_epoch);
+        return if next == KNOWN_MAX { UNKNOWN } else { next };
+    }
     let before = if starts_epoch { SEED } else { digest };
-    // 0 means unknown.
-    mix(before, entry, effect).max(1)
+    mix(before, entry, effect).clamp(1, KNOWN_MAX)
 }
 
 /// Mixes the entry's index, term, data and effect into the digest.
@@ -100,7 +117,7 @@ impl RecentDigests {
     pub(crate) fn at(&self, index: u64) -> Option<u64> {
         let is_kept = (self.first..self.next).contains(&index);
         let digest = is_kept.then(|| self.by_index[slot(index)])?;
-        (digest != UNKNOWN).then_some(digest)
+        (1..=KNOWN_MAX).contains(&digest).then_some(digest)
     }
 }
 
@@ -132,6 +149,27 @@ mod tests {
             assert_ne!(whole, UNKNOWN);
         }
         assert_eq!(whole, late);
+    }
+
+    #[test]
+    fn digest_stays_unknown_in_each_epoch_with_entries_that_may_be_applied_twice() {
+        for (applied, last, known_from) in [
+            (0, 5, EPOCH_ENTRIES + 1),
+            (7, EPOCH_ENTRIES, EPOCH_ENTRIES + 1),
+            (EPOCH_ENTRIES, EPOCH_ENTRIES + 1, 2 * EPOCH_ENTRIES + 1),
+            (7, 2 * EPOCH_ENTRIES + 1, 3 * EPOCH_ENTRIES + 1),
+        ] {
+            let (mut whole, mut late) = (UNKNOWN, unknown_digest_until(applied, last));
+            let mut recent = RecentDigests::new(applied, late);
+            for index in 1..=known_from {
+                whole = fold_digest(whole, &entry(index), 1);
+                if index > applied {
+                    late = fold_digest(late, &entry(index), u64::from(index > last));
+                    recent.push(index, late);
+                    assert_eq!(recent.at(index), (index == known_from).then_some(whole));
+                }
+            }
+        }
     }
 
     #[test]

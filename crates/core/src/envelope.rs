@@ -5,6 +5,7 @@ use quorate_auth::Identity;
 use quorate_proto::etcdserverpb::{DowngradeVersionTestRequest, RequestHeader};
 
 use crate::Request;
+use crate::v2_request::{METHOD_FIELD, V2Request};
 use crate::versions::Version;
 
 const HEADER_FIELD: u32 = 100;
@@ -67,7 +68,7 @@ pub(crate) struct Envelope {
 pub(crate) enum Content {
     /// A request to apply.
     Request(Box<Request>),
-    /// A request without effect: a read from an old log, or etcd's downgrade test.
+    /// A request without effect: a read from an old log, a request to the v2 API, or etcd's downgrade test.
     NoOp,
     /// A request of a newer version. This version cannot apply it.
     Unknown,
@@ -101,6 +102,19 @@ pub(crate) fn decode(data: &Bytes) -> Result<Envelope, String> {
         if field == u64::from(HEADER_FIELD) {
             let header = RequestHeader::decode(bytes).map_err(|e| e.to_string())?;
             envelope.identity = identity_of(header);
+        } else if field == METHOD_FIELD {
+            // The other fields of a v2 request have the numbers of unrelated requests.
+            envelope.content = match V2Request::decode(data) {
+                Some(V2Request::Attributes(r)) => {
+                    Content::Request(Box::new(Request::ClusterMemberAttrSet(r)))
+                }
+                Some(V2Request::Version(r)) => {
+                    Content::Request(Box::new(Request::ClusterVersionSet(r)))
+                }
+                Some(V2Request::KeyWrite | V2Request::Other) => Content::NoOp,
+                None => Content::Unknown,
+            };
+            break;
         } else if NO_OP_FIELDS.contains(&field) {
             envelope.content = Content::NoOp;
         } else if field != ID_FIELD

@@ -14,13 +14,20 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::ClusterMember;
 use crate::go_json::go_json;
+use crate::{Cluster, ClusterMember};
 
 /// Number of writes in the history of a store. Source: etcd v3.7.1 server/etcdserver/api/v2store/store.go `newStore`.
 const EVENTS_MAX: usize = 1_000;
 /// Go's text for a zero time.
 const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+
+impl Cluster {
+    /// Returns the members and the version as the JSON of etcd's v2 store. etcd before 3.7 reads it from its snapshot files.
+    pub fn to_v2_store(&self) -> String {
+        snapshot_data(self.members(), self.removed(), self.version())
+    }
+}
 
 /// Returns the data of a snapshot message. `removed` has the ids of removed members; `version` is empty while undecided.
 pub(crate) fn snapshot_data<'a>(

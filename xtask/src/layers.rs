@@ -45,6 +45,9 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-core",
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth"],
         tokio: Tokio::Never },
+    Layer { name: "quorate-etcd-data",
+        uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-core"],
+        tokio: Tokio::Never },
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-dns", uses: &[], tokio: Tokio::May },
     Layer { name: "quorate-tls", uses: &["quorate-go-std", "quorate-random", "quorate-dns"], tokio: Tokio::Must },
@@ -59,12 +62,12 @@ const LAYERS: &[Layer] = &[
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-v2"],
+        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2"],
         tokio: Tokio::May },
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },
     Layer { name: "quorate-server",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-tls", "quorate-net", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
+        uses: &["quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-background", "quorate-tls", "quorate-net", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
         tokio: Tokio::Must },
 ];
 
@@ -84,7 +87,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("redb", &["quorate-backend"]),
     ("memmap2", &["quorate-disk"]),
     ("tonic", &["quorate-client", "quorate-discovery", "quorate-ctl"]),
-    ("prost", &["quorate-proto", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-transport", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-server"]),
+    ("prost", &["quorate-proto", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-server"]),
 ];
 
 /// A package and the dependencies in its manifest.

@@ -48,6 +48,17 @@ fn targets() -> Vec<Target> {
         target("core_state", quorate_core::fuzz::fuzz_state, 300),
         target("snap_decode", quorate_snap::fuzz::fuzz_decode, 100_000),
         target("snap_image", quorate_snap::fuzz::fuzz_image, 1_000),
+        target("etcd_log", quorate_etcd_data::fuzz::fuzz_log, 5_000),
+        target(
+            "etcd_snapshot_file",
+            quorate_etcd_data::fuzz::fuzz_snapshot_file,
+            20_000,
+        ),
+        target(
+            "etcd_take_over",
+            quorate_etcd_data::fuzz::fuzz_take_over,
+            300,
+        ),
         target("backend_open", quorate_backend::fuzz::damaged_file, 300),
         target("mvcc_restore", stored::mvcc, 2_000),
         target("lease_restore", stored::lease, 2_000),

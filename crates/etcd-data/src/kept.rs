@@ -1,0 +1,112 @@
+//! The old files that a conversion has kept.
+use std::fmt;
+use std::path::PathBuf;
+
+use quorate_disk::Disk;
+
+use crate::directories::{
+    Directories, Format, exists, file_bytes, list, remove_dir_with_files, sync_dir,
+};
+use crate::error::Error;
+use crate::journal::Journal;
+
+/// A directory with files from before a conversion. They are outdated as soon as the member has run again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeptFiles {
+    /// Program that wrote the files.
+    pub format: Format,
+    /// The directory.
+    pub path: PathBuf,
+    /// Size of its files in bytes.
+    pub bytes: u64,
+}
+
+/// Name of such a directory: `etcd.1`, `quorate.2` and so on. The number counts the conversions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeptName {
+    pub(crate) format: Format,
+    number: u64,
+}
+
+impl KeptName {
+    /// Returns a name that neither directory has yet.
+    pub(crate) fn next(disk: &dyn Disk, dirs: &Directories, format: Format) -> Result<Self, Error> {
+        let names = [list(disk, &dirs.snap)?, list(disk, &dirs.wal)?].concat();
+        let numbers = names.iter().filter_map(|name| Self::parse(name));
+        let last = numbers.map(|name| name.number).max().unwrap_or(0);
+        let number = last.saturating_add(1);
+        Ok(Self { format, number })
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (format, number) = text.split_once('.')?;
+        let format = match format {
+            "etcd" => Format::Etcd,
+            "quorate" => Format::Quorate,
+            _ => return None,
+        };
+        let number = number.parse().ok()?;
+        Some(Self { format, number })
+    }
+}
+
+impl fmt::Display for KeptName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.format {
+            Format::Etcd => write!(f, "etcd.{}", self.number),
+            Format::Quorate => write!(f, "quorate.{}", self.number),
+        }
+    }
+}
+
+/// Lists the directories with files from before a conversion.
+///
+/// # Errors
+/// [`Error::Io`].
+pub fn kept_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFiles>, Error> {
+    let mut kept = Vec::new();
+    for dir in dirs.both() {
+        for name in list(disk, dir)? {
+            let Some(KeptName { format, .. }) = KeptName::parse(&name) else {
+                continue;
+            };
+            let path = dir.join(name);
+            let files = list(disk, &path)?.into_iter();
+            let sizes = files.map(|name| file_bytes(disk, &path.join(name)));
+            let bytes = sizes.sum::<Result<_, _>>()?;
+            kept.push(KeptFiles {
+                format,
+                path,
+                bytes,
+            });
+        }
+    }
+    Ok(kept)
+}
+
+/// Removes the files of etcd that [`take_over`](crate::take_over()) has kept, and returns their directories. The member may be
+/// running.
+///
+/// # Errors
+/// [`Error::Converting`]; [`Error::LogMissing`] if the directories hold no member, so that the kept files may be its only data;
+/// [`Error::Io`], after which some files may remain.
+pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFiles>, Error> {
+    let mut kept = kept_files(disk, dirs)?;
+    kept.retain(|files| files.format == Format::Etcd);
+    // A conversion creates its journal before its directories, so those that were listed before this check are complete.
+    if exists(disk, &Journal::path(dirs))? {
+        return Err(Error::Converting(dirs.data.clone()));
+    }
+    if !kept.is_empty() && dirs.segments(disk)?.is_empty() {
+        return Err(dirs.log_missing());
+    }
+    for files in &kept {
+        remove_dir_with_files(disk, &files.path)?;
+        files
+            .path
+            .parent()
+            .map_or(Ok(()), |dir| sync_dir(disk, dir))?;
+    }
+    Ok(kept)
+}

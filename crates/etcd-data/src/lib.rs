@@ -1,0 +1,75 @@
+//! Conversion of a data directory from etcd's format to Quorate's, and back.
+//!
+//! [`take_over`] and [`to_etcd`] convert the directory of a stopped member in place, and [`inspect`] describes it. The member
+//! keeps its ids, its term and vote, its database, and the bytes of its log entries. The old files are moved to subdirectories
+//! ([`kept_files`]).
+//!
+//! # Decisions for a directory of etcd
+//!
+//! A snapshot record of etcd's log counts once a hard state has committed its index.
+//!
+//! | state found | cause | action |
+//! |---|---|---|
+//! | consistent index between the newest snapshot record and the end of the log | normal stop or crash | taken over; later entries are applied as usual |
+//! | commit index below the consistent index | etcd does not sync a new commit index | the commit index is raised |
+//! | entry with the index of an earlier one | a new leader replaced entries | it replaces that entry and all later ones |
+//! | consistent index below the snapshot record, with `INDEX.snap.db` | crash while a received snapshot was installed | that file is the database |
+//! | the same without that file | lost or old database | [`Error::MissingSnapshot`] |
+//! | consistent index after the end of the log, or with a newer term than its uncommitted entry | received database that is newer than its snapshot; crash between applying and saving | the new log begins after the consistent index |
+//! | the same, and the log ends with a torn write, or the database has no term | damage that looks like a torn write; etcd 3.4 | [`Error::Corrupt`], [`Error::StartFirst`] |
+//! | last segment ends with an incomplete record, or one with a sector of zeros, or has data after a zero length | torn write | the log ends before it |
+//! | any other invalid record, a missing segment, a gap in the entries | damage | [`Error::Corrupt`], [`Error::MissingEntries`] |
+//! | no storage version | etcd before 3.6, whose members are those of the v2 store | the members are read from the snapshot file and the log |
+//! | keys in the v2 store | the v2 API was used | [`Error::V2Keys`], unless [`Options::drop_v2_keys`] |
+//! | database and log have no member in common | files of two clusters | [`Error::ForeignDatabase`] |
+//! | storage or cluster version above 3.7 | newer etcd | [`Error::NewerVersion`] |
+//! | term 1 after a snapshot | `etcdutl snapshot restore` | taken over, and marked as a new history |
+//! | no log, empty database | first start that failed; start of etcd on Quorate's files | the database is removed |
+//! | no log, database with data | lost log, or a backup copied by hand | a new cluster if that was requested ([`Options::new_cluster`]), else [`Error::LogMissing`] |
+//! | `db.tmp.*`, other `*.snap.db` | interrupted defragmentation or transfer | moved with the other files |
+//! | locked database or log | etcd is running | [`Error::InUse`] |
+//!
+//! # Crashes
+//!
+//! Both directions take the same steps. The directories of the log and of the database may be mount points, so each file stays
+//! inside its directory.
+//!
+//! | step | after a crash |
+//! |---|---|
+//! | write and sync the new files in subdirectories `staging` | the old files are in place; the next conversion starts again |
+//! | create the journal in the directory of the log | the conversion is committed: the next call completes it, and etcd does not start |
+//! | move the old files to `etcd.N` or `quorate.N`, and record this in the journal | the same |
+//! | move the new files into place, and remove the journal | the same, or the new files are in place |
+#![cfg_attr(not(test), deny(clippy::indexing_slicing))]
+
+mod database;
+mod directories;
+mod error;
+#[doc(hidden)]
+pub mod fuzz;
+mod inspect;
+mod journal;
+mod kept;
+mod log_reader;
+mod log_writer;
+mod membership;
+mod plan;
+mod record;
+mod simulated_etcd;
+mod snapshot_file;
+mod space;
+mod state;
+mod take_over;
+mod to_etcd;
+
+// Re-exported because their types appear in public signatures.
+pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
+
+pub use directories::{Directories, Format};
+pub use error::Error;
+pub use inspect::{Inspection, StartAction, inspect};
+pub use kept::{KeptFiles, drop_etcd_files, kept_files};
+pub use log_reader::TornWrite;
+pub use state::MemberState;
+pub use take_over::{NewCluster, Options, Progress, TakeOver, take_over};
+pub use to_etcd::to_etcd;

@@ -1,0 +1,394 @@
+//! Decides what Quorate's files will contain for a directory of etcd. Nothing here writes.
+//!
+//! Source: etcd v3.7.1 server/etcdserver/bootstrap.go `recoverSnapshot`, server/storage/backend.go `RecoverSnapshotBackend`.
+use quorate_backend::Applied;
+use quorate_core::{cluster_id, image_file, unknown_digest_until};
+use quorate_disk::Disk;
+use quorate_proto::raftpb::ConfChangeType;
+use quorate_proto::{MemberId, Version};
+use quorate_wal::{HardState, Identity, SnapshotMark};
+
+use crate::database::{Database, check_version};
+use crate::directories::{Directories, Format, exists, list};
+use crate::error::{Error, corrupt};
+use crate::log_reader::{Location, Log, map};
+use crate::membership::{Change, Membership, is_v2_request};
+use crate::space::{ENTRY_OVERHEAD_BYTES, Needed};
+use crate::state::MemberState;
+use crate::{NewCluster, Options, snapshot_file};
+
+/// Largest number of applied entries that are copied, for followers that lag behind. Source: etcd v3.7.1
+/// `DefaultSnapshotCatchUpEntries`.
+const CATCHUP_ENTRIES_MAX: usize = 5_000;
+/// Largest size of these entries in bytes.
+const CATCHUP_BYTES_MAX: usize = 16 << 20;
+/// Term of the entries that create a cluster.
+const INITIAL_TERM: u64 = 1;
+
+/// Content of the new files.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) state: MemberState,
+    pub(crate) database: Database,
+    pub(crate) applied: Applied,
+    /// Members that replace those of the database.
+    pub(crate) membership: Option<Membership>,
+    /// The log of etcd; `None` for a database without one.
+    pub(crate) log: Option<Log>,
+    /// Position after which the new log begins.
+    pub(crate) mark: SnapshotMark,
+    /// True if the member was restored from a backup and has not run since.
+    pub(crate) is_new_history: bool,
+    /// Number of keys and writes in the v2 store.
+    pub(crate) v2_keys: u64,
+}
+
+impl Plan {
+    /// Reads and checks a directory of etcd. Returns `None` if it has no log and its database is empty.
+    pub(crate) fn read(
+        disk: &dyn Disk,
+        dirs: &Directories,
+        new_cluster: Option<&NewCluster>,
+    ) -> Result<Option<Self>, Error> {
+        let database = Database::open(disk, dirs.database(Format::Etcd))?;
+        if !dirs.segments(disk)?.is_empty() {
+            return Self::for_member(disk, dirs, database).map(Some);
+        }
+        if has_snapshot_files(disk, dirs)? {
+            return Err(dirs.log_missing());
+        }
+        if database.is_empty() {
+            return Ok(None);
+        }
+        let is_backup = database.is_backup()?;
+        match new_cluster {
+            Some(new) if is_backup || new.is_forced => Self::for_backup(database, new).map(Some),
+            _ => Err(dirs.log_missing()),
+        }
+    }
+
+    /// Returns true if a directory without a log holds a backup.
+    pub(crate) fn is_backup(disk: &dyn Disk, dirs: &Directories) -> Result<bool, Error> {
+        let database = Database::open(disk, dirs.database(Format::Etcd))?;
+        Ok(!has_snapshot_files(disk, dirs)? && database.is_backup()?)
+    }
+
+    fn for_member(disk: &dyn Disk, dirs: &Directories, database: Database) -> Result<Self, Error> {
+        let mut log = Log::read(disk, dirs)?;
+        let mut database = choose_database(disk, dirs, database, &log)?;
+        check_same_cluster(disk, &database, &log)?;
+        let index = database.summary.index;
+        let (term, is_in_log) = applied_term(&database, &log)?;
+        let Replayed {
+            mut membership,
+            v2_keys,
+            version_max,
+            last_v2_index,
+        } = replay(disk, dirs, &database, &log)?;
+        if !is_in_log {
+            membership = None;
+            log.snapshot = SnapshotMark { index, term };
+            log.entries.clear();
+        }
+        let last_index = log.last_index();
+        if log.hard_state.commit > last_index {
+            return Err(Error::MissingEntries {
+                wal_dir: dirs.wal.clone(),
+                first_index: last_index + 1,
+                last_index: log.hard_state.commit,
+            });
+        }
+        database.check()?;
+        let digest = match database.summary.term {
+            Some(_) => 0,
+            None => unknown_digest_until(index, last_index),
+        };
+        let summary = &database.summary;
+        let effective = membership.as_ref().unwrap_or(&summary.membership);
+        if index > 0 && effective.members.values().all(|member| member.is_learner) {
+            return Err(corrupt(&database.path, 0, "the cluster has no voter"));
+        }
+        let mut state = MemberState::new(log.identity, summary, effective);
+        state.hard_state = hard_state(&log, index);
+        state.last_index = last_index;
+        state.etcd_version_min = state.etcd_version_min.max(version_max);
+        Ok(Self {
+            is_new_history: log.snapshot.index > 0 && state.hard_state.term == INITIAL_TERM,
+            state,
+            applied: Applied {
+                index,
+                term,
+                digest,
+            },
+            mark: catchup_mark(&log, index, last_v2_index),
+            database,
+            membership,
+            log: Some(log),
+            v2_keys,
+        })
+    }
+
+    /// Plans a cluster of one member with the data of a database, as a restore does.
+    fn for_backup(mut database: Database, new: &NewCluster) -> Result<Self, Error> {
+        database.check()?;
+        let id = new.member.id;
+        let identity = Identity {
+            cluster_id: cluster_id(&[MemberId(id)]).0,
+            member_id: id,
+        };
+        let membership = Membership {
+            members: [(id, new.member.clone())].into(),
+            version: database.summary.membership.version.clone(),
+            ..Membership::default()
+        };
+        let (index, term) = (1, INITIAL_TERM);
+        let state = MemberState {
+            hard_state: HardState {
+                term,
+                vote: id,
+                commit: index,
+            },
+            applied_index: index,
+            last_index: index,
+            ..MemberState::new(identity, &database.summary, &membership)
+        };
+        Ok(Self {
+            state,
+            database,
+            applied: Applied {
+                index,
+                term,
+                digest: 0,
+            },
+            membership: Some(membership),
+            log: None,
+            mark: SnapshotMark { index, term },
+            is_new_history: true,
+            v2_keys: 0,
+        })
+    }
+
+    /// Returns the entries of the new log.
+    pub(crate) fn entries(&self) -> &[Location] {
+        let log = self.log.as_ref();
+        log.map_or(&[], |log| log.split_after(self.mark.index).1)
+    }
+
+    /// Checks that the plan loses no keys and fits on the disk. Returns the size of the new files.
+    pub(crate) fn check(
+        &self,
+        disk: &dyn Disk,
+        dirs: &Directories,
+        options: &Options,
+    ) -> Result<Needed, Error> {
+        if self.v2_keys > 0 && !options.drop_v2_keys {
+            return Err(Error::V2Keys {
+                count: self.v2_keys,
+            });
+        }
+        let sizes = self.entries().iter().map(|entry| entry.data_bytes as u64);
+        let entry_bytes = sizes.map(|bytes| bytes + ENTRY_OVERHEAD_BYTES).sum();
+        let (row_bytes, segment_bytes) = (self.database.backend_bytes, options.wal.segment_bytes);
+        let needed = Needed::for_quorate(row_bytes, entry_bytes, segment_bytes);
+        needed.check(disk, dirs).map(|()| needed)
+    }
+}
+
+/// Returns true if there are snapshot files, which only a member with a log writes.
+fn has_snapshot_files(disk: &dyn Disk, dirs: &Directories) -> Result<bool, Error> {
+    let names = list(disk, &dirs.snap)?;
+    Ok(names.iter().any(|name| name.ends_with(".snap")))
+}
+
+/// Returns the received database if etcd stopped before it had installed it, and otherwise the given one.
+fn choose_database(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: Database,
+    log: &Log,
+) -> Result<Database, Error> {
+    let snapshot_index = log.snapshot.index;
+    if database.summary.index >= snapshot_index {
+        return Ok(database);
+    }
+    let received = Database::open(disk, dirs.snap.join(image_file(snapshot_index)))?;
+    if received.summary.index < snapshot_index {
+        return Err(Error::MissingSnapshot {
+            path: received.path,
+            applied_index: database.summary.index,
+            snapshot_index,
+        });
+    }
+    Ok(received)
+}
+
+/// Rejects a database that knows none of the members in the log. It has no ids of its own.
+fn check_same_cluster(disk: &dyn Disk, database: &Database, log: &Log) -> Result<(), Error> {
+    let summary = &database.summary;
+    // A restore by etcd 3.4 leaves the members of the old cluster in the database.
+    if summary.term.is_none() || summary.membership.knows(log.identity.member_id) {
+        return Ok(());
+    }
+    let mut ids = log.snapshot_members.clone();
+    let changes = log.entries.iter().filter(|entry| entry.is_conf_change);
+    log.visit(disk, changes, |entry| {
+        if let Some(Change::Members(change)) = Change::of(&entry)
+            && change.r#type() == ConfChangeType::ConfChangeAddNode
+        {
+            ids.push(change.node_id());
+        }
+        Ok(())
+    })?;
+    if ids.is_empty() || ids.iter().any(|id| summary.membership.knows(*id)) {
+        return Ok(());
+    }
+    Err(Error::ForeignDatabase {
+        path: database.path.clone(),
+        identity: log.identity,
+    })
+}
+
+/// Returns the term of the last applied entry, and true if the log contains that entry.
+fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
+    let index = database.summary.index;
+    // Some releases do not update the row with every entry.
+    let stored = database.summary.term.filter(|t| *t >= log.snapshot.term);
+    let logged = log.term_at(index);
+    match (logged, stored) {
+        (Some(term), _) if index <= log.hard_state.commit => return Ok((term, true)),
+        (Some(term), _) if stored.is_none_or(|stored| stored == term) => return Ok((term, true)),
+        _ => {}
+    }
+    if let Some(torn) = &log.torn_write {
+        let what = format!("the log ends here, but the database has applied the entry {index}");
+        return Err(corrupt(&torn.path, torn.offset, what));
+    }
+    let before = logged.or(log.term_at(log.hard_state.commit.min(log.last_index())));
+    match stored {
+        Some(term) if Some(term) >= before => Ok((term, false)),
+        _ => Err(Error::StartFirst {
+            format: Format::Etcd,
+            why: format!(
+                "{} has applied the entry {index}, which the write-ahead log does not contain",
+                database.path.display()
+            ),
+        }),
+    }
+}
+
+/// Returns the hard state for the new log.
+fn hard_state(log: &Log, applied_index: u64) -> HardState {
+    let commit = log.hard_state.commit.max(applied_index);
+    // etcd writes the hard state after the entries. It has sent nothing in a term that it has not saved, so it has no vote there.
+    match log.term_at(log.last_index()) {
+        Some(term) if term > log.hard_state.term => HardState {
+            term,
+            vote: 0,
+            commit,
+        },
+        _ => HardState {
+            commit,
+            ..log.hard_state
+        },
+    }
+}
+
+/// Returns the position before the applied entries that are copied. They begin after the last request to the v2 store, at which a
+/// follower of etcd 3.7 would crash.
+fn catchup_mark(log: &Log, applied_index: u64, last_v2_index: u64) -> SnapshotMark {
+    let (applied, _) = log.split_after(applied_index);
+    let mut bytes = 0;
+    let mut newest_first = applied.iter().rev().enumerate();
+    let last_dropped = newest_first.find(|(count, entry)| {
+        bytes += entry.data_bytes;
+        *count >= CATCHUP_ENTRIES_MAX || bytes > CATCHUP_BYTES_MAX || entry.index == last_v2_index
+    });
+    last_dropped.map_or(log.snapshot, |(_, entry)| SnapshotMark {
+        index: entry.index,
+        term: entry.term,
+    })
+}
+
+/// Result of reading the entries after the snapshot.
+struct Replayed {
+    /// Members at the consistent index, if those of the database are not reliable.
+    membership: Option<Membership>,
+    v2_keys: u64,
+    /// Highest cluster version in the entries that are not applied yet.
+    version_max: Option<Version>,
+    /// Index of the last applied request to the v2 store; 0 if none was read.
+    last_v2_index: u64,
+}
+
+/// Reads the entries after the snapshot.
+fn replay(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: &Database,
+    log: &Log,
+) -> Result<Replayed, Error> {
+    let summary = &database.summary;
+    let uses_v2_store = summary.storage_version.is_empty();
+    let (mut membership, mut v2_keys) = match uses_v2_store {
+        true => read_v2_store(disk, dirs, database, log)?,
+        false => (None, 0),
+    };
+    let entries = match uses_v2_store {
+        true => &log.entries,
+        false => log.split_after(summary.index).1,
+    };
+    let (mut version_max, mut last_v2_index) = (None, 0);
+    log.visit(disk, entries, |entry| {
+        if entry.index <= summary.index && is_v2_request(&entry) {
+            last_v2_index = entry.index;
+        }
+        match (Change::of(&entry), &mut membership) {
+            (Some(Change::V2Key), _) => v2_keys += 1,
+            (Some(Change::Version(version)), _) if entry.index > summary.index => {
+                check_version(&dirs.wal, &version)?;
+                version_max = version_max.max(Version::parse(&version));
+            }
+            (Some(change), Some(membership)) if entry.index <= summary.index => {
+                membership.apply(change, &summary.membership);
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    if let Some(membership) = &mut membership {
+        membership.complete_from(&summary.membership);
+    }
+    Ok(Replayed {
+        membership,
+        v2_keys,
+        version_max,
+        last_v2_index,
+    })
+}
+
+/// Returns the membership at the snapshot, if there is a v2 store with one, and the number of keys in that store.
+fn read_v2_store(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: &Database,
+    log: &Log,
+) -> Result<(Option<Membership>, u64), Error> {
+    if log.snapshot.index == 0 {
+        return Ok((Some(Membership::default()), 0));
+    }
+    let path = dirs.snap.join(snapshot_file::name(log.snapshot));
+    // etcd 3.7 runs without the file, also in a cluster of an older version. etcd 3.4 does not.
+    if database.summary.term.is_some() && !exists(disk, &path)? {
+        return Ok((None, 0));
+    }
+    let damaged = |what| corrupt(&path, 0, what);
+    let json = snapshot_file::decode(&map(disk, &path)?, log.snapshot).map_err(damaged)?;
+    if json.is_empty() {
+        return Ok((None, 0));
+    }
+    let (membership, keys) = Membership::from_v2_store(&json).map_err(damaged)?;
+    Ok((Some(membership).filter(|m| !m.members.is_empty()), keys))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,249 @@
+use prost::Message as _;
+use quorate_backend::{Backend, TERM_KEY, Table};
+use quorate_proto::raftpb::{ConfChange, ConfState};
+use quorate_wal::{Entry, Recovered};
+
+use super::*;
+use crate::simulated_etcd::{IDENTITY, Rows, SimulatedEtcd, entry, rows};
+
+/// Returns a member whose log has the entries 1 to 10 of term 2. The first 5 are committed.
+fn member(database: &Rows) -> SimulatedEtcd {
+    let mut etcd = SimulatedEtcd::new();
+    etcd.append(1..=10, 2);
+    etcd.commit(5, 2);
+    etcd.flush();
+    etcd.write_database("db", database);
+    etcd
+}
+
+fn applied(etcd: &SimulatedEtcd) -> Applied {
+    let (disk, path) = (etcd.disk.clone(), etcd.dirs.database(Format::Quorate));
+    let options = crate::database::backend_options(IDENTITY, false);
+    let backend = Backend::open(std::sync::Arc::new(disk), &path, options);
+    backend.unwrap().durable()
+}
+
+/// Returns snapshot index, last index, commit index, term and vote.
+fn extent(log: &Recovered) -> [u64; 5] {
+    let first = log.snapshot.unwrap_or_default().index;
+    let HardState { term, vote, commit } = log.hard_state;
+    [first, first + log.entries.len() as u64, commit, term, vote]
+}
+
+fn rejection(etcd: &SimulatedEtcd) -> String {
+    let names = || etcd.dirs.both().map(|dir| etcd.disk.list(dir).unwrap());
+    let before = names();
+    let error = etcd.take_over().unwrap_err();
+    assert_eq!(names(), before);
+    error.to_string()
+}
+
+fn set(mut rows: Rows, table: Table, key: &str, value: &str) -> Rows {
+    rows.insert((table, key.into()), value.into());
+    rows
+}
+
+fn without(mut rows: Rows, key: &[u8]) -> Rows {
+    rows.retain(|(_, found), _| found != key);
+    rows
+}
+
+#[test]
+fn unapplied_and_uncommitted_entries_keep_their_bytes_and_the_vote_stays() {
+    let etcd = member(&rows(3, 2));
+    let log = etcd.take_over().unwrap();
+    assert_eq!(extent(&log), [0, 10, 5, 2, IDENTITY.member_id]);
+    let entries: Vec<_> = (1..=10).map(|index| entry(index, 2)).collect();
+    assert_eq!((log.identity, log.entries), (IDENTITY, entries));
+    let (index, term, digest) = (3, 2, 0);
+    assert_eq!(
+        applied(&etcd),
+        Applied {
+            index,
+            term,
+            digest
+        }
+    );
+}
+
+#[test]
+fn commit_index_that_was_not_synced_is_raised_to_the_consistent_index() {
+    let log = member(&rows(8, 2)).take_over().unwrap();
+    assert_eq!(extent(&log), [0, 10, 8, 2, IDENTITY.member_id]);
+}
+
+#[test]
+fn committed_entry_corrects_a_stale_term_of_the_database() {
+    let etcd = member(&rows(4, 1));
+    etcd.take_over().unwrap();
+    assert_eq!(applied(&etcd).term, 2);
+}
+
+#[test]
+fn entries_of_a_term_that_was_not_saved_raise_the_term_without_a_vote() {
+    let mut etcd = member(&rows(3, 2));
+    etcd.append(11..=11, 3);
+    etcd.flush();
+    assert_eq!(extent(&etcd.take_over().unwrap()), [0, 11, 5, 3, 0]);
+}
+
+#[test]
+fn log_begins_after_a_database_that_is_ahead_of_it_or_contradicts_it() {
+    let log = member(&rows(12, 2)).take_over().unwrap();
+    assert_eq!(extent(&log), [12, 12, 12, 2, IDENTITY.member_id]);
+    let log = member(&rows(8, 3)).take_over().unwrap();
+    assert_eq!(extent(&log), [8, 8, 8, 3, 0]);
+    for unknown_term in [rows(8, 1), without(rows(12, 2), TERM_KEY)] {
+        assert!(rejection(&member(&unknown_term)).contains("start etcd on this directory"));
+    }
+}
+
+#[test]
+fn torn_write_before_an_applied_entry_is_damage() {
+    let mut etcd = member(&rows(11, 2));
+    let offset = etcd.log.output.len();
+    etcd.append(11..=12, 2);
+    // A flipped bit in the length makes the record longer than the file.
+    etcd.log.output[offset + 3] ^= 1;
+    etcd.flush();
+    assert!(rejection(&etcd).contains(&format!(".wal is corrupt at byte {offset}:")));
+    etcd.write_database("db", &rows(10, 2));
+    assert_eq!(etcd.take_over().unwrap().entries.len(), 10);
+}
+
+#[test]
+fn received_database_is_used_only_if_its_snapshot_is_committed() {
+    let mut etcd = member(&rows(3, 2));
+    etcd.snapshot(50, 3);
+    etcd.commit(50, 3);
+    etcd.append(51..=53, 3);
+    etcd.flush();
+    assert!(rejection(&etcd).contains("0000000000000032.snap.db: the database ends at 3"));
+    etcd.write_database(&image_file(50), &rows(52, 3));
+    assert_eq!(extent(&etcd.take_over().unwrap())[..3], [50, 53, 52]);
+    assert_eq!(applied(&etcd).index, 52);
+
+    let mut etcd = member(&rows(3, 2));
+    etcd.snapshot(50, 3);
+    etcd.flush();
+    etcd.write_database(&image_file(50), &rows(52, 3));
+    assert_eq!(extent(&etcd.take_over().unwrap())[..3], [0, 10, 5]);
+    assert_eq!(applied(&etcd).index, 3);
+}
+
+#[test]
+fn missing_database_is_rebuilt_from_a_complete_log() {
+    let etcd = member(&rows(3, 2));
+    let path = etcd.dirs.database(Format::Etcd);
+    etcd.disk.remove_file(&path).unwrap();
+    assert_eq!(extent(&etcd.take_over().unwrap())[..3], [0, 10, 5]);
+    assert_eq!(applied(&etcd).index, 0);
+}
+
+#[test]
+fn committed_entries_must_exist() {
+    let mut etcd = member(&rows(3, 2));
+    etcd.commit(12, 2);
+    etcd.flush();
+    assert!(rejection(&etcd).ends_with("lacks the entries 11 to 12"));
+}
+
+#[test]
+fn only_the_newest_applied_entries_are_copied() {
+    let mut etcd = member(&rows(6_000, 2));
+    etcd.append(11..=6_010, 2);
+    etcd.flush();
+    let log = etcd.take_over().unwrap();
+    assert_eq!(extent(&log)[..3], [1_000, 6_010, 6_000]);
+}
+
+#[test]
+fn newer_versions_are_rejected() {
+    let storage = set(rows(3, 2), Table::Meta, "storageVersion", "3.8.0");
+    let cluster = set(rows(3, 2), Table::Cluster, "clusterVersion", "3.8.0");
+    let mut pending = member(&rows(3, 2));
+    let data = b"\xa2\x51\x07\x0a\x053.8.0"[..].into();
+    pending.log.entry(&Entry {
+        data,
+        ..entry(11, 2)
+    });
+    pending.flush();
+    for etcd in [member(&storage), member(&cluster), pending] {
+        assert!(rejection(&etcd).contains("has version 3.8.0"));
+    }
+}
+
+#[test]
+fn database_of_another_cluster_is_rejected_but_not_that_of_a_member_that_is_joining() {
+    let other = set(
+        without(rows(5, 2), b"a"),
+        Table::Members,
+        "b",
+        r#"{"id":11}"#,
+    );
+    for (voter, is_foreign) in [(10, true), (11, false)] {
+        let mut etcd = member(&other);
+        let conf_state = ConfState {
+            voters: vec![voter],
+            ..ConfState::default()
+        };
+        let mark = SnapshotMark { index: 4, term: 2 };
+        etcd.log.snapshot(mark, Some(conf_state));
+        etcd.flush();
+        let result = etcd.take_over();
+        assert_eq!(
+            matches!(result, Err(Error::ForeignDatabase { .. })),
+            is_foreign
+        );
+        assert_eq!(result.is_err(), is_foreign);
+    }
+}
+
+#[test]
+fn members_of_etcd_3_4_come_from_the_log_and_its_digest_stays_unknown() {
+    let mut stale = without(without(rows(16_380, 2), TERM_KEY), b"storageVersion");
+    stale = set(
+        stale,
+        Table::Members,
+        "b",
+        r#"{"id":11,"peerURLs":["gone"]}"#,
+    );
+    let mut etcd = SimulatedEtcd::new();
+    let change = ConfChange {
+        node_id: Some(10),
+        context: Some(r#"{"id":10,"peerURLs":["http://a:2"]}"#.into()),
+        ..ConfChange::default()
+    };
+    let (kind, data) = (1, change.encode_to_vec().into());
+    etcd.log.entry(&Entry {
+        kind,
+        data,
+        ..entry(1, 1)
+    });
+    etcd.append(2..=16_390, 2);
+    etcd.commit(16_390, 2);
+    etcd.flush();
+    etcd.write_database("db", &stale);
+    let plan = Plan::read(&etcd.disk, &etcd.dirs, None).unwrap().unwrap();
+    let [only] = &plan.state.members[..] else {
+        panic!("{:?}", plan.state.members);
+    };
+    assert_eq!((only.id, &only.peer_urls[0][..]), (10, "http://a:2"));
+    etcd.take_over().unwrap();
+    assert_ne!(applied(&etcd).digest, 0);
+    assert_eq!(applied(&etcd).digest, unknown_digest_until(16_380, 16_390));
+}
+
+#[test]
+fn applied_requests_to_the_v2_store_are_not_kept_for_followers() {
+    let mut etcd = member(&without(rows(13, 2), b"storageVersion"));
+    etcd.snapshot(5, 2);
+    let data = b"\x12\x04SYNC"[..].into();
+    etcd.log.entry(&Entry {
+        data,
+        ..entry(11, 2)
+    });
+    etcd.append(12..=14, 2);
+    etcd.flush();
+    assert_eq!(extent(&etcd.take_over().unwrap())[..3], [11, 14, 13]);
+}

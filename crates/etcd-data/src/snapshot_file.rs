@@ -1,0 +1,54 @@
+//! Snapshot files of etcd. Their data is the v2 store.
+//!
+//! **Shape**: a `snappb.snapshot`, which has a `raftpb.Snapshot` and its CRC-32C.
+//!
+//! Source: etcd v3.7.1 server/etcdserver/api/snap/snapshotter.go `save`, `Read`.
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_proto::{raftpb, snappb};
+use quorate_wal::SnapshotMark;
+
+pub(crate) fn name(mark: SnapshotMark) -> String {
+    format!("{:016x}-{:016x}.snap", mark.term, mark.index)
+}
+
+pub(crate) fn encode(mark: SnapshotMark, conf_state: raftpb::ConfState, data: Bytes) -> Vec<u8> {
+    let snapshot = raftpb::Snapshot {
+        data: Some(data),
+        metadata: Some(raftpb::SnapshotMetadata {
+            conf_state: Some(conf_state),
+            index: Some(mark.index),
+            term: Some(mark.term),
+        }),
+    };
+    let bytes = snapshot.encode_to_vec();
+    let file = snappb::Snapshot {
+        crc: Some(crc32c::crc32c(&bytes)),
+        data: Some(bytes.into()),
+    };
+    file.encode_to_vec()
+}
+
+/// Returns the data of the snapshot at a mark, or a description of the damage.
+pub(crate) fn decode(bytes: &[u8], mark: SnapshotMark) -> Result<Bytes, String> {
+    let file = snappb::Snapshot::decode(bytes).map_err(|error| error.to_string())?;
+    let (found, expected) = (file.crc(), crc32c::crc32c(file.data()));
+    if found != expected {
+        return Err(format!(
+            "snapshot has checksum {found:08x}, expected {expected:08x}"
+        ));
+    }
+    let snapshot = raftpb::Snapshot::decode(file.data.unwrap_or_default());
+    let snapshot = snapshot.map_err(|error| error.to_string())?;
+    let metadata = snapshot.metadata.unwrap_or_default();
+    if (metadata.index(), metadata.term()) != (mark.index, mark.term) {
+        return Err(format!(
+            "snapshot has index {} and term {}, expected {} and {}",
+            metadata.index(),
+            metadata.term(),
+            mark.index,
+            mark.term
+        ));
+    }
+    Ok(snapshot.data.unwrap_or_default())
+}

@@ -1,0 +1,216 @@
+//! Conversion of a directory of etcd to Quorate's format.
+use std::sync::Arc;
+
+use quorate_core::{ClusterMember, mark_new_history};
+use quorate_disk::{Disk, OpenMode};
+use quorate_wal::{Batch, Wal};
+
+use crate::database::Database;
+use crate::directories::{Directories, Format, exists, sync_dir};
+use crate::error::{Error, io_error};
+use crate::journal::{self, Journal, STAGING_DIR};
+use crate::log_reader::TornWrite;
+use crate::plan::Plan;
+use crate::space::ENTRY_OVERHEAD_BYTES;
+use crate::state::MemberState;
+
+/// Size of the entries at which an append to the new log ends, in bytes.
+const APPEND_BYTES: u64 = 512 << 10;
+
+/// Options of [`take_over`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Options of the new log.
+    pub wal: quorate_wal::Options,
+    /// True to accept a directory whose v2 store has keys. Only etcd's kept files contain them afterwards.
+    pub drop_v2_keys: bool,
+    /// Cluster to create if there is a database with data but no log.
+    pub new_cluster: Option<NewCluster>,
+}
+
+/// A new cluster of one member for a database that was copied into an empty directory.
+#[derive(Clone, Debug)]
+pub struct NewCluster {
+    /// The member.
+    pub member: ClusterMember,
+    /// True to accept any database. Otherwise it must be a backup, because another one may belong to a log that is lost.
+    pub is_forced: bool,
+}
+
+/// Step of [`take_over`], for the log of the server.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Progress<'a> {
+    /// A conversion that was committed before a crash is being completed.
+    Completing,
+    /// etcd's files are being checked.
+    Checking,
+    /// The check has passed, and the new files are being written.
+    Writing {
+        /// The member.
+        state: &'a MemberState,
+        /// Estimated size of the new files in bytes.
+        needed_bytes: u64,
+    },
+    /// Rows of the database have been copied.
+    Copied {
+        /// Number of copied rows.
+        rows: u64,
+        /// Number of all rows.
+        rows_total: u64,
+    },
+}
+
+/// Result of [`take_over`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TakeOver {
+    /// The member.
+    pub state: MemberState,
+    /// True if the database had no log and became a new cluster.
+    pub is_new_cluster: bool,
+    /// Incomplete write at the end of etcd's log, which was not copied.
+    pub torn_write: Option<TornWrite>,
+    /// Number of keys and writes of the v2 store that were not copied.
+    pub v2_keys: u64,
+}
+
+/// Converts a directory of etcd to Quorate's format, after completing an interrupted conversion. Returns `None` if there is no
+/// member of etcd to convert. A directory of Quorate costs only a few lookups.
+///
+/// # Errors
+/// See [`Error`].
+///
+/// # Durability
+/// The new files are durable and in place when this returns.
+pub fn take_over(
+    disk: &Arc<dyn Disk>,
+    dirs: &Directories,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress<'_>),
+) -> Result<Option<TakeOver>, Error> {
+    if complete_interrupted(&**disk, dirs, || progress(Progress::Completing))?.is_none()
+        && !exists(&**disk, &dirs.database(Format::Etcd))?
+        && find_format(&**disk, dirs)? != Some(Format::Etcd)
+    {
+        return Ok(None);
+    }
+    let mut locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+    if locks.is_empty() {
+        locks.add_member(&**disk, dirs)?;
+    }
+    // Another process may have begun or finished a conversion before the locks were free.
+    if exists(&**disk, &Journal::path(dirs))? {
+        return Err(Error::InUse(Journal::path(dirs)));
+    }
+    if find_format(&**disk, dirs)? != Some(Format::Etcd) {
+        return remove_empty_database(&**disk, dirs).map(|()| None);
+    }
+    progress(Progress::Checking);
+    let Some(plan) = Plan::read(&**disk, dirs, options.new_cluster.as_ref())? else {
+        return remove_empty_database(&**disk, dirs).map(|()| None);
+    };
+    let needed = plan.check(&**disk, dirs, options)?;
+    progress(Progress::Writing {
+        state: &plan.state,
+        needed_bytes: needed.total_bytes(),
+    });
+    journal::convert(&**disk, dirs, &mut locks, Format::Etcd, |staging| {
+        let rows_total = plan.database.rows;
+        plan.database.copy_to(
+            disk,
+            &staging.database(Format::Quorate),
+            (plan.state.identity, plan.applied),
+            plan.membership.as_ref(),
+            &mut |rows| progress(Progress::Copied { rows, rows_total }),
+        )?;
+        write_log(disk, staging, &plan, options)?;
+        if plan.is_new_history {
+            let marked = mark_new_history(&**disk, &dirs.data);
+            marked.map_err(io_error("write into", &dirs.data))?;
+        }
+        Ok(())
+    })?;
+    Ok(Some(TakeOver {
+        state: plan.state,
+        is_new_cluster: plan.log.is_none(),
+        torn_write: plan.log.and_then(|log| log.torn_write),
+        v2_keys: plan.v2_keys,
+    }))
+}
+
+/// Completes a conversion that was committed. Returns the format from which it converted, if there was one.
+pub(crate) fn complete_interrupted(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    on_start: impl FnOnce(),
+) -> Result<Option<Format>, Error> {
+    if !exists(disk, &Journal::path(dirs))? {
+        return Ok(None);
+    }
+    let _lock = dirs.lock(disk)?;
+    let Some(journal) = Journal::read(disk, dirs)? else {
+        return Ok(None);
+    };
+    on_start();
+    journal.complete(disk, dirs)?;
+    Ok(Some(journal.kept.format))
+}
+
+/// Returns the format of a directory without a journal, and rejects one that neither program may start on.
+pub(crate) fn find_format(disk: &dyn Disk, dirs: &Directories) -> Result<Option<Format>, Error> {
+    let format = dirs.format(disk)?;
+    match format {
+        // The files are on their way, and the journal is in a directory that was not given.
+        None if exists(disk, &dirs.join(STAGING_DIR).snap)? => Err(dirs.log_missing()),
+        Some(Format::Quorate) if !Database::open(disk, dirs.database(Format::Etcd))?.is_empty() => {
+            Err(Error::BothFormats {
+                etcd: dirs.database(Format::Etcd),
+                quorate: dirs.database(Format::Quorate),
+            })
+        }
+        _ => Ok(format),
+    }
+}
+
+/// Removes the empty database that etcd creates before it finds out that it cannot start.
+fn remove_empty_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
+    let path = dirs.database(Format::Etcd);
+    if exists(disk, &path)? {
+        disk.remove_file(&path).map_err(io_error("remove", &path))?;
+        sync_dir(disk, &dirs.snap)?;
+    }
+    Ok(())
+}
+
+fn write_log(
+    disk: &Arc<dyn Disk>,
+    staging: &Directories,
+    plan: &Plan,
+    options: &Options,
+) -> Result<(), Error> {
+    let identity = plan.state.identity;
+    let created = Wal::create(disk.clone(), &staging.wal, identity, options.wal.clone());
+    let mut wal = created.map_err(Error::Wal)?;
+    let mut append = |batch| wal.append(&[batch]).map(drop).map_err(Error::Wal);
+    let mut batch = Batch {
+        snapshot: Some(plan.mark).filter(|mark| mark.index > 0),
+        ..Batch::default()
+    };
+    if let Some(log) = &plan.log {
+        let mut bytes = 0;
+        log.visit(&**disk, plan.entries(), |entry| {
+            bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
+            batch.entries.push(entry);
+            if bytes >= APPEND_BYTES {
+                bytes = 0;
+                append(std::mem::take(&mut batch))?;
+            }
+            Ok(())
+        })?;
+    }
+    batch.hard_state = Some(plan.state.hard_state);
+    batch.must_sync = true;
+    append(batch)
+}

@@ -1,0 +1,244 @@
+//! Conversion of a directory of Quorate to etcd's format.
+//!
+//! The result is that of a member of etcd that has just installed a snapshot at the applied index: the database, a snapshot file
+//! with the v2 store for versions before 3.7, and a log with the later entries.
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_backend::Backend;
+use quorate_core::{BboltEncoder, Cluster, image_file, received_file};
+use quorate_disk::{CopyOnWriteDisk, Disk, File, OpenMode};
+use quorate_proto::Version;
+use quorate_wal::{Entry, HardState, SnapshotMark, Wal};
+
+use crate::database::{Summary, backend_options};
+use crate::directories::{Directories, Format, exists};
+use crate::error::{Error, corrupt, database_error, io_error};
+use crate::journal::{self, Journal};
+use crate::log_writer::{LogWriter, segment_name};
+use crate::membership::{Change, is_v2_request};
+use crate::plan::Plan;
+use crate::snapshot_file;
+use crate::space::{ENTRY_OVERHEAD_BYTES, Needed};
+use crate::state::MemberState;
+use crate::take_over::{complete_interrupted, find_format};
+
+/// First version of etcd that cannot apply requests to the v2 store.
+const VERSION_WITHOUT_V2: Version = Version { major: 3, minor: 7 };
+/// Number of bytes that are written at once.
+const WRITE_BYTES: usize = 1 << 20;
+/// Space for the snapshot file, the journal and the directories, in bytes.
+const SMALL_FILES_BYTES: u64 = 1 << 20;
+/// Size of the segment that etcd preallocates when it starts, in bytes. Source: etcd v3.7.1 server/storage/wal/wal.go
+/// `SegmentSizeBytes`, file_pipeline.go.
+const ETCD_PREALLOCATED_BYTES: u64 = 64_000_000;
+
+/// A stopped member of Quorate, opened without changing its files.
+pub(crate) struct StoppedMember {
+    pub(crate) state: MemberState,
+    backend: Backend,
+    /// Entries after the applied index.
+    entries: Vec<Entry>,
+}
+
+/// Converts a directory of Quorate to etcd's format, after completing an interrupted conversion.
+///
+/// # Errors
+/// See [`Error`]. A directory that is etcd's already is [`Error::NoMember`].
+///
+/// # Durability
+/// The new files are durable and in place when this returns.
+pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, Error> {
+    let completed = complete_interrupted(&**disk, dirs, || {})?;
+    let mut locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+    if exists(&**disk, &Journal::path(dirs))? {
+        return Err(Error::InUse(Journal::path(dirs)));
+    }
+    let no_member = || Error::NoMember {
+        dir: dirs.data.clone(),
+        format: Format::Quorate,
+    };
+    if completed == Some(Format::Quorate) {
+        let plan = Plan::read(&**disk, dirs, None)?;
+        return plan.map(|plan| plan.state).ok_or_else(no_member);
+    }
+    if find_format(&**disk, dirs)? != Some(Format::Quorate) {
+        return Err(no_member());
+    }
+    let member = StoppedMember::open(disk, dirs)?;
+    member.check_entries()?;
+    let path = dirs.database(Format::Quorate);
+    let txn = member.backend.read().map_err(database_error(&path))?;
+    let image = BboltEncoder::open(txn).map_err(database_error(&path))?;
+    let cluster = Cluster::restore(&member.backend, 0);
+    let cluster = cluster.map_err(|error| corrupt(&path, 0, error.to_string()))?;
+    let sizes = member.entries.iter().map(|entry| entry.data.len() as u64);
+    let entry_bytes: u64 = sizes.map(|bytes| bytes + ENTRY_OVERHEAD_BYTES).sum();
+    let needed = Needed {
+        database_bytes: image.image_bytes() + SMALL_FILES_BYTES,
+        log_bytes: entry_bytes + ETCD_PREALLOCATED_BYTES,
+    };
+    needed.check(&**disk, dirs)?;
+    journal::convert(&**disk, dirs, &mut locks, Format::Quorate, |staging| {
+        write_database(&**disk, staging, image)?;
+        member.write_log(&**disk, staging, &cluster)
+    })?;
+    Ok(member.state)
+}
+
+impl StoppedMember {
+    pub(crate) fn open(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<Self, Error> {
+        if dirs.segments(&**disk)?.is_empty() {
+            return Err(dirs.log_missing());
+        }
+        let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(disk.clone()));
+        let opened = Wal::open(view.clone(), &dirs.wal, quorate_wal::Options::default());
+        let (_, mut log) = opened.map_err(Error::Wal)?;
+        let path = dirs.database(Format::Quorate);
+        let mark = log.snapshot.unwrap_or_default();
+        let too_old = |applied_index| {
+            let received = [received_file(mark.index), image_file(mark.index)];
+            let has = |name: &String| disk.exists(&dirs.snap.join(name)).unwrap_or(false);
+            if mark.index == 0 || received.iter().any(has) {
+                return Error::StartFirst {
+                    format: Format::Quorate,
+                    why: format!("{} is not up to date with the log", path.display()),
+                };
+            }
+            Error::MissingSnapshot {
+                path: dirs.snap.join(image_file(mark.index)),
+                applied_index,
+                snapshot_index: mark.index,
+            }
+        };
+        if !exists(&**disk, &path)? {
+            return Err(too_old(0));
+        }
+        let backend = Backend::open(view, &path, backend_options(log.identity, false));
+        let backend = backend.map_err(database_error(&path))?;
+        let summary = Summary::of_backend(&backend).map_err(database_error(&path))?;
+        let last_index = log.entries.last().map_or(mark.index, |entry| entry.index);
+        if summary.index < mark.index {
+            return Err(too_old(summary.index));
+        }
+        if summary.index > last_index {
+            return Err(Error::MissingEntries {
+                wal_dir: dirs.wal.clone(),
+                first_index: last_index + 1,
+                last_index: summary.index,
+            });
+        }
+        log.entries.retain(|entry| entry.index > summary.index);
+        let mut state = MemberState::new(log.identity, &summary, &summary.membership);
+        state.last_index = last_index;
+        state.hard_state = HardState {
+            commit: log.hard_state.commit.max(summary.index),
+            ..log.hard_state
+        };
+        for change in log.entries.iter().filter_map(Change::of) {
+            if let Change::Version(version) = change {
+                state.etcd_version_min = state.etcd_version_min.max(Version::parse(&version));
+            }
+        }
+        Ok(Self {
+            state,
+            backend,
+            entries: log.entries,
+        })
+    }
+
+    /// Rejects entries of etcd 3.5 that are not applied yet, if the member needs a version of etcd that crashes at them.
+    fn check_entries(&self) -> Result<(), Error> {
+        let is_rejected = self.state.etcd_version_min >= Some(VERSION_WITHOUT_V2);
+        match self.entries.iter().find(|entry| is_v2_request(entry)) {
+            Some(entry) if is_rejected => Err(Error::StartFirst {
+                format: Format::Quorate,
+                why: format!(
+                    "etcd 3.7 cannot apply the entry {} of an older version",
+                    entry.index
+                ),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the snapshot file and the log. etcd begins a new segment at its next write if this one is too large.
+    fn write_log(
+        &self,
+        disk: &dyn Disk,
+        staging: &Directories,
+        cluster: &Cluster,
+    ) -> Result<(), Error> {
+        let mut writer = LogWriter::new(self.state.identity);
+        let applied = self.backend.durable();
+        if applied.index > 0 {
+            let mark = SnapshotMark {
+                index: applied.index,
+                term: applied.term,
+            };
+            let v2_store = cluster.to_v2_store().into();
+            let mut file = NewFile::create(disk, &staging.snap.join(snapshot_file::name(mark)))?;
+            file.append(&snapshot_file::encode(mark, cluster.conf_state(), v2_store))?;
+            file.sync()?;
+            writer.snapshot(mark, Some(cluster.conf_state()));
+        }
+        let mut file = NewFile::create(disk, &staging.wal.join(segment_name(0, 0)))?;
+        for entry in &self.entries {
+            writer.entry(entry);
+            if writer.output.len() >= WRITE_BYTES {
+                file.append(&std::mem::take(&mut writer.output))?;
+            }
+        }
+        writer.hard_state(self.state.hard_state);
+        file.append(&writer.output)?;
+        file.sync()
+    }
+}
+
+fn write_database(
+    disk: &dyn Disk,
+    staging: &Directories,
+    mut image: BboltEncoder,
+) -> Result<(), Error> {
+    let mut file = NewFile::create(disk, &staging.database(Format::Etcd))?;
+    let mut buffer = Vec::new();
+    loop {
+        buffer.clear();
+        let read = (&mut image)
+            .take(WRITE_BYTES as u64)
+            .read_to_end(&mut buffer);
+        if read.map_err(io_error("encode", &file.path))? == 0 {
+            return file.sync();
+        }
+        file.append(&buffer)?;
+    }
+}
+
+/// A file that is written from front to back.
+struct NewFile {
+    file: Box<dyn File>,
+    path: PathBuf,
+    len: u64,
+}
+
+impl NewFile {
+    fn create(disk: &dyn Disk, path: &Path) -> Result<Self, Error> {
+        let file = disk.open(path, OpenMode::Create);
+        Ok(Self {
+            file: file.map_err(io_error("create", path))?,
+            path: path.to_owned(),
+            len: 0,
+        })
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let written = self.file.write_all_at(bytes, self.len);
+        self.len += bytes.len() as u64;
+        written.map_err(io_error("write", &self.path))
+    }
+
+    fn sync(self) -> Result<(), Error> {
+        self.file.sync_all().map_err(io_error("sync", &self.path))
+    }
+}

@@ -60,6 +60,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: features::UNSAFE,
     },
     Section {
+        title: "Migration from etcd",
+        flags: crate::migration::FLAGS,
+    },
+    Section {
         title: "This program",
         flags: PROGRAM,
     },

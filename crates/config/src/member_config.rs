@@ -11,6 +11,7 @@ use crate::discovery_options::Discovery;
 use crate::error::Error;
 use crate::feature_gates::FeatureGates;
 use crate::flag_set::FlagSet;
+use crate::migration::MigrationOptions;
 use crate::observability::Observability;
 use crate::peer_connections::PeerConnectionOptions;
 use crate::tls_options::TlsConfig;
@@ -140,6 +141,8 @@ pub struct Config {
     pub observability: Observability,
     /// True if the process and its database file are kept in RAM.
     pub memory_mlock: bool,
+    /// Options for a data directory of etcd.
+    pub migration: MigrationOptions,
 }
 
 /// Pings from the server to idle clients.
@@ -329,6 +332,7 @@ impl Config {
             log,
             observability: Observability::from_flags(flags)?,
             memory_mlock: flags.bool("memory-mlock"),
+            migration: MigrationOptions::from_flags(flags),
         })
     }
 

@@ -81,7 +81,7 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
         .filter(|section| section.title != "v2 API")
         .map(|section| section.flags.len())
         .sum::<usize>();
-    assert_eq!(known, rows.len(), "and no other");
+    assert_eq!(known, rows.len() + migration::FLAGS.len(), "and no other");
 }
 
 #[test]

@@ -18,6 +18,7 @@ use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 use crate::{force_new_cluster, recovery};
 
 mod error;
+pub(crate) mod etcd_files;
 mod start;
 
 pub use crate::renamed::bootstrap::*;
@@ -173,7 +174,12 @@ fn restart_as_standalone(
 
 /// Returns true if another process holds the lock of a data directory that was opened before.
 pub(crate) fn is_locked(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<bool, Error> {
-    match lock(disk, &data_dir.join("member").join(LOCK_FILE), data_dir) {
+    let path = data_dir.join("member").join(LOCK_FILE);
+    // A directory of etcd has no such file, and gets none before it is taken over.
+    if !exists(disk, &path)? {
+        return Ok(false);
+    }
+    match lock(disk, &path, data_dir) {
         Ok(_) => Ok(false),
         Err(Error::InUse(_)) => Ok(true),
         Err(error) => Err(error),

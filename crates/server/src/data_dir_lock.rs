@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use quorate_core::BACKEND_FILE;
 use quorate_disk::Disk;
 
-use crate::bootstrap::{self, Error, Opened, Options};
-use crate::config::GoDuration;
+use crate::bootstrap::{self, Error, Opened, Options, etcd_files};
+use crate::config::{GoDuration, MigrationOptions};
 
 /// Time between two checks of the directory's lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -19,18 +19,24 @@ const FILE_IN_USE_RETRIES: u32 = 50;
 /// Time after which etcd logs that it waits.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
-/// Opens a data directory like [`bootstrap::open`], but waits while another process uses it.
+/// Opens a data directory like [`bootstrap::open`], but takes over one of etcd first, and waits while another process
+/// uses it.
 ///
 /// # Errors
 /// The same as for [`bootstrap::open`], except for [`Error::InUse`]. If another process holds only a file, this retries
 /// for some seconds first.
-pub(crate) fn open_when_unlocked(disk: &Arc<dyn Disk>, options: &Options) -> Result<Opened, Error> {
+pub(crate) fn open_when_unlocked(
+    disk: &Arc<dyn Disk>,
+    options: &Options,
+    migration: MigrationOptions,
+) -> Result<Opened, Error> {
     let path = options.data_dir.join("member/snap").join(BACKEND_FILE);
     let started = Instant::now();
     let (mut is_logged, mut is_long_wait_logged) = (false, false);
     let mut retries_left = FILE_IN_USE_RETRIES;
     let opened = loop {
-        let error = match bootstrap::open(disk, options) {
+        let converted = etcd_files::take_over(options, migration.drops_v2_keys);
+        let error = match converted.and_then(|()| bootstrap::open(disk, options)) {
             Err(error @ Error::InUse(_)) => error,
             Err(error) if error.is_file_in_use() && retries_left > 0 => {
                 retries_left -= 1;
@@ -62,5 +68,6 @@ pub(crate) fn open_when_unlocked(disk: &Arc<dyn Disk>, options: &Options) -> Res
         }
     };
     tracing::info!(path = %path.display(), took = %GoDuration::from(started.elapsed()), "opened backend db");
+    etcd_files::handle_kept_files(options, migration.drops_etcd_files);
     Ok(opened)
 }

@@ -289,7 +289,8 @@ fn open_data_dir(
         Err(e) => return Err(e.to_string()),
     };
     let options = crate_options::bootstrap_options(config, start);
-    let opened = data_dir_lock::open_when_unlocked(disk, &options).map_err(|e| e.to_string())?;
+    let opened = data_dir_lock::open_when_unlocked(disk, &options, config.migration)
+        .map_err(|e| e.to_string())?;
     if !config.unsafe_no_fsync {
         data_dir::warn_if_dirs_cannot_sync([&opened.wal_dir, &opened.place.snap_dir]);
     }

@@ -29,8 +29,10 @@ pub enum Error {
     },
     /// Another process uses the directory.
     InUse(PathBuf),
-    /// The directory belongs to etcd.
+    /// The directory belongs to etcd. [`quorate_etcd_data::take_over()`] converts it.
     Etcd(PathBuf),
+    /// The directory of etcd cannot be taken over.
+    TakeOver(quorate_etcd_data::Error),
     /// The directory has no data, and no initial cluster was given.
     NothingToStart,
     /// There is a database but no log: acknowledged writes may be missing.
@@ -72,12 +74,13 @@ pub enum Error {
 
 impl Error {
     /// Returns true if another process holds a file in the directory, but not the lock of the directory. That process
-    /// is about to exit, or it uses the same log with another data directory.
+    /// is about to exit, or it is etcd, or it uses the same log with another data directory.
     pub(crate) fn is_file_in_use(&self) -> bool {
         matches!(
             self,
             Self::Wal(quorate_wal::Error::InUse { .. })
                 | Self::Backend(quorate_backend::Error::Locked { .. })
+                | Self::TakeOver(quorate_etcd_data::Error::InUse(_))
         )
     }
 }
@@ -111,9 +114,10 @@ impl fmt::Display for Error {
             ),
             Self::Etcd(path) => write!(
                 f,
-                "data directory {} belongs to etcd; opening etcd's files is not built yet",
+                "data directory {} belongs to etcd, and must be converted before it is opened",
                 path.display()
             ),
+            Self::TakeOver(e) => e.fmt(f),
             Self::NothingToStart => f.write_str("there is no data and no initial cluster"),
             Self::LogMissing { wal_dir, applied } => write!(
                 f,

@@ -1,0 +1,31 @@
+//! Options for a data directory of etcd. etcd has no such flags.
+
+use crate::flag::{Flag, FlagSupport, Kind, flag};
+use crate::flag_set::FlagSet;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    flag("drop-etcd-files", Kind::Bool, "false", FlagSupport::Supported,
+        "Removes the files of etcd after its data directory was taken over. Otherwise they are kept in subdirectories."),
+    flag("drop-v2-keys", Kind::Bool, "false", FlagSupport::Supported,
+        "Takes over a data directory of etcd even if it has keys of the v2 API, without these keys."),
+];
+
+/// Options for a data directory of etcd.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MigrationOptions {
+    /// True if etcd's files are removed after the directory was taken over.
+    pub drops_etcd_files: bool,
+    /// True if a directory with keys of the v2 API is taken over, without these keys.
+    pub drops_v2_keys: bool,
+}
+
+impl MigrationOptions {
+    pub(crate) fn from_flags(flags: &FlagSet) -> Self {
+        Self {
+            drops_etcd_files: flags.bool("drop-etcd-files"),
+            drops_v2_keys: flags.bool("drop-v2-keys"),
+        }
+    }
+}

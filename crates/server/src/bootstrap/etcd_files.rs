@@ -1,0 +1,139 @@
+//! Takes over a data directory of etcd before it is opened, and logs the steps.
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::humanized;
+use quorate_disk::{Disk, RealDisk};
+use quorate_etcd_data::{
+    Directories, Format, MemberState, NewCluster, Progress, TakeOver, drop_etcd_files, kept_files,
+};
+use quorate_proto::{ClusterId, MemberId};
+
+use super::{Error, Options, Start};
+use crate::config::GoDuration;
+
+/// Shortest time between two lines about the progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+fn directories(options: &Options) -> Directories {
+    Directories::new(&options.data_dir, options.wal_dir.as_deref())
+}
+
+/// Converts the data directory if it is one of etcd. Syncs the new files even with `--unsafe-no-fsync`.
+pub(crate) fn take_over(options: &Options, drop_v2_keys: bool) -> Result<(), Error> {
+    let mut conversion = quorate_etcd_data::Options::default();
+    conversion.wal = options.wal.clone();
+    conversion.drop_v2_keys = drop_v2_keys;
+    conversion.new_cluster = new_cluster(options);
+    let data_dir = options.data_dir.display();
+    let started = Instant::now();
+    let mut logged_at = started;
+    let mut log_progress = |progress: Progress<'_>| match progress {
+        Progress::Completing => {
+            tracing::warn!("data-dir" = %data_dir, "completing an interrupted conversion of the data directory");
+        }
+        Progress::Checking => {
+            tracing::info!("data-dir" = %data_dir, "found a data directory of etcd; checking it");
+        }
+        Progress::Writing {
+            state,
+            needed_bytes,
+        } => log_state(state, needed_bytes),
+        Progress::Copied { rows, rows_total } if logged_at.elapsed() >= PROGRESS_INTERVAL => {
+            logged_at = Instant::now();
+            tracing::info!(
+                rows,
+                "rows-total" = rows_total,
+                "copying the database of etcd"
+            );
+        }
+        _ => {}
+    };
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let dirs = directories(options);
+    let result = quorate_etcd_data::take_over(&disk, &dirs, &conversion, &mut log_progress);
+    if let Some(taken) = result.map_err(Error::TakeOver)? {
+        log_warnings(&taken);
+        tracing::info!(
+            "data-dir" = %data_dir,
+            took = %GoDuration::from(started.elapsed()),
+            "took over the data directory of etcd"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the cluster for a database without a log. With other initial members, each would need the same database, which
+/// only `snapshot restore` makes sure of.
+fn new_cluster(options: &Options) -> Option<NewCluster> {
+    let Start::Found { member_id, members } = &options.start else {
+        return None;
+    };
+    let own = members.iter().find(|member| member.id == member_id.0)?;
+    (members.len() == 1 || options.alone).then(|| NewCluster {
+        member: own.clone(),
+        is_forced: options.alone,
+    })
+}
+
+fn log_state(state: &MemberState, needed_bytes: u64) {
+    tracing::info!(
+        "cluster-id" = %ClusterId(state.identity.cluster_id),
+        "local-member-id" = %MemberId(state.identity.member_id),
+        "cluster-version" = state.cluster_version,
+        "consistent-index" = state.applied_index,
+        "commit-index" = state.hard_state.commit,
+        "last-index" = state.last_index,
+        term = state.hard_state.term,
+        revision = state.revision,
+        "needed-size" = humanized(needed_bytes),
+        "taking over the data directory of etcd"
+    );
+}
+
+fn log_warnings(taken: &TakeOver) {
+    if let Some(torn) = &taken.torn_write {
+        tracing::warn!(
+            path = %torn.path.display(),
+            offset = torn.offset,
+            "the last write to the log of etcd is incomplete, and was not copied"
+        );
+    }
+    if taken.v2_keys > 0 {
+        tracing::warn!(count = taken.v2_keys, "dropped the keys of the v2 store");
+    }
+    if taken.is_new_cluster {
+        tracing::warn!("the database had no log; it is now the data of a new cluster");
+    }
+    if taken.state.cluster_version.starts_with("3.4.") && taken.state.members.len() > 1 {
+        tracing::warn!(
+            "members of etcd 3.4 cannot apply all requests of Quorate; stop them, and start Quorate on their data too"
+        );
+    }
+}
+
+/// Logs the files that conversions have kept, after removing those of etcd if `drops` is true. A failure does not stop
+/// the member, which needs none of them.
+pub(crate) fn handle_kept_files(options: &Options, drops: bool) {
+    if let Err(error) = drop_and_log(&directories(options), drops) {
+        tracing::warn!(error = %error, "failed to handle the files from before a conversion");
+    }
+}
+
+fn drop_and_log(dirs: &Directories, drops: bool) -> Result<(), quorate_etcd_data::Error> {
+    if drops {
+        for files in drop_etcd_files(&RealDisk, dirs)? {
+            let (path, size) = (files.path.display(), humanized(files.bytes));
+            tracing::info!(%path, size, "removed the files of etcd");
+        }
+    }
+    for files in kept_files(&RealDisk, dirs)? {
+        let message = match files.format {
+            Format::Etcd => "the files of etcd are kept; `quoratectl data drop-etcd` removes them",
+            Format::Quorate => "outdated files of Quorate are kept; they can be removed",
+        };
+        let (path, size) = (files.path.display(), humanized(files.bytes));
+        tracing::info!(%path, size, "size-bytes" = files.bytes, "{message}");
+    }
+    Ok(())
+}

@@ -3,6 +3,7 @@
 pub(crate) mod command;
 pub(crate) mod commands;
 pub(crate) mod completion;
+mod data;
 pub(crate) mod env;
 pub(crate) mod flags;
 pub(crate) mod help;

@@ -6,6 +6,7 @@ use super::command::{Action, Chosen, Command};
 use super::commands::{
     CLUSTER, EMPTY_COMMAND, ROOT, SNAPSHOT, WRITE_OUT, command_group, subcommand, top_level_command,
 };
+use super::data::DATA;
 use super::flags::{Flag, Kind};
 use super::utility::{COMPLETION, HELP, VERSION};
 use super::v2::V2;
@@ -23,14 +24,14 @@ pub(crate) fn is_etcdutl(chosen: &Chosen) -> bool {
     chosen.path[0].usage == ETCDUTL.usage
 }
 
-/// The commands of both programs of etcd, `top` and `v2`.
+/// The commands of both programs of etcd, `data`, `top` and `v2`.
 pub(super) static QUORATECTL: Command = Command {
     usage: "quoratectl",
     children: &ALL,
     ..ROOT
 };
 
-const ADDED: [Command; 4] = [HASH_KV, MIGRATE, TOP, V2];
+const ADDED: [Command; 5] = [DATA, HASH_KV, MIGRATE, TOP, V2];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {
     let mut all = [EMPTY_COMMAND; _];

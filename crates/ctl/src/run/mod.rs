@@ -4,6 +4,7 @@ mod alarm;
 mod auth;
 mod candidate;
 mod check;
+mod data;
 mod elect;
 mod endpoint;
 mod kv;
@@ -130,6 +131,9 @@ fn usage_failure(program: &str, text: &str) -> Failure {
 
 fn run_session(action: Action, session: Session) -> Outcome {
     match action {
+        Action::DataDropEtcd => data::drop_etcd(&session),
+        Action::DataInspect => data::inspect(&session),
+        Action::DataToEtcd => data::to_etcd(&session),
         Action::SnapshotRestore => snapshot::restore(&session),
         Action::SnapshotStatus => snapshot::status(&session),
         Action::HashKv => offline::hash_kv(&session),
@@ -237,6 +241,9 @@ async fn run(action: Action, session: Session) -> Outcome {
         Action::CheckDatascale => check::datascale(s).await,
         Action::Top => top::top(s).await,
         Action::Completion
+        | Action::DataDropEtcd
+        | Action::DataInspect
+        | Action::DataToEtcd
         | Action::DefragOffline
         | Action::HashKv
         | Action::Migrate

@@ -1,0 +1,253 @@
+//! Commands `data inspect`, `data to-etcd` and `data drop-etcd`, which work on the data directory of a member.
+
+use std::ffi::OsStr;
+use std::fmt::Write as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_core::{ClusterMember, humanized};
+use quorate_disk::{Disk, RealDisk};
+use quorate_etcd_data::{
+    Directories, Error, Format, Inspection, KeptFiles, MemberState, StartAction,
+};
+
+use crate::failure::{Failure, Outcome, exit_status};
+use crate::go::json::{Json, Object};
+use crate::run::Session;
+use crate::terminal::{escape_name_text, print};
+
+pub(super) fn inspect(session: &Session) -> Outcome {
+    let (_, dirs) = directories(session)?;
+    let inspection = quorate_etcd_data::inspect(&disk(), &dirs).map_err(failure)?;
+    match &session.flags.string("write-out")[..] {
+        "simple" => print(describe(&inspection).as_bytes()),
+        "json" => print(&to_json(&inspection)),
+        _ => return Err(Failure::bad_feature("unsupported output format")),
+    }
+    match inspection.start {
+        Ok(_) | Err(Error::InUse(_)) => Ok(()),
+        Err(_) => Err(Failure::silent(exit_status::ERROR)),
+    }
+}
+
+pub(super) fn to_etcd(session: &Session) -> Outcome {
+    let (data_dir, dirs) = directories(session)?;
+    check_owner(&data_dir.join("member"))?;
+    let state = quorate_etcd_data::to_etcd(&disk(), &dirs).map_err(failure)?;
+    let mut text = format!(
+        "Converted {} to etcd's format: member {:x} of cluster {:x}, revision {}\n",
+        data_dir.display(),
+        state.identity.member_id,
+        state.identity.cluster_id,
+        state.revision
+    );
+    if let Some(version) = state.etcd_version_min {
+        let (major, minor) = (version.major, version.minor);
+        let _ = writeln!(text, "It needs etcd {major}.{minor} or later");
+    }
+    for files in quorate_etcd_data::kept_files(&RealDisk, &dirs).map_err(failure)? {
+        let _ = writeln!(
+            text,
+            "Kept {}; remove it when etcd runs",
+            show_files(&files)
+        );
+    }
+    print(text.as_bytes());
+    Ok(())
+}
+
+pub(super) fn drop_etcd(session: &Session) -> Outcome {
+    let (_, dirs) = directories(session)?;
+    let dropped = quorate_etcd_data::drop_etcd_files(&RealDisk, &dirs).map_err(failure)?;
+    if dropped.is_empty() {
+        print(b"No files of etcd are kept\n");
+    }
+    for files in dropped {
+        print(format!("Removed {}\n", show_files(&files)).as_bytes());
+    }
+    Ok(())
+}
+
+fn disk() -> Arc<dyn Disk> {
+    Arc::new(RealDisk)
+}
+
+fn failure(error: Error) -> Failure {
+    Failure::error(error.to_string())
+}
+
+/// Returns the data directory of the argument, which must exist, and the directories in it.
+fn directories(session: &Session) -> Outcome<(PathBuf, Directories)> {
+    let [data_dir] = session.args.as_slice() else {
+        return Err(Failure::bad_args(
+            "the data directory is required as the only argument",
+        ));
+    };
+    let data_dir = Path::new(OsStr::from_bytes(data_dir));
+    let listed = RealDisk.read_dir(data_dir);
+    listed.map_err(|e| Failure::error(format!("cannot list {}: {e}", data_dir.display())))?;
+    let wal_dir = session.flags.bytes("wal-dir");
+    let wal_dir = (!wal_dir.is_empty()).then(|| Path::new(OsStr::from_bytes(&wal_dir)));
+    Ok((data_dir.to_owned(), Directories::new(data_dir, wal_dir)))
+}
+
+/// Rejects a directory of another user, who could not open the new files.
+fn check_owner(dir: &Path) -> Outcome {
+    match std::fs::metadata(dir).map(|found| found.uid()) {
+        Ok(owner) if owner != rustix::process::geteuid().as_raw() => Err(Failure::error(format!(
+            "{} belongs to the user with id {owner}; run this command as that user, so that etcd can open the new files",
+            dir.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn show_files(files: &KeptFiles) -> String {
+    format!("{} ({})", files.path.display(), humanized(files.bytes))
+}
+
+fn show_member(member: &ClusterMember) -> String {
+    let role = if member.is_learner {
+        "learner"
+    } else {
+        "voter"
+    };
+    let (peer_urls, client_urls) = (member.peer_urls.join(","), member.client_urls.join(","));
+    let text = format!(
+        "{:x}, {role}, {}, {peer_urls}, {client_urls}",
+        member.id, member.name
+    );
+    escape_name_text(&text).into_owned()
+}
+
+fn format_name(format: Option<Format>) -> &'static str {
+    match format {
+        Some(Format::Etcd) => "etcd",
+        Some(Format::Quorate) => "quorate",
+        None => "none",
+    }
+}
+
+/// Returns the action of a start as a word for scripts, and as a sentence.
+fn start_action(start: &Result<StartAction, Error>) -> (&'static str, String) {
+    let (word, text) = match start {
+        Ok(StartAction::TakeOver {
+            needed_bytes,
+            torn_write,
+        }) => {
+            let size = humanized(*needed_bytes);
+            let mut text = format!("takes over the member of etcd, and needs {size} of free space");
+            if let Some(torn) = torn_write {
+                let (offset, path) = (torn.offset, torn.path.display());
+                let _ = write!(
+                    text,
+                    "; drops an incomplete write at byte {offset} of {path}"
+                );
+            }
+            return ("take-over", text);
+        }
+        Ok(StartAction::Bootstrap) => ("bootstrap", "creates a new cluster or joins one"),
+        Ok(StartAction::Recover) => ("recover", "completes the database, and restarts the member"),
+        Ok(StartAction::CompleteConversion) => ("complete", "completes an interrupted conversion"),
+        Ok(StartAction::RestoreBackup) => (
+            "restore",
+            "makes a new cluster of the backup, if --initial-cluster has one member",
+        ),
+        Ok(_) => ("restart", "restarts the member"),
+        Err(error @ Error::InUse(_)) => return ("in-use", format!("is not possible now: {error}")),
+        Err(error) => return ("fail", format!("fails: {error}")),
+    };
+    (word, text.to_owned())
+}
+
+fn describe(inspection: &Inspection) -> String {
+    let mut lines = vec![("format", format_name(inspection.format).to_owned())];
+    if let Some(state) = &inspection.state {
+        let version = |text: &str| match text {
+            "" => "none".to_owned(),
+            text => escape_name_text(text).into_owned(),
+        };
+        lines.extend([
+            ("cluster id", format!("{:x}", state.identity.cluster_id)),
+            ("member id", format!("{:x}", state.identity.member_id)),
+            ("cluster version", version(&state.cluster_version)),
+            ("storage version", version(&state.storage_version)),
+            ("term", state.hard_state.term.to_string()),
+            ("vote", format!("{:x}", state.hard_state.vote)),
+            ("applied index", state.applied_index.to_string()),
+            ("commit index", state.hard_state.commit.to_string()),
+            ("last index", state.last_index.to_string()),
+            ("revision", state.revision.to_string()),
+        ]);
+        lines.extend(state.members.iter().map(|m| ("member", show_member(m))));
+    }
+    lines.push(("database size", humanized(inspection.database_bytes)));
+    lines.push(("log size", humanized(inspection.log_bytes)));
+    lines.extend(
+        inspection
+            .kept
+            .iter()
+            .map(|files| ("kept", show_files(files))),
+    );
+    lines.push(("a start", start_action(&inspection.start).1));
+    let line = |(name, value): (&str, String)| format!("{:17}{value}\n", format!("{name}:"));
+    lines.into_iter().map(line).collect()
+}
+
+fn to_json(inspection: &Inspection) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut object = Object::new(&mut out);
+    object.field("format", format_name(inspection.format));
+    if let Some(state) = &inspection.state {
+        add_state(&mut object, state);
+    }
+    let (word, text) = start_action(&inspection.start);
+    object
+        .field("databaseSize", &inspection.database_bytes)
+        .field("logSize", &inspection.log_bytes)
+        .field("kept", &inspection.kept)
+        .field("start", word)
+        .field("startDetail", &text)
+        .end();
+    out.push(b'\n');
+    out
+}
+
+fn add_state(object: &mut Object<'_>, state: &MemberState) {
+    object
+        .field("clusterId", &state.identity.cluster_id)
+        .field("memberId", &state.identity.member_id)
+        .field("clusterVersion", &state.cluster_version)
+        .field("storageVersion", &state.storage_version)
+        .field("term", &state.hard_state.term)
+        .field("vote", &state.hard_state.vote)
+        .field("appliedIndex", &state.applied_index)
+        .field("commitIndex", &state.hard_state.commit)
+        .field("lastIndex", &state.last_index)
+        .field("revision", &state.revision)
+        .field("members", &state.members);
+}
+
+impl Json for ClusterMember {
+    fn json(&self, out: &mut Vec<u8>) {
+        Object::new(out)
+            .field("ID", &self.id)
+            .field("name", &self.name)
+            .field("peerURLs", &self.peer_urls)
+            .field("clientURLs", &self.client_urls)
+            .field("isLearner", &self.is_learner)
+            .end();
+    }
+}
+
+impl Json for KeptFiles {
+    fn json(&self, out: &mut Vec<u8>) {
+        Object::new(out)
+            .field("format", format_name(Some(self.format)))
+            .field("path", &*self.path.to_string_lossy())
+            .field("size", &self.bytes)
+            .end();
+    }
+}

@@ -16,6 +16,7 @@ mod listeners;
 mod lost_data;
 mod membership;
 mod metrics;
+mod migration;
 mod operators;
 mod overload;
 mod pauses;

@@ -167,7 +167,7 @@ impl fmt::Display for Error {
             Self::V2Keys { count } => write!(
                 f,
                 "detected disallowed custom content in v2store: {count} keys and writes of the v2 API would be lost; \
-                 copy them to v3, then start with --drop-v2-keys"
+                 copy them with `quoratectl v2 import`, or give them up with --drop-v2-keys"
             ),
             Self::NewerVersion { path, version } => write!(
                 f,

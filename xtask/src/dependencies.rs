@@ -21,7 +21,14 @@ const MANIFESTS: &[&str] = &[
 ];
 
 /// Licences that a dependency may have, by their SPDX names. All of them allow what Apache-2.0 allows.
-const LICENSES: &[&str] = &["Apache-2.0", "BSD-3-Clause", "MIT", "Unicode-3.0", "Zlib"];
+const LICENSES: &[&str] = &[
+    "Apache-2.0",
+    "BSD-3-Clause",
+    "ISC",
+    "MIT",
+    "Unicode-3.0",
+    "Zlib",
+];
 
 /// Environment variable with the path of a copy of the RustSec advisory database.
 const DATABASE: &str = "QUORATE_ADVISORY_DB";

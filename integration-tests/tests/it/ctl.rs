@@ -1,9 +1,11 @@
 //! Compares the command line with etcdctl 3.7.1, each with its own server.
 //!
-//! `ctl_script.txt` contains command lines and, after `----`, their expected output and exit status. Lines of standard error
-//! begin with `! `. If `QUORATE_REWRITE` is set, the expected part is written again with the programs in `QUORATECTL_BIN` and
-//! `QUORATE_BIN`, which were the real etcdctl and etcd. Ids, ports, leases and times are replaced by fixed names.
+//! `ctl_script.txt` and `ctl_cluster_script.txt` contain command lines and, after `----`, their expected output and exit status.
+//! Lines of standard error begin with `! `. If `QUORATE_REWRITE` is set, the expected part is written again with the programs in
+//! `QUORATECTL_BIN` and `QUORATE_BIN`, which were the real etcdctl and etcd. Ids, ports, leases and times are replaced by fixed
+//! names. A command line takes such a value as `$NAME`.
 
+mod commands;
 mod connections;
 mod offline;
 mod program;
@@ -75,7 +77,11 @@ impl Session {
 
     /// Runs a command line. Returns its output and exit status, with replacements.
     fn run(&mut self, line: &str, stdin: &str) -> String {
-        let line = line.replace("$LEASE", &self.lease);
+        let mut line = line.replace("$LEASE", &self.lease);
+        // The last text of a mask is the one that command lines take.
+        for (text, mask) in self.masks.iter().rev() {
+            line = line.replace(&format!("${mask}"), text);
+        }
         let mut command = Command::new(&self.program);
         command
             .env_clear()
@@ -103,6 +109,13 @@ impl Session {
             let number = i64::from_str_radix(&self.lease, 16).unwrap().to_string();
             self.masks.push((number, "LEASE"));
         }
+        if let Some(id) = out.split_whitespace().nth(1)
+            && line.starts_with("member add")
+        {
+            let number = u64::from_str_radix(id, 16).unwrap().to_string();
+            self.masks.push((number, "ADDED"));
+            self.masks.push((id.to_owned(), "ADDED"));
+        }
         let own = |line: &&str| !line.starts_with("{\"level\"") && !line.starts_with("stty:");
         let errors: String = errors
             .lines()
@@ -116,12 +129,26 @@ impl Session {
         for (from, to) in &self.masks {
             text = text.replace(from, to);
         }
-        let lines = text.lines().map(|line| match line.split_once("took = ") {
-            Some((before, _)) => format!("{before}took = TIME"),
-            None => line.trim_end().to_owned(),
-        });
-        lines.collect::<Vec<_>>().join("\n")
+        text.lines().map(mask_line).collect::<Vec<_>>().join("\n")
     }
+}
+
+/// Replaces times, and removes the padding and the order that depend on ids.
+fn mask_line(line: &str) -> String {
+    for word in ["took = ", "]. took "] {
+        if let Some((before, _)) = line.split_once(word) {
+            return format!("{before}{word}TIME");
+        }
+    }
+    if let Some(members) = line.strip_prefix("ETCD_INITIAL_CLUSTER=") {
+        let mut members: Vec<&str> = members.trim_matches('"').split(',').collect();
+        members.sort_unstable();
+        return format!("ETCD_INITIAL_CLUSTER=\"{}\"", members.join(","));
+    }
+    if line.starts_with("Member ") {
+        return line.split_whitespace().collect::<Vec<_>>().join(" ");
+    }
+    line.trim_end().to_owned()
 }
 
 fn read(mut from: impl std::io::Read) -> String {
@@ -160,12 +187,25 @@ fn split(line: &str) -> Vec<String> {
 
 #[test]
 fn quoratectl_output_matches_etcdctl() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/ctl_script.txt");
+    run_script("tests/it/ctl_script.txt");
+}
+
+#[test]
+fn output_of_cluster_commands_matches_etcdctl() {
+    run_script("tests/it/ctl_cluster_script.txt");
+}
+
+fn run_script(path: &str) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     let text = fs::read_to_string(&script).unwrap();
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let _server = setup.start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut session = Session::new(program(dir.path()), setup.endpoint());
+    // Peer address of a member that never starts.
+    let spare = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = spare.local_addr().unwrap().to_string();
+    session.masks.push((address, "SPARE"));
     let (mut fresh, mut wrong) = (String::new(), Vec::new());
     for block in text.split("\n\n").filter(|block| !block.trim().is_empty()) {
         let (line, want) = block

@@ -50,6 +50,11 @@ const COMMANDS: &[Command] = &[
         run: dependencies::run,
     },
     Command {
+        name: "dist",
+        usage: "dist [--binaries DIR] [--out DIR] | check --base DIR [--etcd-deb FILE]   tar archive, Debian package and image",
+        run: dist,
+    },
+    Command {
         name: "crash",
         usage: "crash [--loops N] [--seed N]   load, SIGKILL and restart of the real binary; 1,000 loops unless said",
         run: |args| run_release_program("quorate-integration-tests", "crash", args),
@@ -85,6 +90,14 @@ const COMMANDS: &[Command] = &[
         run: fuzz::run,
     },
 ];
+
+/// Runs the program in `src/bin/dist`. Relative paths in `args` keep their meaning.
+fn dist(args: &[String]) -> Outcome {
+    let mut command = cargo();
+    command.current_dir(std::env::current_dir()?);
+    command.args(["run", "--quiet", "--package=xtask", "--bin=dist", "--"]);
+    run_command(command.args(args))
+}
 
 /// Builds the server and runs a program of another package, both as release builds.
 fn run_release_program(package: &str, program: &str, args: &[String]) -> Outcome {

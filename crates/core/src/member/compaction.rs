@@ -114,11 +114,12 @@ impl Compactions {
 }
 
 impl Member {
-    /// Schedules a compaction that a crash or a snapshot has interrupted.
+    /// Continues a compaction that a crash or a snapshot has interrupted.
     pub(super) fn resume_compaction(&mut self) {
         if let Some(job) = self.stores.kv.pending_compaction() {
             self.compactions.schedule(0, job);
         }
+        self.start_compaction();
     }
 
     /// Starts the next compaction if the entry that scheduled it is durable in the backend, because a compaction
@@ -146,7 +147,6 @@ impl Member {
         let results = self.compactions.reset();
         self.actions.replies.extend(results);
         self.resume_compaction();
-        self.start_compaction();
     }
 
     /// Proposes an automatic compaction if one is due.

@@ -36,6 +36,9 @@ pub(crate) struct Harness {
     pub(crate) install: Option<u64>,
     pub(crate) unused_images: Vec<u64>,
     pub(crate) notices: Vec<LogEvent>,
+    /// True if compactions are started and never run.
+    pub(crate) drops_compactions: bool,
+    pub(crate) finished_compactions: usize,
     next_token: u64,
 }
 
@@ -214,6 +217,8 @@ impl Harness {
             install: None,
             unused_images: Vec::new(),
             notices: Vec::new(),
+            drops_compactions: false,
+            finished_compactions: 0,
             next_token: 1,
         };
         harness.run_actions();
@@ -267,7 +272,8 @@ impl Harness {
                 self.member.handle_flushed();
                 idle = false;
             }
-            if let Some(mut job) = compact {
+            if let Some(mut job) = compact.filter(|_| !self.drops_compactions) {
+                self.finished_compactions += 1;
                 while !matches!(
                     job.step().unwrap(),
                     quorate_mvcc::CompactionProgress::Done(_)

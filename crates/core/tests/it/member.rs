@@ -334,6 +334,22 @@ fn physical_compaction_is_answered_when_finished() {
 }
 
 #[test]
+fn interrupted_compaction_continues_before_any_new_entry() {
+    let mut harness = started();
+    for i in 0..10 {
+        harness.put("a", &i.to_string());
+    }
+    harness.drops_compactions = true;
+    harness.call(Request::Compaction(pb::CompactionRequest {
+        revision: 9,
+        physical: false,
+    }));
+    assert_eq!(harness.finished_compactions, 0);
+    let restarted = harness.crash(&CrashPolicy::KeepAll, config());
+    assert_eq!(restarted.finished_compactions, 1);
+}
+
+#[test]
 fn too_large_request_is_rejected_and_changes_nothing() {
     let mut harness = started();
     let huge = "x".repeat(1 << 20);

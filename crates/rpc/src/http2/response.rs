@@ -33,6 +33,8 @@ enum SendState {
 pub(crate) struct ResponseWriter {
     stream: StreamHandle,
     state: SendState,
+    /// True if the end of the call was counted.
+    is_counted: bool,
     content_type: Bytes,
     method: Method,
     thread: Rc<ThreadState>,
@@ -48,6 +50,7 @@ impl ResponseWriter {
         Self {
             stream,
             state: SendState::Idle,
+            is_counted: false,
             content_type,
             method,
             thread,
@@ -83,7 +86,7 @@ impl ResponseWriter {
     pub(crate) fn finish(&mut self, end: Result<(), Status>) {
         let error = end.err();
         let code = error.as_ref().map_or(Code::Ok, Status::code);
-        self.thread.metrics.handled(self.method, code);
+        self.count_end(code);
         // An error means that the client is gone.
         let _ = match std::mem::replace(&mut self.state, SendState::Closed) {
             SendState::Idle => {
@@ -108,8 +111,21 @@ impl ResponseWriter {
 
     /// Ends the call without a response, and counts it as canceled.
     pub(crate) fn abandon(&mut self) {
-        self.thread.metrics.handled(self.method, Code::Canceled);
+        self.count_end(Code::Canceled);
         self.state = SendState::Closed;
+    }
+
+    fn count_end(&mut self, code: Code) {
+        if !std::mem::replace(&mut self.is_counted, true) {
+            self.thread.metrics.handled(self.method, code);
+        }
+    }
+}
+
+/// Counts a call as canceled if it ends with its connection.
+impl Drop for ResponseWriter {
+    fn drop(&mut self) {
+        self.count_end(Code::Canceled);
     }
 }
 

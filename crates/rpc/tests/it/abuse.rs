@@ -113,6 +113,29 @@ fn stream_reset_drops_handler_and_counts_as_canceled() {
 }
 
 #[test]
+fn call_that_ends_with_its_connection_counts_as_canceled() {
+    let server = TestServer::start(Options::default());
+    run(async {
+        let socket = tokio::net::TcpStream::connect(server.addr).await.unwrap();
+        let (client, connection) = h2::client::handshake(socket).await.unwrap();
+        let connection = tokio::task::spawn_local(connection);
+        let watch = post("/etcdserverpb.Watch/Watch").body(()).unwrap();
+        let _call = client
+            .ready()
+            .await
+            .unwrap()
+            .send_request(watch, false)
+            .unwrap();
+        let is_running = || server.seen.alive.load(Ordering::SeqCst) == 1;
+        wait_until("the handler runs", is_running).await;
+        connection.abort();
+        let metrics = server.registry.thread(0);
+        let is_counted = || metrics.handled_total(Method::WatchWatch, Code::Canceled) == 1;
+        wait_until("the call is counted", is_counted).await;
+    });
+}
+
+#[test]
 fn rapid_stream_resets_leave_no_handlers_and_block_no_client() {
     let server = TestServer::start(Options::default());
     run(async {

@@ -1,8 +1,10 @@
 //! The two kinds of authentication, and how they meet.
 
+use quorate_integration_tests::ServerSetup;
 use quorate_integration_tests::v2::{Connection, Request};
 
 use super::{Member, wait_until};
+use crate::tls::{Secured, ctl, https};
 
 fn put(member: &Member, target: &str, body: &str) {
     let response = member.send(
@@ -124,4 +126,30 @@ fn v3_authentication_limits_the_v2_api_to_the_permissions_of_its_v3_user() {
     assert_eq!(member.call("DELETE /v2/members/1").status, 401);
     root("user grant-role v2-api root");
     assert_eq!(member.call("DELETE /v2/members/1").status, 404);
+}
+
+#[tokio::test]
+async fn common_name_is_the_user_under_client_cert_auth() {
+    let secured = Secured::new();
+    let (ann, bob) = (secured.user("ann"), secured.user("bob"));
+    for (flag, anns_status) in [
+        ("--client-cert-auth=true", " 201 "),
+        ("--client-cert-auth=false", " 401 "),
+    ] {
+        let setup = ServerSetup::new(&secured.quorate())
+            .unwrap()
+            .with_args(&["--enable-v2", flag]);
+        let _server = setup.start().unwrap();
+        let endpoint = setup.endpoint();
+        for line in [
+            r#"put /v2store/003/k//2/users/ann {"user":"ann","roles":["root"]}"#,
+            "put /v2store/002/k//2/enabled true",
+        ] {
+            ctl(&endpoint, Some(&ann), line).unwrap();
+        }
+        for (user, status) in [(&ann, anns_status), (&bob, " 401 ")] {
+            let response = https(&endpoint, user, "PUT /v2/keys/a").await.unwrap();
+            assert!(response[8..].starts_with(status), "{flag}: {response}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Snapshot and log in a data directory of etcd 2.3 to 3.5.
+//! Snapshot and log in a data directory of etcd 3.5 or older.
 //!
 //! Source: etcd v3.4.16 wal/decoder.go, wal/wal.go `ReadAll`, etcdserver/api/snap/snapshotter.go `Read`.
 

@@ -111,6 +111,14 @@ impl RunningCluster {
             .map_or_else(String::new, message)
     }
 
+    /// Returns true if one of its members has the id of an initial member with this token.
+    fn has_initial_member_of(&self, token: &str) -> bool {
+        let id_of = |member: &pb::Member| quorate_core::member_id(&member.peer_ur_ls, token, None);
+        self.members
+            .iter()
+            .any(|member| id_of(member).0 == member.id)
+    }
+
     /// Rejects a member without data that has run before, which is known by its id or by its peer URLs. The cluster knows client
     /// URLs only of members that have run.
     ///
@@ -233,7 +241,9 @@ async fn bootstrap_new_cluster(
         let Ok(Some(running)) = response else {
             continue;
         };
-        running.check_not_bootstrapped(own, &own_urls)?;
+        // Another token says that a new cluster is to replace the running one at its addresses.
+        let is_same_token = running.has_initial_member_of(&initial.token);
+        running.check_not_bootstrapped(own, if is_same_token { &own_urls } else { &[] })?;
         deadline = deadline.min(Instant::now() + LATE_TIMEOUT);
     }
     Ok(start)
@@ -392,6 +402,32 @@ mod tests {
             error.contains("no match found for existing member (1,"),
             "{error}"
         );
+    }
+
+    #[tokio::test]
+    async fn new_cluster_may_replace_a_running_one_only_with_another_token() {
+        let Loaded::Start { config, .. } =
+            config::load(["quorate", "--name=b"].map(Into::into), [])
+        else {
+            panic!("these flags are fine");
+        };
+        let tls = ClientTls::new(&config.peer_tls.options, &[]).unwrap();
+        for (token, is_refused) in [("t", true), ("old", false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let (other, own) = (
+                format!("http://{}", listener.local_addr().unwrap()),
+                "http://127.0.0.1:1",
+            );
+            let id = quorate_core::member_id(std::slice::from_ref(&other), token, None).0;
+            let members = format!(
+                r#"[{{"id":{id},"peerURLs":["{other}"]}},{{"id":2,"peerURLs":["{own}"],"clientURLs":["{own}"]}}]"#
+            );
+            let responder = thread::Builder::new().spawn(move || respond(&listener, &members));
+            let start =
+                bootstrap_new_cluster(&config, &tls, &initial(&[("a", &other), ("b", own)])).await;
+            responder.unwrap().join().unwrap();
+            assert_eq!(start.is_err(), is_refused, "{token}");
+        }
     }
 
     /// Responds to one request for the member list.

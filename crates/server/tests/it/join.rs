@@ -34,8 +34,9 @@ fn respond(stream: &TcpStream, other: &str, own: &str, joiner: JoinerHistory) ->
     } else {
         ""
     };
+    let id = quorate_core::member_id(&[other.to_owned()], "etcd-cluster", None).0;
     let members = format!(
-        r#"[{{"id":1,"name":"a","peerURLs":["{other}"]}},{{"id":2,"peerURLs":["{own}"]{run}}}]"#
+        r#"[{{"id":{id},"name":"a","peerURLs":["{other}"]}},{{"id":2,"peerURLs":["{own}"]{run}}}]"#
     );
     let (status, body) = match request.split(' ').nth(1).unwrap_or_default() {
         "/members" => ("200 OK", members.as_str()),
@@ -185,7 +186,7 @@ fn joining_member_serves_member_list_that_it_received() {
     let _end = joining.kill();
     assert!(answer.contains("X-Etcd-Cluster-Id: 9"), "{answer}");
     assert!(
-        answer.contains(r#""id":1,"#) && answer.contains(r#""id":2,"#),
+        answer.contains(r#""name":"a""#) && answer.contains(r#""id":2,"#),
         "{answer}"
     );
 }

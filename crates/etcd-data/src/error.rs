@@ -53,7 +53,7 @@ pub enum Error {
     Converting(PathBuf),
     /// Only the program that wrote the directory can recover it.
     StartFirst {
-        /// That program.
+        /// Program that wrote the directory.
         format: Format,
         /// Description of the state.
         why: String,

@@ -99,6 +99,9 @@ pub(crate) async fn open(
     )))
 }
 
+/// Largest flow-control window of HTTP/2.
+const WINDOW_BYTES_MAX: u32 = 0x7fff_ffff;
+
 fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::transport::Endpoint {
     let uri = Uri::builder()
         .scheme(if uses_tls { "https" } else { "http" })
@@ -107,13 +110,15 @@ fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::t
         .path_and_query("/")
         .build()
         .expect("all parts are valid");
-    let builder = tonic::transport::Endpoint::from(uri);
+    let builder = tonic::transport::Endpoint::from(uri)
+        .initial_stream_window_size(settings.stream_window_bytes)
+        .initial_connection_window_size(settings.stream_window_bytes.map(|_| WINDOW_BYTES_MAX));
     match ping_interval(settings.keepalive_time) {
         None => builder,
         Some(interval) => builder
             .http2_keep_alive_interval(interval)
             .keep_alive_timeout(ping_timeout(settings.keepalive_timeout))
-            .keep_alive_while_idle(false),
+            .keep_alive_while_idle(settings.pings_while_idle),
     }
 }
 

@@ -413,7 +413,7 @@ impl Client {
 }
 
 /// Stream of requests from a queue. It ends when the sender is dropped.
-struct ReceiverStream<T>(mpsc::Receiver<T>);
+pub(crate) struct ReceiverStream<T>(pub(crate) mpsc::Receiver<T>);
 
 impl<T> futures_core::Stream for ReceiverStream<T> {
     type Item = T;

@@ -28,6 +28,7 @@ mod channel;
 mod client;
 mod endpoint;
 mod http_get;
+mod raw_channel;
 mod settings;
 mod socket;
 
@@ -35,4 +36,5 @@ pub use call_error::{CallError, is_known, rpc_text};
 pub use channel::ConnectError;
 pub use client::{Client, Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached, with_deadline};
 pub use http_get::{HttpResponse, http_get, http_get_response};
+pub use raw_channel::{RawChannel, RawError, RawResponses};
 pub use settings::{Credentials, Security, Settings, Tls, Warning};

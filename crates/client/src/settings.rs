@@ -18,6 +18,11 @@ pub struct Settings {
     pub keepalive_time: Duration,
     /// Longest time for the response to a ping.
     pub keepalive_timeout: Duration,
+    /// True if pings are also sent while no call is open.
+    pub pings_while_idle: bool,
+    /// Flow-control window of each call; `None` for the default of the library. With a value, the connection has the largest
+    /// possible window, so that a call whose responses nobody reads does not block the others.
+    pub stream_window_bytes: Option<u32>,
     /// Largest request that is sent.
     pub max_request_bytes: usize,
     /// Largest response that is accepted.
@@ -37,6 +42,8 @@ impl Default for Settings {
             dial_timeout: Duration::from_secs(2),
             keepalive_time: Duration::from_secs(2),
             keepalive_timeout: Duration::from_secs(6),
+            pings_while_idle: false,
+            stream_window_bytes: None,
             max_request_bytes: 2 << 20,
             max_response_bytes: 0x7fff_ffff,
             credentials: None,

@@ -66,8 +66,11 @@ const LAYERS: &[Layer] = &[
         tokio: Tokio::May },
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },
+    Layer { name: "quorate-proxy",
+        uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-rpc"],
+        tokio: Tokio::Must },
     Layer { name: "quorate-server",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-background", "quorate-tls", "quorate-net", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
+        uses: &["quorate-proxy", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-background", "quorate-tls", "quorate-net", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
         tokio: Tokio::Must },
 ];
 
@@ -87,7 +90,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("redb", &["quorate-backend"]),
     ("memmap2", &["quorate-disk"]),
     ("tonic", &["quorate-client", "quorate-discovery", "quorate-ctl"]),
-    ("prost", &["quorate-proto", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-server"]),
+    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-server"]),
 ];
 
 /// A package and the dependencies in its manifest.

@@ -29,7 +29,13 @@ Usage:
     Start a member from a YAML file; other flags and the environment are then ignored.
     Durations in the file are integers of nanoseconds.
 
-Every flag can be set by an environment variable too: --data-dir by ETCD_DATA_DIR.
+  quorate gateway start [flags]
+    Forward TCP connections to the members of a cluster. Add --help for its flags.
+
+  quorate grpc-proxy start [flags]
+    Serve the API in front of a cluster, with shared watches and a cache. Add --help for its flags.
+
+Every flag of a member can be set by an environment variable too: --data-dir by ETCD_DATA_DIR.
 ";
 
 /// Returns the help text for all flags.

@@ -131,11 +131,6 @@ fn read(
     notices: &mut Vec<Record>,
 ) -> Result<Outcome, Error> {
     let args = args.get(1..).unwrap_or(&[]);
-    if let Some(proxy @ ("gateway" | "grpc-proxy")) = args.first().map(String::as_str) {
-        return Err(Error::Invalid(format!(
-            "the command {proxy:?} is not built yet"
-        )));
-    }
     check_architecture(&variables)?;
     if flags.parse_args(args)? == Parsed::Help {
         return Ok(Outcome::Help);

@@ -241,7 +241,6 @@ fn help_and_version_flags_exit_with_status_0() {
 const BROKEN_RULES: &[(&str, &str)] = &[
     ("x", "\"x\" is not a valid flag"),
     ("--name a -- b", "\"b\" is not a valid flag"),
-    ("gateway start", "\"gateway\" is not built yet"),
     ("--logger=capnslog", "--logger=capnslog is removed in v3.5"),
     ("--logger=x", "unknown logger option \"x\""),
     ("--log-outputs=default,a", "multi logoutput for \"default\" is not supported yet"),

@@ -44,6 +44,7 @@ mod no_sync;
 mod observability;
 mod operator_log;
 mod peers;
+mod proxies;
 mod queue;
 mod raft_logger;
 mod raft_loop;
@@ -62,6 +63,7 @@ mod v2;
 mod wal_thread;
 
 // Public signatures contain types of these crates and of their re-exports.
+pub use proxies::run_proxy;
 pub use quorate_config as config;
 pub use quorate_config::version;
 pub use quorate_core;

@@ -16,6 +16,11 @@ const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
 
 fn main() -> ExitCode {
     allocator::configure();
+    let args = std::env::args_os().skip(1);
+    let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
+    if let Some(code) = quorate_server::run_proxy(&args, abort_on_panic) {
+        return code;
+    }
     let (config, notices) = match config::load(std::env::args_os(), std::env::vars_os()) {
         Loaded::Start { config, notices } => (config, notices),
         Loaded::Exit(exit) => return exit.run(),

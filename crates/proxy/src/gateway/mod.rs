@@ -1,0 +1,222 @@
+//! The gateway: forwards each TCP connection to one endpoint.
+//!
+//! Source: etcd v3.7.1 server/etcdmain/gateway.go, server/proxy/tcpproxy/userspace.go.
+mod balancer;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_dns::Resolver;
+use quorate_go_std::{GoDuration, split_host_port};
+use quorate_log::{Level, Logger, Record};
+use quorate_net::{ActiveListener, Incoming};
+use rustix::net::sockopt;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use crate::flags::{Flag, Flags};
+use crate::process;
+use crate::srv::EndpointOptions;
+use balancer::Balancer;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    ("listen-addr", "127.0.0.1:23790", "Address on which clients connect."),
+    ("endpoints", "127.0.0.1:2379", "Comma-separated client addresses of the members."),
+    ("discovery-srv", "", "Domain whose SRV records name the endpoints."),
+    ("discovery-srv-name", "", "Suffix of the service name of the SRV records."),
+    ("insecure-discovery", "false", "Accept SRV records of endpoints without TLS, and verify no certificate."),
+    ("trusted-ca-file", "", "Authorities that must have issued the certificates of discovered endpoints."),
+    ("retry-delay", "1m", "Time after which a failed endpoint is checked again."),
+];
+
+/// Largest number of connections of clients; more wait in the kernel.
+const CONNECTIONS_MAX: usize = 100_000;
+/// Size of the buffer for each direction of a connection.
+const BUFFER_BYTES: usize = 16 * 1024;
+/// Time limit of a connection attempt.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time of silence before, and between, TCP keep-alive probes, as in Go.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+/// Pause after a failed accept.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Meaning of a retry delay of zero.
+const RETRY_DELAY_DEFAULT: Duration = Duration::from_mins(5);
+
+#[derive(Debug)]
+pub(crate) struct Options {
+    listen_address: String,
+    pub(crate) endpoints: EndpointOptions,
+    authority: Option<PathBuf>,
+    retry_delay: Duration,
+}
+
+impl Options {
+    pub(crate) fn new(flags: &Flags) -> Result<Self, String> {
+        let retry_delay = Some(flags.duration("retry-delay")?).filter(|delay| !delay.is_zero());
+        Ok(Self {
+            listen_address: flags.text("listen-addr").to_owned(),
+            endpoints: EndpointOptions::new(flags)?,
+            authority: flags.path("trusted-ca-file"),
+            retry_delay: retry_delay.unwrap_or(RETRY_DELAY_DEFAULT),
+        })
+    }
+}
+
+pub(crate) fn run(
+    options: &Options,
+    logger: &Logger,
+    on_ready: impl FnOnce(),
+) -> Result<Infallible, String> {
+    let own = process::listen_address(&options.listen_address)?;
+    process::runtime()?.block_on(async {
+        let (resolver, authority) = (Resolver::default(), options.authority.as_deref());
+        let endpoints = options
+            .endpoints
+            .resolve(&resolver, authority, logger)
+            .await?;
+        let addresses: Vec<String> = endpoints
+            .iter()
+            .map(|one| one.address().to_owned())
+            .collect();
+        for address in &addresses {
+            check_endpoint(address, own).await?;
+        }
+        let listener = process::listen(own)?
+            .register()
+            .map_err(|error| error.to_string())?;
+        let ready = Record::new(Level::Info, "ready to proxy client requests")
+            .list("endpoints", addresses.clone());
+        let gateway = Arc::new(Gateway {
+            addresses,
+            balancer: Mutex::new(Balancer::new(endpoints, process::random())),
+            retry_delay: options.retry_delay,
+        });
+        for at in 0..gateway.addresses.len() {
+            tokio::spawn(gateway.clone().monitor(at));
+        }
+        on_ready();
+        logger.write(&ready);
+        Ok(gateway.accept(listener).await)
+    })
+}
+
+/// Rejects an endpoint without a port, and one that is the gateway itself.
+async fn check_endpoint(address: &str, own: SocketAddr) -> Result<(), String> {
+    let port = split_host_port(address).and_then(|(_, port)| port.parse::<u16>().ok());
+    if port.ok_or_else(|| format!("error parsing endpoint {address:?}"))? != own.port() {
+        return Ok(());
+    }
+    // Differs from etcd, which does not start while the name of one member has no address.
+    let mut resolved = lookup_host(address).await.into_iter().flatten();
+    let is_local = |other: SocketAddr| std::net::UdpSocket::bind((other.ip(), 0)).is_ok();
+    match resolved
+        .find(|&other| other.ip() == own.ip() || (own.ip().is_unspecified() && is_local(other)))
+    {
+        Some(other) => Err(format!(
+            "SRV or endpoint ({address}->{other}) should not resolve to the gateway listen addr ({own})"
+        )),
+        None => Ok(()),
+    }
+}
+
+struct Gateway {
+    addresses: Vec<String>,
+    balancer: Mutex<Balancer>,
+    retry_delay: Duration,
+}
+
+impl Gateway {
+    async fn accept(self: Arc<Self>, listener: ActiveListener) -> Infallible {
+        let limit = Arc::new(Semaphore::new(
+            (process::free_descriptors() / 2).clamp(1, CONNECTIONS_MAX),
+        ));
+        loop {
+            let permit = limit.clone().acquire_owned().await;
+            match listener.accept().await {
+                Ok(incoming) => {
+                    let gateway = self.clone();
+                    tokio::spawn(async move {
+                        gateway.forward(incoming).await;
+                        drop(permit);
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept a connection");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn forward(&self, incoming: Incoming) {
+        if let Some(mut client) = incoming.establish().await
+            && let Some(mut server) = self.connect().await
+        {
+            // An error ends both connections, which tells both sides.
+            let _ = tokio::io::copy_bidirectional_with_sizes(
+                &mut client,
+                &mut server,
+                BUFFER_BYTES,
+                BUFFER_BYTES,
+            )
+            .await;
+        }
+    }
+
+    /// Tries each endpoint at most once.
+    async fn connect(&self) -> Option<TcpStream> {
+        let mut tried = Vec::new();
+        loop {
+            let at = self.balancer.lock().pick(&tried)?;
+            match self.dial(at).await {
+                Ok(socket) => return Some(socket),
+                Err(error) if self.balancer.lock().set_active(at, false) => {
+                    self.warn(at, &error, "deactivated endpoint");
+                }
+                Err(_) => {}
+            }
+            tried.push(at);
+        }
+    }
+
+    /// Connects to an endpoint, and activates it on success.
+    async fn dial(&self, at: usize) -> io::Result<TcpStream> {
+        let address = self.addresses[at].as_str();
+        let socket = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await??;
+        socket.set_nodelay(true)?;
+        sockopt::set_socket_keepalive(&socket, true)?;
+        sockopt::set_tcp_keepidle(&socket, KEEPALIVE)?;
+        sockopt::set_tcp_keepintvl(&socket, KEEPALIVE)?;
+        if self.balancer.lock().set_active(at, true) {
+            tracing::info!(address, "activated");
+        }
+        Ok(socket)
+    }
+
+    /// Checks an endpoint at intervals while it is inactive.
+    async fn monitor(self: Arc<Self>, at: usize) {
+        loop {
+            sleep(self.retry_delay).await;
+            let is_active = self.balancer.lock().is_active(at);
+            if !is_active && let Err(error) = self.dial(at).await {
+                self.warn(
+                    at,
+                    &error,
+                    "failed to activate endpoint (stay inactive for another interval)",
+                );
+            }
+        }
+    }
+
+    fn warn(&self, at: usize, error: &io::Error, message: &str) {
+        let interval = GoDuration::from(self.retry_delay);
+        tracing::warn!(address = self.addresses[at], %interval, %error, "{message}");
+    }
+}

@@ -1,0 +1,148 @@
+//! Health and metrics over HTTP.
+//!
+//! Source: etcd v3.7.1 server/proxy/grpcproxy/health.go, metrics.go.
+use std::time::Duration;
+
+use quorate_client::http_get;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_rpc::{HttpRequest, HttpResponse, Metadata, Method, MetricKind, Status, TextEncoder};
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::Shared;
+use super::members::within;
+use super::message::encode;
+use super::service::Proxy;
+
+/// Time limit of the read of a health check.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit of the watch of a health check.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time limit for the metrics of one member.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+pub(super) async fn respond(proxy: Proxy, request: HttpRequest) -> HttpResponse {
+    match &*request.path {
+        "/health" | "/proxy/health" if &*request.method != "GET" => {
+            let mut response = text(405, TEXT, "Method Not Allowed\n");
+            response.headers.push(("allow", "GET".into()));
+            response
+        }
+        "/health" => health(check_read(&proxy).await),
+        "/proxy/health" => health(match check_read(&proxy).await {
+            Ok(()) => check_watch(&proxy).await,
+            failed => failed,
+        }),
+        "/metrics" => member_metrics(&proxy.shared).await,
+        "/proxy/metrics" => text(200, METRICS, proxy.registry.scrape()),
+        _ => text(404, TEXT, "404 page not found\n"),
+    }
+}
+
+/// Writes the metrics that only the proxy counts.
+pub(super) fn write_metrics(shared: &Shared, text: &mut TextEncoder) {
+    let (keys, hits, misses) = {
+        let cache = shared.cache.lock();
+        (cache.len() as u64, cache.hits, cache.misses)
+    };
+    let counts = shared.hub.lock().counts();
+    for (name, value) in [
+        ("cache_keys", keys),
+        ("cache_hits", hits),
+        ("cache_misses", misses),
+        ("watchers_coalescing", counts.coalesced_watchers),
+        ("events_coalescing", counts.coalesced_events),
+    ] {
+        text.etcd_metric(&format!("etcd_grpc_proxy_{name}_total"))
+            .sample(&[], value);
+    }
+    let help = "Number of watchers that the proxy has on members.";
+    text.simple(
+        "quorate_grpc_proxy_upstream_watchers",
+        MetricKind::Gauge,
+        help,
+        counts.feeds,
+    );
+}
+
+async fn check_read(proxy: &Proxy) -> Result<(), String> {
+    let read = pb::RangeRequest {
+        key: proxy.shared.namespace.join(b"a"),
+        count_only: true,
+        ..Default::default()
+    };
+    match within(
+        READ_TIMEOUT,
+        proxy
+            .upstream
+            .call::<pb::RangeResponse>(Method::KvRange, &read),
+    )
+    .await
+    {
+        // Differs from etcd, whose proxy is never healthy while authentication is on, because it has no user.
+        Err(status) if status != Status::PERMISSION_DENIED && status != Status::USER_EMPTY => {
+            Err(format!("GET ERROR:{}", status.message()))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn check_watch(proxy: &Proxy) -> Result<(), String> {
+    let create = pb::WatchCreateRequest {
+        key: proxy.shared.namespace.join(b"a"),
+        ..Default::default()
+    };
+    let request = encode(&pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    });
+    let watch = async {
+        let (_requests, mut responses) = proxy
+            .upstream
+            .stream(Method::WatchWatch, &Metadata::default(), request, true)
+            .await?;
+        responses.next().await
+    };
+    match within(WATCH_TIMEOUT, watch).await {
+        Ok(Some(_)) => Ok(()),
+        _ => Err("WATCH TIMEOUT".to_owned()),
+    }
+}
+
+fn health(result: Result<(), String>) -> HttpResponse {
+    match result {
+        Ok(()) => text(200, TEXT, r#"{"health":"true","reason":""}"#),
+        Err(reason) => text(
+            503,
+            TEXT,
+            format!("{{\"health\":\"false\",\"reason\":{}}}\n", json!(reason)),
+        ),
+    }
+}
+
+/// Returns the metrics of the first member that responds.
+async fn member_metrics(shared: &Shared) -> HttpResponse {
+    let endpoints = shared.endpoints.read().clone();
+    for endpoint in endpoints {
+        if let Ok(Ok(body)) = timeout(
+            METRICS_TIMEOUT,
+            http_get(&shared.options.client, &endpoint, "/metrics"),
+        )
+        .await
+        {
+            return text(200, METRICS, body);
+        }
+    }
+    text(500, TEXT, "Internal server error\n")
+}
+
+fn text(status: u16, content_type: &'static str, body: impl Into<String>) -> HttpResponse {
+    HttpResponse {
+        status,
+        headers: vec![("content-type", content_type.into())],
+        body: body.into().into(),
+    }
+}

@@ -1,0 +1,278 @@
+//! The calls of one thread: which are answered by the proxy, and which are forwarded.
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_go_std::GoDuration;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_rpc::{
+    Code, HttpRequest, HttpResponse, LocalBoxFuture, Metadata, Method, MethodKind, Registry,
+    RequestStream, ResponseSink, Service, Status, UnaryResponse,
+};
+use tokio::time::Instant;
+
+use super::cache::KeyRange;
+use super::message::{decode, encode, response, rewrite};
+use super::upstream::{Upstream, is_read};
+use super::{Shared, http, members, watch};
+
+/// The proxy as one thread sees it.
+#[derive(Clone)]
+pub(super) struct Proxy {
+    pub(super) shared: Arc<Shared>,
+    pub(super) upstream: Rc<Upstream>,
+    pub(super) registry: Arc<Registry>,
+}
+
+impl Service for Proxy {
+    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
+        let proxy = self.clone();
+        UnaryResponse::later(async move {
+            let started = proxy.shared.options.logs_calls.then(Instant::now);
+            let result = proxy.respond(method, &metadata, body).await;
+            log_call(started, method, result.as_ref().err());
+            Ok(response(&[&result?]))
+        })
+    }
+
+    fn stream(
+        &self,
+        method: Method,
+        metadata: Metadata,
+        inbound: RequestStream,
+        outbound: ResponseSink,
+    ) -> LocalBoxFuture<Result<(), Status>> {
+        let proxy = self.clone();
+        Box::pin(async move {
+            let started = proxy.shared.options.logs_calls.then(Instant::now);
+            let result = match method {
+                Method::WatchWatch => watch::serve(proxy, metadata, inbound, outbound).await,
+                _ => Box::pin(proxy.forward_stream(method, &metadata, inbound, outbound)).await,
+            };
+            log_call(started, method, result.as_ref().err());
+            result
+        })
+    }
+
+    fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
+        Box::pin(http::respond(self.clone(), request))
+    }
+
+    /// The proxy serves until its process ends.
+    fn stop(&self) {}
+
+    /// The timers of the proxy are tasks.
+    fn tick(&self, _now_ms: u64) {}
+}
+
+impl Proxy {
+    /// Answers a unary call of a client.
+    pub(super) async fn respond(
+        &self,
+        method: Method,
+        metadata: &Metadata,
+        body: Bytes,
+    ) -> Result<Bytes, Status> {
+        match (method, &self.shared.options.advertised_url) {
+            (Method::ClusterMemberList, Some(url)) => {
+                Ok(encode(&Box::pin(members::list(self, url)).await))
+            }
+            (Method::KvRange, _) => self.range(metadata, self.prepare(method, body)?).await,
+            _ if is_read(method) || method == Method::LeaseGrant => {
+                self.forward(method, metadata, self.prepare(method, body)?)
+                    .await
+            }
+            _ => {
+                self.write(method, metadata, self.prepare(method, body)?)
+                    .await
+            }
+        }
+    }
+
+    /// Returns a request as a member is to get it.
+    fn prepare(&self, method: Method, body: Bytes) -> Result<Bytes, Status> {
+        let body = self.shared.namespace.request(method, body)?;
+        match method {
+            _ if !self.shared.options.orders_reads => Ok(body),
+            Method::KvRange | Method::KvRangeStream => {
+                rewrite(&body, |range: &mut pb::RangeRequest| {
+                    range.serializable = false
+                })
+            }
+            Method::KvTxn => rewrite(&body, |txn| {
+                visit(txn, &mut |request| {
+                    if let Request::RequestRange(range) = request {
+                        range.serializable = false;
+                    }
+                });
+            }),
+            _ => Ok(body),
+        }
+    }
+
+    pub(super) async fn forward(
+        &self,
+        method: Method,
+        metadata: &Metadata,
+        body: Bytes,
+    ) -> Result<Bytes, Status> {
+        let response = self.upstream.unary(method, metadata, body).await?;
+        self.shared.namespace.response(method, response)
+    }
+
+    async fn range(&self, metadata: &Metadata, body: Bytes) -> Result<Bytes, Status> {
+        let mut request: pb::RangeRequest = decode(&body)?;
+        let is_serializable = std::mem::replace(&mut request.serializable, true);
+        let key = (metadata.token.clone(), encode(&request));
+        // Only a member can tell whether it has a leader.
+        if !is_serializable || metadata.has_leader {
+            let response = self.forward(Method::KvRange, metadata, body).await?;
+            // The caller must not get older data from the same read in its serializable form.
+            self.shared.cache.lock().remove(&key);
+            return Ok(response);
+        }
+        let miss = match self.shared.cache.lock().lookup(Instant::now(), &key) {
+            Ok(response) => return Ok(response),
+            Err(miss) => miss,
+        };
+        let response = self.forward(Method::KvRange, metadata, body).await?;
+        let (range, revision) = (
+            KeyRange::new(&request.key, &request.range_end),
+            revision(&response),
+        );
+        self.shared
+            .cache
+            .lock()
+            .insert(miss, key, range, revision, &response);
+        Ok(response)
+    }
+
+    async fn write(
+        &self,
+        method: Method,
+        metadata: &Metadata,
+        body: Bytes,
+    ) -> Result<Bytes, Status> {
+        let mut invalidation = Invalidation {
+            shared: &self.shared,
+            written: written_ranges(method, &body)?,
+            revision: 0,
+        };
+        let response = self.forward(method, metadata, body).await?;
+        invalidation.revision = revision(&response);
+        Ok(response)
+    }
+
+    /// Forwards a streaming call. Each side is read only as fast as the other one takes the messages.
+    async fn forward_stream(
+        &self,
+        method: Method,
+        metadata: &Metadata,
+        mut inbound: RequestStream,
+        outbound: ResponseSink,
+    ) -> Result<(), Status> {
+        let has_more = method.kind() == MethodKind::BidiStream;
+        let first = if has_more {
+            inbound.next().await?
+        } else {
+            Some(inbound.only().await?)
+        };
+        let Some(first) = first else { return Ok(()) };
+        let (sender, mut responses) = self
+            .upstream
+            .stream(method, metadata, self.prepare(method, first)?, has_more)
+            .await?;
+        let send = async {
+            if let Some(sender) = sender {
+                while let Some(request) = inbound.next().await? {
+                    self.upstream.check_size(&request)?;
+                    if sender.send(request).await.is_err() {
+                        break;
+                    }
+                }
+            }
+            pending::<Result<(), Status>>().await
+        };
+        let receive = async {
+            while let Some(message) = responses.next().await? {
+                let message = response(&[&self.shared.namespace.response(method, message)?]);
+                outbound.send(message).await?;
+            }
+            Ok::<(), Status>(())
+        };
+        tokio::select! {
+            result = send => result,
+            result = receive => result,
+        }
+    }
+}
+
+/// Invalidates the cache when a write ends in any way: one that failed or was cancelled may have been applied too.
+struct Invalidation<'a> {
+    shared: &'a Shared,
+    written: Option<Vec<KeyRange>>,
+    revision: i64,
+}
+
+impl Drop for Invalidation<'_> {
+    fn drop(&mut self) {
+        self.shared
+            .cache
+            .lock()
+            .invalidate(self.written.as_deref(), self.revision);
+    }
+}
+
+/// Largest number of ranges of a transaction that are compared with the cache. With more, the cache is cleared.
+const WRITTEN_RANGES_MAX: usize = 32;
+
+/// Returns the keys that a call may change, or `None` if the request does not tell.
+fn written_ranges(method: Method, body: &Bytes) -> Result<Option<Vec<KeyRange>>, Status> {
+    let mut ranges = Vec::new();
+    let mut add = |request: &mut Request| match request {
+        Request::RequestPut(put) => ranges.push(KeyRange::new(&put.key, &[])),
+        Request::RequestDeleteRange(delete) => {
+            ranges.push(KeyRange::new(&delete.key, &delete.range_end))
+        }
+        _ => {}
+    };
+    match method {
+        Method::KvPut => add(&mut Request::RequestPut(decode(body)?)),
+        Method::KvDeleteRange => add(&mut Request::RequestDeleteRange(decode(body)?)),
+        Method::KvTxn => visit(&mut decode(body)?, &mut add),
+        _ => return Ok(None),
+    }
+    Ok((ranges.len() <= WRITTEN_RANGES_MAX).then_some(ranges))
+}
+
+/// Calls a function for each operation of a transaction and of those nested in it.
+fn visit(txn: &mut pb::TxnRequest, visitor: &mut impl FnMut(&mut Request)) {
+    for operation in txn.success.iter_mut().chain(&mut txn.failure) {
+        match &mut operation.request {
+            Some(Request::RequestTxn(nested)) => visit(nested, visitor),
+            Some(request) => visitor(request),
+            None => {}
+        }
+    }
+}
+
+/// Returns the revision in the header of any response. All have it as their first field, and this type has no other.
+fn revision(response: &Bytes) -> i64 {
+    let decoded = decode::<pb::CompactionResponse>(response).ok();
+    decoded
+        .and_then(|response| response.header)
+        .map_or(0, |header| header.revision)
+}
+
+/// Logs a call if its start was recorded.
+///
+/// Differs from etcd, which logs the messages, with their passwords and values.
+fn log_call(started: Option<Instant>, method: Method, error: Option<&Status>) {
+    if let Some(started) = started {
+        let code = error.map_or(Code::Ok, Status::code).name();
+        let duration = GoDuration::from(started.elapsed());
+        tracing::info!(method = method.path(), code, %duration, "finished call");
+    }
+}

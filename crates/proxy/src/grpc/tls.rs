@@ -1,0 +1,96 @@
+//! TLS on both sides of the proxy.
+use std::path::Path;
+use std::thread;
+
+use quorate_client::{Security, Tls};
+use quorate_go_std::split_host_port;
+use quorate_net::TlsAcceptor;
+use quorate_tls::{ServerTls, TlsOptions, check_cipher_suites, self_signed};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use x509_cert::certificate::{CertificateInner, Raw};
+use x509_cert::der::Decode as _;
+use x509_cert::der::asn1::ObjectIdentifier;
+
+use super::Options;
+use crate::process;
+
+const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+
+/// Loads the certificates for the connections to members.
+///
+/// A certificate with a common name is rejected: members would give the rights of that user to every client without a token.
+pub(super) fn for_members(security: &Security) -> Result<Option<Tls>, String> {
+    let tls = security.load().map_err(|error| error.to_string())?;
+    if let Some(file) = &security.cert {
+        let name = common_name(file)
+            .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        if !name.is_empty() {
+            return Err(format!(
+                "cert has non empty Common Name ({name}): {}",
+                file.display()
+            ));
+        }
+    }
+    if security.insecure_skip_tls_verify {
+        tracing::warn!(
+            "--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of etcd server TLS certificates. This option should be enabled only for testing purposes."
+        );
+    }
+    if tls.is_some() {
+        let mut info = TlsOptions::default();
+        (info.cert_file, info.key_file) = (security.cert.clone(), security.key.clone());
+        info.trusted_ca_file.clone_from(&security.cacert);
+        tracing::info!("tls-info" = info.to_string(), "gRPC proxy client TLS");
+    }
+    Ok(tls)
+}
+
+/// Returns the last common name of the first certificate in a file, as Go does; empty if there is none.
+fn common_name(file: &Path) -> Result<String, String> {
+    let der = CertificateDer::from_pem_file(file).map_err(|error| error.to_string())?;
+    let certificate = CertificateInner::<Raw>::from_der(&der).map_err(|error| error.to_string())?;
+    let names = certificate
+        .tbs_certificate()
+        .subject()
+        .iter()
+        .filter(|attribute| attribute.oid == COMMON_NAME);
+    Ok(names
+        .last()
+        .map(|name| String::from_utf8_lossy(name.value.value()).into_owned())
+        .unwrap_or_default())
+}
+
+/// Returns the settings for the connections of clients, or `None` without TLS. Creates a self-signed certificate if needed.
+pub(super) fn for_clients(options: &Options) -> Result<Option<TlsOptions>, String> {
+    let mut tls = options.server_tls.clone();
+    if tls.is_empty() && tls.trusted_ca_file.is_none() {
+        let Some((dir, years)) = &options.self_signed else {
+            return Ok(None);
+        };
+        let host = split_host_port(&options.listen_address).map(|(host, _)| host.to_owned());
+        let hosts = Vec::from_iter(host.filter(|host| !host.is_empty()));
+        let (cert, key) = self_signed(dir, &hosts, *years).map_err(|error| error.to_string())?;
+        (tls.cert_file, tls.key_file) = (Some(cert), Some(key));
+    }
+    check_cipher_suites(&tls.cipher_suites).map_err(|error| error.to_string())?;
+    tracing::info!("tls-info" = tls.to_string(), "gRPC proxy server TLS");
+    Ok(Some(tls))
+}
+
+/// Creates an acceptor, and starts the thread for its handshakes.
+pub(super) fn acceptor(
+    options: &TlsOptions,
+    name: &'static str,
+    alpn: &[&[u8]],
+) -> Result<TlsAcceptor, String> {
+    let tls = ServerTls::new(options, alpn)
+        .map_err(|error| format!("failed to create TLS listener: {error}"))?;
+    let runtime = process::runtime()?;
+    let handle = runtime.handle().clone();
+    thread::Builder::new()
+        .name(format!("tls-{name}"))
+        .spawn(move || runtime.block_on(std::future::pending::<()>()))
+        .map_err(|error| format!("cannot start a thread: {error}"))?;
+    Ok(TlsAcceptor::new(tls, name, vec![handle]))
+}

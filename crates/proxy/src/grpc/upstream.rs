@@ -1,0 +1,401 @@
+//! Connections of one thread to the members. All calls go to one member until it fails, and then to the next.
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::{RawChannel, RawError, RawResponses, Settings};
+use quorate_proto::Decodable;
+use quorate_rpc::{ClientApiVersion, Code, Metadata, Method, Status};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use super::Shared;
+use super::message::{decode, encode};
+
+/// Longest time for which a call waits for a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pause after a failed connection attempt.
+const DIAL_PAUSE: Duration = Duration::from_millis(50);
+/// Largest number of times that a call is sent.
+const ATTEMPTS_MAX: usize = 4;
+/// Interval between two health checks of a member.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
+/// Time without an answer to a health check after which the calls of a connection fail.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Largest number of open streaming calls of a thread. A member allows 100,000 calls, and unary ones need room too.
+const STREAMS_MAX: usize = 50_000;
+/// Largest size of the requests of a thread that wait for their responses.
+const PENDING_BYTES_MAX: usize = 256 << 20;
+/// Memory of a unary call apart from its request.
+const CALL_OVERHEAD_BYTES: usize = 4096;
+/// Longest metadata value that is passed on. A member may close the shared connection because of a larger header.
+const METADATA_BYTES_MAX: usize = 8 * 1024;
+
+/// Error of a call for which no member could be connected.
+pub(super) const NO_ENDPOINT: Status =
+    Status::fixed(Code::Unavailable, "grpc-proxy: no endpoint is reachable");
+
+pub(super) struct Upstream {
+    shared: Arc<Shared>,
+    /// Index of the endpoint in use, modulo the number of endpoints.
+    cursor: Cell<usize>,
+    connections: RefCell<BTreeMap<String, Rc<Connection>>>,
+    /// Endpoints whose failure has been logged. A task holds the lock while it dials.
+    unreachable: Mutex<BTreeSet<String>>,
+    streams: Rc<Cell<usize>>,
+    pending_bytes: Rc<Cell<usize>>,
+}
+
+struct Connection {
+    endpoint: String,
+    channel: RawChannel,
+    is_silent: watch::Sender<bool>,
+}
+
+/// Responses of an open streaming call.
+pub(super) struct Responses {
+    upstream: Rc<Upstream>,
+    connection: Rc<Connection>,
+    responses: RawResponses,
+    _permit: Permit,
+}
+
+impl Upstream {
+    pub(super) fn new(shared: Arc<Shared>, first_endpoint: usize) -> Rc<Self> {
+        Rc::new(Self {
+            shared,
+            cursor: Cell::new(first_endpoint),
+            connections: RefCell::default(),
+            unreachable: Mutex::default(),
+            streams: Rc::default(),
+            pending_bytes: Rc::default(),
+        })
+    }
+
+    /// Sends a unary call of the proxy itself, which has no token.
+    pub(super) async fn call<A: Decodable>(
+        self: &Rc<Self>,
+        method: Method,
+        request: &impl prost::Message,
+    ) -> Result<A, Status> {
+        decode(
+            &self
+                .unary(method, &Metadata::default(), encode(request))
+                .await?,
+        )
+    }
+
+    /// Sends a unary call. It is repeated on another member only if it is a read, or if it has not been executed.
+    pub(super) async fn unary(
+        self: &Rc<Self>,
+        method: Method,
+        metadata: &Metadata,
+        request: Bytes,
+    ) -> Result<Bytes, Status> {
+        self.check_size(&request)?;
+        let bytes = request.len() + CALL_OVERHEAD_BYTES;
+        let _permit = Permit::take(&self.pending_bytes, bytes, PENDING_BYTES_MAX)
+            .ok_or(Status::REQUEST_TOO_MANY_REQUESTS)?;
+        let fields = fields(metadata)?;
+        self.retry(is_read(method), async |connection| {
+            connection.unary(method, &fields, request.clone()).await
+        })
+        .await
+    }
+
+    /// Opens a streaming call with its first request. Further requests go to the returned sender, which has room for one.
+    pub(super) async fn stream(
+        self: &Rc<Self>,
+        method: Method,
+        metadata: &Metadata,
+        first: Bytes,
+        has_more: bool,
+    ) -> Result<(Option<mpsc::Sender<Bytes>>, Responses), Status> {
+        self.check_size(&first)?;
+        let permit = Permit::take(&self.streams, 1, STREAMS_MAX).ok_or(Status::TOO_MANY_STREAMS)?;
+        let fields = fields(metadata)?;
+        // The first request of every streaming method may be repeated.
+        let open = async |connection: &Rc<Connection>| {
+            let (sender, requests) = queue(first.clone());
+            let sender = has_more.then_some(sender);
+            let responses = connection
+                .channel
+                .call(method.path(), &fields, requests)
+                .await?;
+            Ok((sender, connection.clone(), responses))
+        };
+        let (sender, connection, responses) = self.retry(true, open).await?;
+        Ok((
+            sender,
+            Responses {
+                upstream: self.clone(),
+                connection,
+                responses,
+                _permit: permit,
+            },
+        ))
+    }
+
+    pub(super) fn check_size(&self, request: &Bytes) -> Result<(), Status> {
+        let (len, max) = (request.len(), self.settings().max_request_bytes);
+        if len <= max {
+            return Ok(());
+        }
+        let text = format!("trying to send message larger than max ({len} vs. {max})");
+        Err(Status::new(Code::ResourceExhausted, text))
+    }
+
+    fn settings(&self) -> &Settings {
+        &self.shared.options.client
+    }
+
+    async fn retry<T>(
+        self: &Rc<Self>,
+        is_repeatable: bool,
+        attempt: impl AsyncFn(&Rc<Connection>) -> Result<T, RawError>,
+    ) -> Result<T, Status> {
+        let mut attempts = 0;
+        loop {
+            let connection = timeout(CONNECT_TIMEOUT, self.connect())
+                .await
+                .map_err(|_| NO_ENDPOINT)?;
+            let error = match connection.unless_silent(attempt(&connection)).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            attempts += 1;
+            let status = self.handle_error(&connection, &error);
+            let is_unexecuted = matches!(error, RawError::NotSent(_))
+                || status == Status::NOT_SUPPORTED_FOR_LEARNER;
+            if attempts == ATTEMPTS_MAX
+                || !(is_unexecuted || (is_repeatable && status.code() == Code::Unavailable))
+            {
+                return Err(status);
+            }
+        }
+    }
+
+    /// Returns the status for the caller, and moves on to the next endpoint if another member may do better.
+    fn handle_error(&self, connection: &Rc<Connection>, error: &RawError) -> Status {
+        let endpoint = &connection.endpoint;
+        let is_pooled = self
+            .connections
+            .borrow()
+            .get(endpoint)
+            .is_some_and(|pooled| Rc::ptr_eq(pooled, connection));
+        let status = if let RawError::Status(code, text) = error {
+            let code = usize::try_from(*code)
+                .ok()
+                .and_then(|code| Code::ALL.get(code));
+            Status::new(code.copied().unwrap_or(Code::Unknown), text.clone())
+        } else {
+            if is_pooled {
+                tracing::warn!(endpoint, %error, "lost connection to endpoint");
+                self.connections.borrow_mut().remove(endpoint);
+            }
+            Status::new(
+                Code::Unavailable,
+                format!("grpc-proxy: lost connection to endpoint: {error}"),
+            )
+        };
+        let is_member_at_fault =
+            status.code() == Code::Unavailable || status == Status::NOT_SUPPORTED_FOR_LEARNER;
+        if is_member_at_fault && is_pooled && self.with_endpoint(|current| current == endpoint) {
+            self.cursor.set(self.cursor.get().wrapping_add(1));
+        }
+        status
+    }
+
+    fn with_endpoint<T>(&self, read: impl FnOnce(&String) -> T) -> T {
+        let endpoints = self.shared.endpoints.read();
+        read(&endpoints[self.cursor.get() % endpoints.len()])
+    }
+
+    fn current(&self) -> Option<Rc<Connection>> {
+        self.with_endpoint(|endpoint| self.connections.borrow().get(endpoint).cloned())
+    }
+
+    /// Returns the connection in use, or dials the endpoints in turn until one responds.
+    async fn connect(self: &Rc<Self>) -> Rc<Connection> {
+        match self.current() {
+            Some(connection) => connection,
+            // The box keeps the future of every other call small.
+            None => Box::pin(self.dial()).await,
+        }
+    }
+
+    async fn dial(self: &Rc<Self>) -> Rc<Connection> {
+        let mut unreachable = self.unreachable.lock().await;
+        loop {
+            if let Some(connection) = self.current() {
+                return connection;
+            }
+            let endpoint = self.with_endpoint(String::clone);
+            // If the caller gives up during the attempt, the next one tries another endpoint.
+            let cursor = self.cursor.replace(self.cursor.get().wrapping_add(1));
+            match RawChannel::open(&endpoint, self.settings()).await {
+                Ok(channel) => {
+                    tracing::info!(endpoint, "connected to endpoint");
+                    unreachable.remove(&endpoint);
+                    self.cursor.set(cursor);
+                    let connection = Rc::new(Connection {
+                        endpoint,
+                        channel,
+                        is_silent: watch::Sender::new(false),
+                    });
+                    let mut connections = self.connections.borrow_mut();
+                    connections.retain(|known, _| self.shared.endpoints.read().contains(known));
+                    connections.insert(connection.endpoint.clone(), connection.clone());
+                    tokio::task::spawn_local(self.clone().check_health(Rc::downgrade(&connection)));
+                    return connection;
+                }
+                Err(error) if unreachable.insert(endpoint.clone()) => {
+                    tracing::warn!(endpoint, %error, "failed to connect to endpoint");
+                }
+                Err(_) => sleep(DIAL_PAUSE).await,
+            }
+        }
+    }
+
+    /// Ends the calls of a connection whose member has stopped without closing it, if there is another endpoint.
+    async fn check_health(self: Rc<Self>, connection: Weak<Connection>) {
+        loop {
+            sleep(HEALTH_INTERVAL).await;
+            let Some(connection) = connection.upgrade() else {
+                return;
+            };
+            if *self.shared.endpoints.read() == [connection.endpoint.as_str()] {
+                continue;
+            }
+            let check = connection.unary(Method::HealthCheck, &[], Bytes::new());
+            match timeout(HEALTH_TIMEOUT, check).await {
+                Ok(Ok(_) | Err(RawError::Status(..))) => {}
+                Ok(Err(error)) => drop(self.handle_error(&connection, &error)),
+                Err(_) => {
+                    self.handle_error(&connection, &silence());
+                    connection.is_silent.send_replace(true);
+                    return;
+                }
+            }
+        }
+    }
+}
+
+impl Connection {
+    async fn unary(
+        &self,
+        method: Method,
+        fields: &[(&'static str, &str)],
+        request: Bytes,
+    ) -> Result<Bytes, RawError> {
+        let (_, requests) = queue(request);
+        let mut responses = self.channel.call(method.path(), fields, requests).await?;
+        match responses.message().await? {
+            Some(response) if responses.message().await?.is_none() => Ok(response),
+            _ => Err(RawError::Interrupted(
+                "the call has not exactly one response".to_owned(),
+            )),
+        }
+    }
+
+    async fn unless_silent<T>(
+        &self,
+        call: impl Future<Output = Result<T, RawError>>,
+    ) -> Result<T, RawError> {
+        let mut is_silent = self.is_silent.subscribe();
+        tokio::select! {
+            biased;
+            result = call => result,
+            _ = is_silent.wait_for(|is_silent| *is_silent) => Err(silence()),
+        }
+    }
+}
+
+impl Responses {
+    /// Returns the next response, or `None` if the call has succeeded. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let message = self
+            .connection
+            .unless_silent(self.responses.message())
+            .await;
+        message.map_err(|error| self.upstream.handle_error(&self.connection, &error))
+    }
+}
+
+fn silence() -> RawError {
+    RawError::Interrupted("the member does not respond".to_owned())
+}
+
+fn queue(first: Bytes) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
+    let (sender, receiver) = mpsc::channel(1);
+    sender.try_send(first).expect("a new queue has room");
+    (sender, receiver)
+}
+
+/// Returns the metadata of a caller as header fields.
+fn fields(metadata: &Metadata) -> Result<Vec<(&'static str, &str)>, Status> {
+    let mut fields = Vec::new();
+    match metadata.token.as_deref() {
+        Some(token) if token.len() > METADATA_BYTES_MAX => return Err(Status::INVALID_AUTH_TOKEN),
+        token => fields.extend(token.map(|token| ("token", token))),
+    }
+    match &metadata.client_api_version {
+        ClientApiVersion::Unknown => {}
+        ClientApiVersion::Known(version) if version.len() <= METADATA_BYTES_MAX => {
+            fields.push(("client-api-version", version));
+        }
+        _ => return Err(Status::INVALID_CLIENT_API_VERSION),
+    }
+    fields.extend(metadata.has_leader.then_some(("hasleader", "true")));
+    Ok(fields)
+}
+
+/// Returns true if a unary method changes neither keys nor permissions, and may be repeated.
+pub(super) fn is_read(method: Method) -> bool {
+    matches!(
+        method,
+        Method::KvRange
+            | Method::LeaseTimeToLive
+            | Method::LeaseLeases
+            | Method::ClusterMemberList
+            | Method::MaintenanceStatus
+            | Method::MaintenanceHash
+            | Method::MaintenanceHashKv
+            | Method::AuthStatus
+            | Method::AuthAuthenticate
+            | Method::AuthUserGet
+            | Method::AuthUserList
+            | Method::AuthRoleGet
+            | Method::AuthRoleList
+            | Method::ElectionLeader
+            | Method::HealthCheck
+            | Method::HealthList
+    )
+}
+
+/// Part of a limited amount, which is given back on drop.
+struct Permit {
+    used: Rc<Cell<usize>>,
+    amount: usize,
+}
+
+impl Permit {
+    fn take(used: &Rc<Cell<usize>>, amount: usize, max: usize) -> Option<Self> {
+        (used.get() < max).then(|| {
+            used.set(used.get() + amount);
+            Self {
+                used: used.clone(),
+                amount,
+            }
+        })
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.used.set(self.used.get() - self.amount);
+    }
+}

@@ -24,6 +24,8 @@ mod peer_metrics;
 mod permissions;
 mod process;
 mod profiles;
+mod proxy;
+mod proxy_watch;
 mod quota;
 mod raw_requests;
 mod replay;

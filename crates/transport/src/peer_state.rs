@@ -1,6 +1,6 @@
 //! State of a peer that its streams, pipeline and snapshots share.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -20,9 +20,11 @@ pub(crate) struct PeerState {
     paused: AtomicBool,
     /// True if the peer is a Quorate member, which the response on one of its streams has shown.
     ///
-    /// **Invariant:** never reset to false. The kind of a peer does not change, so a response without the header was changed on
-    /// the way.
+    /// **Invariant:** reset only after [`PLAIN_STREAMS_MIN`] responses without the header in a row. A single one may have been
+    /// changed on the way.
     quorate: AtomicBool,
+    /// Number of responses without that header since the last one with it.
+    plain_streams: AtomicU32,
     /// True if the peer has requested checksums.
     takes_checksums: AtomicBool,
     /// True if the last snapshot to the peer failed. The next one then uses a format that every member accepts.
@@ -30,6 +32,9 @@ pub(crate) struct PeerState {
     /// Time since which a connection to the peer works; `None` if there is none.
     active_since: Mutex<Option<Instant>>,
 }
+
+/// Number of consecutive streams without checksums after which a Quorate peer counts as a member of etcd.
+const PLAIN_STREAMS_MIN: u32 = 3;
 
 impl PeerState {
     pub(crate) fn new(
@@ -45,6 +50,7 @@ impl PeerState {
             receiver,
             paused: AtomicBool::new(false),
             quorate: AtomicBool::new(false),
+            plain_streams: AtomicU32::new(0),
             takes_checksums: AtomicBool::new(false),
             snapshot_failed: AtomicBool::new(false),
             active_since: Mutex::new(None),
@@ -60,8 +66,22 @@ impl PeerState {
     }
 
     pub(crate) fn set_quorate(&self) {
+        self.plain_streams.store(0, Ordering::Relaxed);
         self.quorate.store(true, Ordering::Relaxed);
         self.set_takes_checksums();
+    }
+
+    /// Records a response for a stream without checksums. Returns true if the peer is a member of etcd. An operator may
+    /// have restarted a Quorate member as one.
+    pub(crate) fn record_plain_stream(&self) -> bool {
+        if self.is_quorate()
+            && self.plain_streams.fetch_add(1, Ordering::Relaxed) + 1 < PLAIN_STREAMS_MIN
+        {
+            return false;
+        }
+        self.quorate.store(false, Ordering::Relaxed);
+        self.takes_checksums.store(false, Ordering::Relaxed);
+        true
     }
 
     /// Records that the peer has requested checksums. The peer may not know yet that this member supports them, so its own

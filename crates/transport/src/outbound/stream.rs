@@ -159,8 +159,8 @@ async fn request_stream(
         StatusCode::OK => {
             let checksummed = match checksum_in(&parts.headers)? {
                 Some(value) if *value == CRC32 => true,
-                // A known Quorate peer always uses checksums. If the header is missing, the response was changed on the way.
-                None if !peer.is_quorate() => false,
+                // A Quorate peer always uses checksums. The response was changed on the way, or etcd has replaced the peer.
+                None if peer.record_plain_stream() => false,
                 _ => return Err(Error::Malformed("answer of a peer that has checksums")),
             };
             if checksummed {

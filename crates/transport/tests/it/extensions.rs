@@ -6,7 +6,7 @@ use quorate_proto::{LeaseId, MemberId};
 use quorate_transport::{Error, RejectReason};
 
 use crate::TEST_TIMEOUT;
-use crate::member::{TestMember, config, runtime, wait_for_links};
+use crate::member::{TestMember, config, runtime, wait, wait_for_links};
 use crate::proxy::{NetworkCondition, Proxy};
 
 #[test]
@@ -23,7 +23,9 @@ fn lease_requests_work_with_and_without_quorate_extensions() {
         one.add(&two);
         two.add(&one);
         wait_for_links(&runtime, &[&one, &two]);
-        assert_eq!(one.transport.is_quorate(MemberId(2)), checksums);
+        wait(&runtime, "the kind of the peer is known", || {
+            one.transport.is_quorate(MemberId(2)) == checksums
+        });
         let leases = (1..=1000).filter(|id| id % 3 != 0).map(|id| (id, id * 10));
         two.service.leases.lock().unwrap().extend(leases);
         let renewing: Vec<_> = (1..=1000)
@@ -111,4 +113,27 @@ fn exchange_returns_intact_response_or_error() {
         let answered = ask(2);
         assert!(answered.is_err() || answered.is_ok_and(|answer| answer == "digest?"));
     }
+}
+
+#[test]
+fn quorate_peer_may_restart_as_an_etcd_member() {
+    let runtime = runtime();
+    let start = |id, checksums| {
+        let mut config = config(id);
+        config.checksums = checksums;
+        TestMember::start(&runtime, config)
+    };
+    let (one, two) = (start(1, true), start(2, true));
+    one.add(&two);
+    two.add(&one);
+    wait_for_links(&runtime, &[&one, &two]);
+    let is_quorate = || one.transport.is_quorate(MemberId(2));
+    wait(&runtime, "the peer counts as Quorate", is_quorate);
+    two.transport.remove_peer(MemberId(1));
+    let etcd = start(2, false);
+    etcd.add(&one);
+    let urls = [etcd.url.clone()];
+    one.transport.update_peer(MemberId(2), &urls).unwrap();
+    wait_for_links(&runtime, &[&one, &etcd]);
+    assert!(!is_quorate());
 }

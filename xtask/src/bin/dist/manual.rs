@@ -52,35 +52,10 @@ pub(crate) fn files(server: &Path, ctl: &Path, date: &str) -> Result<BTreeMap<St
 pub(crate) fn server_page(help: Help<'_>, date: &str) -> Result<String> {
     let mut page = head("quorate", "key-value store with the API of etcd", date);
     let text = help(&["--help"])?;
-    let mut section = ".SH OPTIONS\n";
-    let mut is_continued = false;
-    for line in text.lines() {
-        let roff = escape(line.trim());
-        page += &match line.len() - line.trim_start().len() {
-            _ if line.is_empty() => continue,
-            _ if line == "Usage:" => ".SH SYNOPSIS\n".to_owned(),
-            _ if is_continued => format!(" {roff}"),
-            0 if line.ends_with(':') => {
-                let heading = roff.trim_end_matches(':');
-                format!("{}.SS {heading}\n", std::mem::take(&mut section))
-            }
-            0 => format!(".PP\n{roff}\n"),
-            2 => format!(".TP\n\\fB{roff}"),
-            // A line break stays after a sentence, and in the list of feature gates.
-            _ if page.ends_with(".\n") || page.ends_with(")\n") => format!(".br\n{roff}\n"),
-            _ => format!("{roff}\n"),
-        };
-        // A term in bold goes on after a backslash.
-        is_continued = line.ends_with(" \\");
-        if is_continued {
-            page.truncate(page.len() - " \\e".len());
-        } else if !page.ends_with('\n') {
-            page += "\\fR\n";
-        }
-    }
+    page += &server_body(&text, ".SH SYNOPSIS\n", ".SH OPTIONS\n");
     for words in server_commands(&text) {
         page += &format!(".SH {}\n", escape(&words.join(" ").to_uppercase()));
-        page += &command_body(&help(&[&words[..], &["--help"]].concat())?).0;
+        page += &server_body(&help(&[&words[..], &["--help"]].concat())?, "", "");
     }
     Ok(page + SERVER_FILES + ".SH SEE ALSO\n.BR quoratectl (1)\n")
 }
@@ -114,6 +89,37 @@ pub(crate) fn server_completion(shell: &str, help: &str) -> String {
         ),
         _ => list("complete -c quorate -l NAME\n"),
     }
+}
+
+/// Converts a help text of the server. The two heads go before its usage and before its flags.
+fn server_body(text: &str, usage_head: &str, mut flags_head: &str) -> String {
+    let mut page = String::new();
+    let mut is_continued = false;
+    for line in text.lines() {
+        let roff = escape(line.trim());
+        page += &match line.len() - line.trim_start().len() {
+            _ if line.is_empty() => continue,
+            _ if line == "Usage:" => usage_head.to_owned(),
+            _ if is_continued => format!(" {roff}"),
+            0 if line.ends_with(':') => {
+                let heading = roff.trim_end_matches(':');
+                format!("{}.SS {heading}\n", std::mem::take(&mut flags_head))
+            }
+            0 => format!(".PP\n{roff}\n"),
+            2 => format!(".TP\n\\fB{roff}"),
+            // A line break stays after a sentence, and in the list of feature gates.
+            _ if page.ends_with(".\n") || page.ends_with(")\n") => format!(".br\n{roff}\n"),
+            _ => format!("{roff}\n"),
+        };
+        // A term in bold goes on after a backslash.
+        is_continued = line.ends_with(" \\");
+        if is_continued {
+            page.truncate(page.len() - " \\e".len());
+        } else if !page.ends_with('\n') {
+            page += "\\fR\n";
+        }
+    }
+    page
 }
 
 /// Returns the words of each command in the server's usage, such as `gateway start`.

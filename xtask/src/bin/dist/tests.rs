@@ -237,7 +237,7 @@ fn man_page_of_the_server_has_its_usage_flags_and_commands() {
         Ok(match args {
             ["--help"] => "Usage:\n\n  quorate --a \\\n      --b\n    Starts.\n  quorate gateway start [flags]\n    Forwards.\n\n\
                            Member:\n  --name 'x'\n    .dot.\n    more\n",
-            ["gateway", "start", "--help"] => "Flags:\n      --addr string   where\n",
+            ["gateway", "start", "--help"] => "Flags:\n  --addr\n    Address.\n",
             _ => panic!("{args:?}"),
         }
         .to_owned())
@@ -246,7 +246,7 @@ fn man_page_of_the_server_has_its_usage_flags_and_commands() {
     for part in [
         ".SH SYNOPSIS\n.TP\n\\fBquorate \\-\\-a \\-\\-b\\fR\nStarts.\n",
         ".SH OPTIONS\n.SS Member\n.TP\n\\fB\\-\\-name \\(aqx\\(aq\\fR\n\\&.dot.\n.br\nmore\n",
-        ".SH GATEWAY START\n.TP\n\\fB\\-\\-addr string\\fR\nwhere\n",
+        ".SH GATEWAY START\n.SS Flags\n.TP\n\\fB\\-\\-addr\\fR\nAddress.\n",
     ] {
         assert!(page.contains(part), "{part} in {page}");
     }

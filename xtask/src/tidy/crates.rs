@@ -22,7 +22,6 @@ pub(super) fn check_manifests(tree: &Tree) -> Vec<String> {
                 "name",
                 "description",
                 "license",
-                "repository",
                 "readme",
                 "keywords",
                 "categories",

@@ -80,7 +80,7 @@ fn clippy_files_may_relax_only_allowed_rules() {
 #[test]
 fn incomplete_manifests_are_found() {
     let whole = "[package]\nname = \"quorate-x\"\ndescription = \"x\"\nlicense.workspace = true\n\
-                 repository.workspace = true\nreadme = \"README.md\"\nkeywords = []\ncategories = []\n\
+                 readme = \"README.md\"\nkeywords = []\ncategories = []\n\
                  [lints]\nworkspace = true\n[dependencies]\n";
     check(crates::check_manifests, "crates/x/Cargo.toml", whole, &[]);
     check(

@@ -15,6 +15,10 @@ impl Member {
     pub(super) fn check_addresses(&mut self, change: &MemberChange) -> Result<(), Error> {
         let (own, urls) = match change {
             MemberChange::Add { peer_urls, .. } => (None, peer_urls),
+            // As in etcd, an unknown id is the error that counts.
+            MemberChange::Update { id, .. } if self.stores.cluster.member(id.0).is_none() => {
+                return Ok(());
+            }
             MemberChange::Update { id, peer_urls } => (Some(id.0), peer_urls),
             MemberChange::Remove { .. } | MemberChange::Promote { .. } => return Ok(()),
         };

@@ -72,6 +72,12 @@ fn duplicate_peer_url_in_other_spelling_is_rejected_before_proposal() {
         peer_urls: vec!["http://P:1".to_owned()],
     };
     assert_eq!(propose_change(&mut member(), own), (false, vec![]));
+    // This one fails when it is applied, because the member is not found.
+    let unknown = MemberChange::Update {
+        id: MemberId(MEMBER + 1),
+        peer_urls: vec!["http://p:1".to_owned()],
+    };
+    assert_eq!(propose_change(&mut member(), unknown), (false, vec![]));
 }
 
 /// Lets a member publish itself in a cluster with another published one. Returns its log events.

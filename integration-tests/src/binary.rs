@@ -54,6 +54,14 @@ impl Binary {
         Binary::named_by("QUORATE_REFERENCE_ETCD_3_6", "a real etcd 3.6")
     }
 
+    /// Returns the etcd of version 3.5 that `QUORATE_REFERENCE_ETCD_3_5` names, or `None` with a message.
+    ///
+    /// # Errors
+    /// The variable names no file.
+    pub fn reference_3_5() -> Outcome<Option<Binary>> {
+        Binary::named_by("QUORATE_REFERENCE_ETCD_3_5", "a real etcd 3.5")
+    }
+
     fn named_by(variable: &str, what: &str) -> Outcome<Option<Binary>> {
         if let Some(path) = env::var_os(variable) {
             return Binary::at(Path::new(&path)).map(Some);

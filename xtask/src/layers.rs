@@ -317,7 +317,9 @@ mod tests {
     #[test]
     fn packages_that_depend_on_tokio_are_reported() {
         let packages = workspace(&[]);
-        let must = |name: &str| matches!(name, "quorate-tls" | "quorate-rpc" | "quorate-server");
+        let musts = || LAYERS.iter().filter(|layer| layer.tokio == Tokio::Must);
+        let must = |name: &str| musts().any(|layer| layer.name == name);
+        assert!(must("quorate-server"));
         assert_eq!(
             check_tokio(&packages, |name| Ok(must(name))).unwrap(),
             [""; 0]
@@ -325,7 +327,7 @@ mod tests {
         let low = check_tokio(&packages, |name| Ok(must(name) || name == "quorate-mvcc")).unwrap();
         assert_eq!(low, ["quorate-mvcc reaches tokio"]);
         let blind = check_tokio(&packages, |_| Ok(false)).unwrap();
-        assert_eq!(blind.len(), 3);
+        assert_eq!(blind.len(), musts().count());
         assert!(check_tokio(&packages, |_| Err("cargo is gone".into())).is_err());
     }
 }

@@ -3,13 +3,12 @@
 //! The recorded directories of etcd 3.4 to 3.7 need no etcd. The other tests use `QUORATE_REFERENCE_ETCD`, and the older
 //! releases in `QUORATE_REFERENCE_ETCD_3_6` and `QUORATE_REFERENCE_ETCD_3_5`.
 
-use std::io::{self, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use quorate_integration_tests::checker::check;
 use quorate_integration_tests::cluster::{
@@ -61,15 +60,6 @@ fn data(command: &str, dir: &Path) -> String {
 
 fn quorate() -> Binary {
     Binary::quorate().unwrap()
-}
-
-fn etcd_3_5() -> Option<Binary> {
-    let path = env::var_os("QUORATE_REFERENCE_ETCD_3_5");
-    if path.is_none() {
-        let note = "skipped what needs a real etcd 3.5: QUORATE_REFERENCE_ETCD_3_5 is not set";
-        writeln!(io::stderr(), "{note}").unwrap();
-    }
-    path.map(|path| Binary::at(Path::new(&path)).unwrap())
 }
 
 fn setup_on(binary: &Binary, dir: &Path) -> ServerSetup {
@@ -496,9 +486,12 @@ fn cluster_migrates_by_restarts_from_etcd_and_back_under_load() {
 
 #[test]
 fn older_clusters_migrate_by_restarts_and_back_while_one_old_member_remains() {
-    for old in [etcd_3_5(), Binary::reference_3_6().unwrap()]
-        .into_iter()
-        .flatten()
+    for old in [
+        Binary::reference_3_5().unwrap(),
+        Binary::reference_3_6().unwrap(),
+    ]
+    .into_iter()
+    .flatten()
     {
         let _machine_lock = lock_machine();
         let mut rolling = Rolling::start(&old);

@@ -198,7 +198,8 @@ impl Transport {
         peers.get(&id).is_some_and(|peer| peer.state.is_quorate())
     }
 
-    /// Sends a request to a Quorate peer and returns the response of its [`Service::exchange`]. The topic consists of letters and
+    /// Sends a request to a Quorate peer and returns the response of its [`Service::exchange`](crate::Service::exchange).
+    /// The topic consists of letters and
     /// digits. Nothing is sent to members of etcd. The request may arrive twice.
     ///
     /// # Errors

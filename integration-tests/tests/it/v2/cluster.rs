@@ -4,7 +4,7 @@ use std::thread;
 
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
-use quorate_integration_tests::v2::{Connection, Request};
+use quorate_integration_tests::v2::{Connection, Request, Response};
 
 use super::wait_until;
 
@@ -36,34 +36,7 @@ fn any_member_serves_and_watches_and_ttls_survive_the_leader() {
         2
     );
 
-    // Each client adds a key to one queue and increments one counter.
-    call(leader, "PUT /v2/keys/counter?value=0");
-    let work = |place| {
-        for _ in 0..5 {
-            assert_eq!(call(place, "POST /v2/keys/queue").status, 201);
-            wait_until("the swap", || {
-                let read = call(place, "GET /v2/keys/counter").json();
-                let (count, index) = (
-                    read["node"]["value"].as_str().unwrap_or("0"),
-                    read["node"]["modifiedIndex"].as_u64(),
-                );
-                let query = format!(
-                    "prevIndex={}&value={}",
-                    index.unwrap_or(u64::MAX),
-                    count.parse::<u64>().unwrap() + 1
-                );
-                call(place, &format!("PUT /v2/keys/counter?{query}")).status == 200
-            });
-        }
-    };
-    thread::scope(|scope| (0..6).for_each(|client| drop(scope.spawn(move || work(client % 3)))));
-    assert_eq!(
-        call(first, "GET /v2/keys/counter?quorum=true").json()["node"]["value"],
-        "30"
-    );
-    let queue = call(second, "GET /v2/keys/queue?quorum=true&sorted=true").json();
-    let queue = queue["node"]["nodes"].as_array().unwrap();
-    assert!(queue.len() == 30 && queue.is_sorted_by_key(|node| node["createdIndex"].as_u64()));
+    share_a_queue_and_a_counter(&call);
 
     let index = call(leader, "PUT /v2/keys/lock?ttl=1").json()["node"]["modifiedIndex"]
         .as_u64()
@@ -87,4 +60,35 @@ fn any_member_serves_and_watches_and_ttls_survive_the_leader() {
     wait_until("the member is known as removed", || {
         call(second, &remove).status == 410
     });
+}
+
+/// Lets clients of all three members add keys to one queue and increment one counter.
+fn share_a_queue_and_a_counter(call: &(impl Fn(usize, &str) -> Response + Sync)) {
+    call(0, "PUT /v2/keys/counter?value=0");
+    let work = |place| {
+        for _ in 0..5 {
+            assert_eq!(call(place, "POST /v2/keys/queue").status, 201);
+            wait_until("the swap", || {
+                let read = call(place, "GET /v2/keys/counter").json();
+                let (count, index) = (
+                    read["node"]["value"].as_str().unwrap_or("0"),
+                    read["node"]["modifiedIndex"].as_u64(),
+                );
+                let query = format!(
+                    "prevIndex={}&value={}",
+                    index.unwrap_or(u64::MAX),
+                    count.parse::<u64>().unwrap() + 1
+                );
+                call(place, &format!("PUT /v2/keys/counter?{query}")).status == 200
+            });
+        }
+    };
+    thread::scope(|scope| (0..6).for_each(|client| drop(scope.spawn(move || work(client % 3)))));
+    assert_eq!(
+        call(1, "GET /v2/keys/counter?quorum=true").json()["node"]["value"],
+        "30"
+    );
+    let queue = call(2, "GET /v2/keys/queue?quorum=true&sorted=true").json();
+    let queue = queue["node"]["nodes"].as_array().unwrap();
+    assert!(queue.len() == 30 && queue.is_sorted_by_key(|node| node["createdIndex"].as_u64()));
 }

@@ -39,8 +39,18 @@ enum Step {
     Install,
 }
 
+/// Removes the files of a conversion that was not committed, so that their space is free.
+///
+/// The caller holds the locks, and has found the member's log without a journal.
+pub(crate) fn remove_staging(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
+    for dir in dirs.join(STAGING_DIR).both() {
+        remove_dir_with_files(disk, dir)?;
+    }
+    Ok(())
+}
+
 /// Replaces the files of a member by those that `write` creates in the directories that it gets. Removes the new files if `write`
-/// fails.
+/// fails. Call [`remove_staging`] first.
 ///
 /// # Durability
 /// `write` must sync the content of its files. The conversion is durable when this returns.
@@ -54,7 +64,6 @@ pub(crate) fn convert(
     let staging = dirs.join(STAGING_DIR);
     let stage = || {
         for dir in staging.both() {
-            remove_dir_with_files(disk, dir)?;
             create_dir(disk, dir)?;
         }
         write(&staging)?;

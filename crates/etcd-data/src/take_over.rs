@@ -111,6 +111,7 @@ pub fn take_over(
     let Some(plan) = Plan::read(&**disk, dirs, options.new_cluster.as_ref())? else {
         return remove_empty_database(&**disk, dirs).map(|()| None);
     };
+    journal::remove_staging(&**disk, dirs)?;
     let needed = plan.check(&**disk, dirs, options)?;
     progress(Progress::Writing {
         state: &plan.state,

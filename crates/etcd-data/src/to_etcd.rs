@@ -79,6 +79,7 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
         database_bytes: image.image_bytes() + SMALL_FILES_BYTES,
         log_bytes: entry_bytes + ETCD_PREALLOCATED_BYTES,
     };
+    journal::remove_staging(&**disk, dirs)?;
     needed.check(&**disk, dirs)?;
     journal::convert(&**disk, dirs, &mut locks, Format::Quorate, |staging| {
         write_database(&**disk, staging, image)?;

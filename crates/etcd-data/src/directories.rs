@@ -103,6 +103,11 @@ impl Directories {
         if exists(disk, &self.database(Format::Etcd))? {
             return Ok(Some(Format::Etcd));
         }
+        self.log_format(disk)
+    }
+
+    /// Returns the format of the log; `None` if there is none.
+    pub(crate) fn log_format(&self, disk: &dyn Disk) -> Result<Option<Format>, Error> {
         let Some(Segment { path, .. }) = self.segments(disk)?.into_iter().next() else {
             return Ok(None);
         };

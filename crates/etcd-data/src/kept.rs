@@ -89,8 +89,8 @@ pub fn kept_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFiles>,
 /// running.
 ///
 /// # Errors
-/// [`Error::Converting`]; [`Error::LogMissing`] if the directories hold no member, so that the kept files may be its only data;
-/// [`Error::Io`], after which some files may remain.
+/// [`Error::Converting`]; [`Error::LogMissing`] or [`Error::NoMember`] if the log or the database is missing, so that the kept
+/// files may be the member's only data; [`Error::Io`], after which some files may remain.
 pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFiles>, Error> {
     let mut kept = kept_files(disk, dirs)?;
     kept.retain(|files| files.format == Format::Etcd);
@@ -98,8 +98,8 @@ pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFi
     if exists(disk, &Journal::path(dirs))? {
         return Err(Error::Converting(dirs.data.clone()));
     }
-    if !kept.is_empty() && dirs.segments(disk)?.is_empty() {
-        return Err(dirs.log_missing());
+    if !kept.is_empty() {
+        check_member(disk, dirs)?;
     }
     for files in &kept {
         remove_dir_with_files(disk, &files.path)?;
@@ -109,4 +109,15 @@ pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFi
             .map_or(Ok(()), |dir| sync_dir(disk, dir))?;
     }
     Ok(kept)
+}
+
+/// Checks that there is a log, and a database in its format.
+fn check_member(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
+    let format = dirs.log_format(disk)?.ok_or_else(|| dirs.log_missing())?;
+    let path = dirs.database(format);
+    if exists(disk, &path)? && file_bytes(disk, &path)? > 0 {
+        return Ok(());
+    }
+    let dir = dirs.data.clone();
+    Err(Error::NoMember { dir, format })
 }

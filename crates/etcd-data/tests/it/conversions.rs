@@ -333,3 +333,16 @@ fn files_of_an_interrupted_copy_do_not_take_the_space_of_the_next_one() {
     fill_disk();
     to_etcd(&member.shared(), &dirs()).unwrap();
 }
+
+#[test]
+fn files_of_etcd_are_not_dropped_without_the_database_that_replaced_them() {
+    let member = Member::recorded("killed-3.7");
+    member.take_over().unwrap();
+    let [lost, stray] = [Format::Quorate, Format::Etcd].map(|format| dirs().database(format));
+    member.disk.remove_file(&lost).unwrap();
+    member.disk.poke(&stray, vec![0; 4096]).unwrap();
+    let before = member.tree("");
+    let dropped = drop_etcd_files(&member.disk, &dirs());
+    assert!(matches!(dropped, Err(Error::NoMember { .. })));
+    assert!(member.tree("") == before);
+}

@@ -196,11 +196,58 @@ fn parse_hex(text: &str) -> Option<u64> {
 /// Returns true if etcd or Quorate gives such a name to a file in the directory of the log or of the database. Other files,
 /// such as an operator's copies, are never moved.
 pub(crate) fn is_member_file(name: &str) -> bool {
-    const PREFIXES: [&str; 3] = ["db.tmp", "tmp", BACKEND_FILE];
-    const SUFFIXES: [&str; 6] = [".wal", ".snap", ".snap.db", ".state.db", ".broken", ".tmp"];
-    name == ETCD_DATABASE_FILE
-        || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+    // `#` stands for a decimal number, and `%` for 16 hexadecimal digits.
+    const PATTERNS: [&str; 23] = [
+        ETCD_DATABASE_FILE,
+        "db.tmp",
+        "db.tmp.#",
+        "tmp#",
+        "#.tmp",
+        "%-%.wal",
+        "%-%.wal.broken",
+        "%-%.wal.tmp",
+        "%-%.snap",
+        "%-%.snap.broken",
+        "%-%.snap.tmp",
+        "%.snap.db",
+        "%.snap.db.tmp",
+        "#.snap.db.tmp",
+        BACKEND_FILE,
+        "quorate.db.install",
+        "quorate.db.defrag",
+        "%.state.db",
+        "%.state.db.tmp",
+        "#.state.db.tmp",
+        "prepared-#.tmp",
+        "inline-#.tmp",
+        "spare-#.tmp",
+    ];
+    let matches = |pattern: &&str| pattern.chars().try_fold(name, strip_symbol) == Some("");
+    PATTERNS.iter().any(matches)
+}
+
+/// Returns the rest of a name that begins with a symbol of a pattern of [`is_member_file`].
+fn strip_symbol(name: &str, symbol: char) -> Option<&str> {
+    match symbol {
+        '#' => {
+            let rest = name.trim_start_matches(|digit: char| digit.is_ascii_digit());
+            (rest.len() < name.len()).then_some(rest)
+        }
+        '%' => {
+            let (digits, rest) = name.split_at_checked(16)?;
+            parse_hex(digits).map(|_| rest)
+        }
+        _ => name.strip_prefix(symbol),
+    }
+}
+
+pub(crate) fn is_directory(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+    match disk.read_dir(path) {
+        Ok(_) => Ok(true),
+        Err(error) if matches!(error.kind(), NotADirectory | NotFound) => Ok(false),
+        Err(error) => Err(io_error("list", path)(error)),
+    }
 }
 
 /// Lists a directory in order. A missing directory counts as empty.

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use quorate_disk::{Disk, create_dir_durable, replace_atomic};
 
 use crate::directories::{
-    Directories, Format, Locks, exists, is_member_file, list, remove_dir_with_files, sync_dir,
+    Directories, Format, Locks, exists, is_directory, is_member_file, list, remove_dir_with_files,
+    sync_dir,
 };
 use crate::error::{Error, corrupt, io_error};
 use crate::kept::KeptName;
@@ -155,7 +156,7 @@ impl Journal {
 fn keep_files(disk: &dyn Disk, dir: &Path, kept: &Path) -> Result<(), Error> {
     create_dir(disk, kept)?;
     for name in list(disk, dir)? {
-        if name == JOURNAL_FILE || !is_member_file(&name) {
+        if name == JOURNAL_FILE || !is_member_file(&name) || is_directory(disk, &dir.join(&name))? {
             continue;
         }
         let (from, to) = (dir.join(&name), kept.join(&name));

@@ -120,7 +120,19 @@ fn way_back_and_second_take_over_give_the_same_member() {
 #[test]
 fn leftovers_of_etcd_are_moved_and_files_of_the_operator_stay() {
     let member = Member::recorded("killed-3.7");
-    for name in ["db.tmp.123", "tmp456", "0000000000ffffff.snap.db", "db.bak"] {
+    let leftovers = ["db.tmp.123", "tmp456", "0000000000ffffff.snap.db"];
+    let copies = [
+        "backup.snap",
+        "before-upgrade.snap.db",
+        "db.bak",
+        "quorate.db.bak",
+        "tmp-backup",
+    ];
+    let subdirectories = ["/wal/tmp", "/wal/tmp1"].map(Path::new);
+    for dir in subdirectories {
+        member.disk.create_dir_all(dir).unwrap();
+    }
+    for name in leftovers.iter().chain(&copies) {
         let path = Path::new("/data/member/snap").join(name);
         member.disk.poke(&path, b"partial".to_vec()).unwrap();
     }
@@ -128,9 +140,12 @@ fn leftovers_of_etcd_are_moved_and_files_of_the_operator_stay() {
     let names: Vec<_> = member
         .files("")
         .into_keys()
-        .filter(|n| !n.ends_with(".wal"))
+        .filter(|n| !n.ends_with(".wal") && n != "quorate.db")
         .collect();
-    assert_eq!(names, ["db.bak", "quorate.db"]);
+    assert_eq!(names, copies);
+    for dir in subdirectories {
+        assert!(member.disk.exists(dir).unwrap());
+    }
 }
 
 #[test]

@@ -16,6 +16,8 @@ use crate::state::MemberState;
 
 /// Size of the entries at which an append to the new log ends, in bytes.
 const APPEND_BYTES: u64 = 512 << 10;
+/// Name of the file that [`mark_new_history`] writes into `member`.
+const NEW_HISTORY_FILE: &str = "new-history";
 
 /// Options of [`take_over`].
 #[derive(Clone, Debug, Default)]
@@ -127,11 +129,7 @@ pub fn take_over(
             &mut |rows| progress(Progress::Copied { rows, rows_total }),
         )?;
         write_log(disk, staging, &plan, options)?;
-        if plan.is_new_history {
-            let marked = mark_new_history(&**disk, &dirs.data);
-            marked.map_err(io_error("write into", &dirs.data))?;
-        }
-        Ok(())
+        set_new_history(&**disk, dirs, plan.is_new_history)
     })?;
     Ok(Some(TakeOver {
         state: plan.state,
@@ -181,6 +179,20 @@ fn remove_empty_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Erro
     if exists(disk, &path)? {
         disk.remove_file(&path).map_err(io_error("remove", &path))?;
         sync_dir(disk, &dirs.snap)?;
+    }
+    Ok(())
+}
+
+/// Writes or removes the marker of a new history. An earlier conversion may have left one, and etcd may have run since.
+fn set_new_history(disk: &dyn Disk, dirs: &Directories, is_new: bool) -> Result<(), Error> {
+    if is_new {
+        return mark_new_history(disk, &dirs.data).map_err(io_error("write into", &dirs.data));
+    }
+    let member = dirs.data.join("member");
+    let path = member.join(NEW_HISTORY_FILE);
+    if exists(disk, &path)? {
+        disk.remove_file(&path).map_err(io_error("remove", &path))?;
+        sync_dir(disk, &member)?;
     }
     Ok(())
 }

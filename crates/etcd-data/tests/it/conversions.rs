@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use quorate_backend::Table;
-use quorate_core::{ClusterMember, has_new_history};
+use quorate_core::{ClusterMember, has_new_history, mark_new_history};
 use quorate_disk::{Disk as _, OpenMode};
 use quorate_etcd_data::{
     Error, Format, NewCluster, StartAction, drop_etcd_files, inspect, kept_files, take_over,
@@ -360,4 +360,12 @@ fn files_of_etcd_are_not_dropped_without_the_database_that_replaced_them() {
     let dropped = drop_etcd_files(&member.disk, &dirs());
     assert!(matches!(dropped, Err(Error::NoMember { .. })));
     assert!(member.tree("") == before);
+}
+
+#[test]
+fn marker_of_a_new_history_from_an_earlier_attempt_is_removed() {
+    let (member, data_dir) = (Member::recorded("killed-3.7"), Path::new("/data"));
+    mark_new_history(&member.disk, data_dir).unwrap();
+    member.take_over().unwrap();
+    assert!(!has_new_history(&member.disk, data_dir).unwrap());
 }

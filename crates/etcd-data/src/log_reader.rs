@@ -12,9 +12,10 @@ use quorate_proto::raftpb::{self, EntryType};
 use quorate_proto::walpb;
 use quorate_wal::{Entry, HardState, Identity, SnapshotMark};
 
-use crate::directories::{Directories, Segment};
+use crate::directories::{Directories, Segment, list};
 use crate::error::{Error, corrupt, io_error};
 use crate::record::{self, Frame};
+use crate::snapshot_file;
 
 /// Largest index or term that is accepted. No cluster reaches it, and sums of such numbers do not overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
@@ -74,6 +75,8 @@ struct Scan {
     uncommitted: VecDeque<(walpb::Snapshot, Position)>,
     /// Entries without gaps.
     entries: VecDeque<Location>,
+    /// Names of the files, if only snapshots with a file count.
+    snapshot_files: Option<Vec<String>>,
 }
 
 /// Largest number of uncommitted snapshot records that are remembered. Each one needs a crash.
@@ -82,8 +85,23 @@ const UNCOMMITTED_SNAPSHOTS_MAX: usize = 64;
 impl Log {
     /// Reads and checks all segments.
     pub(crate) fn read(disk: &dyn Disk, dirs: &Directories) -> Result<Self, Error> {
+        Self::scan(disk, dirs, Scan::default())
+    }
+
+    /// Works like [`Self::read`], but ignores the records of snapshots that have no file.
+    pub(crate) fn read_from_snapshot_file(
+        disk: &dyn Disk,
+        dirs: &Directories,
+    ) -> Result<Self, Error> {
+        let scan = Scan {
+            snapshot_files: Some(list(disk, &dirs.snap)?),
+            ..Scan::default()
+        };
+        Self::scan(disk, dirs, scan)
+    }
+
+    fn scan(disk: &dyn Disk, dirs: &Directories, mut scan: Scan) -> Result<Self, Error> {
         let segments = dirs.segments(disk)?;
-        let mut scan = Scan::default();
         let mut torn_write = None;
         let mut previous: Option<u64> = None;
         for (number, Segment { sequence, path }) in segments.iter().enumerate() {
@@ -279,13 +297,19 @@ impl Scan {
         Ok(())
     }
 
+    fn counts(&self, snapshot: &walpb::Snapshot) -> bool {
+        let (index, term) = (snapshot.index(), snapshot.term());
+        let files = self.snapshot_files.as_ref();
+        files.is_none_or(|names| names.contains(&snapshot_file::name(SnapshotMark { index, term })))
+    }
+
     /// Advances to the newest snapshot whose index is committed, and drops the entries that it replaces.
     fn commit_snapshots(&mut self) {
         for (snapshot, position) in std::mem::take(&mut self.uncommitted) {
             let index = snapshot.index();
             if index > self.hard_state.commit {
                 self.uncommitted.push_back((snapshot, position));
-            } else if index > self.snapshot.index() {
+            } else if index > self.snapshot.index() && self.counts(&snapshot) {
                 let covered = self.entries.partition_point(|entry| entry.index <= index);
                 let last = self.entries.drain(..covered).next_back();
                 // A snapshot from the leader replaces a log that contradicts it, also the entries after its index.

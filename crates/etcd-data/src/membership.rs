@@ -162,6 +162,17 @@ impl Membership {
         self.members.contains_key(&id) || self.removed.contains(&id)
     }
 
+    /// Returns true if both have the same voters and learners, with the same peer URLs.
+    pub(crate) fn has_same_peers(&self, other: &Self) -> bool {
+        fn peer(member: &ClusterMember) -> (u64, bool, &[String]) {
+            (member.id, member.is_learner, &member.peer_urls)
+        }
+        self.members
+            .values()
+            .map(peer)
+            .eq(other.members.values().map(peer))
+    }
+
     /// Applies an entry as etcd did. `stored` is the membership in the database, after this entry or a later one.
     pub(crate) fn apply(&mut self, change: Change, stored: &Self) {
         match change {

@@ -24,6 +24,8 @@ const CATCHUP_ENTRIES_MAX: usize = 5_000;
 const CATCHUP_BYTES_MAX: usize = 16 << 20;
 /// Term of the entries that create a cluster.
 const INITIAL_TERM: u64 = 1;
+/// First version of etcd that reads its members from the database.
+const VERSION_WITHOUT_V2_MEMBERS: Version = Version { major: 3, minor: 6 };
 
 /// Content of the new files.
 #[derive(Debug)]
@@ -79,14 +81,25 @@ impl Plan {
         check_same_cluster(disk, &database, &log)?;
         let index = database.summary.index;
         let (term, is_in_log) = applied_term(&database, &log)?;
+        let longer_log = log_from_older_snapshot(disk, dirs, &database, &log)?;
         let Replayed {
             mut membership,
             v2_keys,
             version_max,
             last_v2_index,
-        } = replay(disk, dirs, &database, &log)?;
+        } = replay(disk, dirs, &database, longer_log.as_ref().unwrap_or(&log))?;
         if !is_in_log {
-            membership = None;
+            // Either the database is stale, or the log lacks a change of the members.
+            let stored = &database.summary.membership;
+            if membership
+                .take()
+                .is_some_and(|replayed| !replayed.has_same_peers(stored))
+            {
+                return Err(start_etcd_first(
+                    &database,
+                    ", and has other members than the log",
+                ));
+            }
             log.snapshot = SnapshotMark { index, term };
             log.entries.clear();
         }
@@ -266,13 +279,44 @@ fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
     let before = logged.or(log.term_at(log.hard_state.commit.min(log.last_index())));
     match stored {
         Some(term) if Some(term) >= before => Ok((term, false)),
-        _ => Err(Error::StartFirst {
-            format: Format::Etcd,
-            why: format!(
-                "{} has applied the entry {index}, which the write-ahead log does not contain",
-                database.path.display()
-            ),
-        }),
+        _ => Err(start_etcd_first(database, "")),
+    }
+}
+
+/// Returns the error for a database that is ahead of the log in a way that only etcd can resolve.
+fn start_etcd_first(database: &Database, detail: &str) -> Error {
+    Error::StartFirst {
+        format: Format::Etcd,
+        why: format!(
+            "{} has applied the entry {}, which the write-ahead log does not contain{detail}",
+            database.path.display(),
+            database.summary.index
+        ),
+    }
+}
+
+/// Returns the log after the newest snapshot that has a file, if etcd before 3.6 would read its members from there because the
+/// file of the newest snapshot is missing.
+///
+/// Source: etcd v3.7.1 server/etcdserver/api/snap/snapshotter.go `LoadNewestAvailable`.
+fn log_from_older_snapshot(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: &Database,
+    log: &Log,
+) -> Result<Option<Log>, Error> {
+    let (summary, newest) = (&database.summary, log.snapshot);
+    if !summary.storage_version.is_empty()
+        || Version::parse(&summary.membership.version) >= Some(VERSION_WITHOUT_V2_MEMBERS)
+        || newest.index == 0
+        || exists(disk, &dirs.snap.join(snapshot_file::name(newest)))?
+    {
+        return Ok(None);
+    }
+    match Log::read_from_snapshot_file(disk, dirs) {
+        Ok(longer) if longer.term_at(newest.index) == Some(newest.term) => Ok(Some(longer)),
+        Ok(_) | Err(Error::MissingEntries { .. }) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

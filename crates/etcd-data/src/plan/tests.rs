@@ -247,3 +247,39 @@ fn applied_requests_to_the_v2_store_are_not_kept_for_followers() {
     etcd.flush();
     assert_eq!(extent(&etcd.take_over().unwrap())[..3], [11, 14, 13]);
 }
+
+/// Returns a member of etcd 3.5 with a snapshot file at 2 and the committed entries up to 10. Its v2 store has one member.
+fn member_of_3_5(applied_index: u64, has_stale_member: bool) -> SimulatedEtcd {
+    const STORE: &str = r#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"a":
+        {"Children":{"raftAttributes":{"Value":"{\"peerURLs\":[\"http://a:1\"]}"}}}}}}}}}}"#;
+    let mut database = without(rows(applied_index, 2), b"storageVersion");
+    database = set(database, Table::Cluster, "clusterVersion", "3.5.0");
+    if has_stale_member {
+        database = set(database, Table::Members, "b", r#"{"id":11}"#);
+    }
+    let mut etcd = member(&database);
+    etcd.snapshot(2, 2);
+    etcd.commit(10, 2);
+    etcd.flush();
+    let mark = SnapshotMark { index: 2, term: 2 };
+    let file = snapshot_file::encode(mark, ConfState::default(), STORE.into());
+    etcd.write(&etcd.dirs.snap.join(snapshot_file::name(mark)), file);
+    etcd
+}
+
+#[test]
+fn database_of_etcd_3_5_that_is_ahead_of_the_log_must_have_its_members() {
+    assert!(rejection(&member_of_3_5(12, true)).contains("other members than the log; start etcd"));
+    let log = member_of_3_5(12, false).take_over().unwrap();
+    assert_eq!(extent(&log)[..3], [12, 12, 12]);
+}
+
+#[test]
+fn members_of_etcd_3_5_come_from_an_older_snapshot_if_the_newest_has_no_file() {
+    let mut etcd = member_of_3_5(9, true);
+    etcd.snapshot(8, 2);
+    etcd.flush();
+    let plan = Plan::read(&etcd.disk, &etcd.dirs, None).unwrap().unwrap();
+    let ids: Vec<_> = plan.state.members.iter().map(|member| member.id).collect();
+    assert_eq!((ids, plan.mark.index), (vec![10], 8));
+}

@@ -16,6 +16,7 @@
 //! | consistent index below the snapshot record, with `INDEX.snap.db` | crash while a received snapshot was installed | that file is the database |
 //! | the same without that file | lost or old database | [`Error::MissingSnapshot`] |
 //! | consistent index after the end of the log, or with a newer term than its uncommitted entry | received database that is newer than its snapshot; crash between applying and saving | the new log begins after the consistent index |
+//! | the same by more than 65,536 entries, and the snapshot was not received | lost segment, or an old copy of the log | [`Error::MissingEntries`] |
 //! | the same, and the log ends with a torn write, or the database has no term | damage that looks like a torn write; etcd 3.4 | [`Error::Corrupt`], [`Error::StartFirst`] |
 //! | last segment ends with an incomplete record, or one with a sector of zeros, or has data after a zero length | torn write | the log ends before it |
 //! | any other invalid record, a missing segment, a gap in the entries | damage | [`Error::Corrupt`], [`Error::MissingEntries`] |

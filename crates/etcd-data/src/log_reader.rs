@@ -39,6 +39,8 @@ pub(crate) struct Log {
     pub(crate) snapshot: SnapshotMark,
     /// Ids of the members in its record. etcd 3.4 writes none.
     pub(crate) snapshot_members: Vec<u64>,
+    /// True if the log did not contain the entry of the snapshot, so that the snapshot came from a leader.
+    pub(crate) is_snapshot_received: bool,
     /// **Invariant:** `entries[i].index == snapshot.index + 1 + i`.
     pub(crate) entries: Vec<Location>,
     pub(crate) torn_write: Option<TornWrite>,
@@ -71,6 +73,7 @@ struct Scan {
     identity: Option<Identity>,
     hard_state: HardState,
     snapshot: walpb::Snapshot,
+    is_snapshot_received: bool,
     /// Snapshot records whose index is not committed yet, oldest first. A crash may have left them without a hard state.
     uncommitted: VecDeque<(walpb::Snapshot, Position)>,
     /// Entries without gaps.
@@ -138,6 +141,7 @@ impl Log {
             hard_state: scan.hard_state,
             snapshot,
             snapshot_members: [conf_state.voters, conf_state.learners].concat(),
+            is_snapshot_received: scan.is_snapshot_received,
             entries: scan.entries.into(),
             torn_write,
             segments,
@@ -316,6 +320,8 @@ impl Scan {
                 if last.is_some_and(|last| last.term != snapshot.term()) {
                     self.entries.retain(|entry| entry.position > position);
                 }
+                self.is_snapshot_received =
+                    last.is_none_or(|last| (last.index, last.term) != (index, snapshot.term()));
                 self.snapshot = snapshot;
             }
         }

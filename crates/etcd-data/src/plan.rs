@@ -22,6 +22,9 @@ use crate::{NewCluster, Options, snapshot_file};
 const CATCHUP_ENTRIES_MAX: usize = 5_000;
 /// Largest size of these entries in bytes.
 const CATCHUP_BYTES_MAX: usize = 16 << 20;
+/// Largest number of entries that etcd applies before it has saved them: one batch of 1 MiB, in which a request takes more than 16
+/// bytes. Source: etcd v3.7.1 server/etcdserver/raft.go `maxSizePerMsg`.
+const UNSAVED_ENTRIES_MAX: u64 = (1 << 20) / 16;
 /// Term of the entries that create a cluster.
 const INITIAL_TERM: u64 = 1;
 /// First version of etcd that reads its members from the database.
@@ -43,6 +46,8 @@ pub(crate) struct Plan {
     pub(crate) is_new_history: bool,
     /// Number of keys and writes in the v2 store.
     pub(crate) v2_keys: u64,
+    /// Number of applied entries after the end of etcd's log.
+    pub(crate) unsaved_entries: u64,
 }
 
 impl Plan {
@@ -80,6 +85,7 @@ impl Plan {
         let mut database = choose_database(disk, dirs, database, &log)?;
         check_same_cluster(disk, &database, &log)?;
         let index = database.summary.index;
+        let unsaved_entries = count_unsaved(dirs, index, &log)?;
         let (term, is_in_log) = applied_term(&database, &log)?;
         let longer_log = log_from_older_snapshot(disk, dirs, &database, &log)?;
         let Replayed {
@@ -137,6 +143,7 @@ impl Plan {
             database,
             membership,
             log: Some(log),
+            unsaved_entries,
             v2_keys,
         })
     }
@@ -178,6 +185,7 @@ impl Plan {
             mark: SnapshotMark { index, term },
             is_new_history: true,
             v2_keys: 0,
+            unsaved_entries: 0,
         })
     }
 
@@ -259,6 +267,20 @@ fn check_same_cluster(disk: &dyn Disk, database: &Database, log: &Log) -> Result
         path: database.path.clone(),
         identity: log.identity,
     })
+}
+
+/// Returns the number of applied entries after the end of the log. Rejects more than a crash explains, because the lost part of
+/// the log may have had acknowledged entries and a vote. A received database may be any distance ahead of its snapshot.
+fn count_unsaved(dirs: &Directories, applied_index: u64, log: &Log) -> Result<u64, Error> {
+    let count = applied_index.saturating_sub(log.last_index());
+    if count > UNSAVED_ENTRIES_MAX && !log.is_snapshot_received {
+        return Err(Error::MissingEntries {
+            wal_dir: dirs.wal.clone(),
+            first_index: log.last_index() + 1,
+            last_index: applied_index,
+        });
+    }
+    Ok(count)
 }
 
 /// Returns the term of the last applied entry, and true if the log contains that entry.

@@ -76,6 +76,9 @@ pub struct TakeOver {
     pub torn_write: Option<TornWrite>,
     /// Number of keys and writes of the v2 store that were not copied.
     pub v2_keys: u64,
+    /// Number of applied entries after the end of etcd's log. A crash or a received snapshot causes them, but so does the loss of
+    /// the newest part of the log.
+    pub unsaved_entries: u64,
 }
 
 /// Converts a directory of etcd to Quorate's format, after completing an interrupted conversion. Returns `None` if there is no
@@ -136,6 +139,7 @@ pub fn take_over(
         is_new_cluster: plan.log.is_none(),
         torn_write: plan.log.and_then(|log| log.torn_write),
         v2_keys: plan.v2_keys,
+        unsaved_entries: plan.unsaved_entries,
     }))
 }
 

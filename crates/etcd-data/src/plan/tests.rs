@@ -283,3 +283,23 @@ fn members_of_etcd_3_5_come_from_an_older_snapshot_if_the_newest_has_no_file() {
     let ids: Vec<_> = plan.state.members.iter().map(|member| member.id).collect();
     assert_eq!((ids, plan.mark.index), (vec![10], 8));
 }
+
+#[test]
+fn database_may_be_far_ahead_of_the_log_only_after_a_received_snapshot() {
+    let unsaved = |etcd: &SimulatedEtcd| {
+        let plan = Plan::read(&etcd.disk, &etcd.dirs, None);
+        plan.unwrap().unwrap().unsaved_entries
+    };
+    assert_eq!(unsaved(&member(&rows(8, 2))), 0);
+    assert_eq!(unsaved(&member(&rows(65_546, 2))), UNSAVED_ENTRIES_MAX);
+    let mut etcd = member(&rows(65_547, 2));
+    etcd.snapshot(5, 2);
+    etcd.flush();
+    assert!(rejection(&etcd).ends_with("lacks the entries 11 to 65547"));
+
+    let mut etcd = member(&rows(100_050, 2));
+    etcd.snapshot(50, 2);
+    etcd.commit(50, 2);
+    etcd.flush();
+    assert_eq!(unsaved(&etcd), 100_000);
+}

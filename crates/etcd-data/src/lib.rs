@@ -17,7 +17,7 @@
 //! | the same without that file | lost or old database | [`Error::MissingSnapshot`] |
 //! | consistent index after the end of the log, or with a newer term than its uncommitted entry | received database that is newer than its snapshot; crash between applying and saving | the new log begins after the consistent index |
 //! | the same by more than 65,536 entries, and the snapshot was not received | lost segment, or an old copy of the log | [`Error::MissingEntries`] |
-//! | the same, and the log ends with a torn write, or the database has no term | damage that looks like a torn write; etcd 3.4 | [`Error::Corrupt`], [`Error::StartFirst`] |
+//! | database ahead of a log that ends with a torn write, or ahead and without a term | crash of a follower that catches up; etcd 3.4 | [`Error::StartFirst`] |
 //! | last segment ends with an incomplete record, or one with a sector of zeros, or has data after a zero length | torn write | the log ends before it |
 //! | any other invalid record, a missing segment, a gap in the entries | damage | [`Error::Corrupt`], [`Error::MissingEntries`] |
 //! | no storage version | etcd before 3.6, whose members are those of the v2 store | the members are read from the newest snapshot file and the log |

@@ -295,8 +295,9 @@ fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
         _ => {}
     }
     if let Some(torn) = &log.torn_write {
-        let what = format!("the log ends here, but the database has applied the entry {index}");
-        return Err(corrupt(&torn.path, torn.offset, what));
+        let (offset, path) = (torn.offset, torn.path.display());
+        let detail = format!(", as it ends with an incomplete write at byte {offset} of {path}");
+        return Err(start_etcd_first(database, &detail));
     }
     let before = logged.or(log.term_at(log.hard_state.commit.min(log.last_index())));
     match stored {

@@ -99,14 +99,16 @@ fn log_begins_after_a_database_that_is_ahead_of_it_or_contradicts_it() {
 }
 
 #[test]
-fn torn_write_before_an_applied_entry_is_damage() {
+fn torn_write_before_an_applied_entry_is_left_to_etcd() {
     let mut etcd = member(&rows(11, 2));
     let offset = etcd.log.output.len();
     etcd.append(11..=12, 2);
     // A flipped bit in the length makes the record longer than the file.
     etcd.log.output[offset + 3] ^= 1;
     etcd.flush();
-    assert!(rejection(&etcd).contains(&format!(".wal is corrupt at byte {offset}:")));
+    let text = rejection(&etcd);
+    assert!(text.contains(&format!("incomplete write at byte {offset} of")));
+    assert!(text.contains("start etcd on this directory"));
     etcd.write_database("db", &rows(10, 2));
     assert_eq!(etcd.take_over().unwrap().entries.len(), 10);
 }

@@ -197,7 +197,7 @@ fn parse_hex(text: &str) -> Option<u64> {
 /// such as an operator's copies, are never moved.
 pub(crate) fn is_member_file(name: &str) -> bool {
     // `#` stands for a decimal number, and `%` for 16 hexadecimal digits.
-    const PATTERNS: [&str; 23] = [
+    const PATTERNS: [&str; 27] = [
         ETCD_DATABASE_FILE,
         "db.tmp",
         "db.tmp.#",
@@ -214,10 +214,14 @@ pub(crate) fn is_member_file(name: &str) -> bool {
         "#.snap.db.tmp",
         BACKEND_FILE,
         "quorate.db.install",
+        "quorate.db.install.new",
         "quorate.db.defrag",
+        "quorate.db.defrag.new",
+        "quorate.db.new",
         "%.state.db",
         "%.state.db.tmp",
         "#.state.db.tmp",
+        "#.state.db.tmp.new",
         "prepared-#.tmp",
         "inline-#.tmp",
         "spare-#.tmp",

@@ -99,6 +99,12 @@ fn log_warnings(taken: &TakeOver) {
             "the last write to the log of etcd is incomplete, and was not copied"
         );
     }
+    if taken.unsaved_entries > 0 {
+        tracing::warn!(
+            entries = taken.unsaved_entries,
+            "the database of etcd is ahead of its log; replace this member if files of the log were lost"
+        );
+    }
     if taken.v2_keys > 0 {
         tracing::warn!(count = taken.v2_keys, "dropped the keys of the v2 store");
     }

@@ -1,5 +1,8 @@
 use prost::Message as _;
 use quorate_backend::{Backend, TERM_KEY, Table};
+use quorate_lease::Lessor;
+use quorate_proto::LeaseId;
+use quorate_proto::leasepb::Lease;
 use quorate_proto::raftpb::{ConfChange, ConfState};
 use quorate_wal::{Entry, Recovered};
 
@@ -16,11 +19,14 @@ fn member(database: &Rows) -> SimulatedEtcd {
     etcd
 }
 
-fn applied(etcd: &SimulatedEtcd) -> Applied {
+fn backend(etcd: &SimulatedEtcd) -> Backend {
     let (disk, path) = (etcd.disk.clone(), etcd.dirs.database(Format::Quorate));
     let options = crate::database::backend_options(IDENTITY, false);
-    let backend = Backend::open(std::sync::Arc::new(disk), &path, options);
-    backend.unwrap().durable()
+    Backend::open(std::sync::Arc::new(disk), &path, options).unwrap()
+}
+
+fn applied(etcd: &SimulatedEtcd) -> Applied {
+    backend(etcd).durable()
 }
 
 /// Returns snapshot index, last index, commit index, term and vote.
@@ -304,4 +310,29 @@ fn database_may_be_far_ahead_of_the_log_only_after_a_received_snapshot() {
     etcd.commit(50, 2);
     etcd.flush();
     assert_eq!(unsaved(&etcd), 100_000);
+}
+
+#[test]
+fn lease_keeps_the_remaining_time_of_its_checkpoint() {
+    let mut database = rows(3, 2);
+    for (id, remaining_ttl) in [(1, 70), (2, 0)] {
+        let lease = Lease {
+            id,
+            ttl: 600,
+            remaining_ttl,
+        };
+        database.insert(
+            (Table::Lease, id.to_be_bytes().into()),
+            lease.encode_to_vec(),
+        );
+    }
+    let etcd = member(&database);
+    etcd.take_over().unwrap();
+    let mut lessor = Lessor::restore(&backend(&etcd), quorate_lease::Options::default()).unwrap();
+    lessor.promote(0, 0);
+    let times = [1, 2].map(|id| lessor.time_to_live(LeaseId(id), 0).unwrap());
+    assert_eq!(
+        times.map(|time| (time.granted_s, time.remaining_s)),
+        [(600, 70), (600, 600)]
+    );
 }

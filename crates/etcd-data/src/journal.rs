@@ -44,8 +44,13 @@ enum Step {
 ///
 /// The caller holds the locks, and has found the member's log without a journal.
 pub(crate) fn remove_staging(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
-    for dir in dirs.join(STAGING_DIR).both() {
-        remove_dir_with_files(disk, dir)?;
+    for dir in dirs.both() {
+        let staging = dir.join(STAGING_DIR);
+        if exists(disk, &staging)? {
+            remove_dir_with_files(disk, &staging)?;
+            // A file system may free the space only when the removal is durable.
+            sync_dir(disk, dir)?;
+        }
     }
     Ok(())
 }

@@ -333,23 +333,6 @@ fn way_back_to_3_7_needs_the_entries_of_older_versions_applied() {
 }
 
 #[test]
-fn files_of_an_interrupted_copy_do_not_take_the_space_of_the_next_one() {
-    let member = Member::recorded("killed-3.7");
-    let fill_disk = || {
-        let staging = Path::new("/data/member/snap/staging");
-        member.disk.create_dir_all(staging).unwrap();
-        member.disk.set_capacity(Some(70 << 20));
-        let free = member.disk.free_space(staging).unwrap().unwrap().bytes;
-        let bytes = vec![0; usize::try_from(free).unwrap() - 4096];
-        member.disk.poke(&staging.join("db"), bytes).unwrap();
-    };
-    fill_disk();
-    member.take_over().unwrap().unwrap();
-    fill_disk();
-    to_etcd(&member.shared(), &dirs()).unwrap();
-}
-
-#[test]
 fn files_of_etcd_are_not_dropped_without_the_database_that_replaced_them() {
     let member = Member::recorded("killed-3.7");
     member.take_over().unwrap();

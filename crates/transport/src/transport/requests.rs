@@ -199,8 +199,7 @@ impl Transport {
     }
 
     /// Sends a request to a Quorate peer and returns the response of its [`Service::exchange`](crate::Service::exchange).
-    /// The topic consists of letters and
-    /// digits. Nothing is sent to members of etcd. The request may arrive twice.
+    /// The topic consists of letters and digits. Nothing is sent to members of etcd. The request may arrive twice.
     ///
     /// # Errors
     ///

@@ -352,3 +352,21 @@ fn marker_of_a_new_history_from_an_earlier_attempt_is_removed() {
     member.take_over().unwrap();
     assert!(!has_new_history(&member.disk, data_dir).unwrap());
 }
+
+#[test]
+fn files_of_an_interrupted_copy_do_not_take_the_space_of_the_next_one() {
+    let member = Member::recorded("killed-3.7");
+    let fill_disk = || {
+        let staging = Path::new("/data/member/snap/staging");
+        member.disk.create_dir_all(staging).unwrap();
+        member.disk.set_capacity(Some(70 << 20));
+        let free = member.disk.free_space(staging).unwrap().unwrap().bytes;
+        let bytes = vec![0; usize::try_from(free).unwrap() - 4096];
+        member.disk.poke(&staging.join("db"), bytes).unwrap();
+        member.disk.sync_dir(staging).unwrap();
+    };
+    fill_disk();
+    member.take_over().unwrap().unwrap();
+    fill_disk();
+    to_etcd(&member.shared(), &dirs()).unwrap();
+}

@@ -4,11 +4,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quorate_rpc::{FollowerStats, V2Options};
 use quorate_transport::{PeerMetrics, Transport};
 
-use crate::config::Config;
+use crate::config::{AutoCompaction, Config};
 
 /// Returns the options of the v2 API, or `None` if it is not served.
 pub(crate) fn options(config: &Config, transport: &Transport) -> Option<V2Options> {
     let (prefix, transport) = (config.v2_prefix.as_ref()?, transport.clone());
+    if matches!(config.auto_compaction, AutoCompaction::Off) {
+        tracing::warn!(
+            "the v2 API is on without --auto-compaction-retention; v2 clients never compact, so the database grows until it exceeds its quota"
+        );
+    }
     let followers = move || {
         let peers = transport.metrics().into_iter().filter(|peer| peer.known);
         peers.map(follower_stats).collect()

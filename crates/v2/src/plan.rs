@@ -53,6 +53,15 @@ impl Plan {
         self.number
     }
 
+    /// Takes the puts out of the transaction of a removal, so that a store without space accepts it. Other writes stay the same.
+    ///
+    /// The removal then looks like one of a v3 client: watches get the action `delete`.
+    pub fn omit_puts_of_removal(&self, request: &mut TxnRequest) {
+        if self.action.is_removal() {
+            request.success.retain(|op| !txn::is_put(op));
+        }
+    }
+
     /// Returns the event, or `None` if the transaction did nothing because the tree had changed. Plan the write again then.
     ///
     /// # Errors

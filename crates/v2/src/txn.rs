@@ -60,6 +60,10 @@ pub(crate) fn op(request: Request) -> RequestOp {
     }
 }
 
+pub(crate) fn is_put(op: &RequestOp) -> bool {
+    matches!(op.request, Some(Request::RequestPut(_)))
+}
+
 pub(crate) fn get(key: Bytes) -> RequestOp {
     op(Request::RequestRange(RangeRequest {
         key,

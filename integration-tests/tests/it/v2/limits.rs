@@ -75,3 +75,21 @@ fn watches_end_with_their_client_or_the_server() {
     member.server.terminate().unwrap();
     assert_eq!(connection.next_chunk().unwrap(), None);
 }
+
+#[test]
+fn nodes_expire_and_are_deleted_without_space() {
+    let member = Member::start(&["--quota-backend-bytes=1048576"]);
+    member.call("PUT /v2/keys/d/a?value=1");
+    member.call("PUT /v2/keys/lock?value=1&ttl=3");
+    let large = Request::new("PUT /v2/keys/large").form(format!("value={}", "x".repeat(1 << 20)));
+    assert_eq!(member.send(&large).json()["errorCode"], 300);
+    wait_until("the alarm is active", || {
+        member.ctl(&["alarm", "list"]).unwrap().contains("NOSPACE")
+    });
+    assert_eq!(member.call("PUT /v2/keys/b").json()["errorCode"], 300);
+    assert_eq!(member.call("DELETE /v2/keys/d?recursive=true").status, 200);
+    assert_eq!(member.call("GET /v2/keys/d/a").status, 404);
+    wait_until("the lock expires", || {
+        member.call("GET /v2/keys/lock").status == 404
+    });
+}

@@ -49,11 +49,13 @@ async fn step(api: &Api, queue: &mut ExpiryQueue) -> Result<bool, Error> {
     let due: Vec<KeyPath> = queue.due(now_ns).take(BATCH_NODES_MAX).cloned().collect();
     let mut removals = Vec::new();
     for path in &due {
-        let Some((txn, plan)) = api.read(|tree| tree.plan_expiry(now_ns, path))? else {
+        let Some((mut txn, plan)) = api.read(|tree| tree.plan_expiry(now_ns, path))? else {
             queue.remove(path);
             continue;
         };
-        // The quota does not apply here, since it would raise an alarm for a request that frees space.
+        if let Some(plan) = &plan {
+            api.fit_to_quota(plan, &mut txn);
+        }
         let proposal = context.propose(Request::Txn(txn), None, context.auth().root_identity());
         removals.push(async move {
             let result = context.wait_for_proposal(proposal).await;

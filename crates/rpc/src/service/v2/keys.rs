@@ -141,7 +141,10 @@ async fn replicate(api: &Api, write: &Write) -> Result<Event, Error> {
     loop {
         let number_min = next_number.as_ref().map_or(0, |next| next.get());
         match api.read(|tree| tree.plan(api.now_ns(), write, number_min)) {
-            Ok((txn, plan)) => {
+            Ok((mut txn, plan)) => {
+                if write.operation.action().is_removal() {
+                    api.fit_to_quota(&plan, &mut txn);
+                }
                 if let Some(next) = &next_number {
                     next.set(plan.number().saturating_add(1));
                 }

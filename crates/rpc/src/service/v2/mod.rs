@@ -30,8 +30,8 @@ use hyper::http::request::Parts;
 use quorate_auth::Identity;
 use quorate_core::{ApplyResult, Request, txn_cost};
 use quorate_mvcc::TxnResult;
-use quorate_proto::etcdserverpb::TxnRequest;
-use quorate_v2::{Error, ErrorCode, Tree, clean_path, unescape_path};
+use quorate_proto::etcdserverpb::{AlarmType, TxnRequest};
+use quorate_v2::{Error, ErrorCode, Plan, Tree, clean_path, unescape_path};
 
 use self::access::VerifiedPasswords;
 use self::options::Shared;
@@ -163,10 +163,22 @@ impl Api {
         Tree::read(&self.shared.layout, &self.context.reader(), read)
     }
 
+    /// Changes the transaction of a removal so that it needs no space, if the store has none.
+    fn fit_to_quota(&self, plan: &Plan, txn: &mut TxnRequest) {
+        let alarms = self.context.handles.view.alarms();
+        let has_alarm = alarms
+            .iter()
+            .any(|one| one.alarm == i32::from(AlarmType::Nospace));
+        if has_alarm || exceeds_quota(&self.context, txn_cost(txn)) {
+            plan.omit_puts_of_removal(txn);
+        }
+    }
+
     /// Replicates a transaction. Afterwards the local tree has all writes that were acknowledged before this call.
     async fn replicate(&self, identity: Identity, txn: TxnRequest) -> Result<TxnResult, Status> {
         let context = &self.context;
-        if exceeds_quota(context, txn_cost(&txn)) {
+        let cost_bytes = txn_cost(&txn);
+        if cost_bytes > 0 && exceeds_quota(context, cost_bytes) {
             reject_over_quota(context).wait().await?;
         }
         let proposal = context.propose(Request::Txn(txn), None, identity);

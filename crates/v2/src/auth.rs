@@ -21,6 +21,12 @@ const LIST_LIMIT: ReadLimit = ReadLimit {
     bytes_max: 32 << 20,
 };
 
+/// Maximum number of roles of a user.
+const USER_ROLES_MAX: usize = 1_000;
+
+/// Maximum size of the roles in a response with users, in bytes. A role counts for each user that has it.
+const EXPANDED_ROLES_BYTES_MAX: usize = 16 << 20;
+
 #[derive(Serialize)]
 struct UserWithRoles {
     user: String,
@@ -60,6 +66,24 @@ pub(crate) fn put_role(layout: &Layout, role: &Role) -> RequestOp {
     txn::put(layout.role(&role.name), to_go_json(role))
 }
 
+/// Keeps only the first of equal roles.
+fn remove_repeated_roles(user: &mut User) {
+    if let Some(roles) = user.roles.as_mut().filter(|roles| roles.len() > 1) {
+        let mut seen = BTreeSet::new();
+        roles.retain(|role| seen.insert(role.clone()));
+    }
+}
+
+fn check_role_count(user: &User) -> Result<(), Error> {
+    if user.roles.as_ref().map_or(0, Vec::len) > USER_ROLES_MAX {
+        return Err(auth_error(
+            400,
+            format!("A user can have at most {USER_ROLES_MAX} roles."),
+        ));
+    }
+    Ok(())
+}
+
 fn without_password(user: &User) -> User {
     User {
         password: String::new(),
@@ -86,6 +110,7 @@ impl Tree<'_> {
         let Some(mut user) = record.and_then(|record| from_go_json::<User>(&record.value)) else {
             return Ok(None);
         };
+        remove_repeated_roles(&mut user);
         // etcd has the hash in the record of the user.
         if let Some(hash) = self.record(&self.layout.password(name))? {
             user.password = String::from_utf8_lossy(&hash.value).into_owned();
@@ -219,12 +244,28 @@ impl Tree<'_> {
             .collect())
     }
 
+    /// Subtracts the size of a user's roles from `bytes_left`, before they are decoded.
+    fn charge_roles(&self, user: &User, bytes_left: &mut usize) -> Result<(), Error> {
+        for name in user.roles.iter().flatten() {
+            let record = self.record(&self.layout.role(name))?;
+            let bytes = size_of::<Role>() + record.map_or(0, |record| record.value.len());
+            *bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| {
+                let text =
+                    format!("The roles in the response exceed {EXPANDED_ROLES_BYTES_MAX} bytes.");
+                auth_error(500, text)
+            })?;
+        }
+        Ok(())
+    }
+
     fn describe(&self, target: &AuthTarget) -> Result<String, Error> {
+        let mut bytes_left = EXPANDED_ROLES_BYTES_MAX;
         Ok(match target {
             AuthTarget::Enable => format!("{{\"enabled\":{}}}\n", self.is_auth_enabled()?),
             AuthTarget::Role(name) => line(&self.existing_role(name)?),
             AuthTarget::User(name) => {
                 let user = self.existing_user(name)?;
+                self.charge_roles(&user, &mut bytes_left)?;
                 let roles = user
                     .roles
                     .iter()
@@ -244,7 +285,9 @@ impl Tree<'_> {
             }
             AuthTarget::Users => {
                 let mut users = Vec::new();
-                for user in self.all::<User>(self.layout.all_of("/003/k//2/users"))? {
+                for mut user in self.all::<User>(self.layout.all_of("/003/k//2/users"))? {
+                    remove_repeated_roles(&mut user);
+                    self.charge_roles(&user, &mut bytes_left)?;
                     let roles = user
                         .roles
                         .iter()
@@ -314,6 +357,8 @@ impl Tree<'_> {
         if name == ROOT && !user.is_root() {
             user.roles.get_or_insert_default().push(ROOT.to_owned());
         }
+        remove_repeated_roles(&mut user);
+        check_role_count(&user)?;
         Ok((user, if has_roles { 200 } else { 201 }))
     }
 
@@ -341,6 +386,9 @@ impl Tree<'_> {
                 .clone(),
             roles: Some(roles.into_iter().cloned().collect()),
         };
+        if !body.grant.is_empty() {
+            check_role_count(&user)?;
+        }
         if user == old {
             let text = "User not updated. Use grant/revoke/password to update the user.";
             return Err(auth_error(400, text));

@@ -29,8 +29,14 @@ pub struct ExpiryQueue {
     revision: Option<i64>,
     /// Next key to read while the queue is loaded from the store.
     next_key: Option<Bytes>,
-    due_ns: BTreeMap<KeyPath, i64>,
+    times: BTreeMap<KeyPath, Times>,
     by_time: BTreeSet<(i64, KeyPath)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Times {
+    expiration_ns: i64,
+    due_ns: i64,
 }
 
 impl ExpiryQueue {
@@ -40,7 +46,7 @@ impl ExpiryQueue {
             is_leader,
             revision: None,
             next_key: None,
-            due_ns: BTreeMap::new(),
+            times: BTreeMap::new(),
             by_time: BTreeSet::new(),
         }
     }
@@ -107,8 +113,15 @@ impl ExpiryQueue {
 
     /// Removes a node, for example one for which [`Tree::plan_expiry`](crate::Tree::plan_expiry) has found nothing to do.
     pub fn remove(&mut self, path: &KeyPath) {
-        if let Some(due_ns) = self.due_ns.remove(path) {
-            self.by_time.remove(&(due_ns, path.clone()));
+        if let Some(times) = self.times.remove(path) {
+            self.by_time.remove(&(times.due_ns, path.clone()));
+        }
+    }
+
+    /// Makes a node due at a later time, so that a removal that fails does not hold up the others.
+    pub fn postpone(&mut self, path: &KeyPath, due_ns: i64) {
+        if let Some(times) = self.times.get(path).copied() {
+            self.schedule(path, Times { due_ns, ..times });
         }
     }
 
@@ -139,10 +152,17 @@ impl ExpiryQueue {
     }
 
     fn insert(&mut self, now_ns: i64, path: &KeyPath, value: &[u8]) {
-        self.remove(path);
         let Some((expiration_ns, ttl_s)) = parse_ttl(value) else {
-            return;
+            return self.remove(path);
         };
+        // A second load must not restart the wait of a follower.
+        if self
+            .times
+            .get(path)
+            .is_some_and(|known| known.expiration_ns == expiration_ns)
+        {
+            return;
+        }
         let mut due_ns = expiration_ns;
         if !self.is_leader {
             let ttl_ns = i64::try_from(ttl_s)
@@ -154,8 +174,19 @@ impl ExpiryQueue {
                 .clamp(expiration_ns, latest_ns);
             due_ns = own_ns.saturating_add(FOLLOWER_DELAY_NS);
         }
+        self.schedule(
+            path,
+            Times {
+                expiration_ns,
+                due_ns,
+            },
+        );
+    }
+
+    fn schedule(&mut self, path: &KeyPath, times: Times) {
+        self.remove(path);
         let path = path.detached();
-        self.due_ns.insert(path.clone(), due_ns);
-        self.by_time.insert((due_ns, path));
+        self.times.insert(path.clone(), times);
+        self.by_time.insert((times.due_ns, path));
     }
 }

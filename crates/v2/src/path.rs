@@ -14,6 +14,11 @@ pub const DEPTH_MAX: usize = 256;
 /// Maximum length of a path, in bytes.
 pub const PATH_BYTES_MAX: usize = 16 * 1024;
 
+/// Maximum product of the depth and the length of a new node's path.
+///
+/// The removal of a directory has its path six times for each level below it, and must fit in a request of the default size.
+const DEPTH_TIMES_BYTES_MAX: usize = 128 * 1024;
+
 /// Path of a node: empty for the root, and otherwise a slash before each name. No name is empty, `.` or `..`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyPath(Bytes);
@@ -45,6 +50,16 @@ impl KeyPath {
             return Ok(self);
         };
         Err(Error::key(ErrorCode::InvalidField, cause))
+    }
+
+    /// Checks that each ancestor could still be removed with this node below it.
+    pub(crate) fn check_removable(&self) -> Result<(), Error> {
+        if self.depth() * self.0.len() > DEPTH_TIMES_BYTES_MAX {
+            let cause =
+                format!("the levels of the key times its length exceed {DEPTH_TIMES_BYTES_MAX}");
+            return Err(Error::key(ErrorCode::InvalidField, cause));
+        }
+        Ok(())
     }
 
     /// Returns a copy that does not keep the record with this path in memory.

@@ -310,7 +310,7 @@ impl Tree<'_> {
             Some(_) if !is_set => return Err(self.error(ErrorCode::NodeExists, &path)),
             Some((prev, _)) if prev.is_dir => return Err(self.error(ErrorCode::NotFile, &path)),
             Some((prev, _)) => draft.has_ttl = prev.expiration_ns.is_some(),
-            None => {}
+            None => path.check_removable()?,
         }
         let (file, dir) = (layout.node(&path, false), layout.node(&path, true));
         let created = layout.part(Part::Created, &path);

@@ -1,7 +1,7 @@
 //! A full store, lagging members, and requests that would need much time or memory.
-use quorate_v2::{AuthCall, AuthRequest, AuthTarget, Error};
+use quorate_v2::{AuthCall, AuthRequest, AuthTarget, Error, ErrorCode, ExpiryQueue};
 
-use crate::harness::{Member, write};
+use crate::harness::{Member, SECOND, path, write};
 
 #[test]
 fn removal_without_puts_is_one_event() {
@@ -82,4 +82,52 @@ fn roles_in_the_list_of_users_share_one_limit() {
         error.to_string().contains("roles in the response exceed"),
         "{error}"
     );
+}
+
+#[test]
+fn directory_that_can_be_created_can_be_removed_in_one_request() {
+    for (name_bytes, levels) in [(15 * 1024, 8), (4_000, 32), (400, 172)] {
+        let mut member = Member::new();
+        let top = format!("/{}", "n".repeat(name_bytes));
+        let deepest = format!("PUT {top}{}?dir=true", "/d".repeat(levels - 1));
+        member.call(&deepest).unwrap();
+        let error = member.call(&deepest.replace('?', "/d/d/d/d?")).unwrap_err();
+        assert_eq!(error.code(), Some(ErrorCode::InvalidField));
+        let (txn, _) = member
+            .plan(&write(&format!("DELETE {top}?recursive=true")))
+            .unwrap();
+        assert!(
+            format!("{txn:?}").len() < 1_536 * 1024,
+            "the text is longer than the encoding"
+        );
+    }
+}
+
+fn load(queue: &mut ExpiryQueue, member: &Member, now_ns: i64) {
+    while queue
+        .advance(now_ns, &member.layout, &member.reader)
+        .expect("the store works")
+    {}
+}
+
+#[test]
+fn postponed_node_lets_later_ones_expire() {
+    let (mut member, mut queue) = (Member::new(), ExpiryQueue::new(true));
+    member.call("PUT /a?ttl=1").unwrap();
+    member.call("PUT /b?ttl=2").unwrap();
+    load(&mut queue, &member, member.now_ns);
+    queue.postpone(&path("/a"), member.now_ns + 4 * SECOND);
+    let due = |seconds: i64| Vec::from_iter(queue.due(member.now_ns + seconds * SECOND).cloned());
+    assert_eq!(due(3), [path("/b")]);
+    assert_eq!(due(4), [path("/b"), path("/a")]);
+}
+
+#[test]
+fn second_load_keeps_the_due_times_of_a_follower() {
+    let (mut member, mut queue) = (Member::new(), ExpiryQueue::new(false));
+    member.call("PUT /a?ttl=10").unwrap();
+    load(&mut queue, &member, member.now_ns);
+    (0..20).for_each(|_| member.put_v3("other", &"x".repeat(4_096)));
+    load(&mut queue, &member, member.now_ns + 9 * SECOND);
+    assert_eq!(queue.due(member.now_ns + 11 * SECOND).count(), 1);
 }

@@ -14,17 +14,24 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of removals that are on their way.
 const BATCH_NODES_MAX: usize = 256;
 
+/// Time after which a removal that has failed is repeated.
+const RETRY_DELAY_NS: i64 = 2_000_000_000;
+
+/// Minimum time between two warnings about such removals.
+const WARNING_INTERVAL_MS: u64 = 60_000;
+
 /// Removes due nodes until the member stops.
 pub(super) async fn run(api: Rc<Api>) {
     let view = &api.context.handles.view;
     let mut queue = ExpiryQueue::new(false);
     let mut has_failed = false;
+    let mut next_warning_ms = 0;
     while api.context.is_serving() {
         let is_leader = view.leader() == view.member_id();
         if queue.is_leader() != is_leader {
             queue = ExpiryQueue::new(is_leader);
         }
-        let has_more = step(&api, &mut queue).await;
+        let has_more = step(&api, &mut queue, &mut next_warning_ms).await;
         if let (Err(Error::Store(error)), false) = (&has_more, has_failed) {
             tracing::warn!(%error, "cannot remove expired v2 keys");
         }
@@ -38,7 +45,11 @@ pub(super) async fn run(api: Rc<Api>) {
 }
 
 /// Updates the queue or removes a batch of nodes. Returns true if there is more to do at once.
-async fn step(api: &Api, queue: &mut ExpiryQueue) -> Result<bool, Error> {
+async fn step(
+    api: &Api,
+    queue: &mut ExpiryQueue,
+    next_warning_ms: &mut u64,
+) -> Result<bool, Error> {
     let (context, now_ns) = (&api.context, api.now_ns());
     if queue.advance(now_ns, &api.shared.layout, &context.reader())? {
         return Ok(true);
@@ -63,9 +74,22 @@ async fn step(api: &Api, queue: &mut ExpiryQueue) -> Result<bool, Error> {
             if has_succeeded && plan.is_some() {
                 api.shared.stats.count_expiry();
             }
-            has_succeeded
+            (path, result.map(|_| has_succeeded))
         });
     }
-    let has_progress = join_all(removals).await.contains(&true);
+    let mut has_progress = false;
+    for (path, result) in join_all(removals).await {
+        match result {
+            Ok(has_succeeded) => has_progress |= has_succeeded,
+            Err(status) => {
+                queue.postpone(path, api.now_ns().saturating_add(RETRY_DELAY_NS));
+                if context.now_ms() >= *next_warning_ms {
+                    *next_warning_ms = context.now_ms() + WARNING_INTERVAL_MS;
+                    let error = status.message();
+                    tracing::warn!(key = ?path, error, "cannot remove an expired v2 key; will retry");
+                }
+            }
+        }
+    }
     Ok(has_progress && due.len() == BATCH_NODES_MAX)
 }

@@ -26,6 +26,7 @@ pub(crate) const IMPORT_RUNNING: &str = "running";
 /// | `P/ttl/DDD/a/b` | expiration in nanoseconds since 1970, and the granted TTL in seconds |
 /// | `P/act` | action of the last change. Its version counts the changes |
 /// | `P/time` | time of the last change of a node with a TTL, in nanoseconds since 1970 |
+/// | `P/last/HHH` | last name that a `POST` has given in the directories whose path has the hash `HHH`, below 256 |
 /// | `P/import` | index of the imported tree, or `running` and a token |
 /// | `P/003/k//2/users/NAME`, `P/003/k//2/roles/NAME`, `P/002/k//2/enabled` | JSON |
 /// | `P-passwords/NAME` | bcrypt hash of a user's password |
@@ -98,6 +99,13 @@ impl Layout {
 
     pub(crate) fn password(&self, name: &str) -> Bytes {
         self.named(&format!("-passwords/{name}"))
+    }
+
+    /// Returns the key with the last name in order. Directories share 256 such keys, so none is removed with its directory.
+    pub(crate) fn last_name(&self, dir: &KeyPath) -> Bytes {
+        let bytes = dir.as_bytes().iter();
+        let hash = bytes.fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(*byte));
+        self.named(&format!("/last/{hash:03}"))
     }
 
     pub(crate) fn node(&self, path: &KeyPath, is_dir: bool) -> Bytes {

@@ -1,6 +1,6 @@
 //! Writes as v3 transactions.
 use bytes::Bytes;
-use quorate_mvcc::{OpResult, ReadLimit, TxnResult};
+use quorate_mvcc::{OpResult, TxnResult};
 use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
@@ -12,11 +12,8 @@ use crate::{
     txn,
 };
 
-/// Limit of the read of the children whose names are ahead of the index.
-const NAMES_AHEAD: ReadLimit = ReadLimit {
-    keys_max: 1 << 20,
-    bytes_max: 128 << 20,
-};
+/// Maximum number of existing names that a creation in order skips. The next existing one is an error.
+const NAMES_SKIPPED_MAX: usize = 1_024;
 
 /// Number of digits in the name of a node that is created in order.
 const NAME_DIGITS: usize = 20;
@@ -262,34 +259,32 @@ impl Tree<'_> {
     /// Replaces the path of a directory by that of its next child.
     ///
     /// Differs from etcd: a transaction cannot know its own revision, so concurrent writes make the name differ from the index.
-    /// The names in a directory still grow in the order of the writes.
+    /// The names in a directory still grow in the order of the writes, also if earlier ones were deleted.
     fn choose_name(&self, draft: &mut Draft, number_min: u64) -> Result<(), Error> {
         let dir = draft.plan.node.path.clone();
-        let names_from = |number| -> Result<(Bytes, Bytes), Error> {
-            let first = self.layout.node(&dir.numbered_child(number)?, false);
-            Ok((
-                first,
-                self.layout.key(Part::Node, dir.depth() + 1, &dir, b"/:"),
-            ))
-        };
-        let mut number = number_min.max(self.index().saturating_add(1));
-        for record in self.records(names_from(number)?, true, &mut { NAMES_AHEAD })? {
-            let name = self
-                .layout
-                .parse(Part::Node, &record.key)
-                .and_then(|(path, _)| {
-                    let digits = path.below(&dir)?.get(1..)?;
-                    decimal(digits)
-                        .filter(|name| digits.len() == NAME_DIGITS && *name < u64::MAX / 2)
-                });
-            number = number.max(name.map_or(0, |name| name + 1));
+        let key = self.layout.last_name(&dir);
+        let record = self.record(&key)?;
+        let last = record
+            .as_ref()
+            .filter(|record| record.value.len() == NAME_DIGITS);
+        let last = last
+            .and_then(|record| decimal(&record.value))
+            .filter(|last| *last < u64::MAX);
+        let mut number = number_min.max(self.index().max(last.unwrap_or(0)).saturating_add(1));
+        for _ in 0..NAMES_SKIPPED_MAX {
+            if self.find(&dir.numbered_child(number)?)?.is_none() {
+                break;
+            }
+            number = number.saturating_add(1);
         }
-        let later = TargetUnion::ModRevision(self.revision + 1);
-        draft.compares.push(txn::compare(
-            names_from(number)?,
-            CompareResult::Less,
-            later,
-        ));
+        let name = Bytes::from(format!("{number:0NAME_DIGITS$}"));
+        draft.compares.push(if last.is_some() {
+            let name = TargetUnion::Value(name.clone());
+            txn::compare((key.clone(), Bytes::new()), CompareResult::Less, name)
+        } else {
+            txn::modified_at(key.clone(), record.map_or(0, |record| record.mod_revision))
+        });
+        draft.ops.push(txn::put(key, name));
         draft.plan.node.path = dir.numbered_child(number)?;
         draft.plan.number = number;
         Ok(())

@@ -131,3 +131,28 @@ fn second_load_keeps_the_due_times_of_a_follower() {
     load(&mut queue, &member, member.now_ns + 9 * SECOND);
     assert_eq!(queue.due(member.now_ns + 11 * SECOND).count(), 1);
 }
+
+#[test]
+fn lagging_member_does_not_repeat_a_deleted_name() {
+    let mut member = Member::new();
+    // The first round has no last name yet.
+    for _ in 0..2 {
+        member.call("PUT /q?dir=true").unwrap();
+        let late = member.plan(&write("POST /q")).unwrap();
+        member.call("POST /q").unwrap();
+        member.call("DELETE /q?recursive=true").unwrap();
+        member.call("PUT /q?dir=true").unwrap();
+        assert_eq!(member.finish(late), None);
+        member.call("DELETE /q?dir=true").unwrap();
+    }
+}
+
+#[test]
+fn names_in_order_ignore_a_high_name_and_skip_an_existing_one() {
+    let mut member = Member::new();
+    member.call("PUT /q/00000009000000000000").unwrap();
+    member.call("PUT /q/00000000000000000003").unwrap();
+    for name in ["/q/00000000000000000004", "/q/00000000000000000005"] {
+        assert_eq!(member.call("POST /q").unwrap().node.path, path(name));
+    }
+}

@@ -64,6 +64,7 @@ fn file_of_a_v3_client_stops_a_planned_write_below_it() {
 fn concurrent_writes_without_conditions_do_not_conflict() {
     let mut member = Member::new();
     member.call("PUT /q/a?value=1").unwrap();
+    member.call("POST /q").unwrap();
     let texts = [
         "PUT /q/a?value=1",
         "PUT /q/a?value=1&prevValue=1&ttl=5",

@@ -2,7 +2,7 @@
 //!
 //! | resource | limit |
 //! |---|---|
-//! | body of a request | 10 MiB, and the thread's limit for incomplete requests |
+//! | body of a request | 10 MiB, and the thread's limit for incomplete requests, until the reply |
 //! | one write | the size of a replicated request |
 //! | listing | a quarter of the memory for a large response |
 //! | waiting watches | 100,000 in the process |
@@ -40,6 +40,7 @@ use self::watch::Watchers;
 use super::context::Context;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use crate::gateway::{ClientConnection, HttpBody, RequestBody};
+use crate::send_buffer::BudgetPermit;
 use crate::status::Status;
 use crate::thread_state::ThreadState;
 
@@ -74,6 +75,8 @@ struct Exchange<'a> {
     body: RequestBody,
     client: &'a ClientConnection,
     thread: &'a ThreadState,
+    /// Counts the body until the reply, since the request may wait for a password check or for the cluster.
+    body_permit: Option<BudgetPermit>,
 }
 
 impl V2Api {
@@ -131,6 +134,7 @@ impl V2Api {
                 body,
                 client,
                 thread,
+                body_permit: None,
             },
         );
         let below = |prefix: &[u8]| {
@@ -232,6 +236,7 @@ impl Exchange<'_> {
                 return Err("too many incomplete requests");
             }
         }
+        self.body_permit = Some(permit);
         Ok(if joined.is_empty() {
             first
         } else {

@@ -1,12 +1,11 @@
 //! Changes of the tree, as found in the revisions of the store.
-use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quorate_mvcc::{EventKind, LogRead, Reader, RevisionEvents};
 
 use crate::form::decimal;
-use crate::layout::{Part, decode};
+use crate::layout::{Indexes, Part, decode};
 use crate::{Action, Error, ErrorCode, Event, KeyPath, Layout, Tree, Watch};
 
 /// Number of changes that a watch can go back.
@@ -22,7 +21,10 @@ const SCAN_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number and size of the revisions that are read at once.
 const BATCH_REVISIONS_MAX: usize = 256;
-const BATCH_BYTES_MAX: usize = 4 << 20;
+const BATCH_BYTES_MAX: usize = 512 * 1024;
+
+/// Memory for the past changes of one stream, in bytes. A stream with more ends after those that fit.
+const PAST_BYTES_MAX: usize = 256 * 1024;
 
 /// Change of one node. The store has its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,8 +42,121 @@ impl Change {
         self.path == *path || (is_recursive && is_visible())
     }
 
+    /// Returns true if a watch from an earlier index sees it.
+    fn is_seen_by(&self, watch: &Watch) -> bool {
+        self.is_at_or_below(&watch.path, watch.is_recursive)
+            || (self.removes_directory() && watch.path.below(&self.path).is_some())
+    }
+
     pub(crate) fn removes_directory(&self) -> bool {
         self.is_dir && self.action.is_removal()
+    }
+}
+
+/// Search for the past changes of a watch in short steps, so that the thread can do other work between them.
+///
+/// [`WatchHub::add_searched`](crate::WatchHub::add_searched) takes the result.
+#[derive(Debug)]
+pub struct HistorySearch<'a> {
+    pub(crate) watch: &'a Watch,
+    /// `None` before the first step, and after an error.
+    past: Option<Past>,
+}
+
+/// Past changes of a watch, and the state of the search for them.
+#[derive(Debug, Default)]
+pub(crate) struct Past {
+    pub(crate) changes: Vec<Change>,
+    /// True if the watch takes no more changes.
+    pub(crate) is_full: bool,
+    /// First revision after those that are searched or in `spans`.
+    pub(crate) end: i64,
+    spans: VecDeque<(i64, i64)>,
+    indexes: Indexes,
+    changes_bytes: usize,
+    searched_bytes: usize,
+}
+
+impl<'a> HistorySearch<'a> {
+    /// Creates a search that has not begun.
+    pub fn new(watch: &'a Watch) -> Self {
+        Self { watch, past: None }
+    }
+
+    /// Searches one batch of revisions. Returns true if there are more.
+    ///
+    /// # Errors
+    /// [`ErrorCode::EventIndexCleared`], or the store fails. The next step begins the search again.
+    pub fn advance(&mut self, tree: &Tree<'_>) -> Result<bool, Error> {
+        let mut past = self.resume(tree, tree.revision + 1)?;
+        past.step(tree, self.watch)?;
+        let has_more = !past.spans.is_empty();
+        self.past = Some(past);
+        Ok(has_more)
+    }
+
+    /// Searches all remaining revisions before `end`.
+    pub(crate) fn finish(&mut self, tree: &Tree<'_>, end: i64) -> Result<Past, Error> {
+        let mut past = self.resume(tree, end)?;
+        past.extend(tree, end)?;
+        while !past.spans.is_empty() {
+            past.step(tree, self.watch)?;
+        }
+        Ok(past)
+    }
+
+    /// Takes the state, or begins a search of the revisions before `end`. An import makes the state invalid.
+    fn resume(&mut self, tree: &Tree<'_>, end: i64) -> Result<Past, Error> {
+        if let Some(past) = self.past.take().filter(|past| past.indexes == tree.indexes) {
+            return Ok(past);
+        }
+        let mut past = Past {
+            end: tree.start_revision(self.watch)?,
+            indexes: tree.indexes,
+            ..Past::default()
+        };
+        past.extend(tree, end)?;
+        Ok(past)
+    }
+}
+
+impl Past {
+    /// Adds the revisions before `end` to those that are to be searched.
+    fn extend(&mut self, tree: &Tree<'_>, end: i64) -> Result<(), Error> {
+        if self.end < end && !self.is_full {
+            self.spans.extend(tree.spans_to_search(self.end, end)?);
+            self.end = end;
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, tree: &Tree<'_>, watch: &Watch) -> Result<(), Error> {
+        let Some((from, to)) = self.spans.pop_front() else {
+            return Ok(());
+        };
+        let revisions = read_revisions(tree.reader, from, to)?;
+        let next = revisions.last().map_or(to, |last| last.main + 1);
+        if next < to {
+            self.spans.push_front((next, to));
+        }
+        for revision in revisions {
+            let changes = changes_of(tree.layout, &revision)?.into_iter();
+            for change in changes.filter(|change| change.is_seen_by(watch)) {
+                self.changes_bytes += size_of::<Change>() + change.path.as_bytes().len();
+                self.changes.push(change);
+                if !watch.is_stream || self.changes_bytes > PAST_BYTES_MAX {
+                    self.is_full = true;
+                    self.spans.clear();
+                    return Ok(());
+                }
+            }
+            let sizes = revision.events.iter().map(|event| event.record.len());
+            self.searched_bytes += sizes.sum::<usize>();
+            if self.searched_bytes > SCAN_BYTES_MAX {
+                return Err(tree.cleared(tree.index().saturating_add(1), watch.wait_index));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -152,7 +267,8 @@ impl Tree<'_> {
     }
 
     /// Returns the first revision that a watch from an index needs.
-    pub(crate) fn start_revision(&self, wait_index: u64) -> Result<i64, Error> {
+    fn start_revision(&self, watch: &Watch) -> Result<i64, Error> {
+        let wait_index = watch.wait_index;
         if wait_index == 0 {
             return Ok(self.revision + 1);
         }
@@ -175,6 +291,9 @@ impl Tree<'_> {
         let (last_revision, count_before) = self.at(start - 1).last_change()?;
         let first_kept = self.last_change()?.1 - HISTORY_CHANGES_MAX + 1;
         if last_revision < asked && count_before + 1 >= first_kept {
+            if asked < start && self.at(start - 1).has_compacted_change(watch, asked)? {
+                return Err(self.cleared(self.indexes.index(start), wait_index));
+            }
             return Ok(start);
         }
         let (mut oldest, mut end) = (start, self.revision);
@@ -189,6 +308,24 @@ impl Tree<'_> {
         Err(self.cleared(self.indexes.index(oldest), wait_index))
     }
 
+    /// Returns true if this revision, at which the store is compacted, shows a change since `from` that a watch sees: one of
+    /// the watched node, or one in the revision itself.
+    fn has_compacted_change(&self, watch: &Watch, from: i64) -> Result<bool, Error> {
+        if self
+            .find(&watch.path)?
+            .is_some_and(|(_, revision)| revision >= from)
+        {
+            return Ok(true);
+        }
+        for revision in read_revisions(self.reader, self.revision, self.revision + 1)? {
+            let changes = changes_of(self.layout, &revision)?;
+            if changes.iter().any(|change| change.is_seen_by(watch)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn cleared(&self, oldest: u64, asked: u64) -> Error {
         let cause = format!("the requested history has been cleared [{oldest}/{asked}]");
         self.error(ErrorCode::EventIndexCleared, cause)
@@ -198,52 +335,6 @@ impl Tree<'_> {
     fn last_change(&self) -> Result<(i64, i64), Error> {
         let action = self.record(&self.layout.action)?;
         Ok(action.map_or((0, 0), |action| (action.mod_revision, action.version)))
-    }
-
-    /// Returns the changes that a watch sees in the revisions from `from` to `to`, without `to`. A long poll needs only the first.
-    pub(crate) fn past_changes(
-        &self,
-        watch: &Watch,
-        from: i64,
-        to: i64,
-    ) -> Result<Vec<Change>, Error> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        let mut search = |revision: &RevisionEvents| {
-            bytes += revision
-                .events
-                .iter()
-                .map(|event| event.record.len())
-                .sum::<usize>();
-            let is_seen = |change: &Change| {
-                change.is_at_or_below(&watch.path, watch.is_recursive)
-                    || (change.removes_directory() && watch.path.below(&change.path).is_some())
-            };
-            found.extend(
-                changes_of(self.layout, revision)?
-                    .into_iter()
-                    .filter(is_seen),
-            );
-            if !watch.is_stream && !found.is_empty() {
-                found.truncate(1);
-                return Ok(ControlFlow::Break(()));
-            }
-            if bytes > SCAN_BYTES_MAX {
-                return Err(self.cleared(self.index().saturating_add(1), watch.wait_index));
-            }
-            Ok(ControlFlow::Continue(()))
-        };
-        'spans: for (mut next, end) in self.spans_to_search(from, to)? {
-            while next < end {
-                let revisions = read_revisions(self.reader, next, end)?;
-                next = revisions.last().map_or(end, |last| last.main + 1);
-                for revision in revisions {
-                    if search(&revision)?.is_break() {
-                        break 'spans;
-                    }
-                }
-            }
-        }
-        Ok(found)
     }
 
     /// Returns the ranges of revisions that may have changes, the oldest first.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_mvcc::Reader;
 
 use crate::history::{Change, changes_of, is_import, read_revisions};
-use crate::{Error, KeyPath, Layout, Tree, Watch};
+use crate::{Error, HistorySearch, KeyPath, Layout, Tree, Watch};
 
 /// Maximum number of changes that wait for one stream. A stream that is further behind ends after them.
 const QUEUE_CHANGES_MAX: usize = 2_048;
@@ -71,19 +71,32 @@ impl WatchHub {
     /// # Errors
     /// [`ErrorCode::EventIndexCleared`](crate::ErrorCode::EventIndexCleared), or the store fails.
     pub fn add(&mut self, tree: &Tree<'_>, watch: &Watch) -> Result<WatcherId, Error> {
-        let start_revision = tree.start_revision(watch.wait_index)?;
+        self.add_searched(tree, &mut HistorySearch::new(watch))
+    }
+
+    /// Adds a watcher as [`WatchHub::add`] does, but reads only the revisions that the search has not read.
+    ///
+    /// # Errors
+    /// Those of [`WatchHub::add`].
+    pub fn add_searched(
+        &mut self,
+        tree: &Tree<'_>,
+        search: &mut HistorySearch<'_>,
+    ) -> Result<WatcherId, Error> {
         if self.by_path.is_empty() {
             self.revision = tree.revision;
         }
-        let past = tree.past_changes(watch, start_revision, self.revision + 1)?;
+        let (watch, past) = (search.watch, search.finish(tree, self.revision + 1)?);
         let mut watcher = Watcher {
             watch: watch.clone(),
-            start_revision,
+            start_revision: past.end,
             queue: VecDeque::new(),
             is_closed: false,
         };
-        past.into_iter()
-            .for_each(|change| watcher.push(&Arc::new(change)));
+        for change in past.changes {
+            watcher.push(&Arc::new(change));
+        }
+        watcher.is_closed |= past.is_full;
         self.next_id += 1;
         let id = WatcherId(self.next_id);
         if !watcher.is_closed {

@@ -68,7 +68,7 @@ pub use dump::Dump;
 pub use error::{Error, ErrorCode};
 pub use expiry::ExpiryQueue;
 pub use form::{is_form, unescape_path};
-pub use history::HISTORY_CHANGES_MAX;
+pub use history::{HISTORY_CHANGES_MAX, HistorySearch};
 pub use hub::{WatchHub, WatchOutput, WatcherId};
 pub use import::Import;
 pub use layout::{Layout, PREFIX_DEFAULT};

@@ -1,7 +1,9 @@
 //! A full store, lagging members, and requests that would need much time or memory.
-use quorate_v2::{AuthCall, AuthRequest, AuthTarget, Error, ErrorCode, ExpiryQueue};
+use quorate_v2::{
+    AuthCall, AuthRequest, AuthTarget, Call, Error, ErrorCode, ExpiryQueue, HistorySearch, Tree,
+};
 
-use crate::harness::{Member, SECOND, path, write};
+use crate::harness::{Member, SECOND, path, request, write};
 
 #[test]
 fn removal_without_puts_is_one_event() {
@@ -155,4 +157,56 @@ fn names_in_order_ignore_a_high_name_and_skip_an_existing_one() {
     for name in ["/q/00000000000000000004", "/q/00000000000000000005"] {
         assert_eq!(member.call("POST /q").unwrap().node.path, path(name));
     }
+}
+
+#[test]
+fn search_in_steps_has_each_change_once() {
+    let mut member = Member::new();
+    let put = |member: &mut Member| member.call("PUT /a").unwrap().to_json();
+    let mut written: Vec<_> = (0..600).map(|_| put(&mut member)).collect();
+    let Call::Watch(watch) = request("GET /a?wait=true&stream=true&waitIndex=1").call else {
+        panic!("it is a watch");
+    };
+    let mut search = HistorySearch::new(&watch);
+    while member.read(|tree| search.advance(tree)).unwrap() {
+        written.push(put(&mut member));
+    }
+    assert!(written.len() > 601, "there were several steps");
+    let watcher = Tree::read(&member.layout, &member.reader, |tree| {
+        member.hub.add_searched(tree, &mut search)
+    });
+    written.push(put(&mut member));
+    assert_eq!(member.events(watcher.unwrap()).0, written);
+}
+
+#[test]
+fn stream_with_long_past_paths_ends_without_a_gap() {
+    let mut member = Member::new();
+    let put = format!("PUT /{}", "n".repeat(15 * 1024));
+    let written: Vec<_> = (0..30)
+        .map(|_| member.call(&put).unwrap().to_json())
+        .collect();
+    let watcher = member.watch("GET /?wait=true&stream=true&recursive=true&waitIndex=1");
+    let (events, has_ended) = member.events(watcher.unwrap());
+    assert!(has_ended && events == written[..events.len()]);
+    assert!((16..20).contains(&events.len()));
+}
+
+#[test]
+fn compacted_put_of_a_v3_client_clears_the_history() {
+    let mut member = Member::new();
+    member.put_v3("/v2store/002/k//1/a", "1");
+    member.put_v3("/v2store/002/k//1/b", "1");
+    member.compact();
+    for target in [
+        "/a?waitIndex=1",
+        "/b?waitIndex=2",
+        "/?recursive=true&waitIndex=2",
+    ] {
+        let error = member
+            .watch(&format!("GET {target}&wait=true"))
+            .unwrap_err();
+        assert_eq!(error.code(), Some(ErrorCode::EventIndexCleared));
+    }
+    assert!(member.watch("GET /a?wait=true&waitIndex=2").is_ok());
 }

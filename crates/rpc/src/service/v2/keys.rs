@@ -46,7 +46,7 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
             stats.count(Action::Get, reply.is_ok());
             reply
         }
-        Call::Watch(watch) => watch::begin(api, client, watch),
+        Call::Watch(watch) => Box::pin(watch::begin(api, client, watch)).await,
         Call::Write(write) => {
             let event = replicate(api, write).await;
             stats.count(write.operation.action(), event.is_ok());

@@ -6,11 +6,12 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
-use quorate_v2::{Error, Watch, WatchHub, WatchOutput, WatcherId};
+use quorate_v2::{Error, HistorySearch, Watch, WatchHub, WatchOutput, WatcherId};
 
 use super::response::{Reply, key_success};
 use super::{Api, cluster_error};
 use crate::gateway::{BodyError, ClientConnection, HttpBody};
+use crate::send_buffer::BudgetPermit;
 
 /// Maximum number of waiting watches in the process.
 const WATCHERS_MAX: usize = 100_000;
@@ -23,17 +24,24 @@ pub(super) struct Watchers {
 }
 
 /// Adds a watcher, and returns the response whose body has its events.
-pub(super) fn begin(
+pub(super) async fn begin(
     api: &Rc<Api>,
     client: &ClientConnection,
     watch: &Watch,
 ) -> Result<Reply, Error> {
+    let mut search = HistorySearch::new(watch);
+    while api.read(|tree| search.advance(tree))? {
+        tokio::task::yield_now().await;
+    }
     if api.shared.stats.watchers() >= WATCHERS_MAX {
         return Err(cluster_error(quorate_core::Error::TooManyRequests.into()));
     }
     let (id, index) = api.read(|tree| {
         Ok((
-            api.watchers.borrow_mut().hub.add(tree, watch)?,
+            api.watchers
+                .borrow_mut()
+                .hub
+                .add_searched(tree, &mut search)?,
             tree.index(),
         ))
     })?;
@@ -46,6 +54,7 @@ pub(super) fn begin(
         api: api.clone(),
         client: client.clone(),
         id,
+        unsent: None,
     };
     Ok(key_success(
         &api.context.handles.view,
@@ -90,6 +99,8 @@ struct WatchBody {
     api: Rc<Api>,
     client: ClientConnection,
     id: WatcherId,
+    /// Counts the last event as an unread response, until the connection asks for more.
+    unsent: Option<BudgetPermit>,
 }
 
 impl Body for WatchBody {
@@ -100,7 +111,9 @@ impl Body for WatchBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let api = &self.api;
+        let this = self.get_mut();
+        this.unsent = None;
+        let api = &this.api;
         if !api.context.is_serving() || api.check_v3_permission().is_err() {
             return Poll::Ready(None);
         }
@@ -109,13 +122,16 @@ impl Body for WatchBody {
             api.now_ns(),
             &api.shared.layout,
             &api.context.reader(),
-            self.id,
+            this.id,
         ) {
-            WatchOutput::Event(line) => Poll::Ready(Some(Ok(Frame::data(line)))),
+            WatchOutput::Event(line) => {
+                this.unsent = Some(this.client.unsent().hold(line.len()));
+                Poll::Ready(Some(Ok(Frame::data(line))))
+            }
             WatchOutput::End => Poll::Ready(None),
             WatchOutput::Pending => {
-                watchers.wakers.insert(self.id, cx.waker().clone());
-                self.client.poll_end(cx).map(|()| None)
+                watchers.wakers.insert(this.id, cx.waker().clone());
+                this.client.poll_end(cx).map(|()| None)
             }
         }
     }

@@ -41,6 +41,9 @@ const NAMES: &[(&str, u16)] = &[
     ("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305", 0xcca9),
 ];
 
+/// Numbers of the suites with AES-128 in GCM.
+const AES_128_GCM: [u16; 3] = [0x1301, 0xc02b, 0xc02f];
+
 /// Checks the names of cipher suites (`cipher-suites`), and warns about those that are left out because they are not secure.
 ///
 /// # Errors
@@ -63,6 +66,8 @@ pub fn check_cipher_suites(names: &[String]) -> Result<(), Error> {
 /// TLS 1.3 are always there.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>, Error> {
     let mut provider = default_provider();
+    // As in Go, AES-128 comes first. Its handshakes use SHA-256, for which processors have instructions.
+    (provider.cipher_suites).sort_by_key(|suite| !AES_128_GCM.contains(&number_of(suite)));
     if !names.is_empty() {
         let numbers = numbers(names)?;
         if !numbers.iter().any(|number| has_suite(*number)) {
@@ -127,6 +132,6 @@ mod tests {
     fn only_named_suites_of_tls_1_2_are_offered() {
         let provider = provider(&["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".to_owned()]).unwrap();
         let numbers: Vec<u16> = provider.cipher_suites.iter().map(number_of).collect();
-        assert_eq!(numbers, [0x1302, 0x1301, 0x1303, 0xc02f]);
+        assert_eq!(numbers, [0x1301, 0xc02f, 0x1302, 0x1303]);
     }
 }

@@ -190,6 +190,7 @@ fn build_config(
     config.alpn_protocols.clone_from(&cache.alpn);
     config.ticketer = Arc::new(ExpiringTickets::new()?);
     config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.ignore_client_order = true;
     config.send_tls13_tickets = 1;
     Ok(config)
 }

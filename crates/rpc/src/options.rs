@@ -61,7 +61,7 @@ impl Default for Options {
             keepalive_timeout_ms: 20_000,
             max_connections: 100_000,
             drain_ms: 5_000,
-            connection_unsent_max_bytes: 32 * 1024 * 1024,
+            connection_unsent_max_bytes: 64 * 1024 * 1024,
             thread_unsent_max_bytes: 256 * 1024 * 1024,
             thread_streams_max: 1_000_000,
             stall_ms: 30_000,

@@ -3,12 +3,13 @@ use std::hash::BuildHasher as _;
 use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
+use crate::chunks::Chunks;
 use crate::slab::{NIL, Slab};
 
 /// Keys attached to leases. A key is attached to at most one lease.
 ///
 /// **Shape**: the keys of a lease form a doubly linked list through the items. So an attached key costs its bytes and about 45
-/// more, a lease without keys costs eight, and attaching and detaching take constant time. The key is copied when it is attached,
+/// more, a lease without keys costs at most eight, and attaching and detaching take constant time. The key is copied when it is attached,
 /// since its request may be large and must not be kept in memory for it.
 #[derive(Debug)]
 pub(crate) struct Attachments {
@@ -17,7 +18,7 @@ pub(crate) struct Attachments {
     by_key: HashTable<u32>,
     hasher: DefaultHashBuilder,
     /// List of keys of each lease, indexed by the lease's slot.
-    lists: Vec<List>,
+    lists: Chunks<List>,
 }
 
 #[derive(Debug)]
@@ -34,7 +35,11 @@ struct List {
     len: u32,
 }
 
-const EMPTY: List = List { head: NIL, len: 0 };
+impl Default for List {
+    fn default() -> Self {
+        Self { head: NIL, len: 0 }
+    }
+}
 
 impl Attachments {
     pub(crate) fn new() -> Self {
@@ -42,7 +47,7 @@ impl Attachments {
             items: Slab::new(),
             by_key: HashTable::new(),
             hasher: DefaultHashBuilder::default(),
-            lists: Vec::new(),
+            lists: Chunks::new(),
         }
     }
 
@@ -137,20 +142,15 @@ impl Attachments {
                 .remove();
             next = item.next;
         }
-        if let Some(list) = self.lists.get_mut(lease as usize) {
-            *list = EMPTY;
-        }
+        self.lists.reset(lease);
     }
 
     fn list(&self, lease: u32) -> List {
-        self.lists.get(lease as usize).copied().unwrap_or(EMPTY)
+        self.lists.value(lease)
     }
 
     fn link(&mut self, item: u32, lease: u32) {
-        if self.lists.len() <= lease as usize {
-            self.lists.resize(lease as usize + 1, EMPTY);
-        }
-        let list = &mut self.lists[lease as usize];
+        let list = self.lists.get_mut(lease);
         let head = std::mem::replace(&mut list.head, item);
         list.len += 1;
         if head != NIL {
@@ -165,7 +165,7 @@ impl Attachments {
             let node = self.items.get(item);
             (node.lease, node.prev, node.next)
         };
-        let list = &mut self.lists[lease as usize];
+        let list = self.lists.get_mut(lease);
         list.len -= 1;
         if prev == NIL {
             list.head = next;

@@ -1,12 +1,12 @@
+use std::num::NonZeroU32;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use quorate_backend::{ApplyTxn, Backend, Table};
 use quorate_proto::LeaseId;
 
 use crate::attachments::Attachments;
-use crate::slab::Slab;
+use crate::table::{Lease, LeaseTable};
 use crate::wheel::Wheel;
 use crate::{Error, expiry_rate, record};
 
@@ -27,15 +27,13 @@ use crate::{Error, expiry_rate, record};
 #[derive(Debug)]
 pub struct Lessor {
     options: Options,
-    leases: Slab<Lease>,
-    /// Slots by id; never iterated.
-    by_id: HashMap<LeaseId, u32>,
+    leases: LeaseTable,
     attachments: Attachments,
     primary: bool,
     /// Latest time that a caller has passed.
     clock_ms: u64,
     /// Number of the last change to the end of a lease.
-    expiry_sequence: u64,
+    expiry_sequence: NonZeroU32,
     /// Timers of all leases while primary. A timer fires at or before the end of its lease, and again for the next attempt after
     /// the lease was returned as expired.
     expiry_timers: Wheel,
@@ -107,29 +105,6 @@ pub struct TimeToLive {
     pub remaining_s: i64,
 }
 
-#[derive(Debug)]
-struct Lease {
-    id: LeaseId,
-    ttl_s: i64,
-    /// Checkpointed remaining seconds; 0 without a checkpoint.
-    remaining_s: i64,
-    /// Time at which the lease ends; valid only while primary.
-    end_ms: u64,
-    /// Number of the last change to the end. It orders leases that end in the same millisecond.
-    expiry_sequence: u64,
-}
-
-impl Lease {
-    /// Returns the time in milliseconds that the lease lives under a new leader if nobody renews it.
-    fn remaining_ttl_ms(&self) -> u64 {
-        seconds_to_ms(if self.remaining_s > 0 {
-            self.remaining_s
-        } else {
-            self.ttl_s
-        })
-    }
-}
-
 impl Lessor {
     /// Restores the leases from the backend. They have no end until the lessor is promoted.
     ///
@@ -147,12 +122,11 @@ impl Lessor {
         );
         let mut lessor = Lessor {
             options,
-            leases: Slab::new(),
-            by_id: HashMap::new(),
+            leases: LeaseTable::new(),
             attachments: Attachments::new(),
             primary: false,
             clock_ms: 0,
-            expiry_sequence: 0,
+            expiry_sequence: NonZeroU32::MIN,
             expiry_timers: Wheel::new(),
             checkpoint_timers: Wheel::new(),
         };
@@ -168,11 +142,11 @@ impl Lessor {
                 let lease = Lease {
                     id: LeaseId(row.id),
                     ttl_s: row.ttl.max(options.min_ttl_s),
-                    remaining_s: row.remaining_ttl,
                     end_ms: 0,
-                    expiry_sequence: 0,
+                    expiry_sequence: NonZeroU32::MIN,
                 };
-                lessor.insert(lease);
+                let slot = lessor.leases.insert(lease);
+                lessor.leases.set_remaining_s(slot, row.remaining_ttl);
             }
         }
         Ok(lessor)
@@ -212,10 +186,9 @@ impl Lessor {
         let ttl_s = ttl_s.max(self.options.min_ttl_s);
         txn.put(Table::Lease, &record::key(id), record::encode(id, ttl_s, 0));
         let sequence = self.next_expiry_sequence();
-        let slot = self.insert(Lease {
+        let slot = self.leases.insert(Lease {
             id,
             ttl_s,
-            remaining_s: 0,
             end_ms: now_ms.saturating_add(seconds_to_ms(ttl_s)),
             expiry_sequence: sequence,
         });
@@ -232,7 +205,7 @@ impl Lessor {
     /// # Errors
     /// [`Error::NotFound`]. Nothing has changed then.
     pub fn revoke(&mut self, txn: &mut ApplyTxn, id: LeaseId) -> Result<(), Error> {
-        let slot = self.by_id.remove(&id).ok_or(Error::NotFound)?;
+        let slot = self.slot(id).ok_or(Error::NotFound)?;
         txn.delete(Table::Lease, &record::key(id));
         self.expiry_timers.cancel(slot);
         self.checkpoint_timers.cancel(slot);
@@ -254,7 +227,7 @@ impl Lessor {
 
     /// Returns true if the lease exists.
     pub fn exists(&self, id: LeaseId) -> bool {
-        self.by_id.contains_key(&id)
+        self.slot(id).is_some()
     }
 
     /// Returns the number of leases.
@@ -303,11 +276,10 @@ impl Lessor {
         let sequence = self.next_expiry_sequence();
         let slots: Vec<u32> = self.leases.iter().map(|(slot, _)| slot).collect();
         for &slot in &slots {
+            let left_ms = self.remaining_ttl_ms(slot).saturating_add(extend_ms);
             let lease = self.leases.get_mut(slot);
             lease.expiry_sequence = sequence;
-            lease.end_ms = now_ms
-                .saturating_add(extend_ms)
-                .saturating_add(lease.remaining_ttl_ms());
+            lease.end_ms = now_ms.saturating_add(left_ms);
         }
         if self.leases.len() as u64 >= self.options.revokes_per_second {
             self.rate_limit_expiries(now_ms, slots.clone());
@@ -345,12 +317,13 @@ impl Lessor {
             return Err(Error::NotPrimary);
         }
         let slot = self.slot(id).ok_or(Error::NotFound)?;
+        let remaining_s = self.leases.remaining_s(slot);
         let sequence = self.next_expiry_sequence();
         let lease = self.leases.get_mut(slot);
         if lease.end_ms <= now_ms {
             return Err(Error::Expired);
         }
-        if lease.remaining_s > 0 {
+        if remaining_s > 0 {
             return Err(Error::CheckpointStored);
         }
         lease.expiry_sequence = sequence;
@@ -396,6 +369,12 @@ impl Lessor {
         expired
     }
 
+    /// Returns the time in milliseconds before which [`expired`](Self::expired) has returned all leases that ended. It is earlier
+    /// than the time of the last call if that call stopped at a limit.
+    pub fn expired_until_ms(&self) -> u64 {
+        self.expiry_timers.elapsed_ms()
+    }
+
     /// Returns up to `limit` leases whose remaining TTL must be replicated now, with that TTL in seconds, rounded up.
     ///
     /// Differs from etcd: a lease that was renewed just before its checkpoint was due is checked again after another interval. In
@@ -434,8 +413,8 @@ impl Lessor {
     /// value is also written to the backend, so that it survives a restart.
     pub fn checkpoint(&mut self, txn: &mut ApplyTxn, id: LeaseId, remaining_s: i64, persist: bool) {
         let Some(slot) = self.slot(id) else { return };
-        let lease = self.leases.get_mut(slot);
-        lease.remaining_s = remaining_s;
+        self.leases.set_remaining_s(slot, remaining_s);
+        let lease = self.leases.get(slot);
         if persist {
             txn.put(
                 Table::Lease,
@@ -471,14 +450,14 @@ impl Lessor {
             if self.primary {
                 (lease.end_ms, lease.expiry_sequence)
             } else {
-                (0, 0)
+                (0, NonZeroU32::MIN)
             }
         };
         let all = self
             .leases
             .iter()
             .map(|(_, l)| (rank(l), record::key(l.id)));
-        let mut all: Vec<((u64, u64), [u8; 8])> = all.collect();
+        let mut all: Vec<_> = all.collect();
         all.sort_unstable();
         all.into_iter()
             .map(|(_, key)| LeaseId(i64::from_be_bytes(key)))
@@ -486,24 +465,25 @@ impl Lessor {
     }
 
     fn slot(&self, id: LeaseId) -> Option<u32> {
-        self.by_id.get(&id).copied()
+        self.leases.slot(id)
     }
 
     fn advance_clock(&mut self, now_ms: u64) {
         self.clock_ms = self.clock_ms.max(now_ms);
     }
 
-    fn next_expiry_sequence(&mut self) -> u64 {
-        self.expiry_sequence += 1;
+    fn next_expiry_sequence(&mut self) -> NonZeroU32 {
+        let next = self.expiry_sequence.checked_add(1);
+        self.expiry_sequence = next.unwrap_or(NonZeroU32::MIN);
         self.expiry_sequence
     }
 
-    fn insert(&mut self, lease: Lease) -> u32 {
-        let id = lease.id;
-        let slot = self.leases.insert(lease);
-        let replaced = self.by_id.insert(id, slot);
-        assert!(replaced.is_none(), "lease {id} is there twice");
-        slot
+    /// Returns the time in milliseconds that a lease lives under a new leader if nobody renews it.
+    fn remaining_ttl_ms(&self, slot: u32) -> u64 {
+        seconds_to_ms(match self.leases.remaining_s(slot) {
+            remaining_s if remaining_s > 0 => remaining_s,
+            _ => self.leases.get(slot).ttl_s,
+        })
     }
 
     /// Sets the time of the next checkpoint of a lease. Short leases have none.
@@ -511,7 +491,7 @@ impl Lessor {
         let Some(interval_ms) = self.options.checkpoint_interval_ms else {
             return;
         };
-        if self.leases.get(slot).remaining_ttl_ms() > interval_ms {
+        if self.remaining_ttl_ms(slot) > interval_ms {
             self.checkpoint_timers
                 .set(slot, now_ms.saturating_add(interval_ms.max(1)));
         }

@@ -39,12 +39,14 @@
 //! ```
 
 mod attachments;
+mod chunks;
 mod error;
 mod expiry_rate;
 mod lessor;
 mod record;
 mod renamed;
 mod slab;
+mod table;
 mod wheel;
 
 // Signatures contain types of these crates.

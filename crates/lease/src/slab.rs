@@ -1,9 +1,13 @@
+use crate::chunks::Chunks;
+
 /// Storage of values under small, stable slot numbers. Slots are reused after removal.
 ///
 /// There is a value for each key with a lease, so numbers have 32 bits, and the free slots need no list of their own.
 #[derive(Debug)]
 pub(crate) struct Slab<T> {
-    slots: Vec<Slot<T>>,
+    slots: Chunks<Slot<T>>,
+    /// Number of slots that were ever used.
+    end: u32,
     /// Next free slot; [`NIL`] if there is none.
     free: u32,
     len: usize,
@@ -13,16 +17,23 @@ pub(crate) struct Slab<T> {
 pub(crate) const NIL: u32 = u32::MAX;
 
 #[derive(Debug)]
-enum Slot<T> {
+pub(crate) enum Slot<T> {
     /// A free slot, with the number of the next free one.
     Free(u32),
     Used(T),
 }
 
+impl<T> Default for Slot<T> {
+    fn default() -> Self {
+        Self::Free(NIL)
+    }
+}
+
 impl<T> Slab<T> {
     pub(crate) fn new() -> Self {
         Self {
-            slots: Vec::new(),
+            slots: Chunks::new(),
+            end: 0,
             free: NIL,
             len: 0,
         }
@@ -39,13 +50,12 @@ impl<T> Slab<T> {
     pub(crate) fn insert(&mut self, value: T) -> u32 {
         self.len += 1;
         if self.free == NIL {
-            let slot = u32::try_from(self.slots.len()).unwrap_or(NIL);
-            assert!(slot != NIL, "slab is full");
-            self.slots.push(Slot::Used(value));
-            return slot;
+            assert!(self.end != NIL, "slab is full");
+            self.free = self.end;
+            self.end += 1;
         }
         let slot = self.free;
-        match std::mem::replace(&mut self.slots[slot as usize], Slot::Used(value)) {
+        match std::mem::replace(self.slots.get_mut(slot), Slot::Used(value)) {
             Slot::Free(next) => self.free = next,
             Slot::Used(_) => panic!("slot {slot} of the free list is in use"),
         }
@@ -57,7 +67,7 @@ impl<T> Slab<T> {
     /// # Panics
     /// The slot is free.
     pub(crate) fn remove(&mut self, slot: u32) -> T {
-        match std::mem::replace(&mut self.slots[slot as usize], Slot::Free(self.free)) {
+        match std::mem::replace(self.slots.get_mut(slot), Slot::Free(self.free)) {
             Slot::Used(value) => {
                 self.free = slot;
                 self.len -= 1;
@@ -72,9 +82,9 @@ impl<T> Slab<T> {
     /// # Panics
     /// The slot is free.
     pub(crate) fn get(&self, slot: u32) -> &T {
-        match &self.slots[slot as usize] {
-            Slot::Used(value) => value,
-            Slot::Free(_) => panic!("slot {slot} is not in use"),
+        match self.slots.get(slot) {
+            Some(Slot::Used(value)) => value,
+            _ => panic!("slot {slot} is not in use"),
         }
     }
 
@@ -83,7 +93,7 @@ impl<T> Slab<T> {
     /// # Panics
     /// The slot is free.
     pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
-        match &mut self.slots[slot as usize] {
+        match self.slots.get_mut(slot) {
             Slot::Used(value) => value,
             Slot::Free(_) => panic!("slot {slot} is not in use"),
         }
@@ -91,12 +101,10 @@ impl<T> Slab<T> {
 
     /// Iterates over the slots in use, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        (0u32..)
-            .zip(&self.slots)
-            .filter_map(|(n, slot)| match slot {
-                Slot::Used(value) => Some((n, value)),
-                Slot::Free(_) => None,
-            })
+        (0..self.end).filter_map(|n| match self.slots.get(n)? {
+            Slot::Used(value) => Some((n, value)),
+            Slot::Free(_) => None,
+        })
     }
 }
 

@@ -1,10 +1,11 @@
+use crate::chunks::Chunks;
 use crate::slab::NIL;
 
 /// A hierarchical timer wheel. Each timer has a small number; setting, moving and cancelling it take constant time.
 ///
 /// **Shape**: level `l` has 64 slots of `64^l` milliseconds. The level of a timer is that of the highest bit in which its time
 /// differs from `elapsed_ms`. So all levels together cover all of `u64`, and a timer moves down at most ten times before it is
-/// due. Slots are doubly linked lists through `nodes`. Memory is 24 bytes per timer number.
+/// due. Slots are doubly linked lists through `nodes`. Memory is 18 bytes per timer number.
 ///
 /// **Invariant:** at each level, all slots before that of `elapsed_ms` are empty.
 ///
@@ -16,7 +17,7 @@ pub(crate) struct Wheel {
     occupied: [u64; LEVELS],
     /// First timer of each slot, by level, then slot.
     heads: Vec<u32>,
-    nodes: Vec<Node>,
+    nodes: Chunks<Node>,
 }
 
 const SLOT_BITS: u32 = 6;
@@ -26,6 +27,7 @@ const LEVELS: usize = 11;
 const UNLINKED: u16 = u16::MAX;
 
 #[derive(Clone, Copy, Debug)]
+#[repr(Rust, packed(2))]
 struct Node {
     when_ms: u64,
     prev: u32,
@@ -34,12 +36,16 @@ struct Node {
     list: u16,
 }
 
-const IDLE: Node = Node {
-    when_ms: 0,
-    prev: NIL,
-    next: NIL,
-    list: UNLINKED,
-};
+impl Default for Node {
+    fn default() -> Self {
+        Self {
+            when_ms: 0,
+            prev: NIL,
+            next: NIL,
+            list: UNLINKED,
+        }
+    }
+}
 
 impl Wheel {
     pub(crate) fn new() -> Self {
@@ -47,7 +53,7 @@ impl Wheel {
             elapsed_ms: 0,
             occupied: [0; LEVELS],
             heads: vec![NIL; LEVELS * SLOTS],
-            nodes: Vec::new(),
+            nodes: Chunks::new(),
         }
     }
 
@@ -55,15 +61,12 @@ impl Wheel {
     pub(crate) fn clear(&mut self) {
         self.occupied = [0; LEVELS];
         self.heads.fill(NIL);
-        self.nodes.clear();
+        self.nodes = Chunks::new();
     }
 
     /// Sets the timer, or moves it if it is set. A timer with a time in the past is due at once.
     pub(crate) fn set(&mut self, timer: u32, when_ms: u64) {
         self.cancel(timer);
-        if self.nodes.len() <= timer as usize {
-            self.nodes.resize(timer as usize + 1, IDLE);
-        }
         self.link(timer, when_ms.max(self.elapsed_ms));
     }
 
@@ -76,8 +79,13 @@ impl Wheel {
 
     /// Returns the time of the timer if it is set.
     pub(crate) fn time_of(&self, timer: u32) -> Option<u64> {
-        let node = self.nodes.get(timer as usize)?;
+        let node = self.nodes.get(timer)?;
         (node.list != UNLINKED).then_some(node.when_ms)
+    }
+
+    /// Returns the time before which [`Self::pop_due`] has returned all timers.
+    pub(crate) fn elapsed_ms(&self) -> u64 {
+        self.elapsed_ms
     }
 
     /// Removes and returns a due timer, the earliest first.
@@ -102,7 +110,7 @@ impl Wheel {
             if level == 0 {
                 return Some(timer);
             }
-            self.link(timer, self.nodes[timer as usize].when_ms);
+            self.link(timer, self.nodes.value(timer).when_ms);
         }
     }
 
@@ -133,9 +141,9 @@ impl Wheel {
         let list = (((level & 0xf) as u16) << SLOT_BITS) | slot;
         let head = std::mem::replace(&mut self.heads[usize::from(list)], timer);
         if head != NIL {
-            self.nodes[head as usize].prev = timer;
+            self.nodes.get_mut(head).prev = timer;
         }
-        self.nodes[timer as usize] = Node {
+        *self.nodes.get_mut(timer) = Node {
             when_ms,
             prev: NIL,
             next: head,
@@ -145,14 +153,14 @@ impl Wheel {
     }
 
     fn unlink(&mut self, timer: u32) {
-        let node = self.nodes[timer as usize];
+        let node = self.nodes.value(timer);
         assert!(node.list != UNLINKED, "timer {timer} is not set");
-        self.nodes[timer as usize].list = UNLINKED;
+        self.nodes.get_mut(timer).list = UNLINKED;
         if node.next != NIL {
-            self.nodes[node.next as usize].prev = node.prev;
+            self.nodes.get_mut(node.next).prev = node.prev;
         }
         if node.prev != NIL {
-            self.nodes[node.prev as usize].next = node.next;
+            self.nodes.get_mut(node.prev).next = node.next;
             return;
         }
         let list = usize::from(node.list);

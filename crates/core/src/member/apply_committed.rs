@@ -80,6 +80,7 @@ impl Member {
         }
         self.actions.replies.extend(changes);
         self.finish_replies(replies, out_of_space);
+        self.continue_revoking();
         self.compact_log();
         if self.stores.backend.pending_bytes() >= self.config.flush_bytes {
             self.start_flush();

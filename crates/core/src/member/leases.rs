@@ -11,13 +11,28 @@ use crate::read_index::AfterRead;
 use crate::waiters::{Caller, Waiter};
 use crate::{Error, Request, SubmitResult, Token};
 
-/// Renewals that wait for a revocation, and the checkpoints that renewals must not cross.
+/// Number of expired leases in a batch of revocations while the leader keeps up. A write waits for about one batch.
+const REVOKES_MIN: usize = 64;
+/// Delay of the revocations in milliseconds after which a batch is twice as large, as a slow log needs it.
+const REVOKES_DOUBLE_MS: u64 = 150;
+
+/// Renewals that wait for a revocation, the checkpoints that renewals must not cross, and the progress of revocations.
 #[derive(Debug, Default)]
 pub(super) struct LeaseRenewals {
     /// Renewals of leases that have expired but are not revoked yet.
     of_expired: Vec<(LeaseId, Caller)>,
     /// Index of the last checkpoint that this leader wrote to the log, by lease. Applied ones may remain.
     checkpoints: BTreeMap<LeaseId, u64>,
+    /// Last batch of revocations, if more leases may have expired than it had.
+    revoke_backlog: Option<RevokeBacklog>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct RevokeBacklog {
+    /// Index of the last entry of the batch.
+    index: u64,
+    /// Milliseconds since the end of the oldest lease that was left, at most.
+    delay_ms: u64,
 }
 
 impl LeaseRenewals {
@@ -44,6 +59,7 @@ impl LeaseRenewals {
     /// Forgets all checkpoints, because this member does not lead, or stops. Removes and returns all callers.
     pub(super) fn step_down(&mut self) -> Vec<Token> {
         self.checkpoints.clear();
+        self.revoke_backlog = None;
         self.take(|_, _| true)
     }
 
@@ -191,13 +207,36 @@ impl Member {
         self.reply(token, SubmitResult::LeaseKeys(keys));
     }
 
-    /// Proposes the revocation of expired leases.
+    /// Proposes the next batch of revocations if the last one is applied and has left some. So writes take turns with small
+    /// batches, and no batch waits for a tick.
+    ///
+    /// Differs from etcd, which revokes at most 1,000 leases per second.
+    pub(super) fn continue_revoking(&mut self) {
+        let backlog = self.lease_renewals.revoke_backlog;
+        if backlog.is_some_and(|backlog| backlog.index <= self.applied.index)
+            && self.is_caught_up_leader()
+            && !self.is_leadership_moving()
+        {
+            let mut entries = Vec::new();
+            self.revoke_expired_leases(&mut entries);
+            self.propose(entries);
+        }
+    }
+
+    /// Proposes the revocation of a batch of expired leases.
     pub(super) fn revoke_expired_leases(&mut self, entries: &mut Vec<Entry>) {
         if !self.has_recent_quorum() {
             return;
         }
-        let max = self.config.bounds.revokes;
-        let expired = self.stores.lessor.expired(self.now_ms, max);
+        let backlog = &mut self.lease_renewals.revoke_backlog;
+        let delay_ms = backlog.map_or(0, |backlog| backlog.delay_ms);
+        let max = revoke_batch_len(delay_ms).min(self.config.bounds.revokes);
+        let lessor = &mut self.stores.lessor;
+        let expired = lessor.expired(self.now_ms, max);
+        let delay_ms = self.now_ms.saturating_sub(lessor.expired_until_ms());
+        let index = self.node.raft.raft_log.last_index() + (entries.len() + expired.len()) as u64;
+        *backlog =
+            (expired.len() == max || delay_ms > 0).then_some(RevokeBacklog { index, delay_ms });
         if expired.is_empty() {
             return;
         }
@@ -244,6 +283,12 @@ impl Member {
         let applied = self.applied.index;
         self.lease_renewals.add_checkpoints(ids, last, applied);
     }
+}
+
+/// Returns the number of leases to revoke at once when the revocations are this late.
+fn revoke_batch_len(delay_ms: u64) -> usize {
+    const DOUBLINGS_MAX: u64 = 16;
+    REVOKES_MIN << (delay_ms / REVOKES_DOUBLE_MS).min(DOUBLINGS_MAX)
 }
 
 #[cfg(test)]

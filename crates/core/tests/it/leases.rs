@@ -114,3 +114,49 @@ fn conf_change_dropped_by_raft_is_retried_without_extending_leases() {
     harness.run_ms(1_500);
     assert!(harness.value("leased").is_none(), "its time is over");
 }
+
+/// Creates a leader whose leases have all just expired, and whose first revocations are not in the log yet.
+fn leader_with_expired_leases(count: i64) -> Harness {
+    let mut harness = Harness::new();
+    harness.run_ms(1_000);
+    for id in 1..=count {
+        harness.submit(Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 1 }));
+    }
+    harness.sync();
+    harness.run_ms(900);
+    harness.tick();
+    harness
+}
+
+/// Syncs the log once, and returns the number of entries that this wrote.
+fn sync_once(harness: &mut Harness) -> usize {
+    let batches = std::mem::take(&mut harness.unsynced);
+    let synced = harness.append(&batches);
+    harness.member.handle_synced(&synced);
+    harness.run_actions();
+    batches.iter().map(|batch| batch.entries.len()).sum()
+}
+
+#[test]
+fn expired_leases_are_revoked_in_small_batches_without_further_ticks() {
+    let mut harness = leader_with_expired_leases(2_500);
+    let write = harness.submit(put("k", "1", 0));
+    assert_eq!(sync_once(&mut harness), 64 + 1);
+    assert!(harness.reply(write).is_some());
+    while !harness.unsynced.is_empty() {
+        assert!(sync_once(&mut harness) <= 64);
+    }
+    assert_eq!(harness.member.stores().lessor.lease_count(), 0);
+}
+
+#[test]
+fn batches_of_revocations_grow_while_the_log_is_slow() {
+    let mut harness = leader_with_expired_leases(1_000);
+    let mut sizes = Vec::new();
+    while !harness.unsynced.is_empty() {
+        harness.now_ms += 150;
+        harness.member.handle_time(harness.now_ms);
+        sizes.push(sync_once(&mut harness));
+    }
+    assert_eq!(sizes, [64, 64, 128, 256, 488]);
+}

@@ -1,0 +1,480 @@
+//! Admission of writes: which call goes to the raft loop next, and which is refused.
+use std::collections::VecDeque;
+
+use self::window::Window;
+use crate::{Error, SubmitResult};
+
+mod fair_queue;
+mod window;
+
+pub use fair_queue::FairQueue;
+
+/// Cost of an operation without its bytes. Costs are in bytes: an operation is about as much work as this many of them.
+pub const OPERATION_COST: u64 = 4 << 10;
+
+/// Cost that a connection gets in a row. Its responses then share one write to the socket.
+const TURN_COST: u64 = 16 * OPERATION_COST;
+
+/// Time after the last sign of high load for which [`AdmissionLimits::burst`] does not apply, in microseconds.
+const CONTENTION_US: u64 = 1_000_000;
+
+/// Time after which an overload ends in any case, in microseconds. Clients that repeat each refused call at once would
+/// otherwise keep it up forever.
+const OVERLOAD_MAX_US: u64 = 30_000_000;
+
+/// Limits of an [`Admission`]. Sizes are costs: see [`OPERATION_COST`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AdmissionLimits {
+    /// Cost in progress up to which calls do not wait, unless there has been more within the last second.
+    pub burst: u64,
+    /// Smallest limit of the cost in progress.
+    pub window_min: u64,
+    /// Largest limit of the cost in progress.
+    pub window_max: u64,
+    /// Time that admitted calls should take, in microseconds.
+    pub latency_us: u64,
+    /// Longest wait during an overload, in microseconds.
+    pub wait_us: u64,
+    /// Number of waiting calls up to which a long wait is no overload. So many clients may each wait for their response.
+    pub backlog_calls: usize,
+    /// Cost of the waiting calls above which flows that already wait can add no more. At twice as much, no flow can.
+    pub backlog_max: u64,
+    /// Time after which a waiting call fails in any case, in microseconds.
+    pub timeout_us: u64,
+}
+
+impl AdmissionLimits {
+    /// Returns the limits for one of `queues` queues in front of the same raft loop.
+    pub fn new(queues: usize, request_timeout_ms: u64) -> Self {
+        let share = |all: u64, least: u64| (all / queues.max(1) as u64).max(least);
+        Self {
+            burst: 5 << 20,
+            window_min: share(2 << 20, 256 << 10),
+            window_max: 64 << 20,
+            latency_us: 5_000,
+            wait_us: 100_000,
+            backlog_calls: 20_000,
+            backlog_max: share(2 << 30, 256 << 20),
+            timeout_us: request_timeout_ms.saturating_mul(1_000),
+        }
+    }
+}
+
+/// Calls that are served in order and share one part of the capacity.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flow {
+    /// Connection of the calls. Connections get equal parts.
+    pub connection: u64,
+    /// User or key prefix of the calls. The groups of a connection get equal shares of its part.
+    pub group: u64,
+}
+
+/// Reason why a call is not admitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum AdmissionError {
+    /// It has waited too long.
+    Late,
+    /// Its flow has more waiting calls than it can get served in time.
+    OverShare,
+    /// The waiting calls take too much memory.
+    Full,
+    /// Its deadline has passed.
+    Expired,
+}
+
+impl AdmissionError {
+    /// Returns the name in metrics and in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Late => "waited-too-long",
+            Self::OverShare => "over-share",
+            Self::Full => "queue-full",
+            Self::Expired => "deadline-exceeded",
+        }
+    }
+}
+
+impl From<AdmissionError> for Error {
+    fn from(refusal: AdmissionError) -> Self {
+        match refusal {
+            AdmissionError::Expired => Self::DeadlineExceeded,
+            AdmissionError::Late | AdmissionError::OverShare | AdmissionError::Full => {
+                Self::TooManyRequests
+            }
+        }
+    }
+}
+
+/// Place of a waiting call, with which it can be cancelled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    flow: Flow,
+    sequence: u64,
+}
+
+/// Admitted call. It must be passed to [`Admission::handle_result`] or [`Admission::abandon`].
+#[derive(Debug, PartialEq, Eq)]
+#[must_use]
+pub struct Admitted {
+    cost: u64,
+    /// Cost of all calls up to and including this one.
+    end: u64,
+    at_us: u64,
+}
+
+/// Queue in front of the raft loop. It keeps the work in progress small, because all clients wait for that work, and
+/// lets the other calls wait by [`Flow`].
+///
+/// | state | calls |
+/// |---|---|
+/// | little work in progress | pass at once: [`Admission::try_admit`] |
+/// | window is full | wait, and flows take turns; refused after half of their timeout |
+/// | overload: more than [`AdmissionLimits::backlog_calls`] wait, or calls have waited for half of their timeout | refused after [`AdmissionLimits::wait_us`]; further calls of such a flow are refused when they arrive |
+///
+/// A long wait alone is no overload: clients that each wait for their response cause one too, and refusing them would
+/// gain nothing. For the same reason a stall, such as an election, a slow sync or a pause, does not count as waiting.
+///
+/// Times are microseconds of a clock that [`Admission::handle_time`] sets.
+#[derive(Debug)]
+pub struct Admission<T> {
+    limits: AdmissionLimits,
+    window: Window,
+    connections: FairQueue<FairQueue<Backlog<T>>>,
+    /// Cost of all admitted calls.
+    admitted: u64,
+    /// Cost of all calls up to the newest one with a result. The log keeps their order, so the earlier ones are done or
+    /// lost. **Invariant:** `finished <= admitted`.
+    finished: u64,
+    /// Number of admitted calls whose result is expected.
+    expected: usize,
+    /// True if one call may exceed the window, because the calls in it may have been lost with a leader.
+    may_probe: bool,
+    waiting_cost: u64,
+    waiting_calls: usize,
+    sequence: u64,
+    now_us: u64,
+    /// Clock for waits. It advances with results, and leaves out stalls.
+    service_us: u64,
+    last_result_us: u64,
+    /// Last time at which a call waited.
+    last_waiting_us: u64,
+    swept_us: u64,
+    contended_until_us: u64,
+    overloaded_until_us: u64,
+}
+
+/// Waiting calls of one flow.
+#[derive(Debug)]
+struct Backlog<T> {
+    /// **Invariant:** ordered by `sequence`.
+    calls: VecDeque<Waiting<T>>,
+    cost: u64,
+    /// Cost that was admitted between the last two sweeps, and since the last one.
+    served: [u64; 2],
+    /// Whether a call was refused in the same two periods.
+    was_refused: [bool; 2],
+}
+
+#[derive(Debug)]
+struct Waiting<T> {
+    item: T,
+    sequence: u64,
+    cost: u64,
+    /// Value of the clock for waits when the call arrived.
+    since_us: u64,
+    wait_max_us: u64,
+    expires_us: u64,
+}
+
+impl<T> Admission<T> {
+    /// Creates an empty queue.
+    pub fn new(limits: AdmissionLimits) -> Self {
+        Self {
+            window: Window::new(&limits),
+            limits,
+            connections: FairQueue::new(TURN_COST),
+            admitted: 0,
+            finished: 0,
+            expected: 0,
+            may_probe: false,
+            waiting_cost: 0,
+            waiting_calls: 0,
+            sequence: 0,
+            now_us: 0,
+            service_us: 0,
+            last_result_us: 0,
+            last_waiting_us: 0,
+            swept_us: 0,
+            contended_until_us: 0,
+            overloaded_until_us: 0,
+        }
+    }
+
+    /// Returns the number of waiting calls.
+    pub fn waiting_calls(&self) -> usize {
+        self.waiting_calls
+    }
+
+    /// Sets the clock, which never goes back.
+    pub fn handle_time(&mut self, now_us: u64) {
+        self.now_us = self.now_us.max(now_us);
+        if self.waiting_calls > 0 {
+            self.last_waiting_us = self.now_us;
+        }
+    }
+
+    /// Adjusts the window after a batch of results. `busy_us` is the time that the raft loop has worked since its start.
+    pub fn adjust_window(&mut self, busy_us: u64) {
+        self.window.adjust(self.now_us, busy_us, &self.limits);
+    }
+
+    /// Admits a call if none waits and there is room. Otherwise the call needs [`Admission::check`] and [`Admission::push`].
+    pub fn try_admit(&mut self, cost: u64) -> Option<Admitted> {
+        let has_room = self.waiting_calls == 0 && self.in_progress() < self.room();
+        has_room.then(|| self.admit(cost))
+    }
+
+    /// Checks whether a new call of a flow may wait. This takes much less time than to refuse it later.
+    ///
+    /// # Errors
+    /// Returns the reason if the call is refused.
+    pub fn check(&mut self, flow: Flow) -> Result<(), AdmissionError> {
+        let refusal = self.refusal_on_arrival(flow);
+        if refusal.is_some() || self.in_progress() + self.waiting_cost >= self.limits.burst {
+            self.contended_until_us = self.now_us + CONTENTION_US;
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// Lets a call wait that [`Admission::check`] has accepted. `timeout_us` is the time that its caller allows for it.
+    pub fn push(&mut self, flow: Flow, cost: u64, timeout_us: Option<u64>, item: T) -> Ticket {
+        let (timeout_us, limit_us) = (timeout_us.unwrap_or(u64::MAX), self.limits.timeout_us);
+        self.sequence += 1;
+        self.waiting_calls += 1;
+        self.waiting_cost += cost;
+        let groups = self.connections.activate(flow.connection);
+        let backlog = groups.activate(flow.group);
+        backlog.cost += cost;
+        backlog.calls.push_back(Waiting {
+            item,
+            sequence: self.sequence,
+            cost,
+            since_us: self.service_us,
+            wait_max_us: (timeout_us / 2).min(limit_us / 4 * 3),
+            expires_us: self.now_us.saturating_add(timeout_us.min(limit_us)),
+        });
+        let sequence = self.sequence;
+        Ticket { flow, sequence }
+    }
+
+    /// Returns the next call that is admitted or refused, or `None` if the remaining ones must wait.
+    pub fn pop(&mut self) -> Option<(T, Result<Admitted, AdmissionError>)> {
+        // A light connection does not wait for the next batch of results.
+        let (room, is_light) = (self.room(), self.connections.is_first_light());
+        let is_full = self.in_progress() >= room + if is_light { room / 4 } else { 0 };
+        let (connection, groups) = self.connections.first()?;
+        if is_full && self.expected > 0 && !self.may_probe {
+            self.window.mark_full();
+            return None;
+        }
+        let (group, backlog) = groups.first()?;
+        let call = backlog.calls.pop_front()?;
+        let flow = Flow { connection, group };
+        let verdict = self.judge(&call);
+        self.settle(flow, call.cost, Some(verdict));
+        Some((call.item, verdict.map(|()| self.admit(call.cost))))
+    }
+
+    /// Removes a waiting call whose caller is gone.
+    pub fn cancel(&mut self, ticket: Ticket) -> Option<T> {
+        let calls = &mut self.backlog(ticket.flow)?.calls;
+        let at = calls.binary_search_by_key(&ticket.sequence, |call| call.sequence);
+        let call = calls.remove(at.ok()?)?;
+        self.settle(ticket.flow, call.cost, None);
+        Some(call.item)
+    }
+
+    /// Handles the result of an admitted call.
+    pub fn handle_result(&mut self, call: Admitted, outcome: &SubmitResult) {
+        if has_passed_log(outcome) {
+            self.finish(call);
+        } else {
+            self.abandon(call);
+        }
+    }
+
+    /// Handles a call that was applied.
+    fn finish(&mut self, call: Admitted) {
+        self.expected -= 1;
+        self.finished = self.finished.max(call.end);
+        let step_max_us = (self.limits.wait_us / 4).max(self.window.usual_latency_us);
+        self.service_us += (self.now_us - self.last_result_us).min(step_max_us);
+        self.last_result_us = self.now_us;
+        let bytes = call.cost.saturating_sub(OPERATION_COST);
+        self.window.record(self.now_us, call.at_us, bytes);
+    }
+
+    /// Handles an admitted call that was cancelled, or has failed outside the log. It counts until a later call is applied.
+    pub fn abandon(&mut self, _call: Admitted) {
+        self.expected -= 1;
+    }
+
+    /// Runs periodic work if it is due, and returns the calls that are refused as [`AdmissionError::Expired`]. Must be called
+    /// several times in [`AdmissionLimits::wait_us`].
+    pub fn sweep(&mut self) -> Vec<T> {
+        let (now_us, mut expired) = (self.now_us, Vec::new());
+        if now_us < self.swept_us + self.limits.wait_us {
+            return expired;
+        }
+        self.swept_us = now_us;
+        self.may_probe = now_us >= self.last_result_us + self.limits.wait_us;
+        if self.waiting_calls == 0 && now_us >= self.last_waiting_us + self.limits.wait_us {
+            self.overloaded_until_us = 0;
+            self.connections = FairQueue::new(TURN_COST);
+        }
+        self.connections.sweep(|groups| {
+            groups.sweep(|backlog| {
+                backlog.served = [backlog.served[1], 0];
+                backlog.was_refused = [backlog.was_refused[1], false];
+                while let Some(call) = backlog.calls.pop_front_if(|c| c.expires_us <= now_us) {
+                    backlog.cost -= call.cost;
+                    self.waiting_cost -= call.cost;
+                    expired.push(call.item);
+                }
+                !backlog.calls.is_empty()
+            });
+            !groups.is_idle()
+        });
+        self.waiting_calls -= expired.len();
+        expired
+    }
+
+    fn admit(&mut self, cost: u64) -> Admitted {
+        self.admitted += cost;
+        self.expected += 1;
+        self.may_probe = false;
+        Admitted {
+            cost,
+            end: self.admitted,
+            at_us: self.now_us,
+        }
+    }
+
+    fn in_progress(&self) -> u64 {
+        self.admitted - self.finished
+    }
+
+    /// Returns the cost in progress up to which calls are admitted.
+    fn room(&self) -> u64 {
+        if self.now_us < self.contended_until_us {
+            self.window.cost
+        } else {
+            self.window.cost.max(self.limits.burst)
+        }
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.now_us < self.overloaded_until_us
+    }
+
+    fn backlog(&mut self, flow: Flow) -> Option<&mut Backlog<T>> {
+        let groups = self.connections.value_mut(flow.connection)?;
+        groups.value_mut(flow.group)
+    }
+
+    fn refusal_on_arrival(&mut self, flow: Flow) -> Option<AdmissionError> {
+        let (waiting_cost, backlog_max) = (self.waiting_cost, self.limits.backlog_max);
+        if waiting_cost / 2 >= backlog_max {
+            return Some(AdmissionError::Full);
+        }
+        let is_overloaded = self.is_overloaded();
+        let backlog = self.backlog(flow).filter(|b| !b.calls.is_empty())?;
+        // The margin keeps the calls that are accepted from being late.
+        let share = backlog.served[0].max(backlog.served[1]) / 3 * 2;
+        if is_overloaded && backlog.was_refused.contains(&true) && backlog.cost >= share {
+            backlog.was_refused[1] = true;
+            return Some(AdmissionError::OverShare);
+        }
+        (waiting_cost >= backlog_max).then_some(AdmissionError::Full)
+    }
+
+    /// Decides on a call that has its turn. Its wait may start an overload.
+    fn judge(&mut self, call: &Waiting<T>) -> Result<(), AdmissionError> {
+        let waited_us = self.service_us - call.since_us;
+        let is_long = waited_us > self.limits.wait_us;
+        let is_too_long = is_long && waited_us > call.wait_max_us;
+        // One caller with a short timeout says nothing about the others.
+        let is_overload = is_long && self.waiting_calls > self.limits.backlog_calls
+            || is_too_long && waited_us > 4 * self.limits.wait_us;
+        if is_overload && !self.is_overloaded() {
+            self.overloaded_until_us = self.now_us + OVERLOAD_MAX_US;
+        }
+        if self.now_us >= call.expires_us {
+            Err(AdmissionError::Expired)
+        } else if is_too_long || is_long && self.is_overloaded() {
+            Err(AdmissionError::Late)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Accounts for a call that was taken from its flow. A cancelled call has no verdict.
+    fn settle(&mut self, flow: Flow, cost: u64, verdict: Option<Result<(), AdmissionError>>) {
+        self.waiting_calls -= 1;
+        self.waiting_cost -= cost;
+        let groups = self.connections.value_mut(flow.connection);
+        let groups = groups.expect("the call has waited in this connection");
+        let backlog = groups.value_mut(flow.group);
+        let backlog = backlog.expect("the call has waited in this group");
+        backlog.cost -= cost;
+        backlog.was_refused[1] |= verdict == Some(Err(AdmissionError::Late));
+        let (is_admitted, is_empty) = (verdict == Some(Ok(())), backlog.calls.is_empty());
+        if is_admitted {
+            backlog.served[1] += cost;
+            groups.charge(flow.group, cost);
+        }
+        if is_empty {
+            groups.deactivate(flow.group);
+        }
+        let is_idle = groups.is_idle();
+        if is_admitted {
+            self.connections.charge(flow.connection, cost);
+        }
+        if is_idle {
+            self.connections.deactivate(flow.connection);
+        }
+    }
+}
+
+/// Returns true if a proposal with this result was applied, with or without an error.
+fn has_passed_log(outcome: &SubmitResult) -> bool {
+    !matches!(
+        outcome,
+        SubmitResult::Failed(
+            Error::TooManyRequests
+                | Error::RequestTooLarge
+                | Error::ProposalDropped
+                | Error::DeadlineExceeded
+                | Error::Timeout
+                | Error::TimeoutLeaderFail
+                | Error::TimeoutConnectionLost
+                | Error::Stopped
+        )
+    )
+}
+
+impl<T> Default for Backlog<T> {
+    fn default() -> Self {
+        Self {
+            calls: VecDeque::new(),
+            cost: 0,
+            served: [0; 2],
+            was_refused: [false; 2],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

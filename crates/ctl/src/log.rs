@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_go_std::time::push_rfc3339_micros;
 
-use crate::go::json::Object;
+use crate::go::json::{Json, Object};
 use crate::terminal::print_error;
 
 static IS_CONSOLE: AtomicBool = AtomicBool::new(false);
@@ -17,6 +17,12 @@ pub(crate) fn use_console_format() {
 
 /// Writes a log line with a timestamp, `message` and `fields`.
 pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
+    let values = fields.iter().map(|(name, text)| (*name, text as &dyn Json));
+    write_values(level, message, &values.collect::<Vec<_>>());
+}
+
+/// Works like [`write()`], with fields of any type.
+pub(crate) fn write_values(level: &str, message: &str, fields: &[(&str, &dyn Json)]) {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -28,7 +34,7 @@ pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
     if IS_CONSOLE.load(Ordering::Relaxed) {
         let pairs: Vec<String> = fields
             .iter()
-            .map(|(name, value)| format!("\"{name}\": {}", json_string(value)))
+            .map(|(name, value)| format!("\"{name}\": {}", json_text(*value)))
             .collect();
         return print_error(&format!(
             "{time}\t{level}\t{message}\t{{{}}}",
@@ -49,8 +55,8 @@ pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
     print_error(&String::from_utf8_lossy(&line));
 }
 
-fn json_string(text: &str) -> String {
+fn json_text(value: &dyn Json) -> String {
     let mut out = Vec::new();
-    quorate_go_std::json::push_string(&mut out, text.as_bytes());
+    value.json(&mut out);
     String::from_utf8_lossy(&out).into_owned()
 }

@@ -100,6 +100,16 @@ impl Json for str {
     }
 }
 
+impl<T: Json + ?Sized> Json for &T {
+    fn json(&self, out: &mut Vec<u8>) {
+        (**self).json(out);
+    }
+
+    fn is_empty(&self) -> bool {
+        (**self).is_empty()
+    }
+}
+
 impl Json for String {
     fn json(&self, out: &mut Vec<u8>) {
         self.as_str().json(out);

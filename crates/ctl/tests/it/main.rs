@@ -81,7 +81,8 @@ fn make_backup(dir: &Path) -> PathBuf {
     backup
 }
 
-fn restore(program: &Path, backup: &Path, data_dir: &Path, (name, urls): (&str, &str)) {
+/// Restores a backup, and returns the log of the program.
+fn restore(program: &Path, backup: &Path, data_dir: &Path, (name, urls): (&str, &str)) -> String {
     let output = Command::new(program)
         .args(["snapshot", "restore"])
         .arg(backup)
@@ -98,6 +99,7 @@ fn restore(program: &Path, backup: &Path, data_dir: &Path, (name, urls): (&str, 
         .unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
+    errors.into_owned()
 }
 
 fn rows_of_quorate(data_dir: &Path) -> Rows {
@@ -149,8 +151,14 @@ fn restore_writes_new_member_list_into_each_data_dir() {
     let mut all: Vec<Rows> = Vec::new();
     for member in MEMBERS {
         let data_dir = dir.path().join(member.0);
-        restore(program, &backup, &data_dir, member);
-        all.push(rows_of_quorate(&data_dir));
+        let log = restore(program, &backup, &data_dir, member);
+        let rows = rows_of_quorate(&data_dir);
+        assert_eq!(log.matches("added member").count(), 3, "{log}");
+        for row in members(&rows) {
+            let (id, _) = row.split_once(' ').unwrap();
+            assert!(log.contains(&format!(r#""added-peer-id":"{id}""#)), "{log}");
+        }
+        all.push(rows);
     }
     assert!(all.windows(2).all(|pair| pair[0] == pair[1]));
     let rows = &all[0];

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use quorate_core::{ImageError, RestoreConfig, restore_backup};
+use quorate_core::{ImageError, RestoreConfig, Restored, member_id, restore_backup};
 use quorate_disk::{Disk, RealDisk};
+use quorate_proto::ClusterId;
 
 use super::{check_is_plain, initial_cluster};
 use crate::failure::{Failure, Outcome};
@@ -53,17 +54,18 @@ pub(in crate::run) fn restore(session: &Session) -> Outcome {
     };
     check_is_plain(&restore.backup)?;
     log_info("restoring snapshot", &restore);
-    run(&restore)?;
+    let restored = run(&restore)?;
+    log_members(&restore, restored.cluster_id);
     log_info("restored snapshot", &restore);
     Ok(())
 }
 
 /// Restores the backup. If that fails, removes everything that it has created.
-fn run(restore: &RestoreConfig) -> Outcome {
+fn run(restore: &RestoreConfig) -> Result<Restored, Failure> {
     let dirs = [Some(&restore.data_dir), restore.wal_dir.as_ref()];
     let before: Vec<DirContents<'_>> = dirs.into_iter().flatten().map(DirContents::read).collect();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    restore_backup(&disk, restore).map(drop).map_err(|error| {
+    restore_backup(&disk, restore).map_err(|error| {
         // These errors mean that the directory may be in use, and that nothing was created there.
         if !matches!(error, ImageError::NotEmpty(_) | ImageError::WalDirExists(_)) {
             before.iter().for_each(DirContents::remove_new_entries);
@@ -104,6 +106,30 @@ impl DirContents<'_> {
 
 fn path_of(bytes: Vec<u8>) -> PathBuf {
     PathBuf::from(OsString::from_vec(bytes))
+}
+
+/// Logs the members of the new cluster in the order of their ids. Scripts wait for these lines.
+///
+/// Source: etcd v3.7.1 server/etcdserver/api/membership/cluster.go `AddMember`.
+fn log_members(restore: &RestoreConfig, cluster_id: ClusterId) {
+    let urls = restore.members.iter().map(|member| &member.peer_urls);
+    let mut members: Vec<_> = urls
+        .map(|urls| (member_id(urls, &restore.token, None).0, urls))
+        .collect();
+    members.sort();
+    for (id, urls) in members {
+        log::write_values(
+            "info",
+            "added member",
+            &[
+                ("cluster-id", &format!("{:x}", cluster_id.0)),
+                ("local-member-id", &"0"),
+                ("added-peer-id", &format!("{id:x}")),
+                ("added-peer-peer-urls", urls),
+                ("added-peer-is-learner", &false),
+            ],
+        );
+    }
 }
 
 fn log_info(message: &str, restore: &RestoreConfig) {

@@ -63,6 +63,7 @@ mod space;
 mod state;
 mod take_over;
 mod to_etcd;
+mod v2_store;
 
 // Re-exported because their types appear in public signatures.
 pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
@@ -75,3 +76,4 @@ pub use log_reader::TornWrite;
 pub use state::MemberState;
 pub use take_over::{NewCluster, Options, Progress, TakeOver, take_over};
 pub use to_etcd::to_etcd;
+pub use v2_store::{StoredV2Store, read_v2_store};

@@ -110,7 +110,7 @@ fn damaged_data_directory_is_rejected() {
         let error = member
             .ctl(&["v2", "import", dir.path().to_str().unwrap()])
             .unwrap_err();
-        assert!(error.contains(&format!(".{damaged} is damaged")), "{error}");
+        assert!(error.contains(&format!(".{damaged} is corrupt")), "{error}");
     }
     assert_eq!(export(&member)["nodes"], Value::Array(Vec::new()));
 }

@@ -1,7 +1,6 @@
 //! Commands `v2 import` and `v2 export`, which etcdctl does not have.
 
 mod old_cluster;
-mod old_log;
 mod old_store;
 
 use std::ffi::OsStr;

@@ -8,13 +8,14 @@ use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_disk::RealDisk;
+use quorate_etcd_data::quorate_wal::Entry;
+use quorate_etcd_data::{Directories, read_v2_store};
 use quorate_go_std::time::parse_rfc3339;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
-use quorate_proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+use quorate_proto::raftpb::{ConfChange, ConfChangeType, EntryType};
 use quorate_v2::{Condition, Dump, KeyPath, MemoryTree, Node, Operation, Write};
 use serde::Deserialize;
-
-use super::old_log;
 
 type Applied = Result<(), Box<dyn Error>>;
 
@@ -75,15 +76,15 @@ struct MemberJson {
 
 /// Reads the data directory of a member that is stopped.
 pub(super) fn read(dir: &Path) -> Result<Dump, String> {
-    let member = dir.join("member");
+    let stored = read_v2_store(&RealDisk, &Directories::new(dir, None));
+    let stored = stored.map_err(|error| error.to_string())?;
     let mut store = MemoryTree::default();
-    let snapshot = old_log::read_snapshot(&member)?;
-    if let Some((_, json)) = &snapshot {
+    if let Some(json) = &stored.snapshot {
         restore(&mut store, json)
             .map_err(|error| format!("cannot read the v2 store in the snapshot: {error}"))?;
     }
-    for entry in old_log::read_entries(&member, snapshot.map_or(0, |(index, _)| index))? {
-        let index = entry.index.unwrap_or(0);
+    for entry in stored.entries {
+        let index = entry.index;
         apply(&mut store, entry).map_err(|error| format!("cannot apply entry {index}: {error}"))?;
     }
     Dump::from_store(&store).map_err(|error| error.to_string())
@@ -118,8 +119,8 @@ fn restore(store: &mut MemoryTree, json: &[u8]) -> Applied {
 }
 
 fn apply(store: &mut MemoryTree, entry: Entry) -> Applied {
-    let data = entry.data.unwrap_or_default();
-    if entry.r#type == Some(EntryType::EntryConfChange.into()) {
+    let data = entry.data;
+    if i32::from(entry.kind) == i32::from(EntryType::EntryConfChange) {
         return change_members(store, &quorate_proto::decode(&data)?);
     }
     // A v3 request has no method, or cannot be decoded as a v2 request.

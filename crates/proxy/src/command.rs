@@ -134,7 +134,6 @@ mod tests {
             ("grpc-proxy start --tls-min-version=TLS1.1", "tls-min-version is invalid"),
             ("grpc-proxy start --tls-min-version=TLS1.3 --tls-max-version=TLS1.2", "is greater than max version"),
             ("grpc-proxy start --tls-min-version=TLS1.3 --listen-cipher-suites=A", "cipher suites cannot be configured"),
-            ("grpc-proxy start --experimental-leasing-prefix=p", "is not supported"),
         ];
         for (line, reason) in cases {
             let error = parse(line).unwrap().unwrap_err();

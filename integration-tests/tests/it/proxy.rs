@@ -489,3 +489,27 @@ fn both_sides_use_tls_and_the_proxy_has_no_user() {
     );
     assert!(ctl(&proxy.endpoint, None, "get key --command-timeout=200ms").is_err());
 }
+
+#[tokio::test]
+async fn write_waits_until_leasing_client_has_dropped_its_key() {
+    let (setup, _server) = start_server();
+    let flags = "--namespace=app/ --experimental-leasing-prefix=owners/";
+    let proxy = Proxy::grpc(&setup.endpoint(), flags);
+    let direct = |line: &str| ctl(&setup.endpoint(), None, line).unwrap();
+    let value = |key: &str| direct(&format!("get {key} --print-value-only"));
+    assert_eq!(put(&proxy.client().await, "key", "old").await, 2);
+    let writes = [
+        ("put key new --prev-kv", "OK\nkey\nold", "old", "new"),
+        ("del k --from-key --prev-kv", "1\nkey\nnew", "new", ""),
+    ];
+    for (line, output, before, after) in writes {
+        direct("put app/owners/key owned");
+        let endpoint = proxy.endpoint.clone();
+        let write = std::thread::spawn(move || ctl(&endpoint, None, line));
+        until(async || value("app/owners/key").trim() == "REVOKE").await;
+        assert_eq!(value("app/key").trim(), before);
+        direct("del app/owners/key");
+        assert_eq!(write.join().unwrap().unwrap().trim(), output);
+        assert_eq!(value("app/key").trim(), after);
+    }
+}

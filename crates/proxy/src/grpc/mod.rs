@@ -3,6 +3,7 @@
 //! Source: etcd v3.7.1 server/etcdmain/grpc_proxy.go `startGRPCProxy`.
 mod cache;
 mod http;
+mod leasing;
 mod members;
 mod message;
 mod namespace;
@@ -40,6 +41,7 @@ const THREADS_MAX: usize = 16;
 struct Shared {
     options: Options,
     namespace: Namespace,
+    leasing_prefix: Option<Namespace>,
     /// **Invariant:** not empty.
     endpoints: RwLock<Vec<String>>,
     cache: Mutex<Cache>,
@@ -74,6 +76,10 @@ pub(crate) fn run(
     }
     let shared = Arc::new(Shared {
         namespace: Namespace(options.namespace.clone().unwrap_or_default().into()),
+        leasing_prefix: options
+            .leasing_prefix
+            .clone()
+            .map(|prefix| Namespace(prefix.into())),
         endpoints: RwLock::new(options.client.endpoints.clone()),
         cache: Mutex::default(),
         hub: Mutex::default(),

@@ -127,7 +127,7 @@ impl Namespace {
         }
     }
 
-    fn add_range(&self, key: &mut Bytes, end: &mut Bytes) {
+    pub(super) fn add_range(&self, key: &mut Bytes, end: &mut Bytes) {
         self.add(key);
         *end = self.range_end(end);
     }

@@ -48,7 +48,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     ("tls-min-version", "TLS1.2", "Oldest version of TLS for clients: TLS1.2 or TLS1.3."),
     ("tls-max-version", "", "Newest version of TLS for clients: TLS1.2 or TLS1.3."),
     ("experimental-serializable-ordering", "false", "Never let a read return an older revision: make all reads linearizable."),
-    ("experimental-leasing-prefix", "", "Not supported: the proxy does not start with a value."),
+    ("experimental-leasing-prefix", "", "Key prefix of leasing clients. A write first makes them drop its keys from their caches."),
     ("experimental-enable-grpc-logging", "false", "Log method, result and duration of each call."),
     ("debug", "false", "Log at the level debug."),
 ];
@@ -75,6 +75,7 @@ pub(crate) struct Options {
     /// Key prefix and TTL in seconds of the registration.
     pub(super) resolver: Option<(String, i64)>,
     pub(super) namespace: Option<String>,
+    pub(super) leasing_prefix: Option<String>,
     pub(super) has_profiles: bool,
     pub(super) orders_reads: bool,
     pub(super) logs_calls: bool,
@@ -83,10 +84,6 @@ pub(crate) struct Options {
 
 impl Options {
     pub(crate) fn new(flags: &Flags) -> Result<Self, String> {
-        if flags.optional("experimental-leasing-prefix").is_some() {
-            // Writes that ignore the protocol would leave stale values with the other users of the prefix.
-            return Err("--experimental-leasing-prefix is not supported; remove it from all proxies and clients that share the prefix".to_owned());
-        }
         let client = client_settings(flags)?;
         let mut security = Security::default();
         security.cert = flags.path("cert");
@@ -108,6 +105,7 @@ impl Options {
             advertised_url: flags.optional("advertise-client-url"),
             resolver: resolver(flags)?,
             namespace: flags.optional("namespace"),
+            leasing_prefix: flags.optional("experimental-leasing-prefix"),
             has_profiles: flags.switch("enable-pprof")?,
             orders_reads: flags.switch("experimental-serializable-ordering")?,
             logs_calls: flags.switch("experimental-enable-grpc-logging")?,

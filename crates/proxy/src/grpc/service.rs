@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::cache::KeyRange;
 use super::message::{decode, encode, response, rewrite};
 use super::upstream::{Upstream, is_read};
-use super::{Shared, http, members, watch};
+use super::{Shared, http, leasing, members, watch};
 
 /// The proxy as one thread sees it.
 #[derive(Clone)]
@@ -75,6 +75,14 @@ impl Proxy {
         metadata: &Metadata,
         body: Bytes,
     ) -> Result<Bytes, Status> {
+        if let Some(prefix) = &self.shared.leasing_prefix
+            && matches!(
+                method,
+                Method::KvPut | Method::KvDeleteRange | Method::KvTxn
+            )
+        {
+            return Box::pin(leasing::write(self, prefix, method, metadata, &body)).await;
+        }
         match (method, &self.shared.options.advertised_url) {
             (Method::ClusterMemberList, Some(url)) => {
                 Ok(encode(&Box::pin(members::list(self, url)).await))
@@ -92,7 +100,7 @@ impl Proxy {
     }
 
     /// Returns a request as a member is to get it.
-    fn prepare(&self, method: Method, body: Bytes) -> Result<Bytes, Status> {
+    pub(super) fn prepare(&self, method: Method, body: Bytes) -> Result<Bytes, Status> {
         let body = self.shared.namespace.request(method, body)?;
         match method {
             _ if !self.shared.options.orders_reads => Ok(body),
@@ -149,7 +157,7 @@ impl Proxy {
         Ok(response)
     }
 
-    async fn write(
+    pub(super) async fn write(
         &self,
         method: Method,
         metadata: &Metadata,
@@ -248,7 +256,7 @@ fn written_ranges(method: Method, body: &Bytes) -> Result<Option<Vec<KeyRange>>,
 }
 
 /// Calls a function for each operation of a transaction and of those nested in it.
-fn visit(txn: &mut pb::TxnRequest, visitor: &mut impl FnMut(&mut Request)) {
+pub(super) fn visit(txn: &mut pb::TxnRequest, visitor: &mut impl FnMut(&mut Request)) {
     for operation in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut operation.request {
             Some(Request::RequestTxn(nested)) => visit(nested, visitor),

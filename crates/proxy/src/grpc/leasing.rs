@@ -1,0 +1,151 @@
+//! Writes under the protocol of etcd's leasing clients.
+//!
+//! Such a client serves a key from its cache while it owns the *leasing key*: the leasing prefix followed by the key. A write may
+//! change the key only while no leasing key exists. A writer that finds one sets its value to `REVOKE`, and the owner deletes it.
+//!
+//! Source: etcd v3.7.1 client/v3/leasing kv.go `revoke`, txn.go `serverTxn`.
+//!
+//! Differs from etcd: the proxy owns no leasing keys, so its linearizable reads always go to a member.
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue};
+use quorate_rpc::{Code, Metadata, Method, Status};
+
+use super::message::{decode, encode};
+use super::namespace::Namespace;
+use super::service::{Proxy, visit};
+
+/// Value of a leasing key that asks its owner to delete it.
+const REVOKE: &[u8] = b"REVOKE";
+/// First and longest wait for the owners. An owner that is gone keeps its keys until its lease expires.
+const RETRY_MIN: Duration = Duration::from_millis(2);
+const RETRY_MAX: Duration = Duration::from_millis(250);
+/// Largest number of leasing keys of one range that are revoked before the next attempt.
+const REVOKED_KEYS_MAX: i64 = 1000;
+
+/// Performs a `Put`, `DeleteRange` or `Txn` as soon as no client has its keys in a cache. Waits as long as the caller does.
+pub(super) async fn write(
+    proxy: &Proxy,
+    prefix: &Namespace,
+    method: Method,
+    metadata: &Metadata,
+    body: &Bytes,
+) -> Result<Bytes, Status> {
+    let request = match method {
+        Method::KvPut => Request::RequestPut(decode(body)?),
+        Method::KvDeleteRange => Request::RequestDeleteRange(decode(body)?),
+        _ => Request::RequestTxn(decode(body)?),
+    };
+    let guarded = guard(prefix, request);
+    let mut wait = RETRY_MIN;
+    loop {
+        let response = commit(proxy, metadata, &guarded).await?;
+        if response.succeeded {
+            return inner_response(response);
+        }
+        for operation in response.responses {
+            let Some(Response::ResponseRange(range)) = operation.response else {
+                continue;
+            };
+            for leasing_key in range.kvs.into_iter().filter(|kv| kv.value != REVOKE) {
+                commit(proxy, metadata, &revocation(leasing_key)).await?;
+            }
+        }
+        tokio::time::sleep(wait).await;
+        wait = RETRY_MAX.min(wait * 2);
+    }
+}
+
+async fn commit(
+    proxy: &Proxy,
+    metadata: &Metadata,
+    txn: &pb::TxnRequest,
+) -> Result<pb::TxnResponse, Status> {
+    let body = proxy.prepare(Method::KvTxn, encode(txn))?;
+    decode(&proxy.write(Method::KvTxn, metadata, body).await?)
+}
+
+/// Returns a transaction that performs the request if its keys have no leasing keys, and otherwise reads these.
+fn guard(prefix: &Namespace, request: Request) -> pb::TxnRequest {
+    let mut txn = pb::TxnRequest {
+        success: vec![operation(request)],
+        ..Default::default()
+    };
+    let mut written = Vec::new();
+    visit(&mut txn, &mut |request| match request {
+        Request::RequestPut(put) => written.push((put.key.clone(), Bytes::new())),
+        Request::RequestDeleteRange(delete) => {
+            written.push((delete.key.clone(), delete.range_end.clone()));
+        }
+        _ => {}
+    });
+    written.sort();
+    written.dedup();
+    for (mut key, mut range_end) in written {
+        prefix.add_range(&mut key, &mut range_end);
+        txn.compare.push(pb::Compare {
+            range_end: range_end.clone(),
+            ..created_at(key.clone(), 0)
+        });
+        txn.failure
+            .push(operation(Request::RequestRange(pb::RangeRequest {
+                key,
+                range_end,
+                limit: REVOKED_KEYS_MAX,
+                ..Default::default()
+            })));
+    }
+    txn
+}
+
+/// Returns a transaction that asks the owner of a leasing key to delete it, unless that has happened.
+fn revocation(leasing_key: KeyValue) -> pb::TxnRequest {
+    pb::TxnRequest {
+        compare: vec![created_at(
+            leasing_key.key.clone(),
+            leasing_key.create_revision,
+        )],
+        success: vec![operation(Request::RequestPut(pb::PutRequest {
+            key: leasing_key.key,
+            value: Bytes::from_static(REVOKE),
+            ignore_lease: true,
+            ..Default::default()
+        }))],
+        failure: Vec::new(),
+    }
+}
+
+fn created_at(key: Bytes, revision: i64) -> pb::Compare {
+    pb::Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Create.into(),
+        key,
+        range_end: Bytes::new(),
+        target_union: Some(TargetUnion::CreateRevision(revision)),
+    }
+}
+
+fn operation(request: Request) -> pb::RequestOp {
+    let request = Some(request);
+    pb::RequestOp { request }
+}
+
+/// Returns the response to the request inside a transaction of [`guard`], with the header of that transaction.
+fn inner_response(mut txn: pb::TxnResponse) -> Result<Bytes, Status> {
+    let header = txn.header;
+    match txn.responses.pop().and_then(|operation| operation.response) {
+        Some(Response::ResponsePut(put)) => Ok(encode(&pb::PutResponse { header, ..put })),
+        Some(Response::ResponseDeleteRange(delete)) => {
+            Ok(encode(&pb::DeleteRangeResponse { header, ..delete }))
+        }
+        Some(Response::ResponseTxn(txn)) => Ok(encode(&pb::TxnResponse { header, ..txn })),
+        _ => Err(Status::new(
+            Code::Internal,
+            "the member's response to a transaction lacks the result of its write",
+        )),
+    }
+}

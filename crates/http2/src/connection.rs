@@ -66,6 +66,8 @@ pub struct Connection<B> {
     streams: BTreeMap<u32, Stream<B>>,
     /// **Invariant:** at least the id of every stream that the peer opened.
     last_stream_id: u32,
+    /// Highest id of a stream that this side has reset. Frames of such a stream may still be on their way.
+    last_reset_id: u32,
     /// Requests that `accept` has not returned yet.
     requests: VecDeque<(StreamId, Arc<RequestHead>)>,
     /// Ids of streams with data that shares memory with an input buffer, once for each piece.
@@ -110,6 +112,7 @@ impl<B: Buf> Connection<B> {
             header_block: None,
             streams: BTreeMap::new(),
             last_stream_id: 0,
+            last_reset_id: 0,
             requests: VecDeque::new(),
             borrowing: Vec::new(),
             unread: 0,
@@ -315,7 +318,13 @@ impl<B: Buf> Connection<B> {
     fn reset_stream(&mut self, id: u32, code: ErrorCode) {
         self.output
             .push_frame(kind::RST_STREAM, 0, id, &code.0.to_be_bytes());
+        self.last_reset_id = self.last_reset_id.max(id);
         self.remove_stream(id);
+    }
+
+    /// Returns whether the peer must know that a closed stream is closed. Source: RFC 9113 section 5.1.
+    fn is_closed_for_peer(&self, id: u32) -> bool {
+        id > self.last_reset_id && !self.is_closing
     }
 
     /// Removes a stream, wakes its task, and returns the size of its unread data to the connection's window.

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 
-use super::receive::strip_padding;
+use super::receive::{check_priority, strip_padding};
 use super::{Connection, StreamId};
 use crate::error::{Error, ErrorCode};
 use crate::frame::{FrameHeader, HEADER_BYTES, flag};
@@ -42,9 +42,7 @@ impl<B: Buf> Connection<B> {
             let parts = fragment.split_at_checked(5);
             let (priority, rest) =
                 parts.ok_or(Error::frame_size("HEADERS without its priority"))?;
-            if priority[..4] == header.stream_id.to_be_bytes() {
-                return Err(Error::protocol("a stream that depends on itself"));
-            }
+            check_priority(header, priority)?;
             fragment = rest;
         }
         let is_end = header.has(flag::END_STREAM);
@@ -145,7 +143,9 @@ impl<B: Buf> Connection<B> {
 
     fn receive_trailers(&mut self, id: u32, is_end: bool, fields: &[Field]) -> Result<(), Error> {
         let Some(stream) = self.streams.get_mut(&id) else {
-            // The stream may have been closed before its trailers arrived.
+            if self.is_closed_for_peer(id) {
+                return Err(Error::protocol("a header for a stream that is closed"));
+            }
             return Ok(());
         };
         let is_short = stream.body_left.is_some_and(|left| left > 0);

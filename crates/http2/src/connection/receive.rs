@@ -95,11 +95,12 @@ impl<B: Buf> Connection<B> {
             kind::PRIORITY if header.len != 5 => {
                 self.reset_stream(header.stream_id, ErrorCode::FRAME_SIZE_ERROR);
             }
+            kind::PRIORITY => check_priority(header, payload)?,
             kind::PUSH_PROMISE => return Err(Error::protocol("a client cannot push")),
             kind::GOAWAY if header.stream_id != 0 => {
                 return Err(Error::protocol("GOAWAY on a stream"));
             }
-            // GOAWAY needs no action, since the client opens no more streams. Priorities and unknown frames are ignored.
+            // GOAWAY needs no action, since the client opens no more streams. Unknown frames are ignored.
             _ => {}
         }
         Ok(())
@@ -122,7 +123,9 @@ impl<B: Buf> Connection<B> {
             self.control_bytes += HEADER_BYTES;
         }
         let Some(stream) = self.streams.get_mut(&id) else {
-            // The stream was reset, or its response ended before the request.
+            if self.is_closed_for_peer(id) {
+                self.reset_stream(id, ErrorCode::STREAM_CLOSED);
+            }
             self.release_connection_window(payload_len);
             return Ok(());
         };
@@ -357,6 +360,15 @@ fn push_data<B>(stream: &mut Stream<B>, data: Bytes) -> bool {
             true
         }
     }
+}
+
+/// Rejects a priority that makes a stream depend on itself. Priorities have no other effect.
+pub(super) fn check_priority(header: FrameHeader, priority: &[u8]) -> Result<(), Error> {
+    let parent = priority.first_chunk().map(|id| u32::from_be_bytes(*id));
+    if parent.is_some_and(|id| id & WINDOW_MAX_BYTES == header.stream_id) {
+        return Err(Error::protocol("a stream that depends on itself"));
+    }
+    Ok(())
 }
 
 /// Returns the payload of DATA or HEADERS without its padding.

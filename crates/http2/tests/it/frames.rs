@@ -190,6 +190,37 @@ fn stream_errors_reset_only_that_stream() {
 }
 
 #[test]
+fn frames_of_closed_stream_are_errors_unless_this_side_has_reset_it() {
+    const PRIORITY: u8 = 2;
+    let (open, late) = (frame(HEADERS, 4, 1, POST), frame(DATA, 0, 1, b"x"));
+    let reset = frame(RST_STREAM, 0, 1, &[0; 4]);
+    for frames in [
+        vec![open.clone(), reset.clone(), open.clone()],
+        vec![frame(HEADERS, 4, 3, POST), open.clone()],
+        vec![frame(PRIORITY, 0, 1, &[0x80, 0, 0, 1, 0])],
+    ] {
+        let result = receive(&mut connection(Config::default()), &frames);
+        assert!(matches!(result, Err(Error::Violation { .. })), "{frames:?}");
+    }
+
+    let mut by_peer = connection(Config::default());
+    let frames = [open.clone(), reset, late.clone(), late.clone()];
+    receive(&mut by_peer, &frames).unwrap();
+    let mut sent = take_frames(&mut by_peer);
+    sent.retain(|frame| frame.0 == RST_STREAM);
+    let code = ErrorCode::STREAM_CLOSED.0.to_be_bytes().to_vec();
+    assert_eq!(sent, [(RST_STREAM, 0, 1, code)]);
+
+    let mut by_us = connection(Config::default());
+    receive(&mut by_us, &[open]).unwrap();
+    let (id, _) = by_us.accept().unwrap();
+    by_us.cancel(id);
+    take_frames(&mut by_us);
+    receive(&mut by_us, &[late, frame(HEADERS, 5, 1, &[])]).unwrap();
+    assert_eq!(take_frames(&mut by_us), []);
+}
+
+#[test]
 fn flow_control_limits_both_directions() {
     let mut connection = connection(Config {
         stream_window_bytes: 100,

@@ -261,6 +261,32 @@ pub enum LogEvent {
     },
     /// A request exceeded the quota.
     QuotaExceeded,
+    /// The database uses 90 % of its quota or more.
+    QuotaNearlyFull {
+        /// Size in use, in bytes.
+        in_use_bytes: u64,
+        /// Quota in bytes.
+        limit_bytes: i64,
+    },
+    /// Another member has another quota than this leader.
+    QuotaDiffers {
+        /// Id of the other member.
+        id: u64,
+        /// Its quota in bytes; -1 for none.
+        limit_bytes: i64,
+        /// Quota of this member in bytes; -1 for none.
+        own_limit_bytes: i64,
+    },
+    /// This leader proposed a compaction, because keys were deleted from a full database.
+    CompactionForSpace {
+        /// Revision to compact at.
+        revision: i64,
+    },
+    /// This leader proposed the end of a NOSPACE alarm, because the members have space again.
+    SpaceFreed {
+        /// Id of the member that raised the alarm.
+        id: u64,
+    },
     /// A configuration change was applied.
     ConfigurationChanged {
         /// Voters after the change.

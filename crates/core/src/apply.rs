@@ -64,6 +64,8 @@ pub(crate) struct Effects {
     pub(crate) revoked: Vec<LeaseId>,
     /// Number of keys that were deleted with their leases.
     pub(crate) revoked_keys: u64,
+    /// True if a client deleted keys during a NOSPACE alarm.
+    pub(crate) deleted_while_full: bool,
     pub(crate) cluster_changed: bool,
     pub(crate) alarms_changed: bool,
 }
@@ -104,7 +106,12 @@ impl Stores {
         self.check_auth(identity, request)?;
         let cost = quota::cost(request);
         let fits = cost == 0 || quota.has_room(cost);
-        match self.apply_to_backend(txn, ctx, request, effects) {
+        let revision = self.kv.current_revision();
+        let applied = self.apply_to_backend(txn, ctx, request, effects);
+        effects.deleted_while_full |= matches!(request, Request::DeleteRange(_) | Request::Txn(_))
+            && self.kv.current_revision() > revision
+            && self.alarms.is_active(AlarmType::Nospace);
+        match applied {
             Ok(_) | Err(Error::AnswerTooLarge) if !fits => Err(Error::NoSpace),
             applied => applied,
         }

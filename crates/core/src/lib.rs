@@ -213,7 +213,7 @@ pub use metrics::{
 };
 pub use promotion_metrics::PromotionMetrics;
 pub use quorate_snap::ImageHash;
-pub use quota::{DEFAULT_QUOTA_BYTES, Quota, cost, put_cost, txn_cost};
+pub use quota::{DEFAULT_QUOTA_BYTES, Quota, QuotaUsage, Space, cost, put_cost, txn_cost};
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use renamed::*;
 pub use size::humanized;

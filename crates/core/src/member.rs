@@ -21,6 +21,7 @@ use self::peer_messages::LastRejection;
 use self::pending_proposals::PendingProposals;
 use self::pending_syncs::PendingSyncs;
 use self::publish::PublishState;
+use self::quota_monitor::QuotaMonitor;
 use self::raft_start::{raft_config, start_raft};
 use self::received_snapshot::ReceivedSnapshot;
 use self::removal::PendingRemovals;
@@ -62,6 +63,7 @@ mod pending_proposals;
 mod pending_syncs;
 mod propose;
 mod publish;
+mod quota_monitor;
 mod raft_start;
 mod reads;
 mod ready;
@@ -78,6 +80,7 @@ pub struct Member {
     node: RawNode<MemoryLog>,
     stores: Stores,
     quota: Quota,
+    quota_monitor: QuotaMonitor,
     /// Handles with which other threads read the stores.
     shared_stores: CurrentStores,
     shared_status: Arc<MemberStatus>,
@@ -187,6 +190,7 @@ impl Member {
             node,
             stores,
             quota,
+            quota_monitor: QuotaMonitor::default(),
             shared_stores: stores_handle,
             shared_status: status,
             rng,
@@ -372,6 +376,7 @@ impl Member {
         }
         self.retry_conf_change();
         self.propose_periodic_requests();
+        self.monitor_quota();
         self.process_ready();
         if self.has_failed {
             return;

@@ -1,4 +1,7 @@
 //! The backend quota, and the cost of requests.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use quorate_backend::Backend;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op;
@@ -8,16 +11,45 @@ use crate::Request;
 /// Quota if none is configured.
 pub const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 
+/// Percentage of the quota from which a member warns, and below which a NOSPACE alarm ends.
+const NEARLY_FULL_PERCENT: u128 = 90;
 /// Cost of a lease without its keys.
 const LEASE_BYTES: i64 = 64;
 /// Cost of a key-value pair in addition to its own bytes.
 const KV_OVERHEAD_BYTES: i64 = 256;
 
 /// The backend quota. Source: etcd v3.7.1 server/storage/quota.go.
+///
+/// Differs from etcd: it limits the size in use, not that of the file. So a compaction makes space without a defragmentation.
 #[derive(Clone)]
 pub struct Quota {
     backend: Backend,
     limit_bytes: Option<i64>,
+    /// Size in use at which a request last did not fit, in bytes; 0 for none.
+    full_bytes: Arc<AtomicU64>,
+}
+
+/// State of a member's quota, as the leader needs it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QuotaUsage {
+    /// Quota in bytes; `None` if there is none.
+    pub limit_bytes: Option<i64>,
+    /// Space of the member during the current NOSPACE alarm.
+    pub space: Space,
+    /// Compact revision; `None` while a compaction still removes history.
+    pub compacted_revision: Option<i64>,
+}
+
+/// Space of a member during a NOSPACE alarm.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Space {
+    /// No alarm is active, or this member was not full during it.
+    #[default]
+    Sufficient,
+    /// A request did not fit, or the database is nearly full.
+    Full,
+    /// The member was full. Its database has shrunk since, and is no longer nearly full.
+    Freed,
 }
 
 impl Quota {
@@ -31,6 +63,7 @@ impl Quota {
         Self {
             backend,
             limit_bytes,
+            full_bytes: Arc::default(),
         }
     }
 
@@ -42,13 +75,37 @@ impl Quota {
         if cost_bytes == 0 {
             return true;
         }
-        let used = i64::try_from(self.backend.sizes().total_bytes).unwrap_or(i64::MAX);
-        used.saturating_add(cost_bytes) < limit
+        let in_use_bytes = self.in_use_bytes();
+        let fits = i128::from(in_use_bytes) + i128::from(cost_bytes) < i128::from(limit);
+        if !fits {
+            self.full_bytes.store(in_use_bytes, Ordering::Relaxed);
+        }
+        fits
+    }
+
+    /// Returns true if 90 % of the quota or more are in use.
+    pub fn is_nearly_full(&self) -> bool {
+        self.is_near_limit(self.in_use_bytes())
     }
 
     /// Returns the limit in bytes, or `None` if there is none.
     pub fn limit_bytes(&self) -> Option<i64> {
         self.limit_bytes
+    }
+
+    pub(crate) fn in_use_bytes(&self) -> u64 {
+        self.backend.sizes().in_use_bytes
+    }
+
+    pub(crate) fn is_near_limit(&self, in_use_bytes: u64) -> bool {
+        self.limit_bytes.is_some_and(|limit| {
+            u128::from(in_use_bytes) * 100 >= u128::from(limit.unsigned_abs()) * NEARLY_FULL_PERCENT
+        })
+    }
+
+    /// Returns the size in use at which a request did not fit since the last call, in bytes; 0 if all did.
+    pub(crate) fn take_full_bytes(&self) -> u64 {
+        self.full_bytes.swap(0, Ordering::Relaxed)
     }
 }
 

@@ -10,6 +10,7 @@ use quorate_proto::{ClusterId, MemberId};
 use crate::Cluster;
 use crate::metrics::MemberMetrics;
 use crate::promotion_metrics::PromotionMetrics;
+use crate::quota::QuotaUsage;
 
 /// Status of a member for the API server. Only the member writes it. Any thread can read it cheaply.
 #[derive(Debug)]
@@ -30,6 +31,7 @@ pub struct MemberStatus {
     compacting: AtomicBool,
     long_log: AtomicBool,
     details: RwLock<StatusDetails>,
+    quota_usage: RwLock<Option<QuotaUsage>>,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
 }
@@ -66,6 +68,7 @@ impl MemberStatus {
             compacting: AtomicBool::new(false),
             long_log: AtomicBool::new(false),
             details: RwLock::new(StatusDetails::default()),
+            quota_usage: RwLock::new(None),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
@@ -176,6 +179,11 @@ impl MemberStatus {
             .collect()
     }
 
+    /// Returns the state of the quota at the last tick, or `None` before the first one.
+    pub fn quota_usage(&self) -> Option<QuotaUsage> {
+        *self.quota_usage.read()
+    }
+
     /// Returns all members, ordered by id.
     pub fn members(&self) -> Arc<Vec<pb::Member>> {
         self.details.read().members.clone()
@@ -257,6 +265,10 @@ impl MemberStatus {
         let active = alarms.iter().map(|alarm| (alarm.member_id, alarm.alarm));
         details.known_alarms.extend(active);
         details.alarms = Arc::new(alarms);
+    }
+
+    pub(crate) fn set_quota_usage(&self, usage: QuotaUsage) {
+        *self.quota_usage.write() = Some(usage);
     }
 
     pub(crate) fn set_cluster(&self, cluster: &Cluster) {

@@ -13,6 +13,7 @@ use crate::log::{Level, Logger, Record};
 use crate::version;
 
 mod compactions;
+mod quota;
 mod rejections;
 
 /// Logger name of etcd's raft.
@@ -260,7 +261,7 @@ impl OperatorLog {
             LogEvent::LeasesExpired { count } => {
                 Record::new(Level::Debug, "leases expired").uint("count", *count as u64)
             }
-            _ => return None,
+            other => return quota::to_record(other),
         })
     }
 

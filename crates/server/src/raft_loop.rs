@@ -263,6 +263,7 @@ impl<O: ReplySink> RaftLoop<O> {
             }
             Event::Unreachable(id) => self.member.handle_unreachable(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
+            Event::MemberQuotas(reports) => self.member.handle_member_quotas(&reports),
             Event::MemberList {
                 from,
                 members,

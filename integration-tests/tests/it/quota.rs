@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use quorate_integration_tests::cluster::{Cluster, Place};
-use quorate_integration_tests::{Failure, Outcome};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::{Binary, Failure, Outcome};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
@@ -13,8 +13,10 @@ use quorate_proto::etcdserverpb::{
 use tonic::{Code, Status};
 
 use crate::backups::quoratectl;
+use crate::cluster::lock_machine;
 use crate::membership::{eventually, leader_and_follower, on_clusters};
 use crate::metrics::http_get;
+use crate::operators::wait_for_line;
 
 /// Quota that a few large values exceed.
 const QUOTA: &str = "--quota-backend-bytes=16777216";
@@ -93,8 +95,8 @@ fn assert_nospace_alarm(cluster: &Cluster) {
     }
 }
 
-/// Deletes and compacts all data and defragments all members. This must be possible at any time.
-fn free_space(cluster: &Cluster, place: Place) {
+/// Deletes all large values, and returns the revision.
+fn delete_all(cluster: &Cluster, place: Place) -> i64 {
     let request = DeleteRangeRequest {
         key: "big-".into(),
         range_end: "big.".into(),
@@ -102,13 +104,21 @@ fn free_space(cluster: &Cluster, place: Place) {
     };
     let deleted: DeleteRangeResponse = cluster.call(place, "KV/DeleteRange", request).unwrap();
     assert!(deleted.deleted > 10, "{deleted:?}");
+    deleted.header.unwrap().revision
+}
+
+/// Deletes and compacts all data and defragments all members. This must be possible at any time.
+fn free_space(cluster: &Cluster, place: Place) {
+    let before = cluster.status(place).unwrap().db_size;
     let request = CompactionRequest {
-        revision: deleted.header.unwrap().revision,
+        revision: delete_all(cluster, place),
         physical: true,
     };
-    let _: CompactionResponse = cluster.call(place, "KV/Compact", request).unwrap();
+    // On a busy machine, the leader may have compacted by itself.
+    if let Err(status) = cluster.call::<_, CompactionResponse>(place, "KV/Compact", request) {
+        assert_eq!(status.code(), Code::OutOfRange, "{status}");
+    }
     for place in cluster.places() {
-        let before = cluster.status(place).unwrap().db_size;
         eventually("a member gives its space back", || {
             let _: DefragmentResponse =
                 cluster.call(place, "Maintenance/Defragment", DefragmentRequest {})?;
@@ -128,8 +138,10 @@ fn writes_fail_above_quota_until_space_is_freed_and_alarm_disarmed() {
         assert!(fill(cluster, other) > 10);
         assert_nospace_alarm(cluster);
         free_space(cluster, other);
-        let refused = put(cluster, leader, "small", 1).unwrap_err();
-        assert_eq!(refused.code(), Code::ResourceExhausted, "the alarm stays");
+        if cluster.binaries().len() > 1 {
+            let refused = put(cluster, leader, "small", 1).unwrap_err();
+            assert_eq!(refused.code(), Code::ResourceExhausted, "as in etcd");
+        }
         // Each member may have raised its own alarm.
         eventually("the end of the alarms", || {
             for one in alarm(cluster, other, AlarmAction::Get, 0)? {
@@ -148,6 +160,34 @@ fn writes_fail_above_quota_until_space_is_freed_and_alarm_disarmed() {
             "{hashes:?}"
         );
     });
+}
+
+#[test]
+fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
+    let _machine_lock = lock_machine();
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
+    let mut cluster = Cluster::start(&setup).unwrap();
+    let (leader, small) = leader_and_follower(&cluster);
+    cluster.kill(small).unwrap();
+    let quota = "--quota-backend-bytes=8388608";
+    cluster.start_with(small, &[quota]).unwrap();
+    wait_for_line(&cluster, leader, &["differs between members"]);
+    let metric = |value: u8| format!("quorate_server_quota_nearly_full {value}");
+    let metrics = || http_get(&cluster.member(small).endpoint(), "/metrics");
+    assert!(metrics().contains(&metric(0)));
+    for number in 0..14 {
+        put(&cluster, small, &format!("big-{number}"), VALUE_BYTES).unwrap();
+    }
+    let warning = "warning: the database uses 90% of its quota or more";
+    assert_eq!(cluster.status(small).unwrap().errors, [warning]);
+    assert!(metrics().contains(&metric(1)));
+    wait_for_line(&cluster, small, &["database uses 90% of its quota"]);
+
+    fill(&cluster, small);
+    assert_nospace_alarm(&cluster);
+    delete_all(&cluster, leader);
+    eventually("a put", || Ok(put(&cluster, small, "after", 1)?));
+    assert!(cluster.status(small).unwrap().errors.is_empty());
 }
 
 /// Returns the commands that the documentation lists for this case, as a script.

@@ -381,7 +381,7 @@ impl World {
         let asked: Vec<_> = others
             .map(|m| (MemberId(m.id), running.machine_of(MemberId(m.id))))
             .collect();
-        let answers: Vec<_> = asked
+        let (answers, quotas): (Vec<_>, Vec<_>) = asked
             .into_iter()
             .map(|(id, machine)| {
                 let answers = machine.filter(|to| {
@@ -396,11 +396,14 @@ impl World {
                     CLUSTER_VERSION => SERVER_VERSION.to_owned(),
                     older => older.to_owned(),
                 });
-                (id, version)
+                let member = answers.and_then(|to| self.machines.get(&to)?.member());
+                let quota = member.and_then(|member| member.status().quota_usage());
+                ((id, version), (id, quota))
             })
             .collect();
         self.replace_for_downgrade(number);
         if let Some(running) = self.running(number) {
+            running.member.handle_member_quotas(&quotas);
             running.member.handle_member_versions(&answers);
         }
     }

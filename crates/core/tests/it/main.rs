@@ -16,6 +16,7 @@ mod metrics;
 mod pausing;
 mod priority_requests;
 mod publishing;
+mod quota;
 mod removal;
 mod renamed;
 mod response_limits;

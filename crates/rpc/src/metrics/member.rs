@@ -6,7 +6,7 @@ use quorate_core::{
 
 use super::histogram::seconds;
 use super::text_format::to_f64;
-use super::{HistogramSnapshot, TextEncoder};
+use super::{HistogramSnapshot, MetricKind, TextEncoder};
 use crate::alarm::alarm_name;
 
 /// Creates a source for [`Registry::add_source`](super::Registry::add_source) from a member's handles.
@@ -141,6 +141,12 @@ fn write_store(handles: &Handles, text: &mut TextEncoder) {
     ] {
         text.etcd_metric(name).signed_sample(&[], value);
     }
+    text.simple(
+        "quorate_server_quota_nearly_full",
+        MetricKind::Gauge,
+        "Whether the database uses 90% of its quota or more. 1 if it does, 0 otherwise.",
+        current.quota.is_nearly_full().into(),
+    );
     text.add("etcd_mvcc_range_total", metrics.ranges.get());
     text.add("etcd_mvcc_txn_total", metrics.txns.get());
     text.add("etcd_mvcc_put_total", metrics.puts.get());

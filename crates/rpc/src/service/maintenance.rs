@@ -19,6 +19,9 @@ use crate::message::Message;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
 
+/// Entry among the errors of a status while the database is nearly full. Differs from etcd, which has no such warning.
+const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quota or more";
+
 pub(super) fn alarm(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -60,7 +63,10 @@ fn status_of(context: &Context) -> pb::StatusResponse {
     let leader = view.leader().0;
     let no_leader = (leader == 0).then(|| Status::NO_LEADER.message().to_owned());
     let alarms = view.alarms();
-    let alarms = alarms.iter().map(alarm_text);
+    let is_full = |alarm: &pb::AlarmMember| alarm.alarm() == pb::AlarmType::Nospace;
+    let is_nearly_full = context.stores().quota.is_nearly_full() && !alarms.iter().any(is_full);
+    let warning = is_nearly_full.then(|| NEARLY_FULL_WARNING.to_owned());
+    let alarms = alarms.iter().map(alarm_text).chain(warning);
     let quota = context.options.quota_bytes;
     pb::StatusResponse {
         header: Some(context.header_now()),

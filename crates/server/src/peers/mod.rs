@@ -5,6 +5,7 @@ mod member_list_probe;
 mod message_handler;
 mod metrics;
 mod monitor;
+mod quotas;
 mod service;
 mod start;
 

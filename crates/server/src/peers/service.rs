@@ -13,7 +13,7 @@ use quorate_transport::{
 };
 use tokio::time::Instant;
 
-use super::digests;
+use super::{digests, quotas};
 use crate::local_client::LocalClient;
 use crate::queue::Queue;
 use crate::version;
@@ -302,6 +302,7 @@ impl Service for PeerService {
                     }
                     Ok(Bytes::new())
                 }
+                quotas::QUOTA_TOPIC => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),
             }
         })

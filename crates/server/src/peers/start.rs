@@ -131,6 +131,7 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
         monitor.runtime.block_on(monitor::check_at_start(monitor))?;
     }
     monitor.compare_digests();
+    monitor.collect_quotas();
     if !config.corrupt_check_time.is_zero() {
         monitor.check_periodically(config.corrupt_check_time);
     }

@@ -1,0 +1,241 @@
+//! The way out of a full database: warnings, compaction of deleted keys, and the end of the NOSPACE alarm.
+//!
+//! Each member knows only its own space. The leader collects the [`QuotaUsage`] of all, and acts through ordinary log entries.
+//!
+//! | state during a NOSPACE alarm | action of the leader |
+//! |---|---|
+//! | a member may be one of etcd | none, as in etcd |
+//! | no member was full, because the alarm was raised by hand | none |
+//! | a member is full, and no keys were deleted since the alarm | none: the history stays |
+//! | a member is full, keys were deleted, and a retention is configured | none: the automatic compaction removes the history |
+//! | a member is full, and keys were deleted | compacts the older half of the history, then all up to the deletion |
+//! | all members that were full have space again | ends the alarm |
+//!
+//! Differs from etcd, where an operator compacts, defragments and disarms.
+use std::collections::BTreeMap;
+
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
+
+use super::Member;
+use crate::actions::LogEvent;
+use crate::apply::Effects;
+use crate::quota::{QuotaUsage, Space};
+use crate::waiters::Waiter;
+use crate::{AutoCompaction, Request};
+
+/// Milliseconds between two warnings that the database is nearly full.
+const WARNING_INTERVAL_MS: u64 = 600_000;
+/// Milliseconds between a deletion and its compaction. Watchers get the events meanwhile, and a script that deletes and then
+/// compacts does not find its revision compacted.
+const COMPACTION_DELAY_MS: u64 = 1_500;
+/// Keys that end with their leases count as deleted from this percentage of all keys on. A few expire all the time, and must not
+/// cost the history.
+const REVOKED_KEYS_PERCENT_MIN: u64 = 10;
+
+/// State of the quota's supervision.
+#[derive(Debug, Default)]
+pub(super) struct QuotaMonitor {
+    next_warning_ms: u64,
+    /// Last reports of the other Quorate members; `None` for one that did not respond.
+    reports: BTreeMap<MemberId, Option<QuotaUsage>>,
+    /// Quotas of other members that were logged because they differ.
+    logged_limits: BTreeMap<MemberId, Option<i64>>,
+    /// Index of this leader's last proposal. It decides again after that is applied.
+    proposed_index: u64,
+    alarm: AlarmState,
+}
+
+/// Observations during the current NOSPACE alarm.
+#[derive(Debug, Default)]
+struct AlarmState {
+    is_active: bool,
+    /// Largest size in use at which this member was full, in bytes; 0 if it was not.
+    full_bytes: u64,
+    /// Number of keys that ended with their leases.
+    revoked_keys: u64,
+    /// Revision up to which the leader compacts next, and the time from which it may.
+    deletion: Option<(i64, u64)>,
+    /// Revision of the last deletion.
+    deleted_revision: i64,
+    has_compacted_half: bool,
+}
+
+impl Member {
+    /// Handles the [`QuotaUsage`] of other members, which a leader needs about once a second.
+    ///
+    /// `reports` has every other member that is known to be a Quorate member, with `None` if it did not respond. As long as a
+    /// member is missing, NOSPACE alarms stay until they are disarmed.
+    pub fn handle_member_quotas(&mut self, reports: &[(MemberId, Option<QuotaUsage>)]) {
+        let monitor = &mut self.quota_monitor;
+        monitor.reports = reports.iter().copied().collect();
+        let is_listed = |id: &MemberId| monitor.reports.contains_key(id);
+        monitor.logged_limits.retain(|id, _| is_listed(id));
+        let own_bytes = self.quota.limit_bytes();
+        for (id, usage) in reports {
+            let Some(usage) = usage else { continue };
+            let before = monitor.logged_limits.insert(*id, usage.limit_bytes);
+            if usage.limit_bytes != own_bytes && before != Some(usage.limit_bytes) {
+                self.actions.notices.push(LogEvent::QuotaDiffers {
+                    id: id.0,
+                    limit_bytes: usage.limit_bytes.unwrap_or(-1),
+                    own_limit_bytes: own_bytes.unwrap_or(-1),
+                });
+            }
+        }
+    }
+
+    /// Records the deletions of an applied batch, if a NOSPACE alarm is active.
+    pub(super) fn record_deletions(&mut self, effects: &Effects) {
+        if !self.track_alarm() {
+            return;
+        }
+        let alarm = &mut self.quota_monitor.alarm;
+        alarm.revoked_keys += effects.revoked_keys;
+        let keys = || self.stores.kv.reader().keys_total() as u64 + alarm.revoked_keys;
+        let are_many_revoked = effects.revoked_keys > 0
+            && alarm.revoked_keys * 100 >= keys() * REVOKED_KEYS_PERCENT_MIN;
+        if effects.deleted_while_full || are_many_revoked {
+            alarm.deleted_revision = self.stores.kv.current_revision();
+        }
+    }
+
+    /// Measures this member's space, once per tick. A leader also makes space, or ends the alarm.
+    pub(super) fn monitor_quota(&mut self) {
+        let own = self.measure_space();
+        self.shared_status.set_quota_usage(own);
+        if !self.is_caught_up_leader() {
+            self.quota_monitor.reports.clear();
+            self.quota_monitor.proposed_index = 0;
+            return;
+        }
+        let monitor = &self.quota_monitor;
+        if !monitor.alarm.is_active || self.applied.index < monitor.proposed_index {
+            return;
+        }
+        let Some(usages) = self.usages_of_all(own) else {
+            return;
+        };
+        let compact_revision = self.stores.kv.reader().compact_revision();
+        let mut full = usages.iter().filter(|u| u.space == Space::Full).peekable();
+        let requests = if full.peek().is_none() {
+            let is_freed = usages.iter().any(|u| u.space == Space::Freed);
+            if is_freed { self.end_alarms() } else { vec![] }
+        } else if full.any(|u| u.compacted_revision == Some(compact_revision)) {
+            Vec::from_iter(self.compact_deletions(compact_revision))
+        } else {
+            // The last compaction may still free enough.
+            return;
+        };
+        if requests.is_empty() {
+            return;
+        }
+        let mut entries = Vec::new();
+        for request in &requests {
+            self.add_own_proposal(request, Waiter::Internal, &mut entries);
+        }
+        self.propose(entries);
+        self.quota_monitor.proposed_index = self.node.raft.raft_log.last_index();
+    }
+
+    /// Returns true if a NOSPACE alarm is active. Forgets all observations of one that has ended.
+    fn track_alarm(&mut self) -> bool {
+        let is_active = self.stores.alarms.is_active(AlarmType::Nospace);
+        let monitor = &mut self.quota_monitor;
+        if monitor.alarm.is_active && !is_active {
+            monitor.alarm = AlarmState::default();
+            monitor.reports.clear();
+            self.quota.take_full_bytes();
+        }
+        monitor.alarm.is_active = is_active;
+        is_active
+    }
+
+    /// Returns this member's usage, and warns if it is high.
+    fn measure_space(&mut self) -> QuotaUsage {
+        let is_compacting = self.shared_status.is_compacting();
+        let in_use_bytes = self.quota.in_use_bytes();
+        let limit_bytes = self.quota.limit_bytes();
+        let is_nearly_full = self.quota.is_near_limit(in_use_bytes);
+        let is_active = self.track_alarm();
+        let monitor = &mut self.quota_monitor;
+        if is_nearly_full && self.now_ms >= monitor.next_warning_ms {
+            monitor.next_warning_ms = self.now_ms + WARNING_INTERVAL_MS;
+            self.actions.notices.push(LogEvent::QuotaNearlyFull {
+                in_use_bytes,
+                limit_bytes: limit_bytes.unwrap_or(-1),
+            });
+        }
+        if is_active {
+            let seen_bytes = if is_nearly_full { in_use_bytes } else { 0 };
+            let alarm = &mut monitor.alarm;
+            alarm.full_bytes = (alarm.full_bytes.max(seen_bytes)).max(self.quota.take_full_bytes());
+        }
+        let space = match monitor.alarm.full_bytes {
+            0 => Space::Sufficient,
+            full_bytes if is_nearly_full || in_use_bytes >= full_bytes => Space::Full,
+            _ => Space::Freed,
+        };
+        QuotaUsage {
+            limit_bytes,
+            space,
+            compacted_revision: (!is_compacting)
+                .then(|| self.stores.kv.reader().compact_revision()),
+        }
+    }
+
+    /// Returns the usage of all members that respond, or `None` if a member may be one of etcd.
+    fn usages_of_all(&self, own: QuotaUsage) -> Option<Vec<QuotaUsage>> {
+        let ids = self.stores.cluster.members().map(|m| MemberId(m.id));
+        let mut usages = vec![own];
+        for id in ids.filter(|id| *id != self.config.member_id) {
+            usages.extend(*self.quota_monitor.reports.get(&id)?);
+        }
+        Some(usages)
+    }
+
+    /// Returns the requests that end the NOSPACE alarms of present and former members. Any other id was chosen by hand.
+    fn end_alarms(&mut self) -> Vec<Request> {
+        let cluster = &self.stores.cluster;
+        let mut requests = Vec::new();
+        for alarm in self.stores.alarms.list(AlarmType::Nospace.into()) {
+            let id = alarm.member_id;
+            if cluster.member(id).is_some() || cluster.is_removed(id) {
+                self.actions.notices.push(LogEvent::SpaceFreed { id });
+                requests.push(Request::Alarm(pb::AlarmRequest {
+                    action: AlarmAction::Deactivate.into(),
+                    member_id: id,
+                    alarm: alarm.alarm,
+                }));
+            }
+        }
+        requests
+    }
+
+    /// Returns the next compaction that frees the space of deleted keys, if one is allowed and due.
+    fn compact_deletions(&mut self, compact_revision: i64) -> Option<Request> {
+        let alarm = &mut self.quota_monitor.alarm;
+        alarm.deletion.take_if(|(at, _)| *at <= compact_revision);
+        if self.config.auto_compaction != AutoCompaction::Off
+            || alarm.deleted_revision <= compact_revision.max(0)
+        {
+            return None;
+        }
+        let next = (alarm.deleted_revision, self.now_ms + COMPACTION_DELAY_MS);
+        let (deleted, due_ms) = *alarm.deletion.get_or_insert(next);
+        if self.now_ms < due_ms {
+            return None;
+        }
+        let revision = if std::mem::replace(&mut alarm.has_compacted_half, true) {
+            deleted
+        } else {
+            deleted - (deleted - compact_revision.max(0)) / 2
+        };
+        let notice = LogEvent::CompactionForSpace { revision };
+        self.actions.notices.push(notice);
+        Some(Request::Compaction(pb::CompactionRequest {
+            revision,
+            physical: false,
+        }))
+    }
+}

@@ -205,7 +205,7 @@ pub use image::{
     is_received_file, mark_new_history, received_file, rename_received,
     rename_received_for_removal, restore_backup,
 };
-pub use member::{Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
+pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;
 pub use metrics::{
     APPLY_BOUNDS, Counter, ExponentialHistogram, FIRST_APPLY_BOUND_NS, FIRST_REQUEST_BOUND_NS,

@@ -13,6 +13,7 @@ use self::data_loss::DataLossDetector;
 use self::flush::FlushState;
 use self::leader_transfer::LeaderTransfers;
 use self::leadership::Leadership;
+use self::lease_lists::ListJobs;
 use self::leases::LeaseRenewals;
 use self::log_snapshots::LogSnapshots;
 use self::outgoing_snapshots::OutgoingSnapshots;
@@ -52,6 +53,7 @@ mod elections;
 mod flush;
 mod leader_transfer;
 mod leadership;
+mod lease_lists;
 mod leases;
 mod log_snapshots;
 mod measure;
@@ -70,6 +72,7 @@ mod ready;
 mod received_snapshot;
 mod removal;
 
+pub use lease_lists::ListJob;
 pub use measure::Stopwatch;
 pub use raft_start::RecoveredLog;
 pub use received_snapshot::update_snapshot_metadata;
@@ -106,6 +109,7 @@ pub struct Member {
     /// ReadIndex requests of followers that arrived before this leader committed an entry in its term.
     pending_read_index: Vec<Message>,
     lease_renewals: LeaseRenewals,
+    list_jobs: ListJobs,
     apply_waits: ApplyWaits,
     version_monitor: VersionMonitor,
     pending_removals: PendingRemovals,
@@ -210,6 +214,7 @@ impl Member {
             read_index_queue: ReadIndexQueue::default(),
             pending_read_index: Vec::new(),
             lease_renewals: LeaseRenewals::default(),
+            list_jobs: ListJobs::default(),
             apply_waits: ApplyWaits::default(),
             pending_removals: PendingRemovals::new(durable_commit),
             pending_syncs: PendingSyncs::new(voted),
@@ -333,10 +338,7 @@ impl Member {
                 Submission::LeaseTimeToLive { token, id, keys } => {
                     self.time_to_live(token, id, keys)
                 }
-                Submission::LeaseLeases { token } => {
-                    let leases = self.stores.lessor.leases();
-                    self.reply(token, SubmitResult::LeaseLeases(leases));
-                }
+                Submission::LeaseLeases { token } => self.list_leases(token),
                 Submission::LeaseKeys { token, id } => self.lease_keys(token, id),
                 Submission::ChangeMembers { token, change } => {
                     self.change_members(token, change, &mut entries);
@@ -421,6 +423,7 @@ impl Member {
         let mut tokens: Vec<Token> = reads.iter().map(|w| w.token).collect();
         tokens.extend(self.leader_transfers.drain());
         tokens.extend(self.apply_waits.drain());
+        tokens.extend(self.list_jobs.drain());
         tokens.extend(self.lease_renewals.step_down());
         for token in tokens {
             self.reply(token, SubmitResult::Failed(Error::Stopped));
@@ -435,6 +438,7 @@ impl Member {
         self.apply_waits.cancel(token);
         self.lease_renewals.cancel(token);
         self.compactions.cancel(token);
+        self.list_jobs.cancel(token);
     }
 
     fn reply(&mut self, token: Token, outcome: SubmitResult) {

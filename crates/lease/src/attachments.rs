@@ -21,7 +21,33 @@ pub(crate) struct Attachments {
     lists: Chunks<List>,
 }
 
+/// Attached keys at one moment. It shares its memory with the lessor, and any thread can list it.
 #[derive(Debug)]
+pub struct KeySnapshot {
+    items: Slab<Item>,
+    /// List of the lease; `None` for the keys of all leases.
+    list: Option<List>,
+}
+
+impl KeySnapshot {
+    /// Returns the number of keys.
+    pub fn key_count(&self) -> usize {
+        self.list.map_or(self.items.len(), |list| list.len as usize)
+    }
+
+    /// Returns the keys. Those of a single lease are in the order in which they were attached.
+    pub fn keys(&self) -> Vec<Bytes> {
+        match self.list {
+            Some(list) => list.keys(&self.items),
+            None => {
+                let keys = self.items.iter().map(|(_, item)| &item.key);
+                keys.map(|key| Bytes::copy_from_slice(key)).collect()
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
 struct Item {
     key: Box<[u8]>,
     lease: u32,
@@ -33,6 +59,22 @@ struct Item {
 struct List {
     head: u32,
     len: u32,
+}
+
+impl List {
+    /// Returns the keys in the order in which they were attached.
+    fn keys(self, items: &Slab<Item>) -> Vec<Bytes> {
+        let mut keys = Vec::with_capacity(self.len as usize);
+        let mut next = self.head;
+        while next != NIL {
+            let item = items.get(next);
+            keys.push(Bytes::copy_from_slice(&item.key));
+            next = item.next;
+        }
+        // The head of the list is the newest key.
+        keys.reverse();
+        keys
+    }
 }
 
 impl Default for List {
@@ -118,16 +160,23 @@ impl Attachments {
 
     /// Returns the keys of a lease in the order in which they were attached.
     pub(crate) fn keys_in_attach_order(&self, lease: u32) -> Vec<Bytes> {
-        let mut keys = Vec::with_capacity(self.list(lease).len as usize);
-        let mut next = self.list(lease).head;
-        while next != NIL {
-            let item = self.items.get(next);
-            keys.push(Bytes::copy_from_slice(&item.key));
-            next = item.next;
+        self.list(lease).keys(&self.items)
+    }
+
+    /// Returns the keys of a lease as they are now.
+    pub(crate) fn snapshot(&self, lease: u32) -> KeySnapshot {
+        KeySnapshot {
+            items: self.items.clone(),
+            list: Some(self.list(lease)),
         }
-        // The head of the list is the newest key.
-        keys.reverse();
-        keys
+    }
+
+    /// Returns the keys of all leases as they are now.
+    pub(crate) fn snapshot_all(&self) -> KeySnapshot {
+        KeySnapshot {
+            items: self.items.clone(),
+            list: None,
+        }
     }
 
     /// Detaches all keys from a lease.

@@ -1,15 +1,18 @@
+use std::sync::Arc;
+
 /// Values by slot number, in chunks that are allocated when they are first written. A slot has the default value until then.
 ///
-/// A `Vec` would copy all values when it grows, and the allocator would keep the old copy for a while.
-#[derive(Debug)]
+/// A `Vec` would copy all values when it grows, and the allocator would keep the old copy for a while. A clone shares the
+/// chunks, and a shared chunk is copied before it is written.
+#[derive(Clone, Debug)]
 pub(crate) struct Chunks<T> {
     /// Each chunk is empty or has [`CHUNK_SLOTS`] values.
-    chunks: Vec<Box<[T]>>,
+    chunks: Vec<Arc<[T]>>,
 }
 
 const CHUNK_SLOTS: usize = 1_024;
 
-impl<T: Default> Chunks<T> {
+impl<T: Clone + Default> Chunks<T> {
     pub(crate) fn new() -> Self {
         Self { chunks: Vec::new() }
     }
@@ -32,13 +35,13 @@ impl<T: Default> Chunks<T> {
     pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
         let (chunk, offset) = (slot as usize / CHUNK_SLOTS, slot as usize % CHUNK_SLOTS);
         if self.chunks.len() <= chunk {
-            self.chunks.resize_with(chunk + 1, Box::default);
+            self.chunks.resize_with(chunk + 1, Arc::default);
         }
         let chunk = &mut self.chunks[chunk];
         if chunk.is_empty() {
             *chunk = (0..CHUNK_SLOTS).map(|_| T::default()).collect();
         }
-        &mut chunk[offset]
+        &mut Arc::make_mut(chunk)[offset]
     }
 
     /// Gives a slot the default value again. Allocates nothing.

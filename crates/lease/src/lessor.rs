@@ -5,7 +5,8 @@ use bytes::Bytes;
 use quorate_backend::{ApplyTxn, Backend, Table};
 use quorate_proto::LeaseId;
 
-use crate::attachments::Attachments;
+use crate::attachments::{Attachments, KeySnapshot};
+use crate::snapshot::LeaseSnapshot;
 use crate::table::{Lease, LeaseTable};
 use crate::wheel::Wheel;
 use crate::{Error, expiry_rate, record};
@@ -446,22 +447,22 @@ impl Lessor {
     /// Returns all leases, ordered by their end, the earliest first. Leases that end together are ordered by the time at which
     /// their end was set, then in table order. If the lessor is not primary, all are in table order.
     pub fn leases(&self) -> Vec<LeaseId> {
-        let rank = |lease: &Lease| {
-            if self.primary {
-                (lease.end_ms, lease.expiry_sequence)
-            } else {
-                (0, NonZeroU32::MIN)
-            }
-        };
-        let all = self
-            .leases
-            .iter()
-            .map(|(_, l)| (rank(l), record::key(l.id)));
-        let mut all: Vec<_> = all.collect();
-        all.sort_unstable();
-        all.into_iter()
-            .map(|(_, key)| LeaseId(i64::from_be_bytes(key)))
-            .collect()
+        self.snapshot().leases()
+    }
+
+    /// Returns all leases as they are now, without copying them.
+    pub fn snapshot(&self) -> LeaseSnapshot {
+        LeaseSnapshot::new(self.leases.slab().clone(), self.primary)
+    }
+
+    /// Returns the keys of a lease as they are now, without copying them, or `None` if the lease does not exist.
+    pub fn key_snapshot(&self, id: LeaseId) -> Option<KeySnapshot> {
+        self.slot(id).map(|slot| self.attachments.snapshot(slot))
+    }
+
+    /// Returns the keys of all leases as they are now, without copying them.
+    pub fn key_snapshot_of_all(&self) -> KeySnapshot {
+        self.attachments.snapshot_all()
     }
 
     fn slot(&self, id: LeaseId) -> Option<u32> {

@@ -46,6 +46,7 @@ mod lessor;
 mod record;
 mod renamed;
 mod slab;
+mod snapshot;
 mod table;
 mod wheel;
 
@@ -54,8 +55,10 @@ pub use bytes;
 pub use quorate_backend;
 pub use quorate_proto;
 
+pub use attachments::KeySnapshot;
 pub use error::Error;
 pub use lessor::{
     CHECKPOINT_INTERVAL_MS, Granted, Lessor, Options, REMAINING_FOREVER_S, REVOKE_RETRY_MS_DEFAULT,
     REVOKES_PER_SECOND_DEFAULT, TIMER_STEPS_MAX, TTL_MAX_S, TimeToLive,
 };
+pub use snapshot::LeaseSnapshot;

@@ -3,7 +3,7 @@ use crate::chunks::Chunks;
 /// Storage of values under small, stable slot numbers. Slots are reused after removal.
 ///
 /// There is a value for each key with a lease, so numbers have 32 bits, and the free slots need no list of their own.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Slab<T> {
     slots: Chunks<Slot<T>>,
     /// Number of slots that were ever used.
@@ -16,7 +16,7 @@ pub(crate) struct Slab<T> {
 /// Slot number that means "no slot".
 pub(crate) const NIL: u32 = u32::MAX;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Slot<T> {
     /// A free slot, with the number of the next free one.
     Free(u32),
@@ -29,7 +29,7 @@ impl<T> Default for Slot<T> {
     }
 }
 
-impl<T> Slab<T> {
+impl<T: Clone> Slab<T> {
     pub(crate) fn new() -> Self {
         Self {
             slots: Chunks::new(),

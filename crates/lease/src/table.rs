@@ -91,6 +91,11 @@ impl LeaseTable {
         self.leases.iter()
     }
 
+    /// Returns the leases by slot, without the index.
+    pub(crate) fn slab(&self) -> &Slab<Lease> {
+        &self.leases
+    }
+
     /// Returns the checkpointed remaining seconds of a lease; 0 without a checkpoint.
     pub(crate) fn remaining_s(&self, slot: u32) -> i64 {
         self.remaining_s.value(slot)

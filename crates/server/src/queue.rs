@@ -70,6 +70,8 @@ pub(crate) enum Event {
     MemberVersions(Vec<(MemberId, Option<String>)>),
     /// Quotas of the other Quorate members; `None` for a member that did not respond.
     MemberQuotas(Vec<(MemberId, Option<QuotaUsage>)>),
+    /// A long list of leases or keys is complete.
+    Listed(Box<(quorate_core::Token, quorate_core::SubmitResult)>),
     /// Member list of another member. It was requested after that member had contacted this one.
     MemberList {
         /// The member that sent the list.

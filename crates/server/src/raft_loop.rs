@@ -264,6 +264,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Unreachable(id) => self.member.handle_unreachable(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
             Event::MemberQuotas(reports) => self.member.handle_member_quotas(&reports),
+            Event::Listed(list) => self.member.handle_listed(list.0, list.1),
             Event::MemberList {
                 from,
                 members,
@@ -329,6 +330,11 @@ impl<O: ReplySink> RaftLoop<O> {
     /// Executes the member's actions, until there are none that lead to new ones at once.
     fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
         loop {
+            if let Some(job) = self.member.take_list_job() {
+                let queue = self.queue.clone();
+                let run = move || queue.push(Event::Listed(Box::new(job.run())));
+                self.peers.monitor.runtime.spawn_blocking(run);
+            }
             let mut actions = self.member.take_actions();
             if let Some(why) = actions.fatal.take() {
                 self.perform(actions);

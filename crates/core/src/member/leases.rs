@@ -165,46 +165,15 @@ impl Member {
     }
 
     pub(super) fn time_to_live_now(&mut self, token: Token, id: LeaseId, keys: bool) {
-        let outcome = match self.stores.lessor.time_to_live(id, self.now_ms) {
-            None => SubmitResult::LeaseTimeToLive {
-                remaining_s: -1,
-                granted_s: 0,
-                keys: Vec::new(),
-            },
-            Some(time) => {
-                let keys = if keys {
-                    self.stores
-                        .lessor
-                        .keys_in_attach_order(id)
-                        .unwrap_or_default()
-                } else {
-                    Vec::new()
-                };
-                SubmitResult::LeaseTimeToLive {
-                    remaining_s: time.remaining_s,
-                    granted_s: time.granted_s,
-                    keys,
-                }
-            }
-        };
-        self.reply(token, outcome);
-    }
-
-    pub(super) fn lease_keys(&mut self, token: Token, id: Option<LeaseId>) {
         let lessor = &self.stores.lessor;
-        let keys = match id {
-            Some(id) => lessor.keys(id).unwrap_or_default(),
-            None => {
-                let of_lease = |id: &LeaseId| lessor.keys(*id);
-                lessor
-                    .leases()
-                    .iter()
-                    .filter_map(of_lease)
-                    .flatten()
-                    .collect()
-            }
-        };
-        self.reply(token, SubmitResult::LeaseKeys(keys));
+        let time = lessor.time_to_live(id, self.now_ms);
+        let (remaining_s, granted_s) = time.map_or((-1, 0), |t| (t.remaining_s, t.granted_s));
+        let snapshot = keys.then(|| lessor.key_snapshot(id)).flatten();
+        self.reply_with_keys(token, snapshot, move |keys| SubmitResult::LeaseTimeToLive {
+            remaining_s,
+            granted_s,
+            keys,
+        });
     }
 
     /// Proposes the next batch of revocations if the last one is applied and has left some. So writes take turns with small

@@ -160,3 +160,52 @@ fn batches_of_revocations_grow_while_the_log_is_slow() {
     }
     assert_eq!(sizes, [64, 64, 128, 256, 488]);
 }
+
+#[test]
+fn long_lists_are_built_by_jobs_from_the_state_at_their_request() {
+    const COUNT: i64 = 2_100;
+    let mut harness = Harness::new();
+    harness.run_ms(1_000);
+    assert!(harness.member.take_list_job().is_none());
+    let key = |id| format!("k{}", COUNT - id);
+    for id in 1..=COUNT {
+        harness.submit(Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 60 }));
+        harness.submit(put(&key(id), "", 1));
+    }
+    harness.sync();
+    let time_to_live = |id| {
+        move |token| Submission::LeaseTimeToLive {
+            token,
+            id,
+            keys: true,
+        }
+    };
+    let short = harness.send(time_to_live(LeaseId(2)));
+    assert!(harness.reply(short).is_some());
+    let leases = harness.send(|token| Submission::LeaseLeases { token });
+    let token = harness.send(|token| Submission::LeaseLeases { token });
+    harness
+        .member
+        .handle_submissions(vec![Submission::Cancel { token }]);
+    let keys = harness.send(time_to_live(LeaseId(1)));
+    harness.call(Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }));
+    assert!(harness.reply(leases).is_none());
+    while let Some(job) = harness.member.take_list_job() {
+        assert!(
+            harness.member.take_list_job().is_none(),
+            "one runs at a time"
+        );
+        let (token, result) = job.run();
+        harness.member.handle_listed(token, result);
+    }
+    harness.run_actions();
+    assert!(harness.reply(token).is_none());
+    let Some(SubmitResult::LeaseLeases(leases)) = harness.reply(leases) else {
+        panic!("no list of leases");
+    };
+    assert!(leases.into_iter().eq((1..=COUNT).map(LeaseId)));
+    let Some(SubmitResult::LeaseTimeToLive { keys, .. }) = harness.reply(keys) else {
+        panic!("no list of keys");
+    };
+    assert!(keys.into_iter().eq((1..=COUNT).map(key)));
+}

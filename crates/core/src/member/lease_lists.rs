@@ -1,0 +1,120 @@
+//! Lists of leases and of their keys. Another thread builds the long ones, because a million items would pause all writes.
+use quorate_lease::KeySnapshot;
+use quorate_proto::LeaseId;
+
+use super::Member;
+use crate::{Error, SubmitResult, Token};
+
+/// Largest number of items that the member lists itself.
+const SHORT_LIST_ITEMS_MAX: usize = 2_048;
+/// Maximum number of unfinished jobs. Further requests for long lists are rejected with "too many requests".
+const LIST_JOBS_MAX: usize = 64;
+
+/// A long list to build on another thread. Report its result with [`Member::handle_listed`].
+pub struct ListJob {
+    token: Token,
+    build: Box<dyn FnOnce() -> SubmitResult + Send>,
+}
+
+impl ListJob {
+    /// Builds the list, from the state at the time of the request.
+    pub fn run(self) -> (Token, SubmitResult) {
+        (self.token, (self.build)())
+    }
+}
+
+/// Jobs for long lists. One runs at a time.
+#[derive(Default)]
+pub(super) struct ListJobs {
+    is_enabled: bool,
+    waiting: Vec<ListJob>,
+    is_running: bool,
+    /// Caller of the running job, unless it has left.
+    caller: Option<Token>,
+}
+
+impl ListJobs {
+    /// Removes a caller that disconnected.
+    pub(super) fn cancel(&mut self, token: Token) {
+        self.waiting.retain(|job| job.token != token);
+        self.caller.take_if(|caller| *caller == token);
+    }
+
+    /// Removes and returns all callers, because the member stops.
+    pub(super) fn drain(&mut self) -> Vec<Token> {
+        let waiting = self.waiting.drain(..).map(|job| job.token);
+        self.caller.take().into_iter().chain(waiting).collect()
+    }
+}
+
+impl Member {
+    /// Returns the next long list to build, unless one is being built.
+    ///
+    /// A driver that never calls this gets all lists from the member itself.
+    pub fn take_list_job(&mut self) -> Option<ListJob> {
+        let jobs = &mut self.list_jobs;
+        jobs.is_enabled = true;
+        if jobs.is_running || jobs.waiting.is_empty() {
+            return None;
+        }
+        let job = jobs.waiting.remove(0);
+        (jobs.is_running, jobs.caller) = (true, Some(job.token));
+        Some(job)
+    }
+
+    /// Handles the result of [`ListJob::run`].
+    pub fn handle_listed(&mut self, token: Token, result: SubmitResult) {
+        self.list_jobs.is_running = false;
+        if self.list_jobs.caller.take() == Some(token) {
+            self.reply(token, result);
+        }
+    }
+
+    pub(super) fn list_leases(&mut self, token: Token) {
+        let lessor = &self.stores.lessor;
+        let (snapshot, count) = (lessor.snapshot(), lessor.lease_count());
+        let build = move || SubmitResult::LeaseLeases(snapshot.leases());
+        self.reply_with_list(token, count, build);
+    }
+
+    /// Lists the keys of a lease, or of all leases, in byte order.
+    pub(super) fn lease_keys(&mut self, token: Token, id: Option<LeaseId>) {
+        let snapshot = match id {
+            Some(id) => self.stores.lessor.key_snapshot(id),
+            None => Some(self.stores.lessor.key_snapshot_of_all()),
+        };
+        self.reply_with_keys(token, snapshot, |mut keys| {
+            keys.sort_unstable();
+            SubmitResult::LeaseKeys(keys)
+        });
+    }
+
+    /// Replies with a result that contains the keys of the snapshot, or none.
+    pub(super) fn reply_with_keys(
+        &mut self,
+        token: Token,
+        snapshot: Option<KeySnapshot>,
+        to_result: impl FnOnce(Vec<bytes::Bytes>) -> SubmitResult + Send + 'static,
+    ) {
+        let count = snapshot.as_ref().map_or(0, KeySnapshot::key_count);
+        let build = move || to_result(snapshot.map(|s| s.keys()).unwrap_or_default());
+        self.reply_with_list(token, count, build);
+    }
+
+    fn reply_with_list(
+        &mut self,
+        token: Token,
+        count: usize,
+        build: impl FnOnce() -> SubmitResult + Send + 'static,
+    ) {
+        let jobs = &mut self.list_jobs;
+        if count <= SHORT_LIST_ITEMS_MAX || !jobs.is_enabled {
+            self.reply(token, build());
+        } else if jobs.waiting.len() + usize::from(jobs.is_running) >= LIST_JOBS_MAX {
+            self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
+        } else {
+            let build = Box::new(build);
+            jobs.waiting.push(ListJob { token, build });
+        }
+    }
+}

@@ -194,7 +194,9 @@ pub(crate) fn differences(ours: &Families, lists: &[&str]) -> Vec<String> {
             }
         }
     }
-    let unknown = ours.keys().filter(|name| !known.contains(name.as_str()));
+    // Only the names of metrics that etcd does not have begin with `quorate_`.
+    let shared = ours.keys().filter(|name| !name.starts_with("quorate_"));
+    let unknown = shared.filter(|name| !known.contains(name.as_str()));
     differences.extend(unknown.map(|name| format!("{name} is ours alone")));
     differences
 }

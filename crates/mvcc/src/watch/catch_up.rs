@@ -4,12 +4,13 @@ use std::sync::Arc;
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{EventRange, History, PrevKvCache};
 use super::hub::WatchHub;
+use super::interval_tree::Ranges as _;
 use super::message::WatchResponse;
 use super::options::WatchOptions;
 use super::range_index::RangeIndex;
 use super::stream::SendResult;
-use super::watcher::State;
-use super::watcher_group::{FilterGroupId, WatchFilter, WatcherGroups};
+use super::watcher::{State, Watcher};
+use super::watcher_group::{WatchFilter, WatcherGroups};
 use crate::event_log::LogRead;
 use crate::{Error, EventRecord};
 
@@ -98,7 +99,7 @@ impl<H: History> WatchHub<H> {
         let mut encoder = HistoryEncoder::new(&event_range);
         let groups = chosen
             .iter()
-            .map(|&(_, watcher)| self.watchers[watcher].filter_group.group);
+            .map(|&(_, watcher)| self.watchers[watcher].group);
         encoder.match_groups(&self.groups, groups.collect());
         for &(next, watcher) in &chosen {
             self.send_history(watcher, next, &mut encoder)?;
@@ -114,11 +115,10 @@ impl<H: History> WatchHub<H> {
         mut next: i64,
         encoder: &mut HistoryEncoder<'_>,
     ) -> Result<(), Error> {
-        let filter_group = self.watchers[watcher].filter_group;
-        let filter = self.groups.filter(filter_group);
+        let Watcher { group, filter, .. } = self.watchers[watcher];
         while next < encoder.range.to {
             let (events, next_cursor) =
-                encoder.next_batch(&self.source, &self.options, filter_group, filter, next)?;
+                encoder.next_batch(&self.source, &self.options, group, filter, next)?;
             if !events.is_empty() {
                 let watcher_ref = &mut self.watchers[watcher];
                 let (stream, id, fragment) = (
@@ -198,8 +198,8 @@ struct HistoryEncoder<'a> {
     /// For each group, the positions in `events` of the events it watches, ascending.
     matches: BTreeMap<u32, Vec<u32>>,
     prev_kvs: PrevKvCache,
-    /// Encoded batches with the cursor after them, by filter group and the position of their first match.
-    batches: BTreeMap<(FilterGroupId, usize), (EventBatch, i64)>,
+    /// Encoded batches with the cursor after them, by group, filter and the position of their first match.
+    batches: BTreeMap<(u32, WatchFilter, usize), (EventBatch, i64)>,
 }
 
 impl<'a> HistoryEncoder<'a> {
@@ -236,10 +236,10 @@ impl<'a> HistoryEncoder<'a> {
         }
         let mut index = RangeIndex::new(u64::from(wanted[0]));
         for &group in &wanted {
-            index.insert(groups.range(group), group);
+            index.insert(groups, group);
         }
         for (at, event) in (0..).zip(&self.events) {
-            index.for_each_containing(&event.key, |group| {
+            index.for_each_containing(groups, &event.key, |group| {
                 if let Some(found) = self.matches.get_mut(&group) {
                     found.push(at);
                 }
@@ -252,13 +252,13 @@ impl<'a> HistoryEncoder<'a> {
         &mut self,
         source: &impl History,
         options: &WatchOptions,
-        filter_group: FilterGroupId,
+        group: u32,
         filter: WatchFilter,
         next: i64,
     ) -> Result<(EventBatch, i64), Error> {
-        let matches = &self.matches[&filter_group.group];
+        let matches = &self.matches[&group];
         let first = matches.partition_point(|&at| self.events[at as usize].revision.main < next);
-        if let Some(batch) = self.batches.get(&(filter_group, first)) {
+        if let Some(batch) = self.batches.get(&(group, filter, first)) {
             return Ok(batch.clone());
         }
         let mut builder = BatchBuilder::default();
@@ -286,7 +286,7 @@ impl<'a> HistoryEncoder<'a> {
             builder.push(event, prev.as_ref());
         }
         let batch = (builder.finish(), next_cursor);
-        self.batches.insert((filter_group, first), batch.clone());
+        self.batches.insert((group, filter, first), batch.clone());
         Ok(batch)
     }
 }

@@ -79,7 +79,6 @@ pub struct WatchHub<H = Reader> {
     progress_deadlines: BTreeSet<(u64, u32)>,
     /// Closed streams whose watchers are not removed yet.
     closing_streams: VecDeque<u32>,
-    pub(super) last_ticket: u64,
     random: SplitMix64,
 }
 
@@ -129,7 +128,6 @@ impl<H: History> WatchHub<H> {
             progress_rounds: VecDeque::new(),
             progress_deadlines: BTreeSet::new(),
             closing_streams: VecDeque::new(),
-            last_ticket: 0,
             random: SplitMix64::new(options.seed),
             source,
             options,
@@ -204,7 +202,8 @@ impl<H: History> WatchHub<H> {
         let watcher = self.watchers.insert(Watcher {
             watch_id,
             stream: at,
-            filter_group: self.groups.acquire(&range, filter),
+            group: self.groups.acquire(&range),
+            filter,
             start_revision,
             fragment: request.fragment,
             notify: request.progress_notify,
@@ -391,7 +390,7 @@ impl<H: History> WatchHub<H> {
             return;
         }
         for _ in 0..RESUMED_VICTIMS_MAX {
-            let Some((_, &watcher)) = self.streams.at(at).victims.first_key_value() else {
+            let Some(&(_, watcher)) = self.streams.at(at).victims.first() else {
                 return;
             };
             let next = self.leave_state(watcher);
@@ -418,7 +417,7 @@ impl<H: History> WatchHub<H> {
     fn remove_watcher(&mut self, watcher: u32) {
         self.leave_state(watcher);
         let watcher = self.watchers.remove(watcher);
-        self.groups.release(watcher.filter_group);
+        self.groups.release(watcher.group);
         self.streams
             .remove_watcher(watcher.stream, watcher.watch_id);
         self.streams

@@ -22,6 +22,7 @@ mod hub;
 mod interval_tree;
 mod message;
 mod options;
+mod packed_range;
 mod progress;
 mod range_index;
 mod slab;

@@ -1,68 +1,91 @@
-use std::ops::Bound;
+use std::hash::BuildHasher as _;
 
-use bytes::Bytes;
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::interval_tree::IntervalTree;
-use crate::KeyRange;
+use super::interval_tree::{IntervalTree, Ranges};
+use super::packed_range::PackedRange;
 
-/// Index of key ranges that finds all ranges with a given key. Each range is in the index at most once and has a number.
+/// Number of hash tables for single keys. A table that grows moves all of its entries, so each must be small.
+const TABLE_COUNT: usize = 256;
+
+/// Index of key ranges that finds all ranges with a given key. Each range is in the index at most once.
+///
+/// It stores only the numbers of the ranges. The caller keeps the ranges, and passes them to each call.
 #[derive(Debug)]
 pub(super) struct RangeIndex {
-    /// Ranges of a single key. Never iterated.
-    singles: HashMap<Bytes, u32>,
+    /// Ranges of a single key, spread over tables by their hash. Never iterated.
+    singles: Vec<HashTable<u32>>,
+    single_count: usize,
+    hasher: DefaultHashBuilder,
     intervals: IntervalTree,
 }
 
 impl RangeIndex {
     pub(super) fn new(seed: u64) -> RangeIndex {
         RangeIndex {
-            singles: HashMap::new(),
+            singles: (0..TABLE_COUNT).map(|_| HashTable::new()).collect(),
+            single_count: 0,
+            hasher: DefaultHashBuilder::default(),
             intervals: IntervalTree::new(seed),
         }
     }
 
-    pub(super) fn find(&self, range: &KeyRange) -> Option<u32> {
+    pub(super) fn find(&self, ranges: &impl Ranges, range: &PackedRange) -> Option<u32> {
         match range.as_single() {
-            Some(key) => self.singles.get(key).copied(),
-            None => self.intervals.find(range.start(), exclusive_end(range)),
+            Some(key) => self.find_single(ranges, key),
+            None => self.intervals.find(ranges, range),
         }
     }
 
-    pub(super) fn insert(&mut self, range: &KeyRange, number: u32) {
-        match range.as_single() {
-            Some(key) => {
-                self.singles.insert(key.clone(), number);
-            }
-            None => {
-                let end = exclusive_end(range).map(Bytes::copy_from_slice);
-                self.intervals.insert(range.start().clone(), end, number);
-            }
-        }
+    pub(super) fn insert(&mut self, ranges: &impl Ranges, number: u32) {
+        let Some(key) = ranges.range(number).as_single() else {
+            return self.intervals.insert(ranges, number);
+        };
+        let hash = self.hasher.hash_one(key);
+        let rehash = |&other: &u32| self.hasher.hash_one(ranges.range(other).bounds().0);
+        self.singles[table_of(hash)].insert_unique(hash, number, rehash);
+        self.single_count += 1;
     }
 
-    pub(super) fn remove(&mut self, range: &KeyRange) {
-        match range.as_single() {
-            Some(key) => {
-                self.singles.remove(key);
-            }
-            None => self.intervals.remove(range.start(), exclusive_end(range)),
+    pub(super) fn remove(&mut self, ranges: &impl Ranges, number: u32) {
+        let Some(key) = ranges.range(number).as_single() else {
+            return self.intervals.remove(ranges, number);
+        };
+        let hash = self.hasher.hash_one(key);
+        let table = &mut self.singles[table_of(hash)];
+        if let Ok(entry) = table.find_entry(hash, |&other| other == number) {
+            entry.remove();
+            self.single_count -= 1;
+        }
+        if table.is_empty() {
+            *table = HashTable::new();
         }
     }
 
     /// Calls `found` with the number of every range that contains the key.
-    pub(super) fn for_each_containing(&self, key: &[u8], mut found: impl FnMut(u32)) {
-        if let Some(&number) = self.singles.get(key) {
+    pub(super) fn for_each_containing(
+        &self,
+        ranges: &impl Ranges,
+        key: &[u8],
+        mut found: impl FnMut(u32),
+    ) {
+        if let Some(number) = self.find_single(ranges, key) {
             found(number);
         }
-        self.intervals.for_each_containing(key, &mut found);
+        self.intervals.for_each_containing(ranges, key, &mut found);
+    }
+
+    fn find_single(&self, ranges: &impl Ranges, key: &[u8]) -> Option<u32> {
+        if self.single_count == 0 {
+            return None;
+        }
+        let hash = self.hasher.hash_one(key);
+        let is_key = |&number: &u32| ranges.range(number).as_single() == Some(key);
+        self.singles[table_of(hash)].find(hash, is_key).copied()
     }
 }
 
-/// Returns the exclusive end of a range that is not a single key.
-fn exclusive_end(range: &KeyRange) -> Option<&[u8]> {
-    match range.end() {
-        Bound::Excluded(end) => Some(end),
-        Bound::Included(_) | Bound::Unbounded => None,
-    }
+/// Chooses a table by bits in the middle of the hash. The table itself uses the lowest and the highest bits.
+fn table_of(hash: u64) -> usize {
+    (hash >> 32) as usize % TABLE_COUNT
 }

@@ -1,30 +1,55 @@
+use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
+
+/// Number of slots in a chunk.
+const CHUNK_SLOTS: u32 = 1024;
 
 /// Storage of values under small, stable numbers. Numbers are reused after removal.
 ///
-/// Unlike the slab of `quorate-lease`, it can look up numbers that may be free, such as that of a canceled watcher.
+/// It grows and shrinks by chunks, so that no insertion moves many values. Unlike the slab of `quorate-lease`, it can look up
+/// numbers that may be free, such as that of a canceled watcher.
 #[derive(Debug)]
 pub(super) struct Slab<T> {
+    chunks: Vec<Chunk<T>>,
+    /// Positions of the chunks that are not full. The first one is filled first, so that later ones can become empty.
+    with_room: BTreeSet<u32>,
+    len: usize,
+}
+
+#[derive(Debug)]
+struct Chunk<T> {
     slots: Vec<Option<T>>,
+    /// Positions of the free slots.
     free: Vec<u32>,
 }
 
 impl<T> Slab<T> {
     pub(super) fn new() -> Slab<T> {
         Slab {
-            slots: Vec::new(),
-            free: Vec::new(),
+            chunks: Vec::new(),
+            with_room: BTreeSet::new(),
+            len: 0,
         }
     }
 
     pub(super) fn insert(&mut self, value: T) -> u32 {
-        if let Some(at) = self.free.pop() {
-            self.slots[at as usize] = Some(value);
-            return at;
+        let position = self.with_room.first().copied().unwrap_or_else(|| {
+            let position = to_number(self.chunks.len());
+            self.chunks.push(Chunk::new());
+            self.with_room.insert(position);
+            position
+        });
+        let chunk = &mut self.chunks[position as usize];
+        let slot = chunk.free.pop().unwrap_or_else(|| {
+            chunk.slots.push(None);
+            to_number(chunk.slots.len() - 1)
+        });
+        chunk.slots[slot as usize] = Some(value);
+        if chunk.is_full() {
+            self.with_room.remove(&position);
         }
-        let at = u32::try_from(self.slots.len()).expect("fewer than 2^32 values fit in memory");
-        self.slots.push(Some(value));
-        at
+        self.len += 1;
+        to_number(position as usize * CHUNK_SLOTS as usize + slot as usize)
     }
 
     /// Removes the value at a number and returns it.
@@ -32,45 +57,91 @@ impl<T> Slab<T> {
     /// # Panics
     /// There is no value at this number.
     pub(super) fn remove(&mut self, at: u32) -> T {
-        let value = self.slots[at as usize].take().expect("the slot is in use");
-        self.free.push(at);
-        value
+        let (position, slot) = (at / CHUNK_SLOTS, at % CHUNK_SLOTS);
+        let chunk = &mut self.chunks[position as usize];
+        if chunk.is_full() {
+            self.with_room.insert(position);
+        }
+        let value = chunk.slots[slot as usize].take();
+        chunk.free.push(slot);
+        if position > 0 && chunk.free.len() == chunk.slots.len() {
+            *chunk = Chunk::new();
+        }
+        self.len -= 1;
+        value.expect("the slot is in use")
     }
 
     pub(super) fn get(&self, at: u32) -> Option<&T> {
-        self.slots.get(at as usize).and_then(Option::as_ref)
+        let chunk = self.chunks.get((at / CHUNK_SLOTS) as usize)?;
+        chunk.slots.get((at % CHUNK_SLOTS) as usize)?.as_ref()
     }
 
     pub(super) fn get_mut(&mut self, at: u32) -> Option<&mut T> {
-        self.slots.get_mut(at as usize).and_then(Option::as_mut)
+        let chunk = self.chunks.get_mut((at / CHUNK_SLOTS) as usize)?;
+        chunk.slots.get_mut((at % CHUNK_SLOTS) as usize)?.as_mut()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.slots.len() - self.free.len()
+        self.len
     }
 
     /// Iterates over the values, ordered by their numbers.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..)
-            .zip(&self.slots)
+            .zip(&self.chunks)
+            .flat_map(|(position, chunk)| (position * CHUNK_SLOTS..).zip(&chunk.slots))
             .filter_map(|(at, slot)| Some((at, slot.as_ref()?)))
     }
+}
+
+impl<T> Chunk<T> {
+    fn new() -> Chunk<T> {
+        Chunk {
+            slots: Vec::new(),
+            free: Vec::new(),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.free.is_empty() && self.slots.len() == CHUNK_SLOTS as usize
+    }
+}
+
+fn to_number(position: usize) -> u32 {
+    u32::try_from(position).expect("fewer than 2^32 values fit in memory")
 }
 
 impl<T> Index<u32> for Slab<T> {
     type Output = T;
 
     fn index(&self, at: u32) -> &T {
-        self.slots[at as usize]
-            .as_ref()
-            .expect("the slot is in use")
+        self.get(at).expect("the slot is in use")
     }
 }
 
 impl<T> IndexMut<u32> for Slab<T> {
     fn index_mut(&mut self, at: u32) -> &mut T {
-        self.slots[at as usize]
-            .as_mut()
-            .expect("the slot is in use")
+        self.get_mut(at).expect("the slot is in use")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_chunks_are_freed_and_low_numbers_are_reused_first() {
+        let mut slab = Slab::new();
+        for value in 0..3 * CHUNK_SLOTS {
+            assert_eq!(slab.insert(value), value);
+        }
+        for at in (CHUNK_SLOTS..2 * CHUNK_SLOTS).chain([7, 2 * CHUNK_SLOTS]) {
+            assert_eq!(slab.remove(at), at);
+            assert_eq!(slab.get(at), None);
+        }
+        assert_eq!(slab.chunks[1].slots.capacity(), 0);
+        assert_eq!(slab.len(), slab.iter().count());
+        assert!(slab.iter().all(|(at, value)| at == *value));
+        assert_eq!([slab.insert(0), slab.insert(0)], [7, CHUNK_SLOTS]);
     }
 }

@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::encode::EventBatch;
 use super::message::{StreamId, WatchResponse};
@@ -49,8 +49,8 @@ pub(super) struct Stream {
     limit_bytes: usize,
     outbox: VecDeque<WatchResponse>,
     pub(super) watchers: BTreeMap<i64, u32>,
-    /// Watchers that wait for the stream to drain, in the order in which they began to wait.
-    pub(super) victims: BTreeMap<u64, u32>,
+    /// Watchers that wait for the stream to drain, each after its ticket: in the order in which they began to wait.
+    pub(super) victims: BTreeSet<(u32, u32)>,
     /// Watchers with periodic progress notifications, by watch id.
     pub(super) notified: BTreeMap<i64, u32>,
     /// Number of watchers by their start revision, for those that had not reached it when they were created.
@@ -110,7 +110,7 @@ impl Streams {
             limit_bytes: self.limits.bytes_per_watcher.min(self.limits.bytes_max),
             outbox: VecDeque::new(),
             watchers: BTreeMap::new(),
-            victims: BTreeMap::new(),
+            victims: BTreeSet::new(),
             notified: BTreeMap::new(),
             future_starts: BTreeMap::new(),
             next_watch_id: 0,

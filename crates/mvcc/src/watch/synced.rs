@@ -4,8 +4,10 @@ use std::sync::Arc;
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{History, PrevKvCache};
 use super::hub::WatchHub;
+use super::slab::Slab;
 use super::stream::SendResult;
-use super::watcher_group::{FilterGroupId, WatchFilter};
+use super::watcher::Watcher;
+use super::watcher_group::{Member, WatchFilter};
 use crate::event_log::{LogRead, approximate_bytes};
 use crate::{Error, EventRecord, RevisionEvents};
 
@@ -18,7 +20,8 @@ const STEP_RESPONSES_MAX: usize = 16 << 10;
 /// Events of several revisions for the synced watchers of one filter group.
 #[derive(Debug)]
 struct WatcherBatch {
-    filter_group: FilterGroupId,
+    group: u32,
+    filter: WatchFilter,
     events: EventBatch,
     /// Main revision of the last event.
     revision: i64,
@@ -94,10 +97,8 @@ impl<H: History> WatchHub<H> {
         let batches = self.encode_batches(revisions)?;
         let (mut full, mut response_count) = (Vec::new(), 0);
         for batch in &batches {
-            let position = usize::from(batch.filter_group.filter_group);
-            let members = &self.groups.filter_groups(batch.filter_group.group)[position].members;
-            response_count += members.len();
-            for member in members {
+            let send = |watchers: &mut Slab<Watcher>, member: &Member| {
+                response_count += 1;
                 if self.streams.send(
                     member.stream,
                     member.watch_id,
@@ -108,9 +109,11 @@ impl<H: History> WatchHub<H> {
                 {
                     full.push(member.watcher);
                 } else if member.notify {
-                    self.watchers[member.watcher].quiet = false;
+                    watchers[member.watcher].quiet = false;
                 }
-            }
+            };
+            self.groups
+                .for_each_member(&mut self.watchers, (batch.group, batch.filter), send);
         }
         for watcher in full {
             self.make_victim(watcher, first);
@@ -151,18 +154,11 @@ impl<H: History> WatchHub<H> {
         let mut batches = Vec::new();
         for group_matches in matches.chunk_by(|a, b| a.0 == b.0) {
             let group = group_matches[0].0;
-            for (position, filter_group) in (0..).zip(self.groups.filter_groups(group)) {
-                if filter_group.members.is_empty() {
-                    continue;
-                }
-                if let Some((events, revision)) =
-                    encoder.encode_matching(group_matches, filter_group.filter)?
-                {
+            for filter in self.groups.filters(&self.watchers, group) {
+                if let Some((events, revision)) = encoder.encode_matching(group_matches, filter)? {
                     batches.push(WatcherBatch {
-                        filter_group: FilterGroupId {
-                            group,
-                            filter_group: position,
-                        },
+                        group,
+                        filter,
                         events,
                         revision,
                     });

@@ -1,11 +1,13 @@
-use super::watcher_group::FilterGroupId;
+use super::watcher_group::WatchFilter;
 
 /// A watcher on a stream.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) watch_id: i64,
     pub(super) stream: u32,
-    pub(super) filter_group: FilterGroupId,
+    /// Group of the watchers with the same range.
+    pub(super) group: u32,
+    pub(super) filter: WatchFilter,
     /// First revision that the client requested; 0 for events from now on.
     pub(super) start_revision: i64,
     /// True if large responses may be split.
@@ -27,7 +29,7 @@ pub(super) enum State {
     /// Needs history from `next` on, which is not after the hub's cursor.
     Unsynced { next: i64 },
     /// Like `Unsynced`, but its stream is full. `ticket` is its position in the stream's queue of victims.
-    Victim { next: i64, ticket: u64 },
+    Victim { next: i64, ticket: u32 },
     /// Was canceled because revisions that it needs are compacted. It keeps its watch id until the client cancels it.
     Compacted,
 }

@@ -1,5 +1,8 @@
+use super::interval_tree::Ranges;
+use super::packed_range::PackedRange;
 use super::range_index::RangeIndex;
 use super::slab::Slab;
+use super::watcher::Watcher;
 use crate::{EventKind, KeyRange};
 
 /// Watchers grouped by their range, and within a range by their filter.
@@ -8,23 +11,32 @@ use crate::{EventKind, KeyRange};
 #[derive(Debug)]
 pub(super) struct WatcherGroups {
     groups: Slab<RangeGroup>,
+    /// Filter groups of the groups that have had several members. A group has at most eight.
+    filter_groups: Slab<Vec<FilterGroup>>,
     index: RangeIndex,
 }
 
 #[derive(Debug)]
 struct RangeGroup {
-    range: KeyRange,
+    range: PackedRange,
     /// Number of watchers that refer to the group.
-    watchers: usize,
-    /// Filter groups, at most eight. They are removed only together with the group.
-    filter_groups: Vec<FilterGroup>,
+    watchers: u32,
+    members: Members,
 }
 
-/// The watchers of a group with the same filter. They all get the same bytes.
+/// Members of a group. Most groups have only one, which needs no allocation.
+#[derive(Clone, Copy, Debug)]
+enum Members {
+    None,
+    One { watcher: u32 },
+    Many { filter_groups: u32 },
+}
+
+/// The members of a group with the same filter. They all get the same bytes.
 #[derive(Debug)]
-pub(super) struct FilterGroup {
-    pub(super) filter: WatchFilter,
-    pub(super) members: Vec<Member>,
+struct FilterGroup {
+    filter: WatchFilter,
+    members: Vec<Member>,
 }
 
 /// Filter of a watcher, and whether its events include previous key-values.
@@ -45,13 +57,6 @@ pub(super) struct Member {
     pub(super) notify: bool,
 }
 
-/// Position of a filter group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct FilterGroupId {
-    pub(super) group: u32,
-    pub(super) filter_group: u8,
-}
-
 impl WatchFilter {
     /// Returns true if an event of this kind passes the filter.
     pub(super) fn wants(self, kind: EventKind) -> bool {
@@ -62,89 +67,196 @@ impl WatchFilter {
     }
 }
 
+impl Member {
+    fn of(watchers: &Slab<Watcher>, at: u32) -> Member {
+        let watcher = &watchers[at];
+        Member {
+            watch_id: watcher.watch_id,
+            stream: watcher.stream,
+            watcher: at,
+            fragment: watcher.fragment,
+            notify: watcher.notify,
+        }
+    }
+}
+
+impl Ranges for Slab<RangeGroup> {
+    fn range(&self, number: u32) -> &PackedRange {
+        &self[number].range
+    }
+}
+
+impl Ranges for WatcherGroups {
+    fn range(&self, number: u32) -> &PackedRange {
+        self.groups.range(number)
+    }
+}
+
 impl WatcherGroups {
     pub(super) fn new(seed: u64) -> WatcherGroups {
         WatcherGroups {
             groups: Slab::new(),
+            filter_groups: Slab::new(),
             index: RangeIndex::new(seed),
         }
     }
 
-    /// Finds or creates the filter group for a new watcher. The watcher refers to it until [`WatcherGroups::release`] is called.
-    pub(super) fn acquire(&mut self, range: &KeyRange, filter: WatchFilter) -> FilterGroupId {
-        let group = self.index.find(range).unwrap_or_else(|| {
-            let group = RangeGroup {
-                range: range.clone(),
+    /// Finds or creates the group for a new watcher. The watcher refers to it until [`WatcherGroups::release`] is called.
+    pub(super) fn acquire(&mut self, range: &KeyRange) -> u32 {
+        let range = PackedRange::new(range);
+        let group = self.index.find(&self.groups, &range).unwrap_or_else(|| {
+            let group = self.groups.insert(RangeGroup {
+                range,
                 watchers: 0,
-                filter_groups: Vec::new(),
-            };
-            let group = self.groups.insert(group);
-            self.index.insert(range, group);
+                members: Members::None,
+            });
+            self.index.insert(&self.groups, group);
             group
         });
-        let found = &mut self.groups[group];
-        found.watchers += 1;
-        let position = found
-            .filter_groups
-            .iter()
-            .position(|filter_group| filter_group.filter == filter)
-            .unwrap_or_else(|| {
-                found.filter_groups.push(FilterGroup {
-                    filter,
-                    members: Vec::new(),
-                });
-                found.filter_groups.len() - 1
-            });
-        FilterGroupId {
-            group,
-            filter_group: u8::try_from(position).expect("a group has at most eight variants"),
-        }
+        self.groups[group].watchers += 1;
+        group
     }
 
     /// Releases a reference. The group is removed with its last reference.
-    pub(super) fn release(&mut self, id: FilterGroupId) {
-        let group = &mut self.groups[id.group];
-        group.watchers -= 1;
-        if group.watchers == 0 {
-            let group = self.groups.remove(id.group);
-            self.index.remove(&group.range);
+    pub(super) fn release(&mut self, group: u32) {
+        let found = &mut self.groups[group];
+        found.watchers -= 1;
+        if found.watchers == 0 {
+            self.index.remove(&self.groups, group);
+            if let Members::Many { filter_groups } = self.groups.remove(group).members {
+                self.filter_groups.remove(filter_groups);
+            }
         }
     }
 
-    /// Adds a watcher to its filter group and returns its position.
-    pub(super) fn add_member(&mut self, id: FilterGroupId, member: Member) -> u32 {
-        let members =
-            &mut self.groups[id.group].filter_groups[usize::from(id.filter_group)].members;
-        members.push(member);
-        u32::try_from(members.len() - 1).expect("fewer than 2^32 watchers fit in memory")
+    /// Makes a watcher a member of its group. Returns its position among the members with the same filter.
+    pub(super) fn add_member(&mut self, watchers: &Slab<Watcher>, at: u32) -> u32 {
+        let Watcher { group, filter, .. } = watchers[at];
+        let members = &mut self.groups[group].members;
+        let filter_groups = match *members {
+            Members::None => {
+                *members = Members::One { watcher: at };
+                return 0;
+            }
+            Members::One { watcher } => {
+                let first = FilterGroup::of(watchers, watcher);
+                self.filter_groups.insert(vec![first])
+            }
+            Members::Many { filter_groups } => filter_groups,
+        };
+        *members = Members::Many { filter_groups };
+        let filter_groups = &mut self.filter_groups[filter_groups];
+        let Some(same) = filter_groups.iter_mut().find(|one| one.filter == filter) else {
+            filter_groups.push(FilterGroup::of(watchers, at));
+            return 0;
+        };
+        same.members.push(Member::of(watchers, at));
+        u32::try_from(same.members.len() - 1).expect("fewer than 2^32 watchers fit in memory")
     }
 
     /// Removes the member at a position. Returns the watcher that was moved to this position, if there is one.
-    pub(super) fn remove_member(&mut self, id: FilterGroupId, position: u32) -> Option<u32> {
-        let members =
-            &mut self.groups[id.group].filter_groups[usize::from(id.filter_group)].members;
+    pub(super) fn remove_member(
+        &mut self,
+        group: u32,
+        filter: WatchFilter,
+        position: u32,
+    ) -> Option<u32> {
+        let members = &mut self.groups[group].members;
+        let Members::Many { filter_groups } = *members else {
+            *members = Members::None;
+            return None;
+        };
+        let mut filter_groups = self.filter_groups[filter_groups].iter_mut();
+        let same = filter_groups.find(|one| one.filter == filter);
+        let members = &mut same.expect("a member has a filter group").members;
         members.swap_remove(position as usize);
-        let moved = members.get(position as usize)?.watcher;
-        Some(moved)
+        Some(members.get(position as usize)?.watcher)
     }
 
-    /// Returns the filter groups of a group.
-    pub(super) fn filter_groups(&self, group: u32) -> &[FilterGroup] {
-        &self.groups[group].filter_groups
+    /// Iterates over the filters that members of a group have.
+    pub(super) fn filters(
+        &self,
+        watchers: &Slab<Watcher>,
+        group: u32,
+    ) -> impl Iterator<Item = WatchFilter> {
+        let (one, many) = match self.groups[group].members {
+            Members::None => (None, &[][..]),
+            Members::One { watcher } => (Some(watchers[watcher].filter), &[][..]),
+            Members::Many { filter_groups } => (None, &self.filter_groups[filter_groups][..]),
+        };
+        let used = many.iter().filter(|one| !one.members.is_empty());
+        one.into_iter().chain(used.map(|one| one.filter))
     }
 
-    /// Returns the range of a group.
-    pub(super) fn range(&self, group: u32) -> &KeyRange {
-        &self.groups[group].range
-    }
-
-    /// Returns the filter of a filter group.
-    pub(super) fn filter(&self, id: FilterGroupId) -> WatchFilter {
-        self.groups[id.group].filter_groups[usize::from(id.filter_group)].filter
+    /// Calls `found` with every member of a group that has a filter from [`WatcherGroups::filters`].
+    pub(super) fn for_each_member(
+        &self,
+        watchers: &mut Slab<Watcher>,
+        (group, filter): (u32, WatchFilter),
+        mut found: impl FnMut(&mut Slab<Watcher>, &Member),
+    ) {
+        match self.groups[group].members {
+            Members::None => {}
+            Members::One { watcher } => {
+                let member = Member::of(watchers, watcher);
+                found(watchers, &member);
+            }
+            Members::Many { filter_groups } => self.filter_groups[filter_groups]
+                .iter()
+                .filter(|one| one.filter == filter)
+                .flat_map(|one| &one.members)
+                .for_each(|member| found(watchers, member)),
+        }
     }
 
     /// Calls `found` with every group whose range contains the key.
     pub(super) fn for_each_containing(&self, key: &[u8], found: impl FnMut(u32)) {
-        self.index.for_each_containing(key, found);
+        self.index.for_each_containing(&self.groups, key, found);
+    }
+}
+
+impl FilterGroup {
+    /// Creates the filter group with its first member.
+    fn of(watchers: &Slab<Watcher>, at: u32) -> FilterGroup {
+        // Space for two members: a vector would grow from one to four.
+        let mut members = Vec::with_capacity(2);
+        members.push(Member::of(watchers, at));
+        FilterGroup {
+            filter: watchers[at].filter,
+            members,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watcher_of_its_own_key_has_small_records() {
+        assert!(size_of::<Option<Watcher>>() <= 48);
+        assert!(size_of::<Option<RangeGroup>>() <= 40);
+    }
+
+    #[test]
+    fn groups_are_found_by_key_while_index_grows_and_shrinks() {
+        let mut groups = WatcherGroups::new(1);
+        let key = |number: u32| format!("{number:0width$}", width = 5 + number as usize % 30);
+        let found = |groups: &WatcherGroups, number| {
+            let mut found = Vec::new();
+            groups.for_each_containing(key(number).as_bytes(), |group| found.push(group));
+            found
+        };
+        for number in 0..5000 {
+            assert_eq!(
+                groups.acquire(&KeyRange::single(key(number).into())),
+                number
+            );
+        }
+        (0..5000).step_by(2).for_each(|group| groups.release(group));
+        for number in (0..5000).step_by(2) {
+            assert_eq!(found(&groups, number), []);
+            assert_eq!(found(&groups, number + 1), [number + 1]);
+        }
     }
 }

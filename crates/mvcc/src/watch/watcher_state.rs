@@ -1,7 +1,6 @@
 use super::history::History;
 use super::hub::WatchHub;
 use super::watcher::State;
-use super::watcher_group::Member;
 
 impl<H: History> WatchHub<H> {
     /// Moves the cursor of the synced watchers without sending events. Watchers that need the skipped events become unsynced.
@@ -34,10 +33,10 @@ impl<H: History> WatchHub<H> {
     /// Removes a watcher from its current state and returns its cursor. The caller must set a new state at once.
     pub(super) fn leave_state(&mut self, at: u32) -> i64 {
         let watcher = &mut self.watchers[at];
-        let (stream, filter_group) = (watcher.stream, watcher.filter_group);
+        let (stream, group, filter) = (watcher.stream, watcher.group, watcher.filter);
         match watcher.state {
             State::Synced { position } => {
-                if let Some(moved) = self.groups.remove_member(filter_group, position) {
+                if let Some(moved) = self.groups.remove_member(group, filter, position) {
                     self.watchers[moved].state = State::Synced { position };
                 }
                 self.synced_revision + 1
@@ -56,7 +55,7 @@ impl<H: History> WatchHub<H> {
                 self.slow_count -= 1;
                 let stream = self.streams.at_mut(stream);
                 stream.slow_count -= 1;
-                stream.victims.remove(&ticket);
+                stream.victims.remove(&(ticket, at));
                 next
             }
             State::Compacted => {
@@ -68,25 +67,17 @@ impl<H: History> WatchHub<H> {
 
     /// Puts a watcher into the state that matches its cursor.
     pub(super) fn enter_state(&mut self, at: u32, next: i64) {
-        let watcher = &mut self.watchers[at];
-        watcher.state = if next > self.synced_revision + 1 {
+        self.watchers[at].state = if next > self.synced_revision + 1 {
             self.future_watchers.insert((next, at));
             State::Future { next }
         } else if next == self.synced_revision + 1 {
-            let member = Member {
-                watch_id: watcher.watch_id,
-                stream: watcher.stream,
-                watcher: at,
-                fragment: watcher.fragment,
-                notify: watcher.notify,
-            };
             State::Synced {
-                position: self.groups.add_member(watcher.filter_group, member),
+                position: self.groups.add_member(&self.watchers, at),
             }
         } else {
             self.unsynced.insert((next, at));
             self.slow_count += 1;
-            self.streams.at_mut(watcher.stream).slow_count += 1;
+            self.streams.at_mut(self.watchers[at].stream).slow_count += 1;
             State::Unsynced { next }
         };
     }
@@ -94,13 +85,13 @@ impl<H: History> WatchHub<H> {
     /// Makes a watcher wait until its stream drains.
     pub(super) fn make_victim(&mut self, at: u32, next: i64) {
         self.leave_state(at);
-        self.last_ticket += 1;
-        let ticket = self.last_ticket;
         let watcher = &mut self.watchers[at];
-        watcher.state = State::Victim { next, ticket };
         self.slow_count += 1;
         let stream = self.streams.at_mut(watcher.stream);
         stream.slow_count += 1;
-        stream.victims.insert(ticket, at);
+        let last = stream.victims.last();
+        let ticket = last.map_or(0, |&(ticket, _)| ticket.saturating_add(1));
+        stream.victims.insert((ticket, at));
+        watcher.state = State::Victim { next, ticket };
     }
 }

@@ -11,6 +11,7 @@ use crate::identity::Identity;
 use crate::options::TlsOptions;
 use crate::revocations::Revocations;
 use crate::validity::Validity;
+use crate::verified_chains::VerifiedChains;
 use crate::verifier::Verifier;
 use crate::watched::Watched;
 
@@ -104,6 +105,7 @@ impl<C> ConfigCache<C> {
             revocations: credentials.revocations.clone(),
             options: Arc::clone(&self.options),
             algorithms: self.provider.signature_verification_algorithms,
+            verified: VerifiedChains::default(),
         })
     }
 }

@@ -35,6 +35,7 @@ mod self_signed;
 mod server;
 mod tickets;
 mod validity;
+mod verified_chains;
 mod verifier;
 mod watched;
 

@@ -8,7 +8,7 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
-use webpki::RawPublicKeyEntity;
+use webpki::{EndEntityCert, RawPublicKeyEntity};
 
 use crate::authorities::{Authorities, Chain, ChainError};
 use crate::certificate::{Certificate, Usage};
@@ -16,6 +16,7 @@ use crate::host_name::verify_host;
 use crate::options::TlsOptions;
 use crate::revocations::Revocations;
 use crate::tickets::end_tickets_at;
+use crate::verified_chains::{ChainKey, VerifiedChains};
 
 /// Error for which `rustls` sends the alert `bad_certificate` (42).
 const BAD_CERTIFICATE: CertificateError = CertificateError::BadEncoding;
@@ -53,6 +54,7 @@ pub(crate) struct Verifier {
     pub(crate) revocations: Option<Arc<Revocations>>,
     pub(crate) options: Arc<TlsOptions>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
+    pub(crate) verified: VerifiedChains,
 }
 
 impl Verifier {
@@ -64,11 +66,22 @@ impl Verifier {
         server_name: Option<&str>,
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
+        let now = Duration::from_secs(now.as_secs());
+        let key = ChainKey::new(leaf, intermediates, server_name);
+        if let Some(expiry) = self.verified.expiry(&key, now) {
+            end_tickets_at(expiry);
+            return Ok(());
+        }
         let parsed = std::iter::once(leaf).chain(intermediates);
         let parsed: Result<Vec<_>, _> = parsed.map(|der| Certificate::parse(der)).collect();
         let (certificate, (error, text)) = match parsed {
             Ok(chain) => match self.check(&chain, server_name, now) {
-                Ok(()) => return Ok(()),
+                Ok(None) => return Ok(()),
+                Ok(Some(expiry)) => {
+                    end_tickets_at(expiry);
+                    self.verified.insert(key, now..expiry);
+                    return Ok(());
+                }
                 Err(failure) => (chain.into_iter().next(), failure),
             },
             Err(error) => {
@@ -81,17 +94,19 @@ impl Verifier {
         Err(error.into())
     }
 
-    /// Returns the error that causes Go's alert, and Go's text.
+    /// Returns the time until which the chain stays valid, or `None` if there are no authorities. On failure, returns the error
+    /// that causes Go's alert, and Go's text.
     ///
     /// Source: Go 1.26 crypto/tls `processCertsFromClient`, `verifyServerCertificate`.
     fn check(
         &self,
         chain: &[Certificate],
         server_name: Option<&str>,
-        now: UnixTime,
-    ) -> Result<(), (CertificateError, String)> {
+        now: Duration,
+    ) -> Result<Option<Duration>, (CertificateError, String)> {
         let failed = |reason: String| format!("tls: failed to verify certificate: {reason}");
         let (leaf, intermediates) = chain.split_first().expect("a chain begins with its leaf");
+        let mut expiry = None;
         if let Some(authorities) = &self.authorities {
             if let Some(name) = server_name {
                 verify_host(leaf, name).map_err(|reason| (BAD_CERTIFICATE, failed(reason)))?;
@@ -100,7 +115,7 @@ impl Verifier {
                 leaf,
                 intermediates,
                 usage: server_name.map_or(Usage::Client, |_| Usage::Server),
-                now: Duration::from_secs(now.as_secs()),
+                now,
                 algorithms: self.algorithms.all,
             };
             authorities.verify(&chain).map_err(|reason| {
@@ -111,7 +126,7 @@ impl Verifier {
                 };
                 (error, failed(reason.text()))
             })?;
-            end_tickets_at(authorities.next_expiry(&chain));
+            expiry = Some(authorities.next_expiry(&chain));
         }
         if !self.is_allowed(leaf) {
             let text = "client certificate authentication failed";
@@ -121,7 +136,7 @@ impl Verifier {
             let checked = chain.iter().try_for_each(|one| revocations.check(one));
             checked.map_err(|text| (BAD_CERTIFICATE, text))?;
         }
-        Ok(())
+        Ok(expiry)
     }
 
     /// Returns true if the certificate has an allowed common name or host name. As in etcd, this holds for servers too.
@@ -161,7 +176,13 @@ impl Verifier {
     }
 }
 
-fn public_key(der: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
+fn public_key(
+    der: &CertificateDer<'_>,
+) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
+    // `webpki` parses faster, but not all certificates that Go accepts.
+    if let Ok(certificate) = EndEntityCert::try_from(der) {
+        return Ok(certificate.subject_public_key_info());
+    }
     let key = Certificate::parse(der).and_then(|certificate| certificate.public_key_der());
     key.map(Into::into).map_err(|_| BAD_CERTIFICATE)
 }
@@ -238,5 +259,54 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd,
+    };
+
+    use super::*;
+    use crate::authorities::AuthoritySource;
+
+    fn valid_in(years: std::ops::Range<i32>, name: &str) -> CertificateParams {
+        let mut params = CertificateParams::default();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, name);
+        params.not_before = date_time_ymd(years.start, 1, 1);
+        params.not_after = date_time_ymd(years.end, 1, 1);
+        params
+    }
+
+    #[test]
+    fn cached_chain_is_valid_only_while_all_its_certificates_are() {
+        let mut root = valid_in(2000..2030, "root");
+        root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let root = CertifiedIssuer::self_signed(root, KeyPair::generate().unwrap()).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let leaf = valid_in(2010..2040, "leaf").signed_by(&key, &root).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, root.pem()).unwrap();
+        let provider = rustls::crypto::aws_lc_rs::default_provider();
+        let mut verifier = Verifier {
+            authorities: Some(AuthoritySource::new(Some(file.path())).unwrap().current()),
+            revocations: None,
+            options: Arc::default(),
+            algorithms: provider.signature_verification_algorithms,
+            verified: VerifiedChains::default(),
+        };
+        let is_valid = |verifier: &Verifier, year| {
+            let seconds = date_time_ymd(year, 6, 1).unix_timestamp().cast_unsigned();
+            let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            verifier.verify(leaf.der(), &[], None, now).is_ok()
+        };
+        assert!(is_valid(&verifier, 2020));
+        assert!(!is_valid(&verifier, 2005) && !is_valid(&verifier, 2035));
+        // Without algorithms, only the cache can accept a chain.
+        verifier.algorithms.all = &[];
+        assert!(is_valid(&verifier, 2025) && !is_valid(&verifier, 2015));
     }
 }

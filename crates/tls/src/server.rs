@@ -4,9 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::server::{Acceptor, NoServerSessionStorage};
+use rustls::crypto::CryptoProvider;
+use rustls::server::{Acceptor, ClientHello, NoServerSessionStorage};
 use rustls::sign::SingleCertAndKey;
-use rustls::{ServerConfig, ServerConnection};
+use rustls::{NamedGroup, ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::LazyConfigAcceptor;
 
@@ -69,7 +70,7 @@ impl From<Reason> for Rejection {
 
 /// The server side of TLS connections. Each handshake uses the files as they are at that moment. Clones share the certificates.
 #[derive(Clone, Debug)]
-pub struct ServerTls(Arc<ConfigCache<ServerConfig>>);
+pub struct ServerTls(Arc<ConfigCache<ServerConfigs>>);
 
 impl ServerTls {
     /// Reads the files. `alpn` are the application protocols that a client may choose, the preferred one first. Clients that
@@ -79,7 +80,7 @@ impl ServerTls {
     ///
     /// If a file is missing or cannot be used, or if options contradict each other.
     pub fn new(options: &TlsOptions, alpn: &[&[u8]]) -> Result<Self, Error> {
-        let mut cache = ConfigCache::new(options, alpn, build_config)?;
+        let mut cache = ConfigCache::new(options, alpn, ServerConfigs::new)?;
         let (Some(cert_file), Some(key_file)) = (&options.cert_file, &options.key_file) else {
             return Err(Error::new("KeyFile and CertFile are not presented"));
         };
@@ -137,7 +138,8 @@ impl ServerTls {
         let accept = async {
             let start = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
             server_name.push_str(start.client_hello().server_name().unwrap_or(""));
-            let config = self.0.config().map_err(io::Error::other)?;
+            let configs = self.0.config().map_err(io::Error::other)?;
+            let config = configs.for_client(&start.client_hello());
             let stream = match with_reason(with_tickets(start.into_stream(config))).await {
                 (_, Some(reason)) => return Err(Rejection::from(reason)),
                 (stream, None) => stream?,
@@ -173,26 +175,58 @@ impl ServerTls {
     }
 }
 
-/// Builds a configuration with its own keys for session tickets, so that no session is resumed under rules that have changed.
-fn build_config(
-    cache: &ConfigCache<ServerConfig>,
-    credentials: &Credentials,
-) -> Result<ServerConfig, Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&cache.provider))
-        .with_protocol_versions(&cache.options.versions()?)?;
-    let builder = match credentials.authorities {
-        Some(_) => builder.with_client_cert_verifier(cache.verifier(credentials)),
-        None => builder.with_no_client_auth(),
-    };
-    let identity = credentials.identity.as_ref();
-    let key = Arc::clone(&identity.expect("a server has a certificate").key);
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-    config.alpn_protocols.clone_from(&cache.alpn);
-    config.ticketer = Arc::new(ExpiringTickets::new()?);
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.ignore_client_order = true;
-    config.send_tls13_tickets = 1;
-    Ok(config)
+/// Configurations that differ only in their groups for the key exchange.
+///
+/// `rustls` prefers P-384 to X25519 and P-256. Clients send a key for one of those two, so P-384 would cost them another round
+/// trip, and both sides several times the work. As in Go, it is used only if the client supports nothing faster.
+#[derive(Debug)]
+struct ServerConfigs {
+    without_p384: Arc<ServerConfig>,
+    with_p384: Arc<ServerConfig>,
+}
+
+impl ServerConfigs {
+    /// Builds configurations with new keys for session tickets, so that no session is resumed under rules that have changed.
+    fn new(cache: &ConfigCache<Self>, credentials: &Credentials) -> Result<Self, Error> {
+        let verifier = cache.verifier(credentials);
+        let tickets = Arc::new(ExpiringTickets::new()?);
+        let identity = credentials.identity.as_ref();
+        let key = &identity.expect("a server has a certificate").key;
+        let build = |provider: Arc<CryptoProvider>| -> Result<_, Error> {
+            let builder = ServerConfig::builder_with_provider(provider)
+                .with_protocol_versions(&cache.options.versions()?)?;
+            let builder = match credentials.authorities {
+                Some(_) => builder.with_client_cert_verifier(verifier.clone()),
+                None => builder.with_no_client_auth(),
+            };
+            let mut config =
+                builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
+            config.alpn_protocols.clone_from(&cache.alpn);
+            config.ticketer = tickets.clone();
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.ignore_client_order = true;
+            config.send_tls13_tickets = 1;
+            Ok(Arc::new(config))
+        };
+        let mut faster = CryptoProvider::clone(&cache.provider);
+        faster
+            .kx_groups
+            .retain(|group| group.name() != NamedGroup::secp384r1);
+        Ok(Self {
+            without_p384: build(Arc::new(faster))?,
+            with_p384: build(Arc::clone(&cache.provider))?,
+        })
+    }
+
+    fn for_client(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let is_fast =
+            |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
+        if hello.named_groups().unwrap_or_default().iter().any(is_fast) {
+            Arc::clone(&self.without_p384)
+        } else {
+            Arc::clone(&self.with_p384)
+        }
+    }
 }
 
 fn leaf(connection: &ServerConnection) -> Option<Certificate> {

@@ -223,3 +223,37 @@ async fn versions_and_cipher_suites_must_overlap() {
         "handshake failure",
     );
 }
+
+#[tokio::test]
+async fn key_exchange_uses_first_key_of_usual_clients_without_retry() {
+    use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+    let fixture = Fixture::new();
+    let mut options = fixture.options(leaf("server"));
+    options.trusted_ca_file = None;
+    let server = ServerTls::new(&options, &[]).unwrap();
+    for groups in [
+        vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1],
+        vec![X25519, SECP256R1, SECP384R1],
+        vec![SECP256R1, SECP384R1],
+        vec![SECP384R1],
+    ] {
+        let first = groups[0].name();
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        provider.kx_groups = groups;
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(fixture.root.der().clone()).unwrap();
+        let builder = rustls::ClientConfig::builder_with_provider(provider.into());
+        let builder = builder.with_safe_default_protocol_versions().unwrap();
+        let config = builder.with_root_certificates(roots).with_no_client_auth();
+        let client = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
+        let (here, there) = tokio::io::duplex(1 << 16);
+        let connect = client.connect("localhost".try_into().unwrap(), here);
+        let (accepted, _connected) = tokio::join!(server.accept(there), connect);
+        let (_, session) = accepted.unwrap().into_inner();
+        let group = session.negotiated_key_exchange_group().unwrap().name();
+        assert_eq!(
+            (group, session.handshake_kind()),
+            (first, Some(rustls::HandshakeKind::Full))
+        );
+    }
+}

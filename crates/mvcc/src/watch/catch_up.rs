@@ -1,12 +1,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::deferred::{DeferredEvents, EncodeBudget, revision_after};
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{EventRange, History, PrevKvCache};
 use super::hub::WatchHub;
 use super::interval_tree::Ranges as _;
+use super::large_revision::HistoryRead;
 use super::message::WatchResponse;
 use super::options::WatchOptions;
+use super::packed_range::PackedRange;
 use super::range_index::RangeIndex;
 use super::stream::SendResult;
 use super::watcher::{State, Watcher};
@@ -85,9 +88,21 @@ impl<H: History> WatchHub<H> {
     /// Sends the event range that begins at a revision to the unsynced watchers from there on. Returns the revision at which the
     /// next step begins.
     fn catch_up_from(&mut self, from: i64) -> Result<i64, Error> {
-        let Some(event_range) = self.read_event_range(from)? else {
-            // The next step cancels the watchers whose history is compacted.
-            return Ok(from);
+        let to = self.synced_revision + 1;
+        let event_range = match self.find_event_range(from, to) {
+            Some(event_range) => event_range,
+            None => match self.read_history(from, to)? {
+                // Rows may have been removed during the read, but the compact revision moves before that. The next step cancels
+                // the watchers whose history is compacted.
+                _ if from < self.source.compact_revision() => return Ok(from),
+                HistoryRead::Large { main } => return self.catch_up_large(from, main),
+                HistoryRead::Revisions(revisions) => {
+                    let event_range = Arc::new(EventRange::new(from, to, revisions));
+                    self.event_ranges
+                        .insert(&event_range, self.options.stretches_kept);
+                    event_range
+                }
+            },
         };
         let revisions = (from, 0)..(event_range.to, 0);
         let chosen: Vec<(i64, u32)> = self
@@ -96,7 +111,8 @@ impl<H: History> WatchHub<H> {
             .take(self.options.watchers_per_step)
             .copied()
             .collect();
-        let mut encoder = HistoryEncoder::new(&event_range);
+        let budget = EncodeBudget::new(self.response_bytes_max);
+        let mut encoder = HistoryEncoder::new(&event_range, budget);
         let groups = chosen
             .iter()
             .map(|&(_, watcher)| self.watchers[watcher].group);
@@ -117,24 +133,11 @@ impl<H: History> WatchHub<H> {
     ) -> Result<(), Error> {
         let Watcher { group, filter, .. } = self.watchers[watcher];
         while next < encoder.range.to {
+            let watched = (group, self.groups.range(group));
             let (events, next_cursor) =
-                encoder.next_batch(&self.source, &self.options, group, filter, next)?;
-            if !events.is_empty() {
-                let watcher_ref = &mut self.watchers[watcher];
-                let (stream, id, fragment) = (
-                    watcher_ref.stream,
-                    watcher_ref.watch_id,
-                    watcher_ref.fragment,
-                );
-                if self
-                    .streams
-                    .send(stream, id, fragment, self.synced_revision, &events)
-                    == SendResult::Full
-                {
-                    self.make_victim(watcher, next);
-                    return Ok(());
-                }
-                watcher_ref.quiet = false;
+                encoder.next_batch(&self.source, &self.options, watched, filter, next)?;
+            if !self.send_or_make_victim(watcher, next, &events) {
+                return Ok(());
             }
             next = next_cursor;
         }
@@ -143,32 +146,41 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Reads the event range that begins at a revision and ends at the hub's cursor at the latest. Returns `None` if the revision
-    /// is compacted.
-    fn read_event_range(&mut self, from: i64) -> Result<Option<Arc<EventRange>>, Error> {
+    /// Queues events, if there are any, for an unsynced watcher with the cursor `next`. Returns false if its stream is full.
+    pub(super) fn send_or_make_victim(
+        &mut self,
+        watcher: u32,
+        next: i64,
+        events: &EventBatch,
+    ) -> bool {
+        if events.is_empty() {
+            return true;
+        }
+        let Watcher {
+            stream,
+            watch_id,
+            fragment,
+            ..
+        } = self.watchers[watcher];
+        let sent = self
+            .streams
+            .send(stream, watch_id, fragment, self.synced_revision, events);
+        match sent {
+            SendResult::Queued => self.watchers[watcher].quiet = false,
+            SendResult::Full => self.make_victim(watcher, next),
+        }
+        sent == SendResult::Queued
+    }
+
+    /// Returns an event range that begins at `from` and ends at `to` at the latest, if the log or the cache has one.
+    fn find_event_range(&self, from: i64, to: i64) -> Option<Arc<EventRange>> {
         let (rows_max, bytes_max) = (self.options.stretch_rows, self.options.stretch_bytes);
-        let to = self.synced_revision + 1;
         let mut revisions = Vec::new();
-        if self
-            .source
-            .event_log()
-            .read(from, to, rows_max, bytes_max, &mut revisions)
-            == LogRead::Read
-        {
-            return Ok(Some(Arc::new(EventRange::new(from, to, revisions))));
+        let log = self.source.event_log();
+        match log.read(from, to, rows_max, bytes_max, &mut revisions) {
+            LogRead::Read => Some(Arc::new(EventRange::new(from, to, revisions))),
+            LogRead::Forgotten => self.event_ranges.find(from),
         }
-        if let Some(stretch) = self.event_ranges.find(from) {
-            return Ok(Some(stretch));
-        }
-        let revisions = self.source.history(from, to, rows_max, bytes_max)?;
-        // Rows may have been removed during the read. But the compact revision moves before that, so this check finds it.
-        if from < self.source.compact_revision() {
-            return Ok(None);
-        }
-        let event_range = Arc::new(EventRange::new(from, to, revisions));
-        self.event_ranges
-            .insert(&event_range, self.options.stretches_kept);
-        Ok(Some(event_range))
     }
 
     /// Cancels a watcher because revisions that it needs are compacted. It keeps its watch id until the client cancels it.
@@ -198,12 +210,13 @@ struct HistoryEncoder<'a> {
     /// For each group, the positions in `events` of the events it watches, ascending.
     matches: BTreeMap<u32, Vec<u32>>,
     prev_kvs: PrevKvCache,
+    budget: EncodeBudget,
     /// Encoded batches with the cursor after them, by group, filter and the position of their first match.
     batches: BTreeMap<(u32, WatchFilter, usize), (EventBatch, i64)>,
 }
 
 impl<'a> HistoryEncoder<'a> {
-    fn new(range: &'a EventRange) -> HistoryEncoder<'a> {
+    fn new(range: &'a EventRange, budget: EncodeBudget) -> HistoryEncoder<'a> {
         HistoryEncoder {
             range,
             events: range
@@ -213,6 +226,7 @@ impl<'a> HistoryEncoder<'a> {
                 .collect(),
             matches: BTreeMap::new(),
             prev_kvs: PrevKvCache::default(),
+            budget,
             batches: BTreeMap::new(),
         }
     }
@@ -252,7 +266,7 @@ impl<'a> HistoryEncoder<'a> {
         &mut self,
         source: &impl History,
         options: &WatchOptions,
-        group: u32,
+        (group, range): (u32, &PackedRange),
         filter: WatchFilter,
         next: i64,
     ) -> Result<(EventBatch, i64), Error> {
@@ -263,13 +277,15 @@ impl<'a> HistoryEncoder<'a> {
         }
         let mut builder = BatchBuilder::default();
         let (mut revisions, mut current, mut next_cursor) = (0, 0, self.range.to);
+        let (mut span, mut is_deferred) = (None, false);
         for &at in &matches[first..] {
             let event = self.events[at as usize];
             if !filter.wants(event.kind) {
                 continue;
             }
             if event.revision.main != current {
-                if revisions == options.batch_revisions_max.max(1)
+                if is_deferred
+                    || revisions == options.batch_revisions_max.max(1)
                     || (revisions > 0 && builder.len_bytes() >= options.batch_bytes)
                 {
                     next_cursor = event.revision.main;
@@ -278,6 +294,15 @@ impl<'a> HistoryEncoder<'a> {
                 revisions += 1;
                 current = event.revision.main;
             }
+            let span = span.get_or_insert(event.revision..event.revision);
+            span.end = revision_after(event);
+            is_deferred = is_deferred
+                || self
+                    .budget
+                    .defers(source, builder.len_bytes() + event.record.len(), span.start);
+            if is_deferred {
+                continue;
+            }
             let prev = if filter.prev_kv {
                 self.prev_kvs.cached_or_read(source, at, event)?
             } else {
@@ -285,7 +310,16 @@ impl<'a> HistoryEncoder<'a> {
             };
             builder.push(event, prev.as_ref());
         }
-        let batch = (builder.finish(), next_cursor);
+        self.budget.spend(builder.len_bytes());
+        let events = match span.filter(|_| is_deferred) {
+            Some(revisions) => EventBatch::deferred(DeferredEvents {
+                range: range.clone(),
+                filter,
+                revisions,
+            }),
+            None => builder.finish(),
+        };
+        let batch = (events, next_cursor);
         self.batches.insert((group, filter, first), batch.clone());
         Ok(batch)
     }

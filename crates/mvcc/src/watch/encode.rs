@@ -1,15 +1,31 @@
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::deferred::DeferredEvents;
 use crate::{EventKind, EventRecord};
 
 /// Encoded events, shared by all watchers that get the same ones. Cheap to clone.
 ///
 /// **Shape**: the `events` fields of an `etcdserverpb.WatchResponse`, one after another, each with its tag and length. They can
 /// be appended unchanged to the other fields of the response.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EventBatch {
-    bytes: Bytes,
-    count: u32,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventBatch(Content);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Content {
+    Encoded {
+        bytes: Bytes,
+        count: u32,
+    },
+    /// Events that are not read yet.
+    Deferred(Arc<DeferredEvents>),
+}
+
+impl Default for EventBatch {
+    fn default() -> Self {
+        EventBatch::encoded(Bytes::new(), 0)
+    }
 }
 
 /// `WatchResponse.events`, number 11, length-delimited.
@@ -32,22 +48,62 @@ const RESPONSE_FIXED_BYTES_MAX: usize = 64;
 impl EventBatch {
     /// Returns the encoded fields.
     pub fn bytes(&self) -> &Bytes {
-        &self.bytes
+        static NONE: Bytes = Bytes::new();
+        match &self.0 {
+            Content::Encoded { bytes, .. } => bytes,
+            Content::Deferred(_) => &NONE,
+        }
     }
 
     /// Returns the number of events.
     pub fn len(&self) -> usize {
-        self.count as usize
+        self.count() as usize
     }
 
     /// Returns true if there are no events.
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        matches!(self.0, Content::Encoded { count: 0, .. })
+    }
+
+    /// Returns true if the events must still be read: see [`WatchHub::with_deferred_events`](crate::WatchHub::with_deferred_events).
+    /// The batch then has no bytes, and its length is 0.
+    pub fn is_deferred(&self) -> bool {
+        matches!(self.0, Content::Deferred(_))
+    }
+
+    fn encoded(bytes: Bytes, count: u32) -> EventBatch {
+        EventBatch(Content::Encoded { bytes, count })
+    }
+
+    pub(super) fn deferred(events: DeferredEvents) -> EventBatch {
+        EventBatch(Content::Deferred(Arc::new(events)))
+    }
+
+    pub(super) fn into_deferred(self) -> Option<Arc<DeferredEvents>> {
+        match self.0 {
+            Content::Encoded { .. } => None,
+            Content::Deferred(events) => Some(events),
+        }
+    }
+
+    fn count(&self) -> u32 {
+        match self.0 {
+            Content::Encoded { count, .. } => count,
+            Content::Deferred(_) => 0,
+        }
+    }
+
+    /// Returns the memory of the events in a queue, in bytes.
+    pub(super) fn queued_bytes(&self) -> usize {
+        match &self.0 {
+            Content::Encoded { bytes, .. } => bytes.len(),
+            Content::Deferred(events) => size_of::<DeferredEvents>() + events.range.len_bytes(),
+        }
     }
 
     /// Iterates over the events. Each item is an encoded `mvccpb.Event`.
     pub fn iter(&self) -> impl Iterator<Item = Bytes> + '_ {
-        let mut rest = self.bytes.clone();
+        let mut rest = self.bytes().clone();
         std::iter::from_fn(move || {
             let (start, end) = next_field(&rest)?;
             let event = rest.slice(start..end);
@@ -61,33 +117,27 @@ impl EventBatch {
     ///
     /// Source: etcd v3.7.1 `server/etcdserver/api/v3rpc/watch.go` `sendFragments`.
     pub(super) fn fragments(&self, limit_bytes: usize) -> Vec<EventBatch> {
-        if self.count < 2 || !self.is_larger_than(limit_bytes) {
+        if self.count() < 2 || !self.is_larger_than(limit_bytes) {
             return vec![self.clone()];
         }
         let most = limit_bytes.saturating_sub(RESPONSE_FIXED_BYTES_MAX + 1);
         let mut parts = Vec::new();
         let (mut start, mut at, mut count) = (0, 0, 0);
-        while let Some((_, len)) = next_field(&self.bytes[at..]) {
+        while let Some((_, len)) = next_field(&self.bytes()[at..]) {
             if count > 0 && at + len - start > most {
-                parts.push(EventBatch {
-                    bytes: self.bytes.slice(start..at),
-                    count,
-                });
+                parts.push(EventBatch::encoded(self.bytes().slice(start..at), count));
                 (start, count) = (at, 0);
             }
             at += len;
             count += 1;
         }
-        parts.push(EventBatch {
-            bytes: self.bytes.slice(start..),
-            count,
-        });
+        parts.push(EventBatch::encoded(self.bytes().slice(start..), count));
         parts
     }
 
     /// Returns true if a response with these events reaches the limit.
     pub(super) fn is_larger_than(&self, limit_bytes: usize) -> bool {
-        self.bytes.len() + RESPONSE_FIXED_BYTES_MAX >= limit_bytes
+        self.bytes().len() + RESPONSE_FIXED_BYTES_MAX >= limit_bytes
     }
 }
 
@@ -99,6 +149,29 @@ pub(super) struct BatchBuilder {
 }
 
 impl BatchBuilder {
+    pub(super) fn with_capacity(bytes: usize) -> BatchBuilder {
+        BatchBuilder {
+            bytes: BytesMut::with_capacity(bytes),
+            count: 0,
+        }
+    }
+
+    /// Returns the most bytes that an event takes without its previous key-value.
+    pub(super) fn event_bytes_max(event: &EventRecord) -> usize {
+        // The event of a deletion has a type and a revision that its record does not have.
+        let added = match event.kind {
+            EventKind::Put => 0,
+            EventKind::Delete => 13,
+        };
+        field_len(field_len(event.record.len() + added))
+    }
+
+    /// Adds encoded events.
+    pub(super) fn extend(&mut self, events: &EventBatch) {
+        self.bytes.put_slice(events.bytes());
+        self.count += events.count();
+    }
+
     /// Adds an event. `prev` is the encoded previous key-value, if the watcher wants it and it is known.
     pub(super) fn push(&mut self, event: &EventRecord, prev: Option<&Bytes>) {
         let kv_len = match event.kind {
@@ -140,10 +213,7 @@ impl BatchBuilder {
     }
 
     pub(super) fn finish(self) -> EventBatch {
-        EventBatch {
-            bytes: self.bytes.freeze(),
-            count: self.count,
-        }
+        EventBatch::encoded(self.bytes.freeze(), self.count)
     }
 }
 

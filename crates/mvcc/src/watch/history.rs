@@ -1,10 +1,11 @@
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::event_log::approximate_bytes;
-use crate::{Error, EventKind, EventLog, EventRecord, RevisionEvents};
+use crate::{Error, EventKind, EventLog, EventRecord, Revision, RevisionEvents};
 
 /// Source of events for a hub: the store, or a simple model of it in tests.
 pub trait History {
@@ -26,6 +27,34 @@ pub trait History {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, Error>;
+
+    /// Reads the first events in a range of revisions from the backend. It stops at the limits, also within a main revision, but
+    /// returns at least one event if there is one. Compacted events may be missing: check the compact revision after this call.
+    ///
+    /// The default implementation reads whole revisions with [`History::history`].
+    ///
+    /// # Errors
+    /// The backend fails or a record is damaged.
+    fn events(
+        &self,
+        revisions: Range<Revision>,
+        rows_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<EventRecord>, Error> {
+        let to = revisions.end.main + i64::from(revisions.end.sub > 0);
+        let mut from = revisions.start.main;
+        while from < to {
+            let read = self.history(from, to, rows_max, bytes_max)?;
+            let events = read.iter().flat_map(|revision| &revision.events);
+            let wanted = events.filter(|event| revisions.contains(&event.revision));
+            let wanted: Vec<EventRecord> = wanted.take(rows_max.max(1)).cloned().collect();
+            match read.last() {
+                Some(last) if wanted.is_empty() => from = last.main + 1,
+                _ => return Ok(wanted),
+            }
+        }
+        Ok(Vec::new())
+    }
 
     /// Returns the encoded key-value that a key had just before a revision. Returns `None` if the key did not exist then or that
     /// revision is compacted.
@@ -107,7 +136,7 @@ pub(super) struct PrevKvCache {
 impl PrevKvCache {
     /// Most bytes of previous key-values for events that are encoded together. A single deletion may remove every key of the
     /// store.
-    const BYTES_MAX: usize = 128 << 20;
+    pub(super) const BYTES_MAX: usize = 128 << 20;
 
     /// Returns the previous key-value of an event. Returns `None` if the event created the key, or if the limit is reached.
     ///

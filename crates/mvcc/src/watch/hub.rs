@@ -57,6 +57,8 @@ use crate::{Error, KeyRange, Reader};
 pub struct WatchHub<H = Reader> {
     pub(super) source: H,
     pub(super) options: WatchOptions,
+    /// Size above which the events of a response are deferred, in bytes; `None` if they never are.
+    pub(super) response_bytes_max: Option<usize>,
     /// Revision up to which synced watchers have been sent all events.
     ///
     /// **Invariant:** at most the log's last revision.
@@ -117,6 +119,7 @@ impl<H: History> WatchHub<H> {
     pub fn new(source: H, options: WatchOptions) -> WatchHub<H> {
         WatchHub {
             synced_revision: source.event_log().last_revision(),
+            response_bytes_max: None,
             streams: Streams::new(&options),
             watchers: Slab::new(),
             groups: WatcherGroups::new(options.seed),

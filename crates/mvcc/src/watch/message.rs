@@ -82,6 +82,6 @@ impl WatchResponse {
 
     /// Returns the size of the response in a queue, in bytes.
     pub fn queued_bytes(&self) -> usize {
-        size_of::<WatchResponse>() + self.events.bytes().len() + self.cancel_reason.len()
+        size_of::<WatchResponse>() + self.events.queued_bytes() + self.cancel_reason.len()
     }
 }

@@ -12,14 +12,19 @@
 //! backend for older events, in limited event ranges until they reach `synced_revision`. Watchers whose cursors are in the same
 //! event range share it.
 //!
+//! A response that is too large to queue can be **deferred**: it only names its events, and the owner of the hub reads them from
+//! the backend as fast as the client reads.
+//!
 //! All responses follow from these cursors. An event is sent when a cursor passes it, so no event is lost, sent twice or out of
 //! order. Progress reports the cursor itself, so it cannot overtake an event.
 
 mod catch_up;
+mod deferred;
 mod encode;
 mod history;
 mod hub;
 mod interval_tree;
+mod large_revision;
 mod message;
 mod options;
 mod packed_range;
@@ -32,6 +37,7 @@ mod watcher;
 mod watcher_group;
 mod watcher_state;
 
+pub use deferred::{DeferredResponse, ResponsePart};
 pub use encode::EventBatch;
 pub use history::History;
 pub use hub::{WatchHub, WatchStats};

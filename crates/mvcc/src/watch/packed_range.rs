@@ -8,7 +8,7 @@ const INLINE_BYTES: usize = 21;
 /// Copy of a range that is not empty, in little memory. Unlike a [`KeyRange`], it keeps no buffer of a request alive.
 ///
 /// **Shape**: the start, then the end as in a request: nothing for a single key, one zero byte if the range is open-ended.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PackedRange {
     Inline {
         start_len: u8,
@@ -71,6 +71,12 @@ impl PackedRange {
             (start, [0]) => key >= start,
             (start, end) => key >= start && key < end,
         }
+    }
+
+    /// Returns the length of the start and the end together, in bytes.
+    pub(super) fn len_bytes(&self) -> usize {
+        let (start, end) = self.to_wire();
+        start.len() + end.len()
     }
 
     fn to_wire(&self) -> (&[u8], &[u8]) {

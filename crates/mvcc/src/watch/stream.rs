@@ -214,11 +214,11 @@ impl Streams {
             revision,
             ..WatchResponse::default()
         };
-        let bytes = response.queued_bytes() + events.bytes().len();
+        let bytes = response.queued_bytes() + events.queued_bytes();
         if !stream.outbox.is_empty() && stream.outbox_bytes + bytes > stream.limit_bytes {
             return SendResult::Full;
         }
-        if fragment && events.is_larger_than(self.limits.fragment_bytes) {
+        if fragment && !events.is_deferred() && events.is_larger_than(self.limits.fragment_bytes) {
             let parts = events.fragments(self.limits.fragment_bytes);
             let last = parts.len() - 1;
             for (number, events) in parts.into_iter().enumerate() {
@@ -236,6 +236,8 @@ impl Streams {
                 at,
                 WatchResponse {
                     events: events.clone(),
+                    // Deferred events are split when they are read.
+                    fragment: fragment && events.is_deferred(),
                     ..response
                 },
             );
@@ -266,7 +268,8 @@ impl Streams {
         ready
     }
 
-    /// Moves responses to `out` until they reach `bytes_max` bytes, but at least one if there is one.
+    /// Moves responses to `out` until they reach `bytes_max` bytes, but at least one if there is one. A deferred response is
+    /// the last one.
     pub(super) fn take(&mut self, at: u32, bytes_max: usize, out: &mut Vec<WatchResponse>) {
         let stream = &mut self.streams[at];
         let mut bytes = 0;
@@ -278,7 +281,11 @@ impl Streams {
             bytes += next;
             self.pending_events -= response.events.len();
             self.events_sent += response.events.len() as u64;
+            let is_deferred = response.events.is_deferred();
             out.extend(stream.outbox.pop_front());
+            if is_deferred {
+                break;
+            }
         }
         self.pending_bytes -= bytes;
         stream.outbox_bytes -= bytes;

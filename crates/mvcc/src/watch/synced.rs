@@ -1,9 +1,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::deferred::{DeferredEvents, EncodeBudget, revision_after};
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{History, PrevKvCache};
 use super::hub::WatchHub;
+use super::interval_tree::Ranges as _;
+use super::packed_range::PackedRange;
 use super::slab::Slab;
 use super::stream::SendResult;
 use super::watcher::Watcher;
@@ -150,12 +153,16 @@ impl<H: History> WatchHub<H> {
         if events.len() > 1 {
             matches.sort_unstable();
         }
-        let mut encoder = EventEncoder::new(&self.source, events);
+        let budget = EncodeBudget::new(self.response_bytes_max);
+        let mut encoder = EventEncoder::new(&self.source, events, budget);
         let mut batches = Vec::new();
         for group_matches in matches.chunk_by(|a, b| a.0 == b.0) {
             let group = group_matches[0].0;
+            let range = self.groups.range(group);
             for filter in self.groups.filters(&self.watchers, group) {
-                if let Some((events, revision)) = encoder.encode_matching(group_matches, filter)? {
+                if let Some((events, revision)) =
+                    encoder.encode_matching(group_matches, range, filter)?
+                {
                     batches.push(WatcherBatch {
                         group,
                         filter,
@@ -175,6 +182,7 @@ struct EventEncoder<'a, H> {
     /// All events of the batch, in order.
     events: Vec<&'a EventRecord>,
     prev_kvs: PrevKvCache,
+    budget: EncodeBudget,
     /// All events of the batch, encoded without and with previous key-values.
     whole: [Option<EventBatch>; 2],
     /// Other sets of events, by their positions and whether they include previous key-values.
@@ -182,11 +190,12 @@ struct EventEncoder<'a, H> {
 }
 
 impl<'a, H: History> EventEncoder<'a, H> {
-    fn new(source: &'a H, events: Vec<&'a EventRecord>) -> Self {
+    fn new(source: &'a H, events: Vec<&'a EventRecord>, budget: EncodeBudget) -> Self {
         EventEncoder {
             source,
             events,
             prev_kvs: PrevKvCache::default(),
+            budget,
             whole: [None, None],
             parts: BTreeMap::new(),
         }
@@ -197,6 +206,7 @@ impl<'a, H: History> EventEncoder<'a, H> {
     fn encode_matching(
         &mut self,
         matched: &[(u32, u32)],
+        range: &PackedRange,
         filter: WatchFilter,
     ) -> Result<Option<(EventBatch, i64)>, Error> {
         let wanted: Vec<u32> = matched
@@ -221,7 +231,7 @@ impl<'a, H: History> EventEncoder<'a, H> {
         if let Some(batch) = self.parts.get(&part) {
             return Ok(Some((batch.clone(), revision)));
         }
-        let batch = self.encode(&part.0, filter)?;
+        let batch = self.encode(&part.0, range, filter)?;
         if is_whole {
             self.whole[usize::from(filter.prev_kv)] = Some(batch.clone());
         } else {
@@ -230,17 +240,49 @@ impl<'a, H: History> EventEncoder<'a, H> {
         Ok(Some((batch, revision)))
     }
 
-    fn encode(&mut self, wanted: &[u32], filter: WatchFilter) -> Result<EventBatch, Error> {
-        let mut builder = BatchBuilder::default();
+    /// Encodes the events at the positions, of which there is at least one, or defers them.
+    fn encode(
+        &mut self,
+        wanted: &[u32],
+        range: &PackedRange,
+        filter: WatchFilter,
+    ) -> Result<EventBatch, Error> {
+        let event_at = |at: u32| self.events[at as usize];
+        let revisions =
+            event_at(wanted[0]).revision..revision_after(event_at(wanted[wanted.len() - 1]));
+        let deferred = || {
+            let (range, revisions) = (range.clone(), revisions.clone());
+            EventBatch::deferred(DeferredEvents {
+                range,
+                filter,
+                revisions,
+            })
+        };
+        let bytes = wanted
+            .iter()
+            .map(|&at| BatchBuilder::event_bytes_max(event_at(at)))
+            .sum();
+        if self.budget.defers(self.source, bytes, revisions.start) {
+            return Ok(deferred());
+        }
+        let mut builder = BatchBuilder::with_capacity(bytes);
         for &at in wanted {
-            let event = self.events[at as usize];
+            if self
+                .budget
+                .defers(self.source, builder.len_bytes(), revisions.start)
+            {
+                self.budget.spend(builder.len_bytes());
+                return Ok(deferred());
+            }
             let prev = if filter.prev_kv {
-                self.prev_kvs.cached_or_read(self.source, at, event)?
+                self.prev_kvs
+                    .cached_or_read(self.source, at, event_at(at))?
             } else {
                 None
             };
-            builder.push(event, prev.as_ref());
+            builder.push(event_at(at), prev.as_ref());
         }
+        self.budget.spend(builder.len_bytes());
         Ok(builder.finish())
     }
 }

@@ -1,0 +1,288 @@
+//! Responses that are too large to queue. They name their events, which are read from the backend when the client has room.
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::encode::{BatchBuilder, EventBatch};
+use super::history::{History, PrevKvCache};
+use super::hub::WatchHub;
+use super::message::WatchResponse;
+use super::options::WatchOptions;
+use super::packed_range::PackedRange;
+use super::watcher_group::WatchFilter;
+use crate::{Error, EventRecord, Revision};
+
+/// Number of responses of the largest size whose bytes one step may encode. Further responses of the step are deferred.
+const STEP_RESPONSES_MAX: usize = 4;
+
+/// Reader of a response whose events are deferred: see [`WatchHub::with_deferred_events`].
+#[derive(Debug)]
+pub struct DeferredResponse {
+    /// The response without events. `fragment` is true if it may be split into fragments.
+    head: WatchResponse,
+    events: Arc<DeferredEvents>,
+    accepts_parts: bool,
+    /// Revision at which reading continues.
+    next: Revision,
+    /// Events that were read and not returned yet.
+    builder: BatchBuilder,
+    stage: Stage,
+}
+
+/// Result of [`WatchHub::read_deferred`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum ResponsePart {
+    /// Whole messages. There are none if more must be read first.
+    Messages(Vec<WatchResponse>),
+    /// Beginning of a message whose events follow as [`ResponsePart::Events`].
+    Begin {
+        /// The response without its events.
+        response: WatchResponse,
+        /// Length of all its encoded events, in bytes.
+        events_bytes: usize,
+    },
+    /// Next events of the message that was begun; may be empty.
+    Events(EventBatch),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Events are kept until they make a message.
+    Collecting,
+    /// The message is too large to keep. Its events are read only to count their bytes.
+    Measuring {
+        bytes: usize,
+    },
+    /// The events are read again and returned.
+    Sending {
+        bytes_left: usize,
+    },
+    Done,
+}
+
+/// The events in a range of revisions that a watcher gets.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DeferredEvents {
+    pub(super) range: PackedRange,
+    pub(super) filter: WatchFilter,
+    pub(super) revisions: Range<Revision>,
+}
+
+/// Limit for the bytes that one step of a hub encodes.
+#[derive(Debug)]
+pub(super) struct EncodeBudget {
+    response_bytes_max: usize,
+    bytes_left: usize,
+}
+
+impl EncodeBudget {
+    pub(super) fn new(response_bytes_max: Option<usize>) -> EncodeBudget {
+        let response_bytes_max = response_bytes_max.unwrap_or(usize::MAX);
+        EncodeBudget {
+            response_bytes_max,
+            bytes_left: response_bytes_max.saturating_mul(STEP_RESPONSES_MAX),
+        }
+    }
+
+    /// Returns true if a response of this size, whose first event has this revision, must be deferred. Compacted events cannot
+    /// be deferred, since only the log has them.
+    pub(super) fn defers(&self, source: &impl History, bytes: usize, first: Revision) -> bool {
+        bytes > self.response_bytes_max.min(self.bytes_left)
+            && first.main >= source.compact_revision()
+    }
+
+    /// Counts encoded bytes.
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+    }
+}
+
+/// Returns the revision that follows an event.
+pub(super) fn revision_after(event: &EventRecord) -> Revision {
+    Revision {
+        sub: event.revision.sub + 1,
+        ..event.revision
+    }
+}
+
+impl DeferredResponse {
+    /// Creates the reader, or returns `None` if the events of the response are not deferred.
+    ///
+    /// If `accepts_parts` is false, only [`ResponsePart::Messages`] are returned. A message may then have any size, and previous
+    /// key-values are left out beyond 128 MiB of it.
+    pub fn new(mut response: WatchResponse, accepts_parts: bool) -> Option<DeferredResponse> {
+        let events = std::mem::take(&mut response.events).into_deferred()?;
+        Some(DeferredResponse {
+            head: response,
+            next: events.revisions.start,
+            events,
+            accepts_parts,
+            builder: BatchBuilder::default(),
+            stage: Stage::Collecting,
+        })
+    }
+
+    /// Returns true if all parts were returned.
+    pub fn is_done(&self) -> bool {
+        self.stage == Stage::Done
+    }
+
+    /// Adds the next events to the builder. Returns true if there are no more.
+    fn read(&mut self, source: &impl History, options: &WatchOptions) -> Result<bool, Error> {
+        let DeferredEvents {
+            range,
+            filter,
+            revisions,
+        } = &*self.events;
+        let events = source.events(
+            self.next..revisions.end,
+            options.stretch_rows,
+            options.stretch_bytes,
+        )?;
+        // The compact revision moves before rows are removed.
+        if self.next.main < source.compact_revision() {
+            return Err(Error::Compacted);
+        }
+        let bytes_max = self
+            .builder
+            .len_bytes()
+            .saturating_add(options.stretch_bytes);
+        let mut prev_kvs = PrevKvCache::default();
+        for (at, event) in (0..).zip(&events) {
+            if filter.wants(event.kind) && range.contains(&event.key) {
+                let prev = if filter.prev_kv && self.builder.len_bytes() < PrevKvCache::BYTES_MAX {
+                    prev_kvs.cached_or_read(source, at, event)?
+                } else {
+                    None
+                };
+                self.builder.push(event, prev.as_ref());
+            }
+            self.next = revision_after(event);
+            if self.builder.len_bytes() > bytes_max {
+                break;
+            }
+        }
+        Ok(events.is_empty() || self.next >= revisions.end)
+    }
+
+    /// Takes the messages that the collected events fill, or all messages at the end.
+    fn take_messages(&mut self, fragment_bytes: usize, is_end: bool) -> Vec<WatchResponse> {
+        let limit_bytes = if self.head.fragment {
+            fragment_bytes
+        } else {
+            usize::MAX
+        };
+        let bytes = self.builder.len_bytes();
+        if bytes == 0 || (!is_end && bytes < limit_bytes) {
+            return Vec::new();
+        }
+        let mut parts = std::mem::take(&mut self.builder)
+            .finish()
+            .fragments(limit_bytes);
+        let last = parts.pop().unwrap_or_default();
+        let message = |events, fragment| WatchResponse {
+            events,
+            fragment,
+            ..self.head.clone()
+        };
+        let mut messages: Vec<_> = parts.into_iter().map(|part| message(part, true)).collect();
+        if is_end {
+            messages.push(message(last, false));
+        } else {
+            // Only later events show whether this part is the last one.
+            self.builder.extend(&last);
+        }
+        messages
+    }
+
+    /// Returns the part that follows from the events in the builder.
+    fn take_part(
+        &mut self,
+        fragment_bytes: usize,
+        bytes_max: usize,
+        is_end: bool,
+    ) -> Result<ResponsePart, Error> {
+        let read_bytes = self.builder.len_bytes();
+        match self.stage {
+            Stage::Collecting
+                if is_end
+                    || self.head.fragment
+                    || !self.accepts_parts
+                    || read_bytes <= bytes_max =>
+            {
+                self.stage = if is_end { Stage::Done } else { self.stage };
+                return Ok(ResponsePart::Messages(
+                    self.take_messages(fragment_bytes, is_end),
+                ));
+            }
+            Stage::Collecting => self.stage = Stage::Measuring { bytes: read_bytes },
+            Stage::Measuring { bytes } if is_end => {
+                let events_bytes = bytes + read_bytes;
+                self.stage = Stage::Sending {
+                    bytes_left: events_bytes,
+                };
+                (self.next, self.builder) = (self.events.revisions.start, BatchBuilder::default());
+                let response = self.head.clone();
+                return Ok(ResponsePart::Begin {
+                    response,
+                    events_bytes,
+                });
+            }
+            Stage::Measuring { bytes } => {
+                self.stage = Stage::Measuring {
+                    bytes: bytes + read_bytes,
+                }
+            }
+            Stage::Sending { bytes_left } => {
+                // The length differs if a compaction has removed previous key-values since they were measured.
+                self.stage = match bytes_left.checked_sub(read_bytes) {
+                    Some(0) if is_end => Stage::Done,
+                    Some(bytes_left) if !is_end => Stage::Sending { bytes_left },
+                    _ => return Err(Error::Compacted),
+                };
+                return Ok(ResponsePart::Events(
+                    std::mem::take(&mut self.builder).finish(),
+                ));
+            }
+            Stage::Done => {}
+        }
+        self.builder = BatchBuilder::default();
+        Ok(ResponsePart::Messages(Vec::new()))
+    }
+}
+
+impl<H: History> WatchHub<H> {
+    /// Lets the hub defer the events of responses with more than about `bytes_max` bytes, so that a revision of any size needs
+    /// little memory.
+    ///
+    /// The owner must then check the last response of each [`take`](WatchHub::take) with [`EventBatch::is_deferred`]. It reads
+    /// such a response with [`read_deferred`](WatchHub::read_deferred) before it takes more from that stream.
+    #[must_use]
+    pub fn with_deferred_events(mut self, bytes_max: usize) -> WatchHub<H> {
+        self.response_bytes_max = Some(bytes_max);
+        self
+    }
+
+    /// Reads a limited part of a deferred response. Call it until [`DeferredResponse::is_done`] returns true.
+    ///
+    /// A watcher that allows fragments gets them one by one. Any other must get a revision in one message, so a large message is
+    /// measured first and then returned in parts.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if a compaction has overtaken the response, or an error of the backend. The stream must then be
+    /// closed, since its client would miss events.
+    pub fn read_deferred(
+        &mut self,
+        response: &mut DeferredResponse,
+    ) -> Result<ResponsePart, Error> {
+        let is_end = response.is_done() || response.read(&self.source, &self.options)?;
+        let bytes_max = self.response_bytes_max.unwrap_or(usize::MAX);
+        let part = response.take_part(self.options.fragment_bytes, bytes_max, is_end)?;
+        let events = match &part {
+            ResponsePart::Messages(messages) => messages.iter().map(|one| one.events.len()).sum(),
+            ResponsePart::Begin { .. } => 0,
+            ResponsePart::Events(events) => events.len(),
+        };
+        self.streams.events_sent += events as u64;
+        Ok(part)
+    }
+}

@@ -38,6 +38,25 @@ pub(crate) struct WatchDriver {
 }
 
 impl WatchDriver {
+    /// Creates the driver of a hub that reads the store of this generation.
+    pub(super) fn new(
+        hub: WatchHub<Reader>,
+        generation: u64,
+        queue: Arc<dyn RequestQueue>,
+        current_stores: CurrentStores,
+    ) -> Self {
+        Self {
+            hub: RefCell::new(hub),
+            wakers: RefCell::default(),
+            is_due: Cell::new(false),
+            driver_waker: RefCell::new(None),
+            throttle: RefCell::new(None),
+            queue,
+            current_stores,
+            generation: Cell::new(generation),
+        }
+    }
+
     /// Schedules the next steps of the hub.
     pub(crate) fn schedule(&self) {
         self.is_due.set(true);

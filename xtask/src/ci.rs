@@ -1,6 +1,7 @@
 //! Runs all steps of continuous integration in order, until one fails.
 
 use std::time::{Duration, Instant};
+use std::{env, thread};
 
 use crate::workspace::{cargo, root, run_command};
 use crate::{Outcome, dependencies, fuzz, layers, sim, tidy};
@@ -26,6 +27,12 @@ const PROTOGEN: &str = "tools/protogen/Cargo.toml";
 
 /// Tests with third-party clients. They are outside of the workspace too.
 const CLIENTS: &str = "integration-tests/third-party";
+
+/// Variable with the number of tests that run at once.
+const TEST_THREADS: &str = "RUST_TEST_THREADS";
+
+/// Smallest number of tests that run at once. Those with processes mostly wait for timers.
+const TEST_THREADS_MIN: usize = 4;
 
 /// A step with its name.
 struct Step {
@@ -58,6 +65,10 @@ const STEPS: &[Step] = &[
     Step {
         name: "doc",
         run: doc,
+    },
+    Step {
+        name: "build",
+        run: build,
     },
     Step {
         name: "test",
@@ -143,18 +154,25 @@ fn clippy() -> Outcome {
     ]))
 }
 
-/// Runs unit tests, integration tests and the examples in the documentation. Some tests start the programs, so these
-/// are built first.
+/// Builds all programs and tests with one command. Another selection of targets would enable other features of the
+/// dependencies, and so compile the workspace once more.
+pub(crate) fn build() -> Outcome {
+    let targets = ["--bins", "--tests"];
+    run_command(
+        cargo()
+            .args(["build", "--workspace", "--features", FUZZ])
+            .args(targets),
+    )
+}
+
+/// Runs unit tests, integration tests and the examples in the documentation.
 fn test() -> Outcome {
-    run_command(cargo().args([
-        "build",
-        "--bins",
-        "-p",
-        "quorate-server",
-        "-p",
-        "quorate-ctl",
-    ]))?;
-    run_command(cargo().args(["test", "--workspace", "--features", FUZZ]))
+    let mut command = cargo();
+    if env::var_os(TEST_THREADS).is_none() {
+        let processors = thread::available_parallelism().map_or(1, usize::from);
+        command.env(TEST_THREADS, processors.max(TEST_THREADS_MIN).to_string());
+    }
+    run_command(command.args(["test", "--workspace", "--features", FUZZ]))
 }
 
 fn doc() -> Outcome {

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, mutants};
+use crate::{Outcome, ci, mutants};
 
 const PROGRAM: [&str; 8] = [
     "run",
@@ -27,15 +27,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
 /// Runs a few seeds of both kinds of clients, and the canary: wrong answers that the checks must find. Uses the build
 /// of the tests, which exists already and is nearly as fast.
 pub(crate) fn smoke() -> Outcome {
-    run_command(cargo().args([
-        "build",
-        "--quiet",
-        "--workspace",
-        "--features",
-        "xtask/fuzz",
-        "--bin",
-        "simulator",
-    ]))?;
+    ci::build()?;
     let program = root().join("target/debug/simulator");
     let runs: [&[&str]; 2] = [&["canary"], &["--quiet", "--jobs", "2", "--seeds", "300"]];
     for args in runs {

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 pub(crate) struct Horizon {
     current: AtomicI64,
     compact: AtomicI64,
-    /// Number of pins by the compact revision at the time of the pin.
+    /// Number of pins by the oldest revision that they protect.
     pins: Mutex<BTreeMap<i64, usize>>,
 }
 
@@ -76,6 +76,18 @@ impl Horizon {
         }
     }
 
+    /// Removes one pin of a revision.
+    pub(crate) fn release(&self, revision: i64) {
+        let mut pins = self.pins.lock();
+        let count = pins
+            .get_mut(&revision)
+            .expect("a pin is counted until it is dropped");
+        *count -= 1;
+        if *count == 0 {
+            pins.remove(&revision);
+        }
+    }
+
     /// Returns true if a published compaction at this revision would remove revisions that a pin protects.
     pub(crate) fn is_pinned_below(&self, revision: i64) -> bool {
         self.pins
@@ -86,16 +98,17 @@ impl Horizon {
     }
 }
 
+impl HorizonPin<'_> {
+    /// Blocks compactions above a revision that this pin protects, until [`Horizon::release`] is called with it.
+    pub(crate) fn keep(&self, revision: i64) {
+        assert!(revision >= self.compact, "the revision is not protected");
+        *self.horizon.pins.lock().entry(revision).or_default() += 1;
+    }
+}
+
 impl Drop for HorizonPin<'_> {
     fn drop(&mut self) {
-        let mut pins = self.horizon.pins.lock();
-        let count = pins
-            .get_mut(&self.compact)
-            .expect("a pin is counted until it is dropped");
-        *count -= 1;
-        if *count == 0 {
-            pins.remove(&self.compact);
-        }
+        self.horizon.release(self.compact);
     }
 }
 

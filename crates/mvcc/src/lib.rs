@@ -14,6 +14,7 @@
 //!   makes the batch visible.
 //! - [`Reader`] reads at one revision. It never waits for writes, and holds the index lock for a limited number of keys at a
 //!   time.
+//! - [`PinnedRead`] reads a large range in parts, and keeps compactions from removing its revision meanwhile.
 //! - [`CompactionJob`] removes compacted revisions in small steps, and may be interrupted after any of them.
 //! - [`WatchHub`] sends changes to watchers. It reads them from the shared [`EventLog`], or from the backend for watchers that
 //!   are far behind.
@@ -75,10 +76,13 @@ mod view;
 
 mod compare;
 mod interval_set;
+mod pinned_read;
 mod range;
+mod range_cursor;
 mod range_stream;
 mod txn;
 pub mod validate;
+mod value_order;
 mod write_response;
 
 mod compaction;
@@ -105,8 +109,10 @@ pub use event_log::{EventLog, LogRead};
 pub use hash::{CompactionHash, HashKv};
 pub use key_range::KeyRange;
 pub use options::Options;
+pub use pinned_read::PinnedRead;
 pub use quorate_backend::Revision;
 pub use range::RangeResult;
+pub use range_cursor::RangeCursor;
 pub use range_stream::{RangeChunk, RangeStream, RangeStreamOptions, RangeSummary};
 pub use reader::Reader;
 pub use renamed::*;

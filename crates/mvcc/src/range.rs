@@ -140,11 +140,11 @@ pub(crate) fn has_revision_filters(request: &RangeRequest) -> bool {
         || request.max_create_revision != 0
 }
 
-fn order(request: &RangeRequest) -> Option<SortOrder> {
+pub(crate) fn order(request: &RangeRequest) -> Option<SortOrder> {
     SortOrder::try_from(request.sort_order).ok()
 }
 
-fn target(request: &RangeRequest) -> Option<SortTarget> {
+pub(crate) fn target(request: &RangeRequest) -> Option<SortTarget> {
     SortTarget::try_from(request.sort_target).ok()
 }
 
@@ -197,14 +197,14 @@ fn fetch(
 /// Returns the number of keys to fetch.
 ///
 /// Source: etcd v3.7.1 `server/etcdserver/txn/range.go` `rangeLimit`.
-fn fetch_limit(request: &RangeRequest) -> usize {
+pub(crate) fn fetch_limit(request: &RangeRequest) -> usize {
     if request.limit <= 0 || !is_default_order(request) || has_revision_filters(request) {
         return usize::MAX;
     }
     usize::try_from(request.limit).map_or(usize::MAX, |limit| limit.saturating_add(1))
 }
 
-fn passes_filters(request: &RangeRequest, version: &KeyVersion) -> bool {
+pub(crate) fn passes_filters(request: &RangeRequest, version: &KeyVersion) -> bool {
     let (modified, created) = (version.revision.main, version.create_revision);
     let above = |max: i64, revision: i64| max != 0 && revision > max;
     let below = |min: i64, revision: i64| min != 0 && revision < min;
@@ -282,7 +282,7 @@ fn value_of((bytes, record): &(Bytes, Record)) -> &[u8] {
 }
 
 /// Encodes a record again without its value. The lease stays.
-fn without_value(bytes: &Bytes, record: &Record) -> Bytes {
+pub(crate) fn without_value(bytes: &Bytes, record: &Record) -> Bytes {
     let version = KeyVersion {
         revision: quorate_backend::Revision {
             main: record.mod_revision,

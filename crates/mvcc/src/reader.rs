@@ -5,6 +5,7 @@ use quorate_backend::Revision;
 use quorate_proto::etcdserverpb::{RangeRequest, TxnRequest};
 
 use crate::hash::{CompactionHash, HashKv, hash, hash_kv};
+use crate::pinned_read::{PinnedRead, ReadRequest};
 use crate::range::{CountMode, RangeResult, read_range};
 use crate::range_stream::{RangeStream, RangeStreamOptions};
 use crate::record::Record;
@@ -71,6 +72,26 @@ impl Reader {
         options: RangeStreamOptions,
     ) -> Result<RangeStream, Error> {
         RangeStream::open(self.clone(), request, options)
+    }
+
+    /// Pins the revision of a range, so that it can be read in parts. The limit of keys applies to this call, and to each call of
+    /// a cursor.
+    ///
+    /// # Errors
+    /// Same as [`Reader::range_within`].
+    pub fn pin_range(&self, request: &RangeRequest, limit: ReadLimit) -> Result<PinnedRead, Error> {
+        PinnedRead::open(&self.shared, ReadRequest::Range(request), limit)
+    }
+
+    /// Evaluates the compares of a read-only transaction, and pins the ranges of its branch like [`Reader::pin_range`].
+    ///
+    /// # Errors
+    /// Same as [`Reader::txn_read_only_within`].
+    ///
+    /// # Panics
+    /// Same as [`Reader::txn_read_only`].
+    pub fn pin_txn(&self, request: &TxnRequest, limit: ReadLimit) -> Result<PinnedRead, Error> {
+        PinnedRead::open(&self.shared, ReadRequest::Txn(request), limit)
     }
 
     /// Evaluates a read-only transaction.

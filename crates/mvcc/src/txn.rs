@@ -228,6 +228,27 @@ impl<'a> PreCheck<'a> {
     }
 }
 
+/// Evaluates the compares of a read-only transaction and checks its operations. Returns whether the compares held, and the ranges
+/// to read.
+pub(crate) fn chosen_ranges<'a>(
+    view: &View<'_>,
+    request: &'a TxnRequest,
+    current: i64,
+    compact: i64,
+) -> Result<(bool, Vec<&'a RangeRequest>), ReadError> {
+    let mut path = TxnPath::from_compares(view, current, request)?;
+    PreCheck::new(view, current, compact, &|_| false).check(request, &mut path)?;
+    path.rewind();
+    let (succeeded, ops) = path.next_branch(request);
+    let range = |op: &'a RequestOp| match &op.request {
+        Some(Request::RequestRange(range)) => range,
+        _ => {
+            panic!("a transaction with an operation that is no range was taken for a read-only one")
+        }
+    };
+    Ok((succeeded, ops.iter().map(range).collect()))
+}
+
 /// Runs a read-only transaction.
 pub(crate) fn read_only(
     view: &View<'_>,
@@ -235,17 +256,9 @@ pub(crate) fn read_only(
     current: i64,
     compact: i64,
 ) -> Result<TxnResult, ReadError> {
-    let mut path = TxnPath::from_compares(view, current, request)?;
-    PreCheck::new(view, current, compact, &|_| false).check(request, &mut path)?;
-    path.rewind();
-    let (succeeded, ops) = path.next_branch(request);
-    let mut responses = Vec::with_capacity(ops.len());
-    for op in ops {
-        let Some(Request::RequestRange(range)) = &op.request else {
-            panic!(
-                "a transaction with an operation that is no range was taken for a read-only one"
-            );
-        };
+    let (succeeded, ranges) = chosen_ranges(view, request, current, compact)?;
+    let mut responses = Vec::with_capacity(ranges.len());
+    for range in ranges {
         responses.push(OpResult::Range(read_range(
             view,
             range,

@@ -63,7 +63,7 @@ impl RecordSource for ApplyTxn {
 }
 
 /// Most records that are read at once.
-const RECORDS_PER_READ: usize = 1024;
+pub(crate) const RECORDS_PER_READ: usize = 1024;
 /// Smallest number of records that are read at once. Fewer are read one by one.
 const RECORDS_PER_READ_MIN: usize = 8;
 /// Most bytes of records that are read before they are charged to the budget.
@@ -164,7 +164,28 @@ impl View<'_> {
         Ok(record)
     }
 
-    fn load(&self, revision: Revision) -> Result<Bytes, ReadError> {
+    /// Reads the records of many revisions, up to about `bytes_max` bytes, without charging them. Each `None` must be read with
+    /// [`load`](View::load).
+    pub(crate) fn read_ahead(
+        &self,
+        revisions: &[Revision],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<Bytes>>, ReadError> {
+        let bytes_max = bytes_max.min(READ_AHEAD_BYTES_MAX);
+        Ok(self.record_source.records(revisions, bytes_max)?)
+    }
+
+    /// Returns the lengths of the records of revisions in the index, in their order.
+    pub(crate) fn record_lens(&self, revisions: &[Revision]) -> Result<Vec<usize>, ReadError> {
+        let records = self.read_ahead(revisions, usize::MAX)?;
+        let len = |(revision, record): (&Revision, Option<Bytes>)| {
+            Ok(record.map_or_else(|| self.load(*revision), Ok)?.len())
+        };
+        revisions.iter().zip(records).map(len).collect()
+    }
+
+    /// Returns the record of a revision in the index, without charging it.
+    pub(crate) fn load(&self, revision: Revision) -> Result<Bytes, ReadError> {
         match self.record_source.record(revision)? {
             Some(record) => Ok(record),
             None if self.overtaken_by.is_some() => Err(ReadError::Overtaken),

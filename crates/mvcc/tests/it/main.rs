@@ -11,6 +11,7 @@ mod etcd_hashes;
 mod harness;
 mod limits;
 mod model;
+mod pinned;
 mod quirks;
 mod random;
 mod renamed;

@@ -1,0 +1,135 @@
+use std::sync::Arc;
+
+use quorate_proto::etcdserverpb::{RangeRequest, TxnRequest};
+
+use crate::range::resolve_revision;
+use crate::range_cursor::{RangeCursor, sort_bytes};
+use crate::shared::Shared;
+use crate::txn::chosen_ranges;
+use crate::view::{Budget, ReadError, ReadLimit, View};
+use crate::{Error, KeyRange};
+
+/// The ranges of a request, which can be read in parts, any number of times, with the same result.
+///
+/// A compaction above their revision removes nothing until this value, its clones and its cursors are dropped.
+#[derive(Clone, Debug)]
+pub struct PinnedRead(Arc<Pinned>);
+
+#[derive(Debug)]
+struct Pinned {
+    shared: Arc<Shared>,
+    ranges: Vec<PinnedRange>,
+    revision: i64,
+    /// The pinned revision. **Invariant:** at most the revision of each range.
+    oldest: i64,
+    succeeded: bool,
+    limit: ReadLimit,
+}
+
+/// One range of a [`PinnedRead`].
+#[derive(Debug)]
+pub(crate) struct PinnedRange {
+    pub(crate) request: RangeRequest,
+    pub(crate) keys: KeyRange,
+    /// Revision to read at.
+    pub(crate) at: i64,
+    /// Number of keys at that revision, ignoring the limit and the filters.
+    pub(crate) count: usize,
+}
+
+/// Request for a [`PinnedRead`].
+pub(crate) enum ReadRequest<'a> {
+    Range(&'a RangeRequest),
+    Txn(&'a TxnRequest),
+}
+
+impl PinnedRead {
+    pub(crate) fn open(
+        shared: &Arc<Shared>,
+        request: ReadRequest<'_>,
+        limit: ReadLimit,
+    ) -> Result<PinnedRead, Error> {
+        let budget = Budget::new(limit);
+        shared.read_pinned(|view, pin| {
+            let view = View {
+                budget: Some(&budget),
+                ..*view
+            };
+            let (succeeded, requests) = match request {
+                ReadRequest::Range(range) => (true, vec![range]),
+                ReadRequest::Txn(txn) => chosen_ranges(&view, txn, pin.current, pin.compact)?,
+            };
+            let mut ranges = Vec::with_capacity(requests.len());
+            for request in requests {
+                let at = resolve_revision(request.revision, pin.current, pin.compact)?;
+                let keys = KeyRange::from_wire(&request.key, &request.range_end);
+                ranges.push(PinnedRange {
+                    request: request.clone(),
+                    count: view.count(&keys, at)?,
+                    keys,
+                    at,
+                });
+            }
+            let oldest = ranges.iter().fold(pin.current, |at, one| at.min(one.at));
+            pin.keep(oldest);
+            Ok(PinnedRead(Arc::new(Pinned {
+                shared: shared.clone(),
+                ranges,
+                revision: pin.current,
+                oldest,
+                succeeded,
+                limit,
+            })))
+        })
+    }
+
+    /// Returns the revision of the store at the time of the pin.
+    pub fn revision(&self) -> i64 {
+        self.0.revision
+    }
+
+    /// Returns true if all compares of the transaction held, or if the request is a range.
+    pub fn succeeded(&self) -> bool {
+        self.0.succeeded
+    }
+
+    /// Returns a cursor at the start of each range, in the order of the request.
+    pub fn cursors(&self) -> Vec<RangeCursor> {
+        let cursor = |index| RangeCursor::new(self.clone(), index);
+        (0..self.0.ranges.len()).map(cursor).collect()
+    }
+
+    /// Returns the approximate memory in bytes that one of the cursors needs at most to sort its keys.
+    pub fn sort_bytes(&self) -> usize {
+        let bytes = |range| sort_bytes(range, self.0.shared.options.index_chunk_keys);
+        self.0.ranges.iter().map(bytes).max().unwrap_or(0)
+    }
+
+    /// Returns true if a compaction waits for the end of this read.
+    pub fn delays_compaction(&self) -> bool {
+        self.0.shared.horizon.compact() > self.0.oldest
+    }
+
+    pub(crate) fn range(&self, index: usize) -> &PinnedRange {
+        &self.0.ranges[index]
+    }
+
+    /// Runs one step of a cursor, within the limit of the read.
+    pub(crate) fn step<R>(
+        &self,
+        step: impl FnOnce(&View<'_>) -> Result<R, ReadError>,
+    ) -> Result<R, Error> {
+        let (shared, budget) = (&self.0.shared, Budget::new(self.0.limit));
+        let view = View {
+            budget: Some(&budget),
+            ..shared.view(&shared.backend, None)
+        };
+        step(&view).map_err(ReadError::into_error)
+    }
+}
+
+impl Drop for Pinned {
+    fn drop(&mut self) {
+        self.shared.horizon.release(self.oldest);
+    }
+}

@@ -1,0 +1,381 @@
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorate_backend::Revision;
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+
+use crate::index::KeyParts;
+use crate::pinned_read::{PinnedRange, PinnedRead};
+use crate::range::{fetch_limit, order, passes_filters, target, to_i64, without_value};
+use crate::record::{KeyVersion, Record, encode_without_value};
+use crate::value_order::sort_by_value;
+use crate::view::{RECORDS_PER_READ, ReadError, View};
+use crate::{Error, RangeSummary};
+
+/// Position in one range of a [`PinnedRead`]. It returns the same key-values as [`Reader::range`](crate::Reader::range), a
+/// few at a time.
+///
+/// It keeps only a batch of the next keys. In key order, a batch continues the walk over the index. In another order, each
+/// batch is selected from the whole range. Only a sort by value keeps the revisions of all keys.
+#[derive(Debug)]
+pub struct RangeCursor {
+    read: PinnedRead,
+    index: usize,
+    /// The next keys, in the order of the result.
+    batch: VecDeque<Entry>,
+    position: Position,
+    /// Number of keys that the limit still allows.
+    left: usize,
+    /// Mean size of the last records in bytes; `None` before the first.
+    mean_bytes: Option<usize>,
+}
+
+/// A key of the result.
+#[derive(Debug)]
+enum Entry {
+    /// Revision of its record.
+    Stored(Revision),
+    /// Its encoded key-value without a value, which the index provides.
+    Encoded(Box<[u8]>),
+}
+
+/// Place after which the next batch begins.
+#[derive(Debug)]
+enum Position {
+    Start,
+    AfterKey(Vec<u8>),
+    AfterRank(Rank),
+    End,
+}
+
+/// Place of a key in a sorted result: its sort value, then its number in key order. It is unique, and the same in every walk.
+type Rank = (i64, usize);
+
+/// Number of index chunks that one batch in key order examines.
+const CHUNKS_PER_BATCH: usize = 8;
+/// Most bytes of keys in a batch in key order.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// Smallest size of a sorted batch, in index chunks.
+const CHUNKS_PER_SORTED_BATCH_MIN: usize = 128;
+/// Most sorted batches of a range. Each needs two walks over the range.
+const SORTED_BATCHES_MAX: usize = 16;
+/// Approximate memory for each key of a sorted batch, in bytes.
+const SORTED_KEY_BYTES: usize = 96;
+/// Number of records in the first read, when their size is not known.
+const FIRST_RECORDS: usize = 8;
+
+impl RangeCursor {
+    pub(crate) fn new(read: PinnedRead, index: usize) -> RangeCursor {
+        let range = read.range(index);
+        RangeCursor {
+            batch: VecDeque::new(),
+            position: if range.request.count_only {
+                Position::End
+            } else {
+                Position::Start
+            },
+            left: limit(range),
+            mean_bytes: None,
+            read,
+            index,
+        }
+    }
+
+    /// Returns the summary of the range after its last key-value, and `None` before.
+    pub fn summary(&self) -> Option<RangeSummary> {
+        let more = !self.batch.is_empty();
+        let has_ended = if more {
+            self.left == 0
+        } else {
+            matches!(self.position, Position::End)
+        };
+        has_ended.then(|| RangeSummary {
+            revision: self.read.revision(),
+            more,
+            count: to_i64(self.read.range(self.index).count),
+        })
+    }
+
+    /// Returns the next encoded `mvccpb.KeyValue` messages. They exceed `bytes_max` by at most one message. The result may be
+    /// empty before the end, if the filters reject many keys.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] if a sort exceeds the limit of the read, or the backend fails.
+    pub fn next_kvs(&mut self, bytes_max: usize) -> Result<Vec<Bytes>, Error> {
+        let wanted = self
+            .mean_bytes
+            .map_or(FIRST_RECORDS, |mean| (bytes_max / mean).max(1));
+        let read = self.read.clone();
+        let kvs = read.step(|view| {
+            let count = self.fill(view)?.min(wanted);
+            self.load(view, count, bytes_max)
+        })?;
+        let bytes: usize = kvs.iter().map(Bytes::len).sum();
+        self.mean_bytes =
+            (bytes.checked_div(kvs.len()).map(|mean| mean.max(1))).or(self.mean_bytes);
+        self.advance(kvs.len());
+        Ok(kvs)
+    }
+
+    /// Skips the next key-values, and returns their lengths in bytes. The result may be empty, as that of
+    /// [`next_kvs`](RangeCursor::next_kvs).
+    ///
+    /// # Errors
+    /// Same as [`next_kvs`](RangeCursor::next_kvs).
+    pub fn next_lens(&mut self) -> Result<Vec<usize>, Error> {
+        let read = self.read.clone();
+        if drops_values(read.range(self.index)) {
+            let kvs = self.next_kvs(usize::MAX)?;
+            return Ok(kvs.iter().map(Bytes::len).collect());
+        }
+        let lens = read.step(|view| {
+            let count = self.fill(view)?;
+            let mut stored = view.record_lens(&self.revisions(count))?.into_iter();
+            let len = |entry: &Entry| match entry {
+                Entry::Stored(_) => stored.next(),
+                Entry::Encoded(kv) => Some(kv.len()),
+            };
+            Ok(self.batch.iter().take(count).filter_map(len).collect())
+        });
+        lens.inspect(|lens: &Vec<usize>| self.advance(lens.len()))
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.batch.drain(..count);
+        self.left -= count;
+    }
+
+    /// Returns the revisions among the next `count` entries.
+    fn revisions(&self, count: usize) -> Vec<Revision> {
+        let revision = |entry: &Entry| match entry {
+            Entry::Stored(revision) => Some(*revision),
+            Entry::Encoded(_) => None,
+        };
+        self.batch.iter().take(count).filter_map(revision).collect()
+    }
+
+    /// Returns the key-values of the next `count` entries, or fewer if they reach `bytes_max`.
+    fn load(
+        &self,
+        view: &View<'_>,
+        count: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Bytes>, ReadError> {
+        let drops_values = drops_values(self.read.range(self.index));
+        let mut records = view
+            .read_ahead(&self.revisions(count), bytes_max)?
+            .into_iter();
+        let (mut kvs, mut bytes) = (Vec::with_capacity(count), 0);
+        for entry in self.batch.iter().take(count) {
+            let kv = match entry {
+                Entry::Encoded(kv) => Bytes::copy_from_slice(kv),
+                Entry::Stored(revision) => {
+                    let record = records.next().flatten();
+                    let record = record.map_or_else(|| view.load(*revision), Ok)?;
+                    if drops_values {
+                        without_value(&record, &Record::parse_stored(&record, *revision)?)
+                    } else {
+                        record
+                    }
+                }
+            };
+            bytes += kv.len();
+            kvs.push(kv);
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(kvs)
+    }
+
+    /// Fetches the next batch if the last one is used up. Returns the number of entries for one read.
+    fn fill(&mut self, view: &View<'_>) -> Result<usize, ReadError> {
+        if self.batch.is_empty() && !matches!(self.position, Position::End) {
+            let range = self.read.range(self.index);
+            // One key more than the limit allows shows that there are more.
+            let wanted = self.left.saturating_add(1);
+            let (batch, position) = match sort_target(range) {
+                None => in_key_order(view, range, &self.position, wanted)?,
+                Some(SortTarget::Value) => (in_value_order(view, range)?, Position::End),
+                Some(_) => in_rank_order(view, range, &self.position, wanted)?,
+            };
+            (self.batch, self.position) = (batch.into(), position);
+        }
+        Ok(self.batch.len().min(self.left).min(RECORDS_PER_READ))
+    }
+}
+
+/// Returns the approximate memory in bytes that a cursor needs to sort a range.
+pub(crate) fn sort_bytes(range: &PinnedRange, chunk_keys: usize) -> usize {
+    let fetched = range.count.min(fetch_limit(&range.request));
+    let keys = match sort_target(range) {
+        _ if range.request.count_only => 0,
+        None => 0,
+        Some(SortTarget::Value) => fetched,
+        Some(_) => (sorted_batch_len(range, chunk_keys).min(fetched)).min(limit(range)),
+    };
+    keys.saturating_mul(SORTED_KEY_BYTES)
+}
+
+fn limit(range: &PinnedRange) -> usize {
+    let limit = usize::try_from(range.request.limit).ok();
+    limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+/// Returns the field by which the result is sorted, or `None` if it is in key order.
+fn sort_target(range: &PinnedRange) -> Option<SortTarget> {
+    match (target(&range.request), order(&range.request)) {
+        (Some(SortTarget::Key) | None, Some(SortOrder::Descend)) => Some(SortTarget::Key),
+        (Some(SortTarget::Key) | None, _) | (_, None) => None,
+        (target, _) => target,
+    }
+}
+
+fn is_descending(range: &PinnedRange) -> bool {
+    order(&range.request) == Some(SortOrder::Descend)
+}
+
+/// Returns true if records are read although only keys are requested. Their key-values then have a lease, as in etcd.
+fn drops_values(range: &PinnedRange) -> bool {
+    range.request.keys_only && target(&range.request) == Some(SortTarget::Value)
+}
+
+fn entry(range: &PinnedRange, key: KeyParts<'_>, version: &KeyVersion) -> Entry {
+    if !range.request.keys_only || drops_values(range) {
+        return Entry::Stored(version.revision);
+    }
+    let mut kv = Vec::new();
+    encode_without_value(&mut kv, key, version, 0);
+    Entry::Encoded(kv.into())
+}
+
+/// Returns the next batch in key order, with at most `wanted` keys.
+fn in_key_order(
+    view: &View<'_>,
+    range: &PinnedRange,
+    position: &Position,
+    wanted: usize,
+) -> Result<(Vec<Entry>, Position), ReadError> {
+    let keys = match position {
+        Position::AfterKey(key) => range.keys.after(key),
+        _ => range.keys.clone(),
+    };
+    let (mut batch, mut next) = (Vec::new(), Position::End);
+    let mut keys_left = view.chunk_keys.saturating_mul(CHUNKS_PER_BATCH);
+    let mut bytes_left = BATCH_BYTES_MAX;
+    let visitor = |key: KeyParts<'_>, version| {
+        if passes_filters(&range.request, &version) {
+            batch.push(entry(range, key, &version));
+            bytes_left = bytes_left.saturating_sub(key.0.len() + key.1.len());
+        }
+        keys_left -= 1;
+        if keys_left > 0 && bytes_left > 0 && batch.len() < wanted {
+            return ControlFlow::Continue(());
+        }
+        next = Position::AfterKey([key.0, key.1].concat());
+        ControlFlow::Break(())
+    };
+    view.walk(&keys, range.at, visitor, || Ok(ControlFlow::Continue(())))?;
+    Ok((batch, next))
+}
+
+/// Returns all keys, sorted by their values.
+fn in_value_order(view: &View<'_>, range: &PinnedRange) -> Result<Vec<Entry>, ReadError> {
+    let mut revisions = Vec::new();
+    visit_ranked(view, range, |_, _, version| {
+        revisions.push(version.revision)
+    })?;
+    let sorted = sort_by_value(view, revisions, is_descending(range))?;
+    Ok(sorted.map(Entry::Stored).collect())
+}
+
+/// Returns the next batch in an order that the index provides, with at most `wanted` keys.
+fn in_rank_order(
+    view: &View<'_>,
+    range: &PinnedRange,
+    position: &Position,
+    wanted: usize,
+) -> Result<(Vec<Entry>, Position), ReadError> {
+    let after = match position {
+        Position::AfterRank(rank) => Some(*rank),
+        _ => None,
+    };
+    let len = sorted_batch_len(range, view.chunk_keys).min(wanted);
+    let last = if range.count > len {
+        nth_rank(view, range, after, len)?
+    } else {
+        None
+    };
+    let mut batch = Vec::with_capacity(len.min(range.count));
+    visit_ranked(view, range, |rank, key, version| {
+        if Some(rank) > after && last.is_none_or(|last| rank <= last) {
+            batch.push((rank, entry(range, key, version)));
+        }
+    })?;
+    batch.sort_unstable_by_key(|(rank, _)| *rank);
+    let batch = batch.into_iter().map(|(_, entry)| entry).collect();
+    Ok((batch, last.map_or(Position::End, Position::AfterRank)))
+}
+
+fn sorted_batch_len(range: &PinnedRange, chunk_keys: usize) -> usize {
+    let least = chunk_keys.saturating_mul(CHUNKS_PER_SORTED_BATCH_MIN);
+    range.count.div_ceil(SORTED_BATCHES_MAX).max(least)
+}
+
+/// Returns the `n`-th rank after another one, counted from 1, or `None` if there are fewer.
+fn nth_rank(
+    view: &View<'_>,
+    range: &PinnedRange,
+    after: Option<Rank>,
+    n: usize,
+) -> Result<Option<Rank>, ReadError> {
+    let mut lowest: Vec<Rank> = Vec::new();
+    let mut nth = None;
+    let select = |lowest: &mut Vec<Rank>| {
+        let nth = *lowest.select_nth_unstable(n - 1).1;
+        lowest.truncate(n);
+        nth
+    };
+    visit_ranked(view, range, |rank, _, _| {
+        if Some(rank) > after && nth.is_none_or(|nth| rank < nth) {
+            lowest.push(rank);
+            if lowest.len() == 2 * n {
+                nth = Some(select(&mut lowest));
+            }
+        }
+    })?;
+    Ok((lowest.len() >= n).then(|| select(&mut lowest)))
+}
+
+/// Visits the keys that a sort considers, in key order: those that etcd fetches, and that pass the filters.
+fn visit_ranked(
+    view: &View<'_>,
+    range: &PinnedRange,
+    mut visit: impl FnMut(Rank, KeyParts<'_>, &KeyVersion),
+) -> Result<(), ReadError> {
+    let (target, is_descending) = (sort_target(range), is_descending(range));
+    let (fetched_max, mut number) = (fetch_limit(&range.request), 0);
+    let visitor = |key: KeyParts<'_>, version: KeyVersion| {
+        number += 1;
+        let value = match target {
+            Some(SortTarget::Version) => version.version,
+            Some(SortTarget::Create) => version.create_revision,
+            Some(SortTarget::Mod) => version.revision.main,
+            Some(SortTarget::Key | SortTarget::Value) | None => to_i64(number),
+        };
+        if passes_filters(&range.request, &version) {
+            // The complement reverses the order and cannot overflow.
+            let value = if is_descending { !value } else { value };
+            visit((value, number), key, &version);
+        }
+        if number == fetched_max {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    };
+    view.walk(&range.keys, range.at, visitor, || {
+        Ok(ControlFlow::Continue(()))
+    })
+}

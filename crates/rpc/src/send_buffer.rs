@@ -156,7 +156,7 @@ impl ByteBudget {
     }
 
     /// Counts `bytes`, with or without reserved memory, until the permit is dropped.
-    fn hold_as(self: &Rc<Self>, bytes: usize, is_reserved: bool) -> BudgetPermit {
+    pub(crate) fn hold_as(self: &Rc<Self>, bytes: usize, is_reserved: bool) -> BudgetPermit {
         self.add(bytes, is_reserved);
         BudgetPermit {
             budget: self.clone(),

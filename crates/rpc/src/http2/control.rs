@@ -133,18 +133,19 @@ impl ConnectionState {
         }
     }
 
-    /// Returns for how long the client has read large responses below [`PACE_BYTES_PER_S`], in milliseconds.
+    /// Returns how far the client is behind one that reads large responses at [`PACE_BYTES_PER_S`], in milliseconds. This grows
+    /// fastest for a client that reads nothing.
     pub(crate) fn slow_ms(&self, now_ms: u64) -> u64 {
         let sent = self.unsent.connection_usage().sent();
         let since_ms = now_ms.saturating_sub(self.paced_ms.get());
-        let expected = PACE_BYTES_PER_S * since_ms / 1_000;
-        if self.unsent.reserved_bytes() == 0 || sent.wrapping_sub(self.sent_large.get()) > expected
-        {
+        let read = sent.wrapping_sub(self.sent_large.get());
+        let read_ms = read.saturating_mul(1_000) / PACE_BYTES_PER_S;
+        if self.unsent.reserved_bytes() == 0 || read_ms > since_ms {
             self.sent_large.set(sent);
             self.paced_ms.set(now_ms);
             return 0;
         }
-        since_ms
+        since_ms - read_ms
     }
 
     /// Returns the size of the unread large responses, in bytes.
@@ -254,6 +255,18 @@ mod tests {
         assert!(!is_closed_at(late_ms + options.stall_ms - 1, true));
         assert!(!is_closed_at(late_ms + options.stall_ms, false));
         assert!(is_closed_at(late_ms + options.stall_ms, true));
+    }
+
+    #[test]
+    fn client_that_reads_less_is_further_behind() {
+        let behind_ms = |read_bytes| {
+            let unsent = ByteBudget::new(None);
+            let (state, _) = ConnectionState::for_http1(unsent.clone(), 0);
+            let _unread = unsent.hold_as(1, true);
+            unsent.connection_usage().count_sent(read_bytes);
+            state.slow_ms(4_000)
+        };
+        assert_eq!([0, 3 << 20, 5 << 20].map(behind_ms), [4_000, 1_000, 0]);
     }
 
     #[test]

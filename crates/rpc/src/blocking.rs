@@ -16,8 +16,11 @@ const READS_MAX: usize = 2;
 /// Memory for each attempt of a large read but the last, in KiB. A read that needs more starts again with more.
 const ATTEMPTS_KIB: [u32; 3] = [16 * 1024, 128 * 1024, BUDGET_KIB / 2];
 
-/// Maximum number of keys that a large read visits, so that it ends.
-const READ_KEYS_MAX: usize = 50_000_000;
+/// Limit for one step of a large read, so that it ends.
+pub(crate) const LARGE_READ: ReadLimit = ReadLimit {
+    keys_max: 50_000_000,
+    bytes_max: usize::MAX,
+};
 
 /// Limit up to which reads run on the connection thread itself.
 pub(crate) const SMALL_READ: ReadLimit = ReadLimit {
@@ -60,6 +63,18 @@ async fn run_on_pool<T: Send + 'static>(
     .map_err(|_| Status::STOPPED)
 }
 
+/// Runs one step of a large read on the blocking pool.
+pub(crate) async fn step_on_pool<T: Send + 'static>(
+    step: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Status> {
+    run_on_pool(&READS, step)
+        .await?
+        .map_err(|error| match error {
+            Error::TooLarge => Status::ANSWER_TOO_LARGE,
+            error => error.into(),
+        })
+}
+
 /// Runs a large read on the blocking pool and encodes its response there. Waits while memory is low. The memory stays
 /// reserved until the response is sent.
 pub(crate) async fn read_on_pool<M: Send + 'static>(
@@ -81,8 +96,8 @@ pub(crate) async fn read_with_growing_budget<T: Send + 'static>(
     for budget_kib in first.chain([kib_max]) {
         let permit = reserve(budget_kib).await?;
         let limit = ReadLimit {
-            keys_max: READ_KEYS_MAX,
             bytes_max: budget_kib as usize * 1024,
+            ..LARGE_READ
         };
         let made = run_on_pool(&READS, move || (read(limit), read, permit)).await?;
         let (result, room);

@@ -25,7 +25,8 @@
 //! | unread responses of a connection | [`Options::connection_unsent_max_bytes`]; senders and new calls wait |
 //! | unread responses of a thread | [`Options::thread_unsent_max_bytes`]; senders and new calls wait |
 //! | calls that wait | 8 MiB of decoded headers per connection; then the connection is closed |
-//! | large responses | 1 GiB in the process, 768 MiB for one response, 256 MiB for one connection; more reads wait |
+//! | large responses | 1 GiB in the process, 256 MiB for one connection; more reads wait |
+//! | a large range or read-only transaction | 1 MiB of that, and memory to sort; 64 MiB more in the process for whole responses |
 //! | responses to writes | [`quorate_core::response_limit`]; the server rejects the write if it can tell in advance |
 //! | pings, settings, early resets, header lists | constants with grpc-go's or tighter values; the connection is closed |
 //!
@@ -35,6 +36,9 @@
 //! - A connection with four times as many unread bytes as allowed is closed. So is one that reads nothing while memory is low.
 //! - A large response counts from before it is read from the store until it is sent. While other reads wait for memory,
 //!   connections that read less than 1 MiB/s of their large responses are closed, the slowest first.
+//!
+//! A range that does not fit into memory is sent in pieces from a pinned revision. If a compaction has waited for such a
+//! client for a minute, its call fails as compacted.
 //!
 //! Large reads and hashes run on the blocking pool, so that they do not delay the other connections of the thread. On
 //! shutdown, bidirectional streams (watches, lease keep-alives) end at once, and other calls may finish.
@@ -95,6 +99,7 @@ mod gateway;
 mod gzip;
 mod http1;
 mod http2;
+mod large_read;
 mod leader_client;
 mod memory_budget;
 mod message;

@@ -27,12 +27,9 @@ const QUEUED_KIB_MAX: u32 = 128 * 1024;
 /// Interval at which waiting reservations poll for free memory.
 const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Maximum time that a large response waits for memory before it is rejected. Slow readers are disconnected much
-/// earlier, so that only many clients with an acceptable speed can keep the memory that long.
-#[cfg(not(test))]
-const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
-#[cfg(test)]
-const RESERVE_TIMEOUT: Duration = Duration::from_millis(20);
+/// Memory of the process, in KiB, in which large reads keep their whole responses. Nothing waits for it: without it, a
+/// response is read again in pieces.
+const SPARE_KIB: usize = 64 * 1024;
 
 /// Time that a response waits for memory before slow readers are disconnected.
 const SLOW_READER_GRACE: Duration = Duration::from_millis(500);
@@ -47,6 +44,8 @@ pub(crate) const SLOW_READER_LIMIT_MIN: Duration = Duration::from_secs(2);
 pub(crate) const BUDGETED_BYTES_MIN: usize = 1024 * 1024;
 
 static BUDGET: Semaphore = Semaphore::const_new(BUDGET_KIB as usize);
+
+static SPARE: Semaphore = Semaphore::const_new(SPARE_KIB);
 
 /// Start times of the reservations that wait for memory. **Limit:** one for each call.
 static WAITING: Mutex<BTreeMap<u64, Instant>> = Mutex::new(BTreeMap::new());
@@ -94,6 +93,7 @@ pub(crate) fn with_connection_usage<T>(
 #[derive(Debug)]
 pub(crate) struct MemoryPermit {
     permit: SemaphorePermit<'static>,
+    spare: Option<SemaphorePermit<'static>>,
     usage: Arc<ConnectionUsage>,
 }
 
@@ -101,15 +101,39 @@ impl MemoryPermit {
     fn new(permit: SemaphorePermit<'static>, usage: Arc<ConnectionUsage>) -> Self {
         let taken_kib = u32::try_from(permit.num_permits()).unwrap_or(BUDGET_KIB);
         usage.reserved_kib.fetch_add(taken_kib, Ordering::Relaxed);
-        Self { permit, usage }
+        Self {
+            permit,
+            spare: None,
+            usage,
+        }
+    }
+
+    /// Increases the spare memory of this permit to `bytes`. Returns false if too little is free.
+    pub(crate) fn try_grow_spare(&mut self, bytes: usize) -> bool {
+        let taken_kib = self.spare.as_ref().map_or(0, SemaphorePermit::num_permits);
+        let missing_kib = kib(bytes.saturating_sub(taken_kib * 1024));
+        let Ok(more) = SPARE.try_acquire_many(missing_kib) else {
+            return false;
+        };
+        match &mut self.spare {
+            Some(spare) => spare.merge(more),
+            None => self.spare = Some(more),
+        }
+        true
+    }
+
+    /// Releases the spare memory.
+    pub(crate) fn release_spare(&mut self) {
+        self.spare = None;
     }
 
     /// Releases the memory beyond `bytes`.
     pub(crate) fn shrink(&mut self, bytes: usize) {
         let excess = self.permit.num_permits().checked_sub(kib(bytes) as usize);
-        if let Some(spare) = excess.and_then(|spare| self.permit.split(spare)) {
+        if let Some(permit) = excess.and_then(|excess| self.permit.split(excess)) {
             drop(Self {
-                permit: spare,
+                permit,
+                spare: None,
                 usage: self.usage.clone(),
             });
         }
@@ -155,30 +179,27 @@ pub(crate) fn kib(bytes: usize) -> u32 {
 }
 
 /// Reserves memory for a response of the call that is being polled. First waits for the client to read other responses
-/// of its connection, without a time limit. Then waits for free memory in the process, at most [`RESERVE_TIMEOUT`].
+/// of its connection. Then waits for free memory in the process; slow readers are disconnected meanwhile.
 pub(crate) async fn reserve(kib: u32) -> Result<MemoryPermit, Status> {
     let usage = CURRENT.with_borrow(Clone::clone).unwrap_or_default();
     while !usage.allows(kib) {
         tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
     }
     let _waiting = Waiting::begin();
-    let waiting = async {
-        if kib <= QUEUED_KIB_MAX {
-            return BUDGET.acquire_many(kib).await.map_err(|_| Status::STOPPED);
+    if kib <= QUEUED_KIB_MAX {
+        let permit = BUDGET.acquire_many(kib).await;
+        return Ok(MemoryPermit::new(
+            permit.map_err(|_| Status::STOPPED)?,
+            usage,
+        ));
+    }
+    loop {
+        match BUDGET.try_acquire_many(kib) {
+            Ok(permit) => return Ok(MemoryPermit::new(permit, usage)),
+            Err(TryAcquireError::NoPermits) => tokio::time::sleep(BUDGET_POLL_INTERVAL).await,
+            Err(TryAcquireError::Closed) => return Err(Status::STOPPED),
         }
-        loop {
-            match BUDGET.try_acquire_many(kib) {
-                Ok(permit) => return Ok(permit),
-                Err(TryAcquireError::NoPermits) => tokio::time::sleep(BUDGET_POLL_INTERVAL).await,
-                Err(TryAcquireError::Closed) => return Err(Status::STOPPED),
-            }
-        }
-    };
-    let permit = tokio::time::timeout(RESERVE_TIMEOUT, waiting).await;
-    Ok(MemoryPermit::new(
-        permit.unwrap_or(Err(Status::UNREAD_ANSWERS))?,
-        usage,
-    ))
+    }
 }
 
 /// Registers a waiting reservation in [`WAITING`] while it exists.
@@ -200,7 +221,7 @@ impl Drop for Waiting {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::sync::atomic::AtomicUsize;
 
     use quorate_mvcc::Error;
@@ -209,6 +230,9 @@ mod tests {
     use super::*;
     use crate::blocking::read_on_pool;
     use crate::message::Message;
+
+    /// Lock for the tests that use the budget, which the whole process shares.
+    pub(crate) static BUDGET_TESTS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
     fn run<T>(test: impl Future<Output = T>) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -236,11 +260,13 @@ mod tests {
         (read.await, attempts.load(Ordering::SeqCst))
     }
 
-    // This is one test because the whole process shares the budget.
     #[test]
     fn reserved_memory_grows_per_attempt_and_is_freed_with_response() {
         run(async {
+            let _turn = BUDGET_TESTS.lock().await;
             let all = BUDGET_KIB as usize;
+            // The last pieces of another test may still exist.
+            drop(BUDGET.acquire_many(BUDGET_KIB).await);
             let (answer, attempts) = read(20).await;
             let (message, ()) = answer.unwrap();
             assert_eq!((attempts, BUDGET.available_permits()), (2, all - 1));
@@ -267,9 +293,12 @@ mod tests {
             assert_eq!(slow_reader_limit(), None);
             let taken = try_reserve(all * 1024, &new_usage()).unwrap();
             assert!(is_memory_low() && try_reserve(BUDGETED_BYTES_MIN, &new_usage()).is_none());
-            assert_eq!(read(1).await.0.unwrap_err(), Status::UNREAD_ANSWERS);
-            assert!(WAITING.lock().is_empty());
+            let mut waiting = Box::pin(read(1));
+            assert!(futures_util::FutureExt::now_or_never(waiting.as_mut()).is_none());
+            assert_eq!(WAITING.lock().len(), 1);
             drop(taken);
+            assert!(waiting.await.0.is_ok(), "a read waits and is not rejected");
+            assert!(WAITING.lock().is_empty());
             assert!(!is_memory_low());
 
             // A connection that has used up its share waits for its own client, and takes no memory from others.

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 
+use crate::large_read::Remainder;
 use crate::memory_budget::MemoryPermit;
 use crate::message_reader::PREFIX_BYTES;
 use crate::status::{Code, Status};
@@ -69,10 +70,16 @@ impl MessageChunk {
 }
 
 /// One or more complete messages with length prefixes, ready to send.
+///
+/// The response to a large read has only its first bytes in memory, and keeps a revision of the store from being compacted. The
+/// API server reads the rest while it sends it.
 #[derive(Clone, Debug, Default)]
 pub struct Message {
     /// **Invariant:** no chunk is empty.
     chunks: Vec<MessageChunk>,
+    /// Bytes that follow the chunks and are still in the store.
+    remainder: Option<Arc<Remainder>>,
+    /// Length of the chunks and the remainder.
     wire_len: usize,
     count: usize,
     /// Length of the longest message, in bytes.
@@ -112,15 +119,46 @@ impl Message {
         self.wire_len - self.count * PREFIX_BYTES
     }
 
-    /// Returns all messages with their prefixes in one buffer.
+    /// Returns all messages with their prefixes in one buffer. For a large response this reads the store; if that fails, the
+    /// buffer is shorter than [`Message::wire_len`].
     pub fn to_wire(&self) -> Bytes {
         let mut all = BytesMut::with_capacity(self.wire_len);
-        for chunk in &self.chunks {
+        let pieces = self.remainder.as_ref().and_then(|r| r.read_all().ok());
+        let rest = pieces.iter().flatten().flat_map(|piece| &piece.chunks);
+        for chunk in self.chunks.iter().chain(rest) {
             let (own, shared) = chunk.parts();
             all.extend_from_slice(own);
             all.extend_from_slice(shared);
         }
         all.freeze()
+    }
+
+    /// Appends bytes that are still in the store.
+    pub(crate) fn with_remainder(mut self, remainder: Remainder) -> Self {
+        self.wire_len += remainder.len();
+        self.remainder = Some(Arc::new(remainder));
+        self
+    }
+
+    /// Returns true if a part of the message is still in the store.
+    pub(crate) fn has_remainder(&self) -> bool {
+        self.remainder.is_some()
+    }
+
+    /// Removes the part that is still in the store. It must be sent directly after this message.
+    pub(crate) fn take_remainder(&mut self) -> Option<Arc<Remainder>> {
+        let remainder = self.remainder.take()?;
+        self.wire_len -= remainder.len();
+        Some(remainder)
+    }
+
+    /// Reads the part that is still in the store, on this thread.
+    pub(crate) fn into_complete(mut self) -> Result<Self, Status> {
+        if let Some(remainder) = self.remainder.take() {
+            let pieces = remainder.read_all()?.into_iter();
+            self.chunks.extend(pieces.flat_map(|piece| piece.chunks));
+        }
+        Ok(self)
     }
 
     /// Rejects a message that is too long for gRPC clients. A client can request more data than fits one response.
@@ -137,13 +175,18 @@ impl Message {
 
     /// Attaches reserved memory, reduced to the size of the message. It stays reserved until the message is sent or
     /// dropped.
-    pub(crate) fn with_permit(mut self, mut permit: MemoryPermit) -> Self {
+    pub(crate) fn with_permit(self, mut permit: MemoryPermit) -> Self {
         permit.shrink(self.wire_len + self.chunks.len() * CHUNK_OVERHEAD_BYTES);
-        self.memory_permit = Some(Arc::new(permit));
+        self.with_shared_permit(Arc::new(permit))
+    }
+
+    /// Attaches memory that is reserved for all pieces of a response.
+    pub(crate) fn with_shared_permit(mut self, permit: Arc<MemoryPermit>) -> Self {
+        self.memory_permit = Some(permit);
         self
     }
 
-    /// Splits the message into its chunks and its reserved memory.
+    /// Splits a message without a remainder into its chunks and its reserved memory.
     pub(crate) fn into_parts(self) -> (Vec<MessageChunk>, Option<Arc<MemoryPermit>>) {
         (self.chunks, self.memory_permit)
     }
@@ -292,8 +335,16 @@ impl MessageBuilder {
             self.chunk_bytes, self.announced,
             "an encoder measures what it writes"
         );
+        self.finish_part()
+    }
+
+    /// Finishes a piece of a message: its beginning if [`MessageBuilder::begin`] was called, otherwise a later part. A piece
+    /// must end between two fields, at any depth, so that the JSON gateway can convert it.
+    pub(crate) fn finish_part(mut self) -> Message {
+        self.flush_copied();
         Message {
             chunks: self.chunks,
+            remainder: None,
             wire_len: self.chunk_bytes,
             count: self.count,
             longest: self.longest,

@@ -269,7 +269,7 @@ impl ResponseSink {
     ///
     /// As [`ResponseSink::send`].
     pub fn send_now(&self, message: Message) -> Result<(), Status> {
-        let message = message.check_size()?;
+        let message = message.check_size()?.into_complete()?;
         if let Some(spans) = &self.spans {
             spans.borrow_mut().handle_response(&message);
         }

@@ -191,6 +191,10 @@ impl CallBody {
                 self.current = self.responses.take();
             }
             let Some(source) = &mut self.current else {
+                if self.writer.is_some() && self.call.is_none() {
+                    // The call has ended between two pieces of a message.
+                    return Err(Malformed);
+                }
                 if let Some(status) = self.error.take() {
                     self.text += &status_json(&status, true);
                 }
@@ -224,6 +228,10 @@ impl CallBody {
                 if self.is_stream {
                     self.text.push_str("}\n");
                 }
+            }
+            if self.writer.is_some() && !source.has_remaining() && self.text.len() < max_bytes {
+                self.current = None;
+                continue;
             }
             self.is_part_complete = self.is_stream || self.text.len() >= PART_BYTES;
         }

@@ -189,7 +189,15 @@ impl<S: Service> Gateway<S> {
                 let metrics = &record.thread().metrics;
                 slow::report(metrics, took, info.remote, (method, &kept), &result);
             }
-            responses.send(result?.check_size()?, &unsent)
+            let mut message = result?.check_size()?;
+            let pieces = message.take_remainder().map(|remainder| remainder.start());
+            responses.send(message, &unsent)?;
+            if let Some(mut pieces) = pieces {
+                while let Some(piece) = poll_fn(|cx| pieces.poll_next(cx, &unsent)).await? {
+                    responses.send(piece, &unsent)?;
+                }
+            }
+            Ok(())
         })
     }
 }

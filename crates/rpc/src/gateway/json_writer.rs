@@ -59,6 +59,8 @@ impl JsonWriter {
     }
 
     /// Appends text until the object is complete or `out` has at least `max_len` bytes. Returns true if it is complete.
+    ///
+    /// `source` may end between two fields. The next call then continues with the next piece of the message.
     pub(crate) fn write(
         &mut self,
         source: &mut impl Buf,
@@ -77,6 +79,7 @@ impl JsonWriter {
                     out.push('}');
                     self.open.pop();
                 }
+                Some(_) if !source.has_remaining() => return Ok(false),
                 Some(_) => self.write_field(source, out)?,
             }
         }
@@ -112,11 +115,11 @@ impl JsonWriter {
             WireType::LengthDelimited => usize::try_from(value).map_err(|_| Malformed)?,
             _ => return Err(Malformed),
         };
-        if len > source.remaining() {
+        let is_message = matches!(field.field_type, FieldType::Message(_));
+        if len > source.remaining() && !is_message {
             return Err(Malformed);
         }
         message.consume(before - source.remaining() + len)?;
-        let is_message = matches!(field.field_type, FieldType::Message(_));
         if value == 0 && !field.is_repeated && field.oneof.is_none() && !is_message {
             return Ok(());
         }

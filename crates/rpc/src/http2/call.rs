@@ -12,6 +12,7 @@ use super::{MessageStream, ResponseWriter, slow};
 use crate::client_certificate::{ClientCertificate, with_certificate};
 use crate::connection_info::ConnectionInfo;
 use crate::deadline::Deadline;
+use crate::large_read::Pieces;
 use crate::memory_budget::{ConnectionUsage, with_connection_usage};
 use crate::message::Message;
 use crate::metadata::Metadata;
@@ -87,6 +88,8 @@ impl CallContext {
 enum Step {
     Receiving(MessageStream),
     Handling(LocalBoxFuture<Result<Message, Status>>),
+    /// The beginning of a large response is sent. The budget counts its unsent pieces.
+    Sending(Pieces, Rc<ByteBudget>),
     Done,
 }
 
@@ -134,13 +137,15 @@ impl<S: Service> Unary<S> {
 
     /// Completes the call if its request has arrived and the service responds at once.
     pub(super) fn poll_now(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.poll_receive(cx).map(|result| self.respond(result))
+        let result = ready!(self.poll_receive(cx));
+        self.respond(cx, result)
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let answer = match &mut self.step {
             Step::Receiving(_) => self.poll_receive(cx),
             Step::Handling(_) => Poll::Pending,
+            Step::Sending(..) => return self.poll_send(cx),
             Step::Done => return Poll::Ready(()),
         };
         let answer = match &mut self.step {
@@ -150,16 +155,41 @@ impl<S: Service> Unary<S> {
             _ => answer,
         };
         match answer {
-            Poll::Ready(result) => self.respond(result),
+            Poll::Ready(result) => self.respond(cx, result),
             Poll::Pending if self.context.is_due(cx) => {
-                self.respond(Err(Status::CONTEXT_DEADLINE_EXCEEDED));
+                self.respond(cx, Err(Status::CONTEXT_DEADLINE_EXCEEDED))
             }
-            Poll::Pending if self.response.poll_closed(cx).is_ready() => {
-                self.step = Step::Done;
-                self.response.abandon();
-            }
-            Poll::Pending => return Poll::Pending,
+            Poll::Pending => self.poll_reset(cx),
         }
+    }
+
+    /// Ends the call when the client has reset its stream.
+    fn poll_reset(&mut self, cx: &Context<'_>) -> Poll<()> {
+        ready!(self.response.poll_closed(cx));
+        self.step = Step::Done;
+        self.response.abandon();
+        Poll::Ready(())
+    }
+
+    /// Sends the pieces of a large response as the client takes them.
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Step::Sending(pieces, unsent) = &mut self.step else {
+            return Poll::Ready(());
+        };
+        let end = loop {
+            let sent = match pieces.poll_next(cx, unsent) {
+                Poll::Ready(Ok(Some(piece))) => self.response.send(piece, unsent),
+                Poll::Ready(Ok(None)) => break Ok(()),
+                Poll::Ready(Err(status)) => Err(status),
+                Poll::Pending if self.context.is_due(cx) => Err(Status::CONTEXT_DEADLINE_EXCEEDED),
+                Poll::Pending => return self.poll_reset(cx),
+            };
+            if sent.is_err() {
+                break sent;
+            }
+        };
+        self.step = Step::Done;
+        self.response.finish(end);
         Poll::Ready(())
     }
 
@@ -195,7 +225,8 @@ impl<S: Service> Unary<S> {
         })
     }
 
-    fn respond(&mut self, result: Result<Message, Status>) {
+    /// Sends the response. Ready unless it has pieces that are not sent yet.
+    fn respond(&mut self, cx: &mut Context<'_>, result: Result<Message, Status>) -> Poll<()> {
         // Drops the handler before the response is sent.
         self.step = Step::Done;
         if let Some(took) = self.context.record_end(self.method, self.started) {
@@ -203,11 +234,19 @@ impl<S: Service> Unary<S> {
             let call = (self.method, &self.request);
             slow::report(&thread.metrics, took, client.remote, call, &result);
         }
-        let checked = result.and_then(Message::check_size);
-        match checked.and_then(|message| self.response.send(message, &self.unsent)) {
-            Ok(()) => self.response.finish(Ok(())),
-            Err(status) => self.response.finish(Err(status)),
+        let sent = result
+            .and_then(Message::check_size)
+            .and_then(|mut message| {
+                let remainder = message.take_remainder();
+                self.response.send(message, &self.unsent)?;
+                Ok(remainder)
+            });
+        if let Ok(Some(remainder)) = sent {
+            self.step = Step::Sending(remainder.start(), ByteBudget::for_stream(&self.unsent));
+            return self.poll_send(cx);
         }
+        self.response.finish(sent.map(drop));
+        Poll::Ready(())
     }
 }
 

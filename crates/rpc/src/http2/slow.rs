@@ -127,7 +127,7 @@ fn count<M: prost::Message + Default>(response: Option<&Message>, extract: fn(M)
 }
 
 fn decode<M: prost::Message + Default>(response: &Message) -> Option<M> {
-    if response.wire_len() > RESPONSE_MAX_BYTES {
+    if response.wire_len() > RESPONSE_MAX_BYTES || response.has_remainder() {
         return None;
     }
     M::decode(response.to_wire().slice(PREFIX_BYTES..)).ok()

@@ -1,23 +1,22 @@
 //! The service `KV`.
+mod read;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_auth::{Identity, Operation};
-use quorate_core::{
-    ApplyResult, MemberStatus, OpCounts, Request, put_cost, response_limit, txn_cost,
-};
+use quorate_core::{ApplyResult, Request, put_cost, response_limit, txn_cost};
 use quorate_mvcc::{
-    Error, ReadLimit, Reader, is_read_only, is_serializable as is_txn_serializable, may_read_much,
-    validate,
+    Error, ReadLimit, is_read_only, is_serializable as is_txn_serializable, may_read_much, validate,
 };
 use quorate_proto::etcdserverpb as pb;
 
-use super::context::{Context, decode, decode_ref, header};
+use self::read::read_inline_or_on_pool;
+use super::context::{Context, decode, decode_ref};
 use super::credentials::Credentials;
-use super::read_metrics;
-use crate::blocking::{SMALL_READ, read_on_pool, read_with_growing_budget};
+use crate::blocking::{SMALL_READ, read_with_growing_budget};
 use crate::encode;
 use crate::memory_budget::{MemoryPermit, kib};
 use crate::message::Message;
@@ -69,71 +68,7 @@ fn read_range(
     request: pb::RangeRequest,
 ) -> UnaryResponse {
     let permitted = context.authorize(&identity, &Operation::Range(&request));
-    // A single value is always small enough to be read on this thread.
-    let limit = if request.range_end.is_empty() {
-        ReadLimit::NONE
-    } else {
-        SMALL_READ
-    };
-    let read: ReadFn<_, _> = |reader, view, request, limit| {
-        let result = reader.range_within(request, limit)?;
-        let answer = encode::range(&header(view, result.revision), &result);
-        Ok((answer, result.kvs.len()))
-    };
-    let record: RecordFn<_, _> = read_metrics::record_range;
-    read_inline_or_on_pool(
-        context,
-        begun,
-        (permitted, identity),
-        limit,
-        request,
-        read,
-        record,
-    )
-}
-
-/// Function that runs a read and encodes its response. Also returns data for the metrics.
-type ReadFn<R, M> = fn(&Reader, &MemberStatus, &R, ReadLimit) -> Result<(Message, M), Error>;
-
-/// Function that records the metrics of a read and returns its response.
-type RecordFn<R, M> =
-    fn(&Context, Instant, &R, Result<(Message, M), Status>) -> Result<Message, Status>;
-
-/// Runs a read on this thread if it stays within `limit`. Otherwise runs it on the blocking pool, so that other callers
-/// of the thread do not wait for it.
-fn read_inline_or_on_pool<R: Send + Sync + 'static, M: Send + 'static>(
-    context: &Rc<Context>,
-    begun: Instant,
-    (permitted, identity): (Result<(), Status>, Identity),
-    limit: ReadLimit,
-    request: R,
-    read: ReadFn<R, M>,
-    record: RecordFn<R, M>,
-) -> UnaryResponse {
-    let made = permitted.map(|()| read(&context.reader(), &context.handles.view, &request, limit));
-    let gave = match made {
-        Ok(Err(Error::TooLarge)) => {
-            let context = context.clone();
-            return UnaryResponse::later(async move {
-                let (reader, view) = (context.reader().clone(), context.handles.view.clone());
-                let request = Arc::new(request);
-                let shared = request.clone();
-                let made = read_on_pool(move |limit| read(&reader, &view, &shared, limit)).await;
-                let gave = made.and_then(|made| recheck_auth(&context, &identity, made));
-                record(&context, begun, &request, gave)
-            });
-        }
-        Ok(Err(error)) => Err(error.into()),
-        Ok(Ok(made)) => recheck_auth(context, &identity, made),
-        Err(status) => Err(status),
-    };
-    UnaryResponse::Now(record(context, begun, &request, gave))
-}
-
-/// Returns the result of a read if the caller's permissions are still valid.
-fn recheck_auth<T>(context: &Context, identity: &Identity, value: T) -> Result<T, Status> {
-    context.auth().recheck(identity)?;
-    Ok(value)
+    read_inline_or_on_pool(context, begun, (permitted, identity), request)
 }
 
 /// Rejects a request that exceeds the quota, after raising the `NOSPACE` alarm.
@@ -413,22 +348,7 @@ fn read_txn(
     request: pb::TxnRequest,
 ) -> UnaryResponse {
     let permitted = context.authorize(&identity, &Operation::ReadOnlyTxn(&request));
-    let read: ReadFn<pb::TxnRequest, _> = |reader, view, request, limit| {
-        let result = reader.txn_read_only_within(request, limit)?;
-        let answer = encode::txn(&header(view, result.revision), &result);
-        let work = OpCounts::of_txn(request, result.succeeded, &result.responses);
-        Ok((answer, (work, result.responses.len())))
-    };
-    let record: RecordFn<_, _> = read_metrics::record_txn;
-    read_inline_or_on_pool(
-        context,
-        begun,
-        (permitted, identity),
-        SMALL_READ,
-        request,
-        read,
-        record,
-    )
+    read_inline_or_on_pool(context, begun, (permitted, identity), request)
 }
 
 pub(super) fn compact(

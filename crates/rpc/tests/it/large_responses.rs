@@ -1,13 +1,14 @@
 //! Memory limits for large responses, of the process and of each client.
-use std::time::Duration;
-
+use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::echo_server::run;
+use crate::echo_server::{collect, framed, post, run};
 use crate::member::{Client, TestMember};
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
+const COMPACT: &str = "/etcdserverpb.KV/Compact";
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 
 /// Number of keys in a filled member, and length of each value.
@@ -50,17 +51,104 @@ fn put_small() -> Option<pb::RequestOp> {
     })))
 }
 
+/// Number of ranges in a transaction whose response is too large to be kept in memory.
+const TIMES_IN_PIECES: usize = 9;
+
 #[test]
-fn total_size_of_txn_response_is_limited() {
+fn response_beyond_the_limit_of_grpc_is_rejected() {
     let member = TestMember::start();
     run(async {
         let client = member.client().await;
         fill(&client).await;
+        let value = "v".repeat(VALUE_BYTES);
+        for n in 0..10 {
+            client.put(&format!("large/more{n}"), &value).await.unwrap();
+        }
         let refused = client.call::<pb::TxnResponse>(TXN, &reads(None, 128)).await;
         let why = "etcdserver: the answer is too large, ask for it in parts";
         assert_eq!(refused.unwrap_err(), (8, why.to_owned()));
-        let answer: pb::TxnResponse = client.call(TXN, &reads(None, 3)).await.unwrap();
-        assert_eq!(answer.responses.len(), 3);
+    });
+}
+
+#[test]
+fn paused_response_keeps_its_revision_through_a_compaction() {
+    let member = TestMember::start();
+    run(async {
+        let (client, reader) = (member.client().await, member.client().await);
+        fill(&client).await;
+        let mut http = reader.http().clone().ready().await.unwrap();
+        let (response, mut send) = http
+            .send_request(post(TXN).body(()).unwrap(), false)
+            .unwrap();
+        let request = reads(None, TIMES_IN_PIECES).encode_to_vec();
+        send.send_data(framed(&request), true).unwrap();
+        let response = response.await.unwrap();
+
+        let changed = client.put("large/7", "changed").await.unwrap();
+        let compact = pb::CompactionRequest {
+            revision: changed.header.unwrap().revision,
+            physical: true,
+        };
+        let compacted = client.call::<pb::CompactionResponse>(COMPACT, &compact);
+        let read = async {
+            while client
+                .call::<pb::TxnResponse>(TXN, &count_at(2))
+                .await
+                .is_ok()
+            {}
+            collect(response).await.unwrap()
+        };
+        let (compacted, called) = tokio::join!(compacted, read);
+        assert!(compacted.is_ok() && called.status().0 == 0);
+        let answer = pb::TxnResponse::decode(&called.data[5..]).unwrap();
+        assert_eq!(answer.responses.len(), TIMES_IN_PIECES);
+        for response in answer.responses {
+            let Some(pb::response_op::Response::ResponseRange(range)) = response.response else {
+                panic!("a range was requested");
+            };
+            let sizes = range.kvs.iter().map(|kv| kv.value.len());
+            assert_eq!(sizes.collect::<Vec<_>>(), [VALUE_BYTES; KEYS]);
+        }
+    });
+}
+
+/// Returns a transaction that fails once a revision is compacted.
+fn count_at(revision: i64) -> pb::TxnRequest {
+    let range = pb::RangeRequest {
+        key: "small".into(),
+        revision,
+        ..Default::default()
+    };
+    reads(Some(op(Op::RequestRange(range))), 0)
+}
+
+#[test]
+fn gateway_converts_a_response_in_pieces() {
+    let member = TestMember::start();
+    run(async {
+        fill(&member.client().await).await;
+        let range = r#"{"request_range":{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw"}}"#;
+        let body = format!(r#"{{"success":[{}]}}"#, [range; TIMES_IN_PIECES].join(","));
+        let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
+        let head = format!("POST /v3/kv/txn HTTP/1.0\r\ncontent-length: {}", body.len());
+        let request = format!("{head}\r\n\r\n{body}");
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut text = String::new();
+        socket.read_to_string(&mut text).await.unwrap();
+        // Values are removed first, since they take long to parse.
+        let value = format!("{}dg==", "dnZ2".repeat(VALUE_BYTES / 3));
+        let (mut rest, mut json) = (text.split_once("\r\n\r\n").unwrap().1, String::new());
+        while let Some((before, after)) = rest.split_once(r#""value":""#) {
+            json += &format!(r#"{before}"value":""#);
+            rest = after.strip_prefix(&value).expect("a whole value");
+        }
+        let json: serde_json::Value = serde_json::from_str(&(json + rest)).unwrap();
+        let responses = json["responses"].as_array().unwrap();
+        assert_eq!(responses.len(), TIMES_IN_PIECES);
+        for range in responses.iter().map(|op| &op["response_range"]) {
+            assert_eq!(range["kvs"].as_array().unwrap().len(), KEYS);
+            assert_eq!(range["count"], "8");
+        }
     });
 }
 
@@ -98,18 +186,19 @@ fn unread_large_responses_do_not_block_other_clients() {
         let client = member.client().await;
         fill(&client).await;
         let mut unread = Vec::new();
-        for _ in 0..2 {
-            let idle = member.client().await;
-            let mut call = idle.open(TXN).await;
-            call.send(&reads(None, 60));
-            call.finish();
-            unread.push((call, idle));
+        // Together, these responses are larger than the memory for all large responses.
+        for _ in 0..4 {
+            let mut http = member.client().await.http().clone().ready().await.unwrap();
+            let (response, mut send) = http
+                .send_request(post(TXN).body(()).unwrap(), false)
+                .unwrap();
+            send.send_data(framed(&reads(None, 60).encode_to_vec()), true)
+                .unwrap();
+            let response = response.await.unwrap();
+            assert!(!response.headers().contains_key("grpc-status"));
+            unread.push((response, http));
         }
-        // Their responses use nearly all the memory for large responses.
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        for _ in 0..3 {
-            let answer: pb::TxnResponse = client.call(TXN, &reads(None, 10)).await.unwrap();
-            assert_eq!(answer.responses.len(), 10);
-        }
+        let answer: pb::TxnResponse = client.call(TXN, &reads(None, 3)).await.unwrap();
+        assert_eq!(answer.responses.len(), 3);
     });
 }

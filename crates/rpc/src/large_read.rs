@@ -1,0 +1,198 @@
+//! Reads that are too large for a connection thread: ranges and read-only transactions.
+//!
+//! gRPC sends the length of a message first, so the response is measured at a pinned revision. Its key-values are kept
+//! meanwhile if there is spare memory. Otherwise they are read again, a piece at a time, as the client takes them.
+mod pieces;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_mvcc::{
+    Error, LeaseChanges, OpResult, PinnedRead, RangeCursor, RangeResult, ReadLimit, TxnResult,
+};
+use quorate_proto::etcdserverpb::ResponseHeader;
+
+pub(crate) use self::pieces::{Pieces, Remainder};
+use crate::blocking::{LARGE_READ, step_on_pool};
+use crate::encode::{self, MeasuredRange, Outline};
+use crate::memory_budget::{MemoryPermit, RESPONSE_KIB_MAX, kib, reserve};
+use crate::message::{MESSAGE_MAX_BYTES, Message};
+use crate::status::Status;
+
+/// Size of a piece, in bytes of memory. It may be larger by one key-value.
+const PIECE_BYTES: usize = 512 * 1024;
+
+/// Memory that a read reserves until its response is sent, in bytes: for the piece that is being sent, and the next one.
+const RESERVED_BYTES: usize = 2 * PIECE_BYTES;
+
+/// Approximate memory of a key-value without its bytes.
+const KV_OVERHEAD_BYTES: usize = 80;
+
+/// Time after which a step on the blocking pool ends, so that other reads get their turn.
+const STEP_TIME: Duration = Duration::from_millis(10);
+
+/// A read whose response is measured.
+#[derive(Debug)]
+pub(crate) struct LargeRead {
+    read: PinnedRead,
+    permit: MemoryPermit,
+    /// Cursors of the ranges that are not measured to their end.
+    cursors: VecDeque<RangeCursor>,
+    ranges: Vec<MeasuredRange>,
+    /// Key-values of each range so far; `None` if there was no memory for them.
+    kept: Option<Vec<Vec<Bytes>>>,
+    kept_bytes: usize,
+    kv_count: usize,
+}
+
+impl LargeRead {
+    /// Pins a read and measures its response. Waits while there is no memory for its pieces.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the memory and the pin are released after the current step.
+    pub(crate) async fn measure(
+        pin: impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static,
+    ) -> Result<Self, Status> {
+        let pin = Arc::new(pin);
+        let mut read = Self::begin(pin.clone(), RESERVED_BYTES).await?;
+        let sort_bytes = read.read.sort_bytes();
+        if sort_bytes > PIECE_BYTES {
+            // A read that waits for memory must keep neither memory nor a revision from others.
+            drop(read);
+            read = Self::begin(pin, RESERVED_BYTES.saturating_add(sort_bytes)).await?;
+        }
+        while !read.cursors.is_empty() {
+            read = step_on_pool(move || read.step().map(|()| read)).await?;
+        }
+        Ok(read)
+    }
+
+    async fn begin(
+        pin: Arc<impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static>,
+        bytes: usize,
+    ) -> Result<Self, Status> {
+        if kib(bytes) > RESPONSE_KIB_MAX {
+            return Err(Status::ANSWER_TOO_LARGE);
+        }
+        let permit = reserve(kib(bytes)).await?;
+        let read = step_on_pool(move || pin(LARGE_READ)).await?;
+        let cursors = read.cursors();
+        Ok(Self {
+            ranges: vec![MeasuredRange::default(); cursors.len()],
+            kept: Some(vec![Vec::new(); cursors.len()]),
+            kept_bytes: 0,
+            kv_count: 0,
+            cursors: cursors.into(),
+            read,
+            permit,
+        })
+    }
+
+    /// Returns the revision of the store at the time of the read.
+    pub(crate) fn revision(&self) -> i64 {
+        self.read.revision()
+    }
+
+    /// Returns the number of key-values in the response.
+    pub(crate) fn kv_count(&self) -> usize {
+        self.kv_count
+    }
+
+    /// Encodes the response to a range request.
+    pub(crate) fn into_range_response(mut self, header: &ResponseHeader) -> Message {
+        if self.kept.is_none() {
+            let outline = encode::range_outline(header, &self.ranges[0]);
+            return self.into_pieces(outline);
+        }
+        encode::range(header, &self.take_results()[0]).with_permit(self.permit)
+    }
+
+    /// Encodes the response to a transaction. Also returns its result, which lacks the key-values if they were not kept.
+    pub(crate) fn into_txn_response(mut self, header: &ResponseHeader) -> (Message, TxnResult) {
+        let is_kept = self.kept.is_some();
+        let result = TxnResult {
+            revision: self.revision(),
+            succeeded: self.read.succeeded(),
+            responses: (self.take_results().into_iter().map(OpResult::Range)).collect(),
+            changes: LeaseChanges::default(),
+        };
+        let message = if is_kept {
+            encode::txn(header, &result).with_permit(self.permit)
+        } else {
+            let outline = encode::txn_outline(header, result.succeeded, &self.ranges);
+            self.into_pieces(outline)
+        };
+        (message, result)
+    }
+
+    fn into_pieces(self, outline: Outline) -> Message {
+        let remainder = Remainder::new(self.read, outline.tails, outline.rest_len, self.permit);
+        outline.head.with_remainder(remainder)
+    }
+
+    fn take_results(&mut self) -> Vec<RangeResult> {
+        let mut kept = self.kept.take().into_iter().flatten();
+        let result = |range: &MeasuredRange| RangeResult {
+            revision: self.read.revision(),
+            kvs: kept.next().unwrap_or_default(),
+            more: range.more,
+            count: range.count,
+        };
+        self.ranges.iter().map(result).collect()
+    }
+
+    /// Measures for about [`STEP_TIME`]. Fails if the response is too long for gRPC.
+    fn step(&mut self) -> Result<(), Error> {
+        let begun = Instant::now();
+        while begun.elapsed() < STEP_TIME {
+            let at = self.ranges.len() - self.cursors.len();
+            let Some(cursor) = self.cursors.front_mut() else {
+                break;
+            };
+            if let Some(end) = cursor.summary() {
+                (self.ranges[at].more, self.ranges[at].count) = (end.more, end.count);
+                self.cursors.pop_front();
+            } else if self.kept.is_some() {
+                let kvs = cursor.next_kvs(PIECE_BYTES)?;
+                self.add(at, kvs.iter().map(Bytes::len));
+                self.keep(at, kvs);
+            } else {
+                let lens = cursor.next_lens()?;
+                self.add(at, lens.into_iter());
+            }
+        }
+        let bytes: usize = self.ranges.iter().map(|range| range.kvs_len).sum();
+        if bytes > MESSAGE_MAX_BYTES {
+            return Err(Error::TooLarge);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, at: usize, lens: impl ExactSizeIterator<Item = usize>) {
+        self.kv_count += lens.len();
+        lens.for_each(|len| self.ranges[at].add_kv(len));
+    }
+
+    /// Keeps key-values for the response. Drops all of them if there is no spare memory.
+    fn keep(&mut self, at: usize, kvs: Vec<Bytes>) {
+        self.kept_bytes += memory_bytes(&kvs);
+        let spare_bytes = self.kept_bytes.saturating_sub(RESERVED_BYTES);
+        match &mut self.kept {
+            Some(kept) if self.permit.try_grow_spare(spare_bytes) => kept[at].extend(kvs),
+            _ => {
+                self.kept = None;
+                self.permit.release_spare();
+            }
+        }
+    }
+}
+
+fn memory_bytes(kvs: &[Bytes]) -> usize {
+    kvs.iter().map(|kv| kv.len() + KV_OVERHEAD_BYTES).sum()
+}
+
+#[cfg(test)]
+mod tests;

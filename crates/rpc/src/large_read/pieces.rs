@@ -1,0 +1,186 @@
+//! The part of a large response that is read from the store while the client takes it.
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_mvcc::{Error, PinnedRead, RangeCursor};
+use tokio::sync::mpsc;
+
+use super::{PIECE_BYTES, STEP_TIME, memory_bytes};
+use crate::blocking::step_on_pool;
+use crate::encode;
+use crate::memory_budget::MemoryPermit;
+use crate::message::Message;
+use crate::send_buffer::ByteBudget;
+use crate::status::{Code, Status};
+
+/// Time in which a client must take a piece, while a compaction waits for the end of its response.
+const PIECE_TIME: Duration = Duration::from_secs(1);
+
+/// Number of times that a client may miss [`PIECE_TIME`]. Then its response fails, so that the compaction can run.
+const LATE_PIECES_MAX: u32 = 60;
+
+/// Number of unsent bytes below which the next piece is passed to the connection.
+const UNSENT_BYTES_MAX: usize = 64 * 1024;
+
+const WRONG_LENGTH: Status = Status::fixed(
+    Code::Internal,
+    "the response does not have the measured length",
+);
+
+/// Description of the bytes of a response that are not read yet.
+#[derive(Debug)]
+pub(crate) struct Remainder {
+    read: PinnedRead,
+    /// Encoded fields that follow the key-values of each range.
+    tails: Vec<Bytes>,
+    len: usize,
+    permit: Arc<MemoryPermit>,
+}
+
+impl Remainder {
+    pub(super) fn new(
+        read: PinnedRead,
+        tails: Vec<Bytes>,
+        len: usize,
+        permit: MemoryPermit,
+    ) -> Self {
+        Self {
+            read,
+            tails,
+            len,
+            permit: Arc::new(permit),
+        }
+    }
+
+    /// Returns the length in bytes.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Reads all pieces on this thread.
+    pub(crate) fn read_all(&self) -> Result<Vec<Message>, Status> {
+        let (mut reader, mut pieces) = (self.reader(), Vec::new());
+        while !reader.ranges.is_empty() {
+            pieces.push(reader.next_piece()?);
+        }
+        let len: usize = pieces.iter().map(Message::wire_len).sum();
+        (len == self.len).then_some(pieces).ok_or(WRONG_LENGTH)
+    }
+
+    /// Starts a task that reads the pieces, one ahead of the client.
+    pub(crate) fn start(&self) -> Pieces {
+        self.start_with(PIECE_TIME)
+    }
+
+    pub(super) fn start_with(&self, piece_time: Duration) -> Pieces {
+        let (sender, receiver) = mpsc::channel(1);
+        let reader = self.reader();
+        // A task of its own releases the pin even if nothing polls the response.
+        tokio::spawn(async move {
+            if let Err(status) = reader.send_all(&sender, piece_time).await {
+                // An error means that the client is gone.
+                let _ = sender.send(Err(status)).await;
+            }
+        });
+        Pieces {
+            receiver,
+            left: self.len,
+        }
+    }
+
+    fn reader(&self) -> PieceReader {
+        let cursors = self.read.cursors().into_iter();
+        PieceReader {
+            read: self.read.clone(),
+            ranges: cursors.zip(self.tails.iter().cloned()).collect(),
+            permit: self.permit.clone(),
+        }
+    }
+}
+
+/// Receiver of the pieces of a response. Dropping it stops the read.
+#[derive(Debug)]
+pub(crate) struct Pieces {
+    receiver: mpsc::Receiver<Result<Message, Status>>,
+    /// Number of bytes that the response still lacks.
+    left: usize,
+}
+
+impl Pieces {
+    /// Returns the next piece when the client has taken the earlier ones, which `unsent` counts. Returns `None` after the last.
+    ///
+    /// Other responses of the connection do not delay it, since the memory of the pieces is reserved.
+    pub(crate) fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+        unsent: &ByteBudget,
+    ) -> Poll<Result<Option<Message>, Status>> {
+        if self.left == 0 {
+            return Poll::Ready(Ok(None));
+        }
+        if unsent.bytes() >= UNSENT_BYTES_MAX {
+            unsent.wake_on_release(cx.waker());
+            return Poll::Pending;
+        }
+        let piece = ready!(self.receiver.poll_recv(cx)).ok_or(WRONG_LENGTH)??;
+        self.left = (self.left.checked_sub(piece.wire_len())).ok_or(WRONG_LENGTH)?;
+        Poll::Ready(Ok(Some(piece)))
+    }
+}
+
+/// Position in a [`Remainder`].
+struct PieceReader {
+    read: PinnedRead,
+    /// Ranges that are not complete, each with the fields that follow it.
+    ranges: VecDeque<(RangeCursor, Bytes)>,
+    permit: Arc<MemoryPermit>,
+}
+
+impl PieceReader {
+    /// Reads each piece on the blocking pool when the channel has room for it.
+    async fn send_all(
+        mut self,
+        sender: &mpsc::Sender<Result<Message, Status>>,
+        piece_time: Duration,
+    ) -> Result<(), Status> {
+        let mut late_pieces = 0;
+        while !self.ranges.is_empty() {
+            let Ok(room) = tokio::time::timeout(piece_time, sender.reserve()).await else {
+                late_pieces += u32::from(self.read.delays_compaction());
+                if late_pieces == LATE_PIECES_MAX {
+                    return Err(Status::COMPACTED);
+                }
+                continue;
+            };
+            let room = room.map_err(|_| Status::CONTEXT_CANCELED)?;
+            let piece;
+            (piece, self) = step_on_pool(move || Ok((self.next_piece()?, self))).await?;
+            room.send(Ok(piece));
+        }
+        Ok(())
+    }
+
+    /// Reads and encodes the next piece. It ends between two fields, and at the latest with its range.
+    fn next_piece(&mut self) -> Result<Message, Error> {
+        let begun = Instant::now();
+        let (mut kvs, mut bytes, mut tail) = (Vec::new(), 0, Bytes::new());
+        while let Some((cursor, after)) = self.ranges.front_mut() {
+            if cursor.summary().is_some() {
+                tail = after.clone();
+                self.ranges.pop_front();
+                break;
+            }
+            // A nearly full piece is not worth another read.
+            if bytes >= PIECE_BYTES / 4 * 3 || begun.elapsed() >= STEP_TIME {
+                break;
+            }
+            let next = cursor.next_kvs(PIECE_BYTES - bytes)?;
+            bytes += memory_bytes(&next);
+            kvs.extend(next);
+        }
+        Ok(encode::range_piece(&kvs, &tail).with_shared_permit(self.permit.clone()))
+    }
+}

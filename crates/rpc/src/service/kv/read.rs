@@ -1,0 +1,165 @@
+//! Ranges and read-only transactions, after their caller is known.
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quorate_auth::Identity;
+use quorate_core::{MemberStatus, OpCounts};
+use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
+use quorate_proto::etcdserverpb as pb;
+
+use crate::blocking::{SMALL_READ, step_on_pool};
+use crate::encode;
+use crate::large_read::LargeRead;
+use crate::message::Message;
+use crate::service::context::{Context, header};
+use crate::service::read_metrics;
+use crate::service_api::UnaryResponse;
+use crate::status::Status;
+
+/// A request that only reads.
+pub(super) trait ReadRequest: Send + Sync + 'static {
+    /// Data of a response for the metrics.
+    type Summary: Send + 'static;
+
+    /// Runs a small read and encodes its response. Fails with [`Error::TooLarge`] if it is not small.
+    fn read_small(
+        &self,
+        reader: &Reader,
+        view: &MemberStatus,
+    ) -> Result<(Message, Self::Summary), Error>;
+
+    /// Pins the revision for a large read.
+    fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error>;
+
+    /// Encodes the response of a large read.
+    fn encode_large(
+        &self,
+        read: LargeRead,
+        header: &pb::ResponseHeader,
+    ) -> (Message, Self::Summary);
+
+    /// Records the metrics of a read and returns its response.
+    fn record(
+        &self,
+        context: &Context,
+        begun: Instant,
+        result: Result<(Message, Self::Summary), Status>,
+    ) -> Result<Message, Status>;
+}
+
+impl ReadRequest for pb::RangeRequest {
+    type Summary = usize;
+
+    fn read_small(&self, reader: &Reader, view: &MemberStatus) -> Result<(Message, usize), Error> {
+        // A single value is always small enough to be read on this thread.
+        let limit = if self.range_end.is_empty() {
+            ReadLimit::NONE
+        } else {
+            SMALL_READ
+        };
+        let result = reader.range_within(self, limit)?;
+        let answer = encode::range(&header(view, result.revision), &result);
+        Ok((answer, result.kvs.len()))
+    }
+
+    fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error> {
+        reader.pin_range(self, limit)
+    }
+
+    fn encode_large(&self, read: LargeRead, header: &pb::ResponseHeader) -> (Message, usize) {
+        let kv_count = read.kv_count();
+        (read.into_range_response(header), kv_count)
+    }
+
+    fn record(
+        &self,
+        context: &Context,
+        begun: Instant,
+        result: Result<(Message, usize), Status>,
+    ) -> Result<Message, Status> {
+        read_metrics::record_range(context, begun, self, result)
+    }
+}
+
+impl ReadRequest for pb::TxnRequest {
+    type Summary = (OpCounts, usize);
+
+    fn read_small(
+        &self,
+        reader: &Reader,
+        view: &MemberStatus,
+    ) -> Result<(Message, Self::Summary), Error> {
+        let result = reader.txn_read_only_within(self, SMALL_READ)?;
+        let answer = encode::txn(&header(view, result.revision), &result);
+        Ok((answer, txn_summary(self, &result)))
+    }
+
+    fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error> {
+        reader.pin_txn(self, limit)
+    }
+
+    fn encode_large(
+        &self,
+        read: LargeRead,
+        header: &pb::ResponseHeader,
+    ) -> (Message, Self::Summary) {
+        let (answer, result) = read.into_txn_response(header);
+        (answer, txn_summary(self, &result))
+    }
+
+    fn record(
+        &self,
+        context: &Context,
+        begun: Instant,
+        result: Result<(Message, Self::Summary), Status>,
+    ) -> Result<Message, Status> {
+        read_metrics::record_txn(context, begun, self, result)
+    }
+}
+
+fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> (OpCounts, usize) {
+    let work = OpCounts::of_txn(request, result.succeeded, &result.responses);
+    (work, result.responses.len())
+}
+
+/// Runs a small read on this thread. Runs a large one on the blocking pool, so that other callers of the thread do not
+/// wait for it.
+pub(super) fn read_inline_or_on_pool(
+    context: &Rc<Context>,
+    begun: Instant,
+    (permitted, identity): (Result<(), Status>, Identity),
+    request: impl ReadRequest,
+) -> UnaryResponse {
+    let made = permitted.map(|()| request.read_small(&context.reader(), &context.handles.view));
+    let gave = match made {
+        Ok(Err(Error::TooLarge)) => {
+            let (context, request) = (context.clone(), Arc::new(request));
+            return UnaryResponse::later(async move {
+                let made = read_large(&context, request.clone()).await;
+                let gave = made.and_then(|made| recheck_auth(&context, &identity, made));
+                request.record(&context, begun, gave)
+            });
+        }
+        Ok(Err(error)) => Err(error.into()),
+        Ok(Ok(made)) => recheck_auth(context, &identity, made),
+        Err(status) => Err(status),
+    };
+    UnaryResponse::Now(request.record(context, begun, gave))
+}
+
+async fn read_large<R: ReadRequest>(
+    context: &Context,
+    request: Arc<R>,
+) -> Result<(Message, R::Summary), Status> {
+    let (reader, pinned) = (context.reader().clone(), request.clone());
+    let read = LargeRead::measure(move |limit| pinned.pin(&reader, limit)).await?;
+    let header = context.header(read.revision());
+    step_on_pool(move || Ok(request.encode_large(read, &header))).await
+}
+
+/// Returns the result of a read if the caller's permissions are still valid.
+fn recheck_auth<T>(context: &Context, identity: &Identity, value: T) -> Result<T, Status> {
+    context.auth().recheck(identity)?;
+    Ok(value)
+}

@@ -336,22 +336,22 @@ async fn serve_connection<S: Service>(
     };
     let client = Rc::new(ConnectionInfo::new(&io, remote, traffic));
     let io = Rewind::new(first.freeze(), io);
+    // The boxes keep each connection from paying for the state of the other protocol.
     match protocol {
         Protocol::Http1 if client.traffic == Traffic::Grpc => {}
         // Without TLS, HTTP/2 is only for gRPC.
         Protocol::Http2 if client.traffic == Traffic::Http && !client.is_tls => {}
         Protocol::Http1 => {
             let _live = thread.begin_connection();
-            http1::serve_client(io, client, http, thread.clone(), stop).await;
+            Box::pin(http1::serve_client(io, client, http, thread.clone(), stop)).await;
         }
         Protocol::Http2 => {
-            let open = tokio::time::timeout(
-                HANDSHAKE_TIMEOUT,
-                Connection::open(io, client, (service, http), thread.clone()),
-            );
-            if let Ok(Some(connection)) = open.await {
-                connection.serve().await;
-            }
+            let open = Connection::open(io, client, (service, http), thread.clone());
+            let open = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, open));
+            let Ok(Some(connection)) = open.await else {
+                return;
+            };
+            connection.serve().await;
         }
     }
 }

@@ -1,12 +1,17 @@
 //! HTTP/1.1 connections: health, version, metrics, and the JSON gateway with its websockets.
+mod progress;
+
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
+use http_body_util::BodyExt as _;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HOST, HeaderName, HeaderValue};
@@ -16,6 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
+use self::progress::{ObservedIo, Progress, Wait};
 use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};
@@ -67,22 +73,23 @@ pub(crate) async fn serve_client<S, T>(
         ConnectionState::for_http1(client.unsent().clone(), thread.now_ms.get());
     thread.register(&state);
     let websocket = Cell::new(None);
-    let answer = async |request: hyper::Request<Incoming>| {
-        let mut response = http.respond(request.map(RequestBody::new), &client).await;
-        websocket.set(response.extensions_mut().remove::<WebSocketCall>());
+    let answer = async |request: hyper::Request<RequestBody>| {
+        let mut response = http.respond(request, &client).await;
+        let call = response.extensions_mut().remove::<WebSocketCall>();
+        websocket.set(call.map(Box::new));
         response
     };
     let served = async {
-        let read_ahead = serve_with(io.clone(), &answer, stop.clone()).await;
+        let read_ahead = serve_with(&io, &answer, stop.clone()).await;
         if let (Some(call), Some(read_ahead)) = (websocket.take(), read_ahead) {
             // The box keeps the tasks of all other connections small.
             Box::pin(
                 http.gateway()
-                    .serve_websocket(call, io.clone(), read_ahead.into(), &client),
+                    .serve_websocket(*call, io.clone(), read_ahead.into(), &client),
             )
             .await;
         }
-        linger(io, stop).await;
+        Box::pin(linger(io, stop)).await;
     };
     tokio::select! {
         () = served => {}
@@ -95,12 +102,13 @@ pub(crate) async fn serve_client<S, T>(
 /// # Cancel safety
 ///
 /// Dropping it drops the connection.
-pub(crate) async fn serve<S, T>(mut io: T, service: Rc<S>, stop: watch::Receiver<bool>)
+pub(crate) async fn serve<S, T>(io: T, service: Rc<S>, stop: watch::Receiver<bool>)
 where
     S: Service,
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let answer = |request: hyper::Request<Incoming>| {
+    let io = SharedIo::new(io);
+    let answer = |request: hyper::Request<RequestBody>| {
         let service = service.clone();
         async move {
             let (head, _) = request.into_parts();
@@ -110,33 +118,74 @@ where
             )
         }
     };
-    serve_with(&mut io, answer, stop.clone()).await;
+    serve_with(&io, answer, stop.clone()).await;
     linger(io, stop).await;
 }
 
 /// Answers requests until the connection ends or switches to another protocol. Returns the bytes that were read after
-/// the last request, or `None` after an error, which the client has caused.
+/// the last request if another protocol may follow.
+///
+/// hyper has the connection only while a request or a response is under way. It is dropped with its buffers while the
+/// connection waits for the next request, or for the next chunk of a response such as a watch.
 async fn serve_with<T, F>(
-    io: T,
-    answer: impl Fn(hyper::Request<Incoming>) -> F,
+    io: &SharedIo<T>,
+    answer: impl Fn(hyper::Request<RequestBody>) -> F,
     mut stop: watch::Receiver<bool>,
 ) -> Option<Bytes>
 where
     T: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = hyper::Response<HttpBody>>,
 {
-    let handler = service_fn(|request: hyper::Request<Incoming>| {
-        let answer = match host_header_error(&request) {
-            Some(text) => Err(respond(bad_request(text), false)),
-            None => Ok(answer(request)),
+    loop {
+        let (read_ahead, wait) = Box::pin(run_hyper(io.clone(), &answer, &mut stop)).await?;
+        let Some(wait) = wait else {
+            return Some(read_ahead);
         };
-        async {
-            Ok::<_, Infallible>(match answer {
-                Ok(answer) => answer.await,
-                Err(response) => response,
-            })
+        io.unread(read_ahead);
+        if let Wait::Chunk { body, is_last } = wait {
+            write_chunks(io.clone(), body).await.ok()?;
+            if is_last {
+                return None;
+            }
+        }
+        let readable = tokio::time::timeout(HEADER_READ_TIMEOUT, poll_fn(|cx| io.poll_fill(cx)));
+        let has_request = tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => false,
+            readable = readable => readable == Ok(true),
+        };
+        if !has_request {
+            return None;
+        }
+    }
+}
+
+/// Lets hyper serve a connection. Returns the bytes that it has read ahead, with the event that the connection waits for
+/// unless it has ended. Returns `None` after an error.
+async fn run_hyper<T, F>(
+    io: SharedIo<T>,
+    answer: &impl Fn(hyper::Request<RequestBody>) -> F,
+    stop: &mut watch::Receiver<bool>,
+) -> Option<(Bytes, Option<Wait>)>
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+    F: Future<Output = hyper::Response<HttpBody>>,
+{
+    let progress = &Rc::new(Progress::default());
+    let handler = service_fn(|request: hyper::Request<Incoming>| {
+        let request = progress.begin(request);
+        async move {
+            let response = match host_header_error(&request) {
+                Some(text) => respond(bad_request(text), false),
+                None => answer(request).await,
+            };
+            Ok::<_, Infallible>(progress.respond(response))
         }
     });
+    let io = ObservedIo {
+        io,
+        progress: progress.clone(),
+    };
     let mut connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_READ_TIMEOUT)
@@ -144,30 +193,57 @@ where
         .max_headers(HEADERS_MAX)
         .half_close(true)
         .serve_connection(TokioIo::new(io), handler);
+    let busy = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {
+        Poll::Ready(ended) => Poll::Ready(ended.map(|()| None)),
+        Poll::Pending => match progress.take_wait() {
+            Some(wait) => Poll::Ready(Ok(Some(wait))),
+            None => Poll::Pending,
+        },
+    });
     let ended = tokio::select! {
-        ended = &mut connection => Some(ended),
+        biased;
+        ended = busy => Some(ended),
         _ = stop.wait_for(|stop| *stop) => None,
     };
-    let ended = match ended {
-        Some(ended) => ended,
+    let wait = match ended {
+        Some(ended) => ended.ok()?,
         None => {
             Pin::new(&mut connection).graceful_shutdown();
-            (&mut connection).await
+            (&mut connection).await.ok()?;
+            None
         }
     };
-    ended.ok().map(|()| connection.into_parts().read_buf)
+    Some((connection.into_parts().read_buf, wait))
+}
+
+/// Sends the rest of a response in the chunked encoding.
+///
+/// Source: RFC 9112, section 7.1.
+async fn write_chunks(mut io: impl AsyncWrite + Unpin, mut body: HttpBody) -> io::Result<()> {
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(io::Error::other)?.into_data();
+        if let Some(data) = data.ok().filter(|data| !data.is_empty()) {
+            let size = Bytes::from(format!("{:X}\r\n", data.len()));
+            io.write_all_buf(&mut size.chain(data).chain(&b"\r\n"[..]))
+                .await?;
+            io.flush().await?;
+        }
+    }
+    io.write_all(b"0\r\n\r\n").await?;
+    io.flush().await
 }
 
 /// Closes a connection, after at most [`LINGER`].
 async fn linger(mut io: impl AsyncRead + AsyncWrite + Unpin, mut stop: watch::Receiver<bool>) {
     tokio::select! {
+        biased;
         _ = tokio::time::timeout(LINGER, drain(&mut io)) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 
 /// Closes the sending side, and reads until the client closes its own.
-async fn drain(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> std::io::Result<()> {
+async fn drain(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
     io.shutdown().await?;
     tokio::io::copy(io, &mut tokio::io::sink()).await?;
     Ok(())
@@ -269,6 +345,9 @@ pub(crate) fn respond(answer: HttpResponse, may_compress: bool) -> hyper::Respon
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
@@ -335,6 +414,54 @@ mod tests {
         let both = answers(both.concat()).await;
         assert!(both.contains("\r\n\r\n/aHTTP/1.1 200 OK\r\n"), "{both}");
         assert!(both.ends_with("\r\n\r\n/b"), "{both}");
+    }
+
+    #[tokio::test]
+    async fn waiting_response_continues_without_hyper_and_keeps_the_connection_as_requested() {
+        for (option, is_kept) in [("keep-alive", true), ("Close", false)] {
+            let (mut client, server) = tokio::io::duplex(1 << 10);
+            let (_stop, mut stopped) = watch::channel(false);
+            let request = format!("GET / HTTP/1.1\r\nhost: x\r\nconnection: {option}\r\n\r\n");
+            client.write_all(request.as_bytes()).await.unwrap();
+            let (send, event) = tokio::sync::oneshot::channel::<Bytes>();
+            let event = Cell::new(Some(event));
+            let answer = async |_| {
+                let frame = event
+                    .take()
+                    .unwrap()
+                    .map(|data| Ok(Frame::data(data.unwrap())));
+                let body = StreamBody::new(frame.into_stream());
+                hyper::Response::new(HttpBody::Other(Box::pin(body)))
+            };
+            let io = SharedIo::new(server);
+            let waiting = run_hyper(io.clone(), &answer, &mut stopped).await;
+            let Some((_, Some(Wait::Chunk { body, is_last }))) = waiting else {
+                panic!("hyper has kept the connection");
+            };
+            assert_eq!(is_last, !is_kept);
+            send.send("seventeen bytes..".into()).unwrap();
+            write_chunks(io, body).await.unwrap();
+            let mut text = String::new();
+            client.read_to_string(&mut text).await.unwrap();
+            assert!(text.contains("transfer-encoding: chunked"), "{text}");
+            let end = "\r\n\r\n11\r\nseventeen bytes..\r\n0\r\n\r\n";
+            assert!(text.ends_with(end), "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn idle_connection_is_taken_from_hyper() {
+        let (mut client, server) = tokio::io::duplex(1 << 10);
+        let (_stop, mut stopped) = watch::channel(false);
+        let request = b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\nhiGE";
+        client.write_all(request).await.unwrap();
+        let answer = async |request: hyper::Request<RequestBody>| {
+            let mut body = request.into_body();
+            let data = poll_fn(|cx| body.poll_data(cx)).await;
+            hyper::Response::new(HttpBody::full(data.unwrap().unwrap()))
+        };
+        let idle = run_hyper(SharedIo::new(server), &answer, &mut stopped).await;
+        assert!(matches!(idle, Some((ahead, Some(Wait::Request))) if ahead == "GE"));
     }
 
     #[tokio::test]

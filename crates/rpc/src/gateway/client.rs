@@ -1,15 +1,20 @@
 //! Connection of an HTTP client: its end, and its unread responses.
 use std::cell::RefCell;
 use std::io;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::connection_info::ConnectionInfo;
 use crate::send_buffer::ByteBudget;
 use crate::thread_state::ThreadState;
+
+/// Most bytes that are read while the HTTP library does not read.
+const AHEAD_BYTES: usize = 4096;
 
 /// Connection that the HTTP library and a running call share, so that the call notices when the client closes it.
 #[derive(Debug)]
@@ -18,8 +23,8 @@ pub(crate) struct SharedIo<T>(Rc<RefCell<Shared<T>>>);
 #[derive(Debug)]
 struct Shared<T> {
     io: T,
-    /// Byte that was read while the call waited.
-    ahead: Option<u8>,
+    /// Bytes that were read while the connection or its call waited.
+    ahead: Bytes,
     /// Number of bytes read since [`SharedIo::take_read_bytes`].
     read_bytes: usize,
 }
@@ -34,14 +39,43 @@ impl<T> SharedIo<T> {
     pub(crate) fn new(io: T) -> Self {
         Self(Rc::new(RefCell::new(Shared {
             io,
-            ahead: None,
+            ahead: Bytes::new(),
             read_bytes: 0,
         })))
+    }
+
+    /// Returns bytes to the connection, so that they are read next. They are copied, which frees their buffer.
+    pub(crate) fn unread(&self, bytes: Bytes) {
+        if !bytes.is_empty() {
+            let ahead = &mut self.0.borrow_mut().ahead;
+            *ahead = [bytes, std::mem::take(ahead)].concat().into();
+        }
+    }
+
+    /// Becomes ready with true when there are bytes to read, or with false at the end of the connection.
+    pub(crate) fn poll_fill(&self, cx: &mut Context<'_>) -> Poll<bool>
+    where
+        T: AsyncRead + Unpin,
+    {
+        self.0.borrow_mut().poll_fill(cx)
     }
 
     /// Returns the number of bytes that were read since the last call.
     pub(super) fn take_read_bytes(&self) -> usize {
         std::mem::take(&mut self.0.borrow_mut().read_bytes)
+    }
+}
+
+impl<T: AsyncRead + Unpin> Shared<T> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        if self.ahead.is_empty() {
+            let mut bytes = [MaybeUninit::uninit(); AHEAD_BYTES];
+            let mut buf = ReadBuf::uninit(&mut bytes);
+            if ready!(Pin::new(&mut self.io).poll_read(cx, &mut buf)).is_ok() {
+                self.ahead = Bytes::copy_from_slice(buf.filled());
+            }
+        }
+        Poll::Ready(!self.ahead.is_empty())
     }
 }
 
@@ -52,10 +86,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for SharedIo<T> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let mut shared = self.0.borrow_mut();
-        if buf.remaining() > 0
-            && let Some(byte) = shared.ahead.take()
-        {
-            buf.put_slice(&[byte]);
+        if !shared.ahead.is_empty() {
+            let len = shared.ahead.len().min(buf.remaining());
+            // This drops the buffer with its last byte.
+            buf.put_slice(&shared.ahead.split_to(len));
             return Poll::Ready(Ok(()));
         }
         let before = buf.filled().len();
@@ -103,21 +137,14 @@ trait PollEnd {
 impl<T: AsyncRead + Unpin> PollEnd for RefCell<Shared<T>> {
     fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut shared = self.borrow_mut();
-        if shared.ahead.is_some() {
-            return Poll::Pending;
-        }
-        let mut byte = [0];
-        let mut buf = ReadBuf::new(&mut byte);
-        let read = ready!(Pin::new(&mut shared.io).poll_read(cx, &mut buf));
-        match buf.filled().first() {
-            Some(byte) if read.is_ok() => {
-                shared.ahead = Some(*byte);
-                // The HTTP library has found nothing to read before, and nothing else would wake it now.
-                cx.waker().wake_by_ref();
-                Poll::Pending
+        if shared.ahead.is_empty() {
+            if !ready!(shared.poll_fill(cx)) {
+                return Poll::Ready(());
             }
-            _ => Poll::Ready(()),
+            // The HTTP library has found nothing to read before, and nothing else would wake it now.
+            cx.waker().wake_by_ref();
         }
+        Poll::Pending
     }
 }
 

@@ -121,7 +121,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         client: Rc<ConnectionInfo>,
         (service, http): (Rc<S>, Rc<ClientHttp<S>>),
         thread: Rc<ThreadState>,
-    ) -> Option<Self> {
+    ) -> Option<Box<Self>> {
         let mut unfinished = BytesMut::new();
         while unfinished.len() < PREFACE.len() {
             if io.read_buf(&mut unfinished).await.ok()? == 0 {
@@ -161,8 +161,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if connection.receive(&mut unfinished).is_err() {
             connection.begin_close();
         }
-        connection.unfinished = unfinished;
-        Some(connection)
+        // The copy frees the larger buffer of the first read.
+        connection.unfinished = BytesMut::from(&unfinished[..]);
+        Some(Box::new(connection))
     }
 
     /// Serves the connection until it ends.
@@ -170,7 +171,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// # Cancel safety
     ///
     /// Dropping it drops the connection and all calls on it.
-    pub(crate) async fn serve(mut self) {
+    pub(crate) async fn serve(mut self: Box<Self>) {
         poll_fn(|cx| self.poll(cx)).await;
     }
 

@@ -3,7 +3,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Connection that first returns the bytes that were read ahead.
@@ -29,8 +29,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for Rewind<T> {
             return Pin::new(&mut self.io).poll_read(cx, buf);
         }
         let take = self.prefix.len().min(buf.remaining());
-        buf.put_slice(&self.prefix[..take]);
-        self.prefix.advance(take);
+        // This drops the buffer with its last byte.
+        buf.put_slice(&self.prefix.split_to(take));
         Poll::Ready(Ok(()))
     }
 }

@@ -82,3 +82,36 @@ fn http_1_1_request_needs_exactly_one_host_header() {
         assert_eq!(left, 0, "the connection is closed");
     });
 }
+
+#[test]
+fn requests_that_arrive_in_any_pieces_around_idle_times_are_all_answered() {
+    let server = TestServer::start(Options::default());
+    run(async {
+        let mut socket = TcpStream::connect(server.addr).await.unwrap();
+        socket.set_nodelay(true).unwrap();
+        let request = "GET /b HTTP/1.1\r\nhost: x\r\n\r\n";
+        for cut in 0..request.len() {
+            let (early, late) = request.split_at(cut);
+            let first = format!("GET /a HTTP/1.1\r\nhost: x\r\n\r\n{early}");
+            assert!(exchange(&mut socket, &first).await.ends_with("GET /a "));
+            assert!(exchange(&mut socket, late).await.ends_with("GET /b "));
+        }
+    });
+}
+
+#[test]
+fn late_body_of_an_answered_request_is_not_taken_for_a_request() {
+    let server = TestServer::start(Options::default());
+    run(async {
+        let mut socket = TcpStream::connect(server.addr).await.unwrap();
+        let body = "GET /b HTTP/1.1\r\nhost: x\r\n\r\n";
+        let len = body.len();
+        let head = format!("POST /a HTTP/1.1\r\nhost: x\r\ncontent-length: {len}\r\n\r\n");
+        assert!(exchange(&mut socket, &head).await.ends_with("POST /a "));
+        socket.write_all(body.as_bytes()).await.unwrap();
+        socket.shutdown().await.unwrap();
+        let mut rest = String::new();
+        socket.read_to_string(&mut rest).await.unwrap();
+        assert_eq!(rest, "");
+    });
+}

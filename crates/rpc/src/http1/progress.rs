@@ -1,0 +1,237 @@
+//! Detects when a connection only waits, so that it can do so without hyper and its 16 KiB of buffers.
+//!
+//! hyper does not show its state, so it is derived from what hyper does with the socket and with both bodies.
+use std::cell::{Cell, RefCell};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use hyper::{Request, Response, Version};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::gateway::{BodyError, HttpBody, RequestBody};
+
+/// Event that a connection waits for, after hyper has read a whole request and written all that it has.
+pub(super) enum Wait {
+    /// The next request.
+    Request,
+    /// The next chunk of a response. The connection ends after the response if `is_last` is true.
+    Chunk { body: HttpBody, is_last: bool },
+}
+
+/// Stage of the newest response.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    /// It does not exist yet, or hyper is busy with it.
+    #[default]
+    Busy,
+    /// It is sent in chunks, and has no data at present.
+    BodyPending,
+    /// hyper has taken all of it.
+    Complete,
+    /// After that, hyper has found no further request. So it keeps the connection alive.
+    Idle,
+}
+
+/// Progress of hyper with the newest request of a connection.
+#[derive(Default)]
+pub(super) struct Progress {
+    stage: Cell<Stage>,
+    /// Number of the newest request.
+    request: Cell<u64>,
+    is_request_read: Cell<bool>,
+    is_flushed: Cell<bool>,
+    is_chunked: Cell<bool>,
+    is_last: Cell<bool>,
+    body: RefCell<Option<HttpBody>>,
+}
+
+impl Progress {
+    /// Records the start of a request, and observes its body.
+    pub(super) fn begin(self: &Rc<Self>, request: Request<Incoming>) -> Request<RequestBody> {
+        let headers = request.headers();
+        let options = headers.get_all(CONNECTION).iter();
+        let asks_to_close = options
+            .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
+            .any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
+        let has_two_lengths =
+            headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH);
+        self.is_last.set(asks_to_close || has_two_lengths);
+        self.is_chunked.set(request.version() == Version::HTTP_11);
+        self.is_request_read.set(request.body().is_end_stream());
+        self.stage.set(Stage::Busy);
+        self.request.set(self.request.get().wrapping_add(1));
+        request.map(|body| {
+            RequestBody::new(ObservedRequest {
+                body,
+                number: self.request.get(),
+                progress: self.clone(),
+            })
+        })
+    }
+
+    /// Observes the body of a response.
+    pub(super) fn respond(
+        self: &Rc<Self>,
+        response: Response<HttpBody>,
+    ) -> Response<ObservedResponse> {
+        if response.body().size_hint().exact().is_some()
+            || response.headers().contains_key(CONTENT_LENGTH)
+        {
+            self.is_chunked.set(false);
+        }
+        self.is_flushed.set(false);
+        response.map(|body| {
+            self.body.replace(Some(body));
+            ObservedResponse(self.clone())
+        })
+    }
+
+    /// Returns the event that the connection waits for, if hyper is not needed for that. hyper must not be polled afterwards.
+    pub(super) fn take_wait(&self) -> Option<Wait> {
+        if !self.is_request_read.get() || !self.is_flushed.get() {
+            return None;
+        }
+        match self.stage.get() {
+            Stage::Busy | Stage::Complete => None,
+            Stage::Idle => Some(Wait::Request),
+            Stage::BodyPending => self.body.take().map(|body| Wait::Chunk {
+                body,
+                is_last: self.is_last.get(),
+            }),
+        }
+    }
+}
+
+/// Body of a request that reports its end.
+struct ObservedRequest {
+    body: Incoming,
+    number: u64,
+    progress: Rc<Progress>,
+}
+
+impl Body for ObservedRequest {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if matches!(frame, Some(Err(_))) {
+            // The end that follows an error is not that of the request.
+            self.number = self.number.wrapping_sub(1);
+        }
+        let is_end = frame.is_none() || self.body.is_end_stream();
+        if is_end && self.number == self.progress.request.get() {
+            self.progress.is_request_read.set(true);
+        }
+        Poll::Ready(frame)
+    }
+}
+
+/// Body of a response that can be taken away from hyper.
+pub(super) struct ObservedResponse(Rc<Progress>);
+
+impl Body for ObservedResponse {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let progress = &self.0;
+        let frame = match &mut *progress.body.borrow_mut() {
+            Some(body) => Pin::new(body).poll_frame(cx),
+            None => Poll::Ready(Some(Err(BodyError))),
+        };
+        if frame.is_ready() {
+            progress.is_flushed.set(false);
+            progress.stage.set(Stage::Busy);
+        } else if progress.is_chunked.get() {
+            progress.stage.set(Stage::BodyPending);
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        (self.0.body.borrow().as_ref()).is_some_and(Body::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        (self.0.body.borrow().as_ref()).map_or_else(SizeHint::default, Body::size_hint)
+    }
+}
+
+impl Drop for ObservedResponse {
+    fn drop(&mut self) {
+        self.0.body.take();
+        self.0.is_flushed.set(false);
+        self.0.stage.set(Stage::Complete);
+    }
+}
+
+/// Socket that reports flushes, and reads that find nothing.
+pub(super) struct ObservedIo<T> {
+    pub(super) io: T,
+    pub(super) progress: Rc<Progress>,
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for ObservedIo<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.io).poll_read(cx, buf);
+        let stage = &self.progress.stage;
+        match (stage.get(), read.is_pending()) {
+            (Stage::Complete, true) => stage.set(Stage::Idle),
+            (Stage::Complete | Stage::Idle, false) => stage.set(Stage::Busy),
+            _ => {}
+        }
+        read
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for ObservedIo<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.progress.is_flushed.set(false);
+        Pin::new(&mut self.io).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.progress.is_flushed.set(false);
+        Pin::new(&mut self.io).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.io).poll_flush(cx);
+        let is_flushed = matches!(flushed, Poll::Ready(Ok(())));
+        self.progress.is_flushed.set(is_flushed);
+        flushed
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.progress.stage.set(Stage::Busy);
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}

@@ -121,6 +121,7 @@ pub use store::{DeleteResult, LeaseChanges, PutResult, Store};
 pub use txn::{OpResult, TxnResult, is_read_only, is_serializable};
 pub use view::ReadLimit;
 pub use watch::{
-    EventBatch, History, StreamId, WatchCreate, WatchHub, WatchOptions, WatchResponse, WatchStats,
+    DeferredResponse, EventBatch, History, ResponsePart, StreamId, WatchCreate, WatchHub,
+    WatchOptions, WatchResponse, WatchStats,
 };
 pub use write_response::{WriteResult, may_read_much};

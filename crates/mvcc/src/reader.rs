@@ -321,6 +321,27 @@ impl History for Reader {
         }
     }
 
+    fn events(
+        &self,
+        revisions: std::ops::Range<Revision>,
+        rows_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<EventRecord>, Error> {
+        let unpublished = Revision {
+            main: self.current_revision().saturating_add(1),
+            sub: 0,
+        };
+        let (from, to) = (revisions.start, revisions.end.min(unpublished));
+        if from >= to {
+            return Ok(Vec::new());
+        }
+        let txn = self.shared.backend.read()?;
+        let rows = txn.revisions(from, to, rows_max.max(1), bytes_max)?;
+        rows.into_iter()
+            .map(|row| event_of(row.rev, row.tombstone, row.record))
+            .collect()
+    }
+
     fn value_before(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, Error> {
         Reader::value_before(self, key, revision)
     }

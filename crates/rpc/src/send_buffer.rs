@@ -142,6 +142,13 @@ impl ByteBudget {
         Poll::Ready(())
     }
 
+    /// Returns true if no bytes are counted here, and each parent is less than halfway to its hard limit.
+    pub(crate) fn is_empty_within_limits(&self) -> bool {
+        let mut parents = std::iter::successors(self.parent.as_deref(), |p| p.parent.as_deref());
+        self.bytes.get() == 0
+            && parents.all(|parent| parent.unreserved.get() < parent.limits.hard_limit_bytes / 2)
+    }
+
     /// Registers the task to wake when bytes are released.
     pub(crate) fn wake_on_release(&self, waker: &Waker) {
         let mut slot = self.waker.borrow_mut();
@@ -438,6 +445,16 @@ mod tests {
         assert_eq!(wakes.0.load(Ordering::SeqCst), 2);
         assert!(is_ready(&one, &wakes) && is_ready(&two, &wakes));
         drop(second);
+    }
+
+    #[test]
+    fn empty_stream_may_pass_unread_ones_until_halfway_to_hard_limit() {
+        let (_, connection, [unread, other]) = tree();
+        let mut held = unread.hold(1_000_000);
+        assert!(connection.is_paused());
+        assert!(other.is_empty_within_limits() && !unread.is_empty_within_limits());
+        held.resize(1_500_000);
+        assert!(!other.is_empty_within_limits());
     }
 
     #[test]

@@ -263,6 +263,12 @@ impl ResponseSink {
         self.budget.poll_below(cx, self.max_bytes)
     }
 
+    /// Returns true if a message may be sent although [`ResponseSink::poll_ready`] waits: only other streams are unread, and the
+    /// connection is far from being closed for that.
+    pub fn may_pass_unread_streams(&self) -> bool {
+        self.budget.is_empty_within_limits()
+    }
+
     /// Sends a message without waiting for the caller to read earlier ones.
     ///
     /// # Errors

@@ -63,7 +63,8 @@ pub struct Connection<B> {
     encoded: Vec<u8>,
     /// Incomplete header block, which continues in the next frame.
     header_block: Option<headers::HeaderBlock>,
-    streams: BTreeMap<u32, Stream<B>>,
+    /// The boxes keep the map small: it has room for eleven entries even when it is empty again.
+    streams: BTreeMap<u32, Box<Stream<B>>>,
     /// **Invariant:** at least the id of every stream that the peer opened.
     last_stream_id: u32,
     /// Highest id of a stream that this side has reset. Frames of such a stream may still be on their way.

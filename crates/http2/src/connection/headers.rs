@@ -124,13 +124,13 @@ impl<B: Buf> Connection<B> {
         let head = match head {
             Ok(head) if !is_end || head.content_length.is_none_or(|len| len == 0) => head,
             Err(Rejection::TooLong) => {
-                self.streams.insert(id, stream);
+                self.streams.insert(id, Box::new(stream));
                 return self.reject_large_header_list(id);
             }
             _ => return self.reset_stream(id, ErrorCode::PROTOCOL_ERROR),
         };
         stream.body_left = head.content_length;
-        self.streams.insert(id, stream);
+        self.streams.insert(id, Box::new(stream));
         self.requests.push_back((StreamId(id), head));
     }
 

@@ -21,6 +21,7 @@ use self::pause_detection::PauseDetector;
 use self::peer_messages::LastRejection;
 use self::pending_proposals::PendingProposals;
 use self::pending_syncs::PendingSyncs;
+use self::propose::without_cancelled_proposals;
 use self::publish::PublishState;
 use self::quota_monitor::QuotaMonitor;
 use self::raft_start::{raft_config, start_raft};
@@ -320,7 +321,7 @@ impl Member {
             unflushed > self.config.bounds.unflushed_flushes * self.config.flush_bytes;
         let mut entries = Vec::new();
         let mut entry_bytes = 0;
-        for submission in submissions {
+        for submission in without_cancelled_proposals(submissions) {
             if entry_bytes > self.config.bounds.proposed_bytes {
                 self.propose(std::mem::take(&mut entries));
                 self.process_ready();

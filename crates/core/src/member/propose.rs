@@ -11,7 +11,7 @@ use super::pending_proposals::request_id;
 use crate::actions::LogEvent;
 use crate::convert::normal_entry;
 use crate::waiters::{Caller, Deadline, Waiter};
-use crate::{DowngradeAction, Error, Proposal, Request, SubmitResult, Token, envelope};
+use crate::{DowngradeAction, Error, Proposal, Request, Submission, SubmitResult, Token, envelope};
 
 /// Maximum size of a transaction that is kept decoded until it is applied, in bytes. A transaction of many small
 /// operations needs twenty times its encoded size in memory.
@@ -20,6 +20,25 @@ const DECODED_TXN_BYTES_MAX: usize = 64 << 10;
 /// Multiple of [`Bounds::apply_gap`](crate::Bounds::apply_gap) up to which priority requests are accepted. Source: etcd
 /// v3.7.1 v3_server.go maxPriorityGap.
 const PRIORITY_GAP_FACTOR: u64 = 2;
+
+/// Removes the proposals that a later submission of the same batch cancels.
+pub(super) fn without_cancelled_proposals(mut submissions: Vec<Submission>) -> Vec<Submission> {
+    let is_cancel = |submission: &Submission| matches!(submission, Submission::Cancel { .. });
+    if submissions.iter().any(is_cancel) {
+        let mut cancelled = BTreeSet::new();
+        submissions.reverse();
+        submissions.retain(|submission| match submission {
+            Submission::Propose(proposal) => !cancelled.remove(&proposal.token),
+            Submission::Cancel { token } => {
+                cancelled.insert(*token);
+                true
+            }
+            _ => true,
+        });
+        submissions.reverse();
+    }
+    submissions
+}
 
 impl Member {
     /// Accepts lease revocations up to twice [`Bounds::apply_gap`](crate::Bounds::apply_gap), so that an overloaded member
@@ -52,7 +71,12 @@ impl Member {
             _ => bounds.apply_gap,
         };
         let is_full = gap > gap_max || self.waiters.len() >= bounds.waiters;
-        if is_full || self.is_write_stalled {
+        // These requests are small, and free space or report its lack.
+        let is_relief = matches!(
+            request,
+            Request::Compaction(_) | Request::LeaseRevoke(_) | Request::Alarm(_)
+        );
+        if is_full || self.is_write_stalled && !is_relief {
             return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
         }
         let id = self.ids.next();

@@ -1,12 +1,21 @@
-//! Tests of the requests that a member accepts while it has many committed entries to apply.
+//! Tests of the requests that a member accepts while it is busy.
 use quorate_core::{Bounds, Config, Error, Proposal, Request, Submission, SubmitResult, Token};
-use quorate_proto::etcdserverpb::LeaseRevokeRequest;
+use quorate_proto::etcdserverpb::{CompactionRequest, LeaseRevokeRequest};
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 
 use crate::following::{follower_with, from_leader};
-use crate::harness::{config, put};
+use crate::harness::{Harness, config, put};
 
 const APPLY_GAP: u64 = 3;
+
+fn proposal(request: Request) -> Submission {
+    Submission::Propose(Proposal {
+        token: Token(1),
+        request,
+        raw: None,
+        identity: quorate_auth::Identity::NONE,
+    })
+}
 
 /// Returns true if a follower rejects the request while it has not stored `gap` committed entries.
 fn is_rejected(has_priority_requests: bool, gap: u64, request: Request) -> bool {
@@ -31,15 +40,7 @@ fn is_rejected(has_priority_requests: bool, gap: u64, request: Request) -> bool 
         ..from_leader(MessageType::MsgApp)
     }]);
     let _unsynced = member.take_actions();
-    member.handle_submissions(vec![Submission::Propose(Proposal {
-        token: Token(1),
-        request,
-        raw: None,
-        identity: quorate_auth::Identity {
-            username: String::new(),
-            revision: 0,
-        },
-    })]);
+    member.handle_submissions(vec![proposal(request)]);
     let replies = member.take_actions().replies;
     matches!(
         replies[..],
@@ -56,4 +57,42 @@ fn only_lease_revocations_are_accepted_up_to_twice_the_gap() {
     assert!(is_rejected(true, 2 * APPLY_GAP + 1, revoke()));
     assert!(!is_rejected(true, APPLY_GAP, put("a", "1", 0)));
     assert!(is_rejected(true, APPLY_GAP + 1, put("a", "1", 0)));
+}
+
+#[test]
+fn compactions_and_revocations_are_accepted_while_the_flush_is_behind() {
+    let mut harness = Harness::with(Config {
+        flush_bytes: 1,
+        ..config()
+    });
+    harness.sync();
+    harness.run_ms(300);
+    harness.submit(put("a", &"1".repeat(1_000), 0));
+    let batches = std::mem::take(&mut harness.unsynced);
+    let synced = harness.append(&batches);
+    harness.member.handle_synced(&synced);
+    let requests = [
+        put("b", "1", 0),
+        Request::Compaction(CompactionRequest::default()),
+        Request::LeaseRevoke(LeaseRevokeRequest { id: 1 }),
+    ];
+    let _unflushed = harness.member.take_actions();
+    let rejected = requests.map(|request| {
+        harness.member.handle_submissions(vec![proposal(request)]);
+        !harness.member.take_actions().replies.is_empty()
+    });
+    assert_eq!(rejected, [true, false, false]);
+}
+
+#[test]
+fn proposal_that_is_cancelled_in_its_batch_is_not_proposed() {
+    let mut harness = Harness::new();
+    harness.sync();
+    harness.run_ms(300);
+    let cancel = Submission::Cancel { token: Token(1) };
+    let [gone, kept] = ["gone", "kept"].map(|key| proposal(put(key, "1", 0)));
+    harness.member.handle_submissions(vec![gone, cancel, kept]);
+    harness.run_actions();
+    harness.sync();
+    assert!(harness.value("gone").is_none() && harness.value("kept").is_some());
 }

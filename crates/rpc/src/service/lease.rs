@@ -3,6 +3,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use quorate_auth::{Operation, Stage};
 use quorate_core::{ApplyResult, Error, Request, Submission, SubmitResult, Token};
 use quorate_proto::etcdserverpb as pb;
@@ -21,6 +22,9 @@ use crate::status::{Code, Status};
 ///
 /// Source: etcd v3.7.1 v3_server.go LeaseRenew.
 const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Most renewals of one stream that are in progress at once.
+const RENEWALS_MAX: usize = 1_024;
 
 pub(super) fn grant(
     context: &Rc<Context>,
@@ -79,7 +83,9 @@ pub(super) fn revoke(
     })
 }
 
-/// Renews leases, one request after the other.
+/// Renews the leases of all requests that have arrived at once, and responds in their order.
+///
+/// Differs from etcd, which renews one after the other. A stream with many leases then loses some if each renewal is slow.
 pub(super) async fn keep_alive(
     context: Rc<Context>,
     credentials: Credentials,
@@ -93,29 +99,47 @@ pub(super) async fn keep_alive(
         }
         status
     };
-    while let Some(body) = inbound.next().await.map_err(|e| failed(false, e))? {
-        let request: pb::LeaseKeepAliveRequest = decode(body)?;
-        let id = LeaseId(request.id);
-        // The header is created before the renewal. Otherwise its revision could include a concurrent revocation of the
-        // lease.
-        let header = context.header_now();
-        if context.auth().is_enabled() {
-            let identity = context.identity(&credentials).await?;
-            context
-                .authorize_lease(&identity, Operation::LeaseKeepAlive(id), Some(id))
-                .await?;
-            context.auth().recheck(&identity)?;
+    let mut renewals = FuturesOrdered::new();
+    // The stream ends in this way after the responses to the requests before.
+    let mut end = None;
+    loop {
+        tokio::select! {
+            biased;
+            request = inbound.next(), if end.is_none() && renewals.len() < RENEWALS_MAX => match request {
+                Ok(Some(body)) => renewals.push_back(answer_keep_alive(&context, &credentials, body)),
+                Ok(None) => end = Some(Ok(())),
+                Err(status) => end = Some(Err(failed(false, status))),
+            },
+            Some(response) = renewals.next() => {
+                outbound.send(response?).await.map_err(|e| failed(true, e))?;
+            }
+            else => return end.unwrap_or(Ok(())),
         }
-        let ttl = renew(&context, id).await?;
-        let response = pb::LeaseKeepAliveResponse {
-            header: Some(header),
-            id: id.0,
-            ttl,
-        };
-        let sent = outbound.send(Message::encode(&response)).await;
-        sent.map_err(|e| failed(true, e))?;
     }
-    Ok(())
+}
+
+async fn answer_keep_alive(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    body: Bytes,
+) -> Result<Message, Status> {
+    let request: pb::LeaseKeepAliveRequest = decode(body)?;
+    let id = LeaseId(request.id);
+    // The header is created before the renewal. Otherwise its revision could include a concurrent revocation of the
+    // lease.
+    let header = context.header_now();
+    if context.auth().is_enabled() {
+        let identity = context.identity(credentials).await?;
+        context
+            .authorize_lease(&identity, Operation::LeaseKeepAlive(id), Some(id))
+            .await?;
+        context.auth().recheck(&identity)?;
+    }
+    Ok(Message::encode(&pb::LeaseKeepAliveResponse {
+        header: Some(header),
+        id: id.0,
+        ttl: renew(context, id).await?,
+    }))
 }
 
 /// Runs a request on this member, or on the leader if that is another one, until it succeeds or its time is over.

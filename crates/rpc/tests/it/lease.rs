@@ -1,7 +1,7 @@
 //! The service `Lease` on a real member.
 use quorate_proto::etcdserverpb as pb;
 
-use crate::echo_server::run;
+use crate::echo_server::{run, wait_until};
 use crate::member::{TestMember, call_error};
 
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
@@ -96,5 +96,34 @@ fn leases_are_renewed_and_listed() {
             .await
             .unwrap();
         assert_eq!(all.leases.len(), 2);
+    });
+}
+
+#[test]
+fn renewals_of_a_stream_do_not_wait_for_each_other_and_are_answered_in_order() {
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        let grant = pb::LeaseGrantRequest { ttl: 100, id: 7 };
+        let granted = client.call::<pb::LeaseGrantResponse>(GRANT, &grant).await;
+        granted.unwrap();
+        // The raft loop of the test takes no submissions while it writes the log.
+        let log = member.hang_log();
+        let putting = client.clone();
+        let put = tokio::task::spawn_local(async move { putting.put("a", "1").await });
+        let view = member.handles.view.clone();
+        wait_until("it is proposed", || view.appended() > view.committed()).await;
+        let mut stream = client.open("/etcdserverpb.Lease/LeaseKeepAlive").await;
+        (1..=50).for_each(|id| stream.send(&pb::LeaseKeepAliveRequest { id }));
+        stream.finish();
+        wait_until("all are submitted", || member.untaken_submissions() == 50).await;
+        drop(log);
+        for id in 1..=50 {
+            let kept: pb::LeaseKeepAliveResponse = stream.next().await.unwrap();
+            assert_eq!((kept.id, kept.ttl), (id, if id == 7 { 100 } else { 0 }));
+        }
+        let end = stream.next::<pb::LeaseKeepAliveResponse>().await;
+        assert_eq!(end, Err(call_error(0, "")));
+        put.await.unwrap().unwrap();
     });
 }

@@ -417,6 +417,11 @@ impl TestMember {
         HangingLog(self.log.clone())
     }
 
+    /// Returns the number of submissions that the raft loop has not taken yet.
+    pub(crate) fn untaken_submissions(&self) -> usize {
+        self.inbox.submissions.lock().0.len()
+    }
+
     /// Returns the reports since the last call.
     pub(crate) fn take_reports(&self) -> Vec<Report> {
         std::mem::take(&mut self.reports.lock())

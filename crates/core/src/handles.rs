@@ -20,6 +20,11 @@ pub trait RequestQueue: Send + Sync {
 
     /// Stops the member because required state cannot be read. Never blocks.
     fn fail(&self, why: String);
+
+    /// Returns the time that the raft loop has worked since its start, in microseconds; 0 if that is not measured.
+    fn busy_us(&self) -> u64 {
+        0
+    }
 }
 
 /// Receiver of the raft loop's results in the API server.

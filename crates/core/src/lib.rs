@@ -134,6 +134,7 @@
 //! | mark a history that was restarted on purpose | [`mark_new_history`], [`has_new_history`] |
 
 mod actions;
+mod admission;
 mod alarms;
 mod api;
 mod apply;
@@ -181,6 +182,9 @@ pub use {
 pub use actions::{
     Actions, LogEvent, MemberChangeKind, PeerChange, SnapshotInstall, SnapshotSource,
     SnapshotToSave,
+};
+pub use admission::{
+    Admission, AdmissionError, AdmissionLimits, Admitted, FairQueue, Flow, OPERATION_COST, Ticket,
 };
 pub use alarms::Alarms;
 pub use api::{

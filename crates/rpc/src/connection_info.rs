@@ -1,8 +1,55 @@
 //! The client of a connection.
+use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_net::Stream;
+
+thread_local! {
+    /// Origin of the call that is being polled.
+    static CURRENT: Cell<CallOrigin> = const { Cell::new(CallOrigin::UNKNOWN) };
+}
+
+/// Connection and timeout of a call, by which calls share the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CallOrigin {
+    /// Even number that no other open connection has.
+    pub(crate) connection: u64,
+    pub(crate) remote: SocketAddr,
+    /// Time until the call's deadline, in milliseconds.
+    pub(crate) timeout_ms: Option<u64>,
+}
+
+impl CallOrigin {
+    /// Origin of the server's own work, and of requests of the v2 API.
+    pub(crate) const UNKNOWN: Self = Self {
+        connection: 0,
+        remote: SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
+        timeout_ms: None,
+    };
+
+    pub(crate) fn new(client: &Rc<ConnectionInfo>, timeout_ms: Option<u64>) -> Self {
+        Self {
+            connection: Rc::as_ptr(client).addr() as u64,
+            remote: client.remote,
+            timeout_ms,
+        }
+    }
+
+    /// Returns the origin of the call that is being polled.
+    pub(crate) fn current() -> Self {
+        CURRENT.get()
+    }
+
+    /// Starts or polls a call of this origin.
+    pub(crate) fn enter<T>(self, poll: impl FnOnce() -> T) -> T {
+        let before = CURRENT.replace(self);
+        let result = poll();
+        CURRENT.set(before);
+        result
+    }
+}
 
 /// Facts about the client of a connection, which all of its calls share.
 #[derive(Clone, Debug, PartialEq, Eq)]

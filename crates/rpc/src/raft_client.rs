@@ -3,6 +3,8 @@
 //! The member decides the result and the timeout of each request (`core/src/waiters.rs`), and returns the result with a
 //! token. This client only maps tokens to waiting tasks. Each connection thread has its own map, so a request takes no lock
 //! and needs no channel of its own.
+//!
+//! Writes of clients first pass the thread's [`Admission`], where they may wait or be refused. Nothing else waits there.
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
@@ -10,12 +12,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use quorate_core::{Error, ReplySink, RequestQueue, Submission, SubmitResult, Token};
+use quorate_core::{
+    Admission, AdmissionLimits, Admitted, Error, Proposal, ReplySink, RequestQueue, Submission,
+    SubmitResult, Ticket, Token,
+};
 
 use crate::api_server::THREADS_MAX;
+use crate::connection_info::CallOrigin;
+use crate::metrics::ThreadMetrics;
+
+mod flow;
+mod writes;
 
 /// Maximum number of waiting requests per thread; more fail with [`Error::TooManyRequests`].
 const WAITERS_MAX: usize = 1 << 20;
@@ -136,7 +147,22 @@ enum State {
 struct Slot {
     generation: u32,
     state: State,
+    stage: Stage,
 }
+
+/// Place of a request that has no result yet.
+#[derive(Debug, Default)]
+enum Stage {
+    /// It was submitted without admission.
+    #[default]
+    Submitted,
+    /// It waits for admission.
+    Queued(Ticket),
+    Admitted(Admitted),
+}
+
+/// Write that waits for admission, and its origin.
+type Queued = Box<(Proposal, CallOrigin)>;
 
 #[derive(Debug, Default)]
 struct Waiters {
@@ -148,6 +174,31 @@ impl Waiters {
     /// Returns the number of slots in use.
     fn len(&self) -> usize {
         self.slots.len() - self.free.len()
+    }
+
+    /// Takes a free slot. Returns `None` if too many are in use.
+    fn acquire(&mut self, thread: usize) -> Option<Token> {
+        let slot = match self.free.pop() {
+            Some(slot) => slot,
+            None if self.slots.len() >= WAITERS_MAX => return None,
+            None => {
+                self.slots.push(Slot {
+                    generation: 0,
+                    state: State::Free,
+                    stage: Stage::Submitted,
+                });
+                u32::try_from(self.slots.len() - 1).expect("there are fewer waiters than that")
+            }
+        };
+        let at = usize::try_from(slot).expect("a slot's number indexes memory");
+        self.slots[at].state = State::Waiting(None);
+        Some(token(thread, self.slots[at].generation, slot))
+    }
+
+    /// Sets the stage of a request, and returns the former one.
+    fn replace_stage(&mut self, token: Token, stage: Stage) -> Stage {
+        let slot = self.slot(token);
+        slot.map_or(Stage::Submitted, |s| std::mem::replace(&mut s.stage, stage))
     }
 
     fn slot(&mut self, token: Token) -> Option<&mut Slot> {
@@ -173,6 +224,10 @@ pub(crate) struct RaftClient {
     /// Submissions since the last exchange. **Limit:** those of [`WAITERS_MAX`] requests and their cancellations.
     outgoing: RefCell<Vec<Submission>>,
     driver_waker: RefCell<Option<Waker>>,
+    admission: RefCell<Admission<Queued>>,
+    /// Start of the clock of `admission`.
+    started: Instant,
+    metrics: Arc<ThreadMetrics>,
 }
 
 impl RaftClient {
@@ -180,6 +235,8 @@ impl RaftClient {
         thread: usize,
         queue: Arc<dyn RequestQueue>,
         mailboxes: Mailboxes,
+        limits: AdmissionLimits,
+        metrics: Arc<ThreadMetrics>,
     ) -> Rc<Self> {
         Rc::new(Self {
             thread,
@@ -188,38 +245,40 @@ impl RaftClient {
             waiters: RefCell::default(),
             outgoing: RefCell::default(),
             driver_waker: RefCell::new(None),
+            admission: RefCell::new(Admission::new(limits)),
+            started: Instant::now(),
+            metrics,
         })
     }
 
     /// Queues a submission. The next [`RaftClient::exchange_batches`] sends it together with all others of the thread.
     pub(crate) fn submit(self: &Rc<Self>, build: impl FnOnce(Token) -> Submission) -> SubmitFuture {
-        let mut waiters = self.waiters.borrow_mut();
-        let slot = match waiters.free.pop() {
-            Some(slot) => slot,
-            None if waiters.slots.len() >= WAITERS_MAX => {
-                return SubmitFuture {
-                    client: self.clone(),
-                    token: None,
-                };
-            }
-            None => {
-                waiters.slots.push(Slot {
-                    generation: 0,
-                    state: State::Free,
-                });
-                u32::try_from(waiters.slots.len() - 1).expect("there are fewer waiters than that")
-            }
-        };
-        let at = usize::try_from(slot).expect("a slot's number indexes memory");
-        waiters.slots[at].state = State::Waiting(None);
-        let token = token(self.thread, waiters.slots[at].generation, slot);
-        drop(waiters);
-        self.outgoing.borrow_mut().push(build(token));
-        self.wake_driver();
-        SubmitFuture {
-            client: self.clone(),
-            token: Some(token),
+        let token = self.waiters.borrow_mut().acquire(self.thread);
+        if let Some(token) = token {
+            self.outgoing.borrow_mut().push(build(token));
+            self.wake_driver();
         }
+        self.future(token)
+    }
+
+    fn future(self: &Rc<Self>, token: Option<Token>) -> SubmitFuture {
+        let client = self.clone();
+        SubmitFuture { client, token }
+    }
+
+    /// Ends a request whose caller is gone. The raft loop never sees one that still waits for admission.
+    fn cancel(&self, token: Token) {
+        let mut waiters = self.waiters.borrow_mut();
+        let stage = waiters.replace_stage(token, Stage::Submitted);
+        waiters.release(token);
+        match stage {
+            Stage::Queued(ticket) => return drop(self.admission.borrow_mut().cancel(ticket)),
+            Stage::Admitted(call) => self.admission.borrow_mut().abandon(call),
+            Stage::Submitted => {}
+        }
+        let cancel = Submission::Cancel { token };
+        self.outgoing.borrow_mut().push(cancel);
+        self.wake_driver();
     }
 
     fn wake_driver(&self) {
@@ -244,8 +303,16 @@ impl RaftClient {
             mailbox.waiters_peak.store(waiting, Ordering::Relaxed);
         }
         let outcomes = std::mem::take(&mut *mailbox.outcomes.lock());
-        for (token, outcome) in outcomes {
-            self.complete(token, outcome);
+        if !outcomes.is_empty() {
+            self.set_time(Instant::now());
+            for (token, outcome) in outcomes {
+                self.complete(token, outcome);
+            }
+            let busy_us = self.queue.busy_us();
+            self.admission.borrow_mut().adjust_window(busy_us);
+        }
+        if !self.admit_queued() {
+            cx.waker().wake_by_ref();
         }
         let mut outgoing = std::mem::take(&mut *self.outgoing.borrow_mut());
         if !outgoing.is_empty() {
@@ -269,6 +336,9 @@ impl RaftClient {
         let Some(slot) = waiters.slot(token) else {
             return;
         };
+        if let Stage::Admitted(call) = std::mem::take(&mut slot.stage) {
+            self.admission.borrow_mut().handle_result(call, &outcome);
+        }
         if let State::Waiting(waker) = std::mem::replace(&mut slot.state, State::Done(outcome)) {
             drop(waiters);
             if let Some(waker) = waker {
@@ -300,6 +370,13 @@ pub(crate) struct SubmitFuture {
     client: Rc<RaftClient>,
     /// `None` if the request was not submitted or has finished.
     token: Option<Token>,
+}
+
+impl SubmitFuture {
+    /// Returns true if the request was refused at once, with [`Error::TooManyRequests`].
+    pub(crate) fn is_refused(&self) -> bool {
+        self.token.is_none()
+    }
 }
 
 impl Future for SubmitFuture {
@@ -335,12 +412,7 @@ impl Future for SubmitFuture {
 impl Drop for SubmitFuture {
     fn drop(&mut self) {
         let Some(token) = self.token else { return };
-        self.client.waiters.borrow_mut().release(token);
-        self.client
-            .outgoing
-            .borrow_mut()
-            .push(Submission::Cancel { token });
-        self.client.wake_driver();
+        self.client.cancel(token);
     }
 }
 
@@ -352,8 +424,8 @@ mod tests {
 
     /// Stores submissions, up to a capacity.
     #[derive(Default)]
-    struct TestQueue {
-        submitted: Mutex<Vec<Submission>>,
+    pub(super) struct TestQueue {
+        pub(super) submitted: Mutex<Vec<Submission>>,
         capacity: usize,
     }
 
@@ -372,27 +444,31 @@ mod tests {
         }
     }
 
-    fn block_on<T>(future: impl Future<Output = T>) -> T {
+    pub(super) fn block_on<T>(future: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap()
             .block_on(future)
     }
 
-    fn client(capacity: usize) -> (Rc<RaftClient>, Arc<TestQueue>, Mailboxes) {
+    pub(super) fn client(capacity: usize) -> (Rc<RaftClient>, Arc<TestQueue>, Mailboxes) {
         let queue = Arc::new(TestQueue {
             capacity,
             ..TestQueue::default()
         });
         let mailboxes = Mailboxes::new(2);
+        // One write at a time is in the raft loop.
+        let mut limits = AdmissionLimits::new(1, 60_000);
+        (limits.burst, limits.window_min, limits.window_max) = (1, 1, 1);
+        limits.backlog_max = 20 * quorate_core::OPERATION_COST;
         (
-            RaftClient::new(1, queue.clone(), mailboxes.clone()),
+            RaftClient::new(1, queue.clone(), mailboxes.clone(), limits, Arc::default()),
             queue,
             mailboxes,
         )
     }
 
-    async fn exchange_batches(client: &RaftClient) -> bool {
+    pub(super) async fn exchange_batches(client: &RaftClient) -> bool {
         poll_fn(|cx| Poll::Ready(client.exchange_batches(cx, true))).await
     }
 

@@ -8,6 +8,7 @@
 //! | the raft thread | in all other cases: large or rare input, writes of a sole voter, ticks, and reads whose interval is over |
 //!
 //! So a thread that submits something waits for no sync, at most for reads of the database.
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -181,6 +182,8 @@ struct Shared {
     inbox: Mutex<Inbox>,
     wake: Condvar,
     inline_runner: OnceLock<Weak<dyn InlineRunner>>,
+    /// Total duration of the iterations, in nanoseconds.
+    busy_ns: AtomicU64,
 }
 
 /// Both ends of the queue. Any thread may submit, and one thread at a time takes the input.
@@ -258,6 +261,12 @@ impl Queue {
             self.shared.wake.notify_one();
         }
         true
+    }
+
+    /// Counts the duration of an iteration.
+    pub(crate) fn count_busy(&self, took: Duration) {
+        let ns = u64::try_from(took.as_nanos()).unwrap_or(0);
+        self.shared.busy_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
     /// Returns true if nothing waits for the raft loop.
@@ -347,6 +356,10 @@ impl RequestQueue for Queue {
 
     fn fail(&self, why: String) {
         self.push(Event::Fatal(why));
+    }
+
+    fn busy_us(&self) -> u64 {
+        self.shared.busy_ns.load(Ordering::Relaxed) / 1_000
     }
 }
 

@@ -126,7 +126,9 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
             if std::mem::take(&mut is_first) {
                 loop_state.exit_reason = loop_state.raft_loop.perform_all(true);
             } else {
+                let started = Instant::now();
                 loop_state.run_once(&mut batch, Some(&mut next_tick));
+                self.queue.count_busy(started.elapsed());
             }
             if let Some(exit_reason) = loop_state.exit_reason.take() {
                 let raft_loop = slot.take().map(|running| running.raft_loop);
@@ -156,7 +158,9 @@ impl<O: ReplySink + Send + 'static> InlineRunner for SharedRaftLoop<O> {
             self.queue.try_take(&mut batch);
             let started = Instant::now();
             loop_state.run_once(&mut batch, None);
-            loop_state.had_slow_inline_run |= started.elapsed() > INLINE_RUN_MAX;
+            let took = started.elapsed();
+            self.queue.count_busy(took);
+            loop_state.had_slow_inline_run |= took > INLINE_RUN_MAX;
             loop_state.batch = batch;
             let has_exited = loop_state.exit_reason.is_some();
             let allows_inline = loop_state.allows_inline();

@@ -140,6 +140,19 @@ fn report_record(report: Report) -> Option<Record> {
             response,
             error,
         ),
+        Report::Refused {
+            counts,
+            remote,
+            user,
+            prefix,
+        } => {
+            let record = Record::new(Level::Warn, "refused writes; too many requests")
+                .text("remote", format_address(remote))
+                .text("user", user)
+                .text("key-prefix", prefix);
+            let add = |record: Record, (reason, count)| record.uint(reason, count);
+            counts.into_iter().fold(record, add)
+        }
         Report::Health(report) => health_record(report),
         _ => return None,
     })

@@ -8,7 +8,7 @@ use super::histogram::DurationHistogram;
 use super::maintenance::MaintenanceMetrics;
 use super::report::MetricsOptions;
 use super::thread_metrics::{REQUEST_KINDS, StreamApi, ThreadGauges, request_kind_name};
-use super::{TextEncoder, ThreadMetrics, placeholders};
+use super::{TextEncoder, ThreadMetrics, placeholders, refusals};
 use crate::method::Method;
 use crate::status::Code;
 
@@ -123,6 +123,7 @@ impl Registry {
         self.write_network(&mut text);
         self.write_requests(&mut text);
         self.write_watch(&mut text);
+        refusals::write(&mut text, &self.threads);
         self.health.write(&mut text);
         self.maintenance.write(&mut text);
         for source in &self.sources {

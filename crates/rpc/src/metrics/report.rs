@@ -42,6 +42,17 @@ pub enum Report {
         /// Error text, if the read failed.
         error: Option<String>,
     },
+    /// A connection thread has refused writes because of their load. It reports this at most every few seconds.
+    Refused {
+        /// Numbers of refused writes since the last report, by reason.
+        counts: Vec<(&'static str, u64)>,
+        /// Address of the caller of one of them. Callers appear here as often as they are refused.
+        remote: SocketAddr,
+        /// User of that write; empty without authentication.
+        user: String,
+        /// Key prefix of that write.
+        prefix: String,
+    },
     /// The health of the member was requested.
     Health(HealthReport),
 }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use quorate_core::{OpCounts, Request};
 
 use super::histogram::{DEFAULT_BOUNDS, DurationHistogram, FINE_BOUNDS, MILLISECOND_BOUNDS};
+use super::refusals::Refusals;
 use super::report::{MetricsOptions, Report};
 use crate::clock::Clock;
 use crate::metadata::ClientApiVersion;
@@ -171,6 +172,7 @@ pub struct ThreadMetrics {
     pub(super) watch_sends: WatchSendMetrics,
     /// Values of [`ThreadGauges`], in the order of its fields.
     gauges: [Counter; 6],
+    pub(super) refusals: Mutex<Refusals>,
 }
 
 impl Default for ThreadMetrics {
@@ -208,6 +210,7 @@ impl ThreadMetrics {
                 per_event: millis(),
             },
             gauges: Default::default(),
+            refusals: Mutex::default(),
         }
     }
 

@@ -4,13 +4,13 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_auth::{Access, AuthReader, Identity, Operation, Stage};
 use quorate_core::{
-    ApplyResult, Error, Handles, MemberStatus, Proposal, Request, StoreHandles, Submission,
-    SubmitResult, request_timeout_ms,
+    AdmissionLimits, Handles, MemberStatus, StoreHandles, Submission, SubmitResult,
+    request_timeout_ms,
 };
 use quorate_mvcc::validate::Limits;
 use quorate_mvcc::{Reader, WatchHub, WatchOptions};
@@ -25,7 +25,7 @@ use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::clock::Clock;
 use crate::leader_client::LeaderLink;
 use crate::metrics::{Registry, ThreadMetrics};
-use crate::raft_client::{Mailboxes, RaftClient, SubmitFuture};
+use crate::raft_client::{Mailboxes, RaftClient};
 use crate::status::Status;
 
 /// Interval at which expired tokens are removed, in milliseconds.
@@ -105,14 +105,6 @@ pub(crate) struct Context {
     wait_for_stop: tokio::sync::Notify,
 }
 
-/// Request that was submitted to the log.
-pub(crate) struct PendingProposal {
-    /// Index of the request's kind.
-    op: usize,
-    started: Instant,
-    wait: SubmitFuture,
-}
-
 /// Creates a complete response header from the member's status.
 pub(crate) fn header(view: &MemberStatus, revision: i64) -> ResponseHeader {
     ResponseHeader {
@@ -154,9 +146,13 @@ impl Context {
             current_stores: handles.live.clone(),
             generation: Cell::new(generation),
         };
+        // The server has one place more than connection threads, for its metrics listeners.
+        let threads = registry.threads().saturating_sub(1);
+        let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
+        let (queue, metrics) = (handles.intake.clone(), registry.thread(thread));
         Rc::new(Self {
-            raft_client: RaftClient::new(thread, handles.intake.clone(), mailboxes),
-            metrics: registry.thread(thread),
+            raft_client: RaftClient::new(thread, queue, mailboxes, limits, metrics.clone()),
+            metrics,
             handles,
             options,
             registry,
@@ -301,46 +297,6 @@ impl Context {
             .authorize(identity, Stage::Door, &operation, |_| keys.clone())?)
     }
 
-    /// Submits a request to be proposed to raft.
-    pub(crate) fn propose(
-        &self,
-        request: Request,
-        raw: Option<Bytes>,
-        identity: Identity,
-    ) -> PendingProposal {
-        let (op, started) = (request.op(), Instant::now());
-        let wait = self.raft_client.submit(|token| {
-            Submission::Propose(Proposal {
-                token,
-                request,
-                raw,
-                identity,
-            })
-        });
-        PendingProposal { op, started, wait }
-    }
-
-    /// Waits for the result of a proposed request.
-    pub(crate) async fn wait_for_proposal(
-        &self,
-        proposal: PendingProposal,
-    ) -> Result<ApplyResult, Status> {
-        let outcome = proposal.wait.await;
-        let was_accepted = match &outcome {
-            SubmitResult::Failed(Error::TooManyRequests) => None,
-            SubmitResult::Failed(Error::ProposalDropped | Error::DeadlineExceeded) => Some(false),
-            _ => Some(true),
-        };
-        if let Some(was_taken) = was_accepted {
-            self.metrics
-                .replicated(proposal.op, was_taken, proposal.started.elapsed());
-        }
-        match outcome {
-            SubmitResult::Applied(applied) => Ok(applied),
-            other => Err(unexpected_result_status(other)),
-        }
-    }
-
     /// Waits until reads of the local store are linearizable with respect to this call.
     pub(crate) async fn read_index(&self) -> Result<(), Status> {
         if self.handles.view.reads_are_linearizable() {
@@ -371,6 +327,8 @@ impl Context {
 
     /// Runs all periodic work that is due.
     pub(crate) fn tick(&self, now_ms: u64) {
+        self.raft_client.tick();
+        self.metrics.report_refusals(now_ms);
         let is_due = {
             let mut hub = self.watch_driver.hub.borrow_mut();
             let is_due = hub.next_tick_ms().is_some_and(|due| due <= now_ms);

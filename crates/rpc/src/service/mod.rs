@@ -12,6 +12,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod proposal;
 mod queue_caller;
 mod range_stream;
 mod read_metrics;

@@ -1,0 +1,156 @@
+//! Cost and flow of a write, by which writes share the raft loop.
+use quorate_core::{Flow, OPERATION_COST, Proposal, Request};
+use quorate_proto::etcdserverpb::request_op::Request as Operation;
+use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
+
+/// Numbers of groups into which the users or first key segments of a connection are hashed, and of groups within each of
+/// these. They limit the share and the memory that a client gets with many different prefixes.
+const GROUPS: u64 = 1_024;
+const SUBGROUPS: u64 = 32;
+
+/// Most bytes of a key that are searched for its prefix.
+const PREFIX_BYTES_MAX: usize = 128;
+
+/// Returns the cost of a write, or `None` for a request that needs no admission: compactions, alarms, and those of the
+/// auth service.
+pub(super) fn cost(proposal: &Proposal) -> Option<u64> {
+    let (operations, bytes) = match &proposal.request {
+        Request::Put(put) => (1, put.key.len() + put.value.len()),
+        Request::DeleteRange(delete) => (1, delete.key.len() + delete.range_end.len()),
+        Request::Txn(txn) => {
+            let raw = proposal.raw.as_ref();
+            let bytes = raw.map_or_else(|| prost::Message::encoded_len(txn), bytes::Bytes::len);
+            (count_operations(txn).max(1), bytes)
+        }
+        Request::LeaseGrant(_) | Request::LeaseRevoke(_) => (1, 0),
+        _ => return None,
+    };
+    Some(operations * OPERATION_COST + bytes as u64)
+}
+
+/// Returns the number of operations in the longer branch.
+fn count_operations(txn: &TxnRequest) -> u64 {
+    let count = |op: &RequestOp| match &op.request {
+        Some(Operation::RequestTxn(nested)) => count_operations(nested),
+        _ => 1,
+    };
+    let [success, failure] = [&txn.success, &txn.failure].map(|ops| ops.iter().map(count).sum());
+    u64::max(success, failure)
+}
+
+/// Returns the flow of a write on a connection, whose number is even.
+///
+/// Grants and revocations of leases count as a connection of their own, so that they do not wait behind the client's
+/// other writes.
+pub(super) fn flow(connection: u64, proposal: &Proposal) -> Flow {
+    let is_lease = matches!(
+        proposal.request,
+        Request::LeaseGrant(_) | Request::LeaseRevoke(_)
+    );
+    let (first, prefix) = prefixes(key(&proposal.request));
+    let owner = match proposal.identity.username.as_bytes() {
+        [] => first,
+        user => user,
+    };
+    Flow {
+        connection: connection + u64::from(is_lease),
+        group: hash(owner) % GROUPS * SUBGROUPS + hash(prefix) % SUBGROUPS,
+    }
+}
+
+/// Returns the key prefix of a write.
+pub(super) fn prefix(request: &Request) -> &[u8] {
+    prefixes(key(request)).1
+}
+
+/// Returns the first key of a request; empty if it has none.
+fn key(request: &Request) -> &[u8] {
+    match request {
+        Request::Put(put) => &put.key,
+        Request::DeleteRange(delete) => &delete.key,
+        Request::Txn(txn) => {
+            let first = txn.success.iter().chain(&txn.failure).next();
+            match first.and_then(|op| op.request.as_ref()) {
+                Some(Operation::RequestPut(put)) => &put.key,
+                Some(Operation::RequestDeleteRange(delete)) => &delete.key,
+                Some(Operation::RequestRange(range)) => &range.key,
+                _ => txn.compare.first().map_or(&[], |compare| &compare.key),
+            }
+        }
+        _ => &[],
+    }
+}
+
+/// Returns a key up to its first and up to its second slash, not counting a leading one: `/registry/` and
+/// `/registry/pods/`. With fewer slashes, the last one is used.
+fn prefixes(key: &[u8]) -> (&[u8], &[u8]) {
+    let bytes = key.iter().enumerate().take(PREFIX_BYTES_MAX).skip(1);
+    let mut ends = bytes.filter_map(|(at, byte)| (*byte == b'/').then_some(at + 1));
+    let first = ends.next().unwrap_or(0);
+    (&key[..first], &key[..ends.next().unwrap_or(first)])
+}
+
+/// Returns the FNV-1a hash, mixed once more: it hardly spreads the bits of short texts.
+fn hash(bytes: &[u8]) -> u64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325, step);
+    hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use quorate_auth::Identity;
+    use quorate_core::Token;
+    use quorate_proto::etcdserverpb as pb;
+
+    use super::*;
+
+    pub(in crate::raft_client) fn proposal(request: Request) -> Proposal {
+        Proposal {
+            token: Token(0),
+            request,
+            raw: None,
+            identity: Identity::NONE,
+        }
+    }
+
+    pub(in crate::raft_client) fn put(key: &'static str) -> Proposal {
+        proposal(Request::Put(pb::PutRequest {
+            key: key.into(),
+            ..Default::default()
+        }))
+    }
+
+    #[test]
+    fn writes_are_grouped_by_user_and_by_two_segments_of_their_key() {
+        let group = |key| flow(2, &put(key)).group;
+        assert_eq!(group("/registry/pods/a/b"), group("/registry/pods/c"));
+        assert_ne!(group("/registry/pods/a"), group("/registry/leases/a"));
+        assert_ne!(group("/registry/events/a"), group("/registry/leases/a"));
+        assert_eq!(group("a/1"), group("a/2"));
+        assert_ne!(group("a/1"), group("b/1"));
+        assert_eq!(group("plain"), group(""));
+        let of_user = |name: &str| {
+            let mut put = put("a/1");
+            put.identity.username = name.to_owned();
+            flow(2, &put).group
+        };
+        assert_ne!(of_user("alice"), of_user("bob"));
+    }
+
+    #[test]
+    fn cost_counts_operations_and_bytes() {
+        assert_eq!(cost(&put("key")), Some(OPERATION_COST + 3));
+        let txn = |success| TxnRequest {
+            success,
+            failure: vec![RequestOp::default()],
+            ..Default::default()
+        };
+        let nested = RequestOp {
+            request: Some(Operation::RequestTxn(txn(vec![RequestOp::default(); 3]))),
+        };
+        let mut txn = proposal(Request::Txn(txn(vec![nested; 2])));
+        txn.raw = Some(vec![0; 50].into());
+        assert_eq!(cost(&txn), Some(6 * OPERATION_COST + 50));
+    }
+}

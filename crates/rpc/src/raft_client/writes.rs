@@ -1,0 +1,198 @@
+//! Proposals on their way through admission.
+use std::rc::Rc;
+use std::time::Instant;
+
+use quorate_core::{AdmissionError, Error, Proposal, Submission, SubmitResult};
+
+use super::{RaftClient, Stage, SubmitFuture, flow};
+use crate::connection_info::CallOrigin;
+use crate::metrics::RefusedCall;
+
+/// Most waiting writes that one exchange refuses, so that the thread serves its connections in between.
+const REFUSALS_MAX: usize = 256;
+
+impl RaftClient {
+    /// Submits a proposal of the call that is being polled, when it is admitted. Replaces its token.
+    pub(crate) fn propose(self: &Rc<Self>, now: Instant, mut proposal: Proposal) -> SubmitFuture {
+        let Some(cost) = flow::cost(&proposal) else {
+            return self.submit(|token| Submission::Propose(Proposal { token, ..proposal }));
+        };
+        self.set_time(now);
+        let mut waiters = self.waiters.borrow_mut();
+        let Some(token) = waiters.acquire(self.thread) else {
+            return self.future(None);
+        };
+        proposal.token = token;
+        let mut admission = self.admission.borrow_mut();
+        let stage = if let Some(call) = admission.try_admit(cost) {
+            let submission = Submission::Propose(proposal);
+            self.outgoing.borrow_mut().push(submission);
+            Stage::Admitted(call)
+        } else {
+            let origin = CallOrigin::current();
+            let flow = flow::flow(origin.connection, &proposal);
+            if let Err(refusal) = admission.check(flow) {
+                waiters.release(token);
+                self.count_refusal(refusal, &proposal, origin);
+                return self.future(None);
+            }
+            let timeout_us = origin.timeout_ms.map(|ms| ms.saturating_mul(1_000));
+            Stage::Queued(admission.push(flow, cost, timeout_us, Box::new((proposal, origin))))
+        };
+        waiters.replace_stage(token, stage);
+        self.wake_driver();
+        self.future(Some(token))
+    }
+
+    /// Fails the waiting writes whose deadline has passed. Must be called at every tick of the thread.
+    pub(crate) fn tick(&self) {
+        self.set_time(Instant::now());
+        let expired = self.admission.borrow_mut().sweep();
+        for queued in expired {
+            self.refuse(AdmissionError::Expired, &queued.0, queued.1);
+        }
+        if self.admission.borrow().waiting_calls() > 0 {
+            self.wake_driver();
+        }
+    }
+
+    pub(super) fn set_time(&self, now: Instant) {
+        let now_us = u64::try_from((now - self.started).as_micros()).unwrap_or(u64::MAX);
+        self.admission.borrow_mut().handle_time(now_us);
+    }
+
+    /// Submits or refuses the waiting writes that have their turn. Returns false if it must be called again soon.
+    pub(super) fn admit_queued(&self) -> bool {
+        let mut refusals = 0;
+        while refusals < REFUSALS_MAX {
+            let Some((queued, verdict)) = self.admission.borrow_mut().pop() else {
+                return true;
+            };
+            let (proposal, origin) = *queued;
+            match verdict {
+                Ok(call) => {
+                    let mut waiters = self.waiters.borrow_mut();
+                    waiters.replace_stage(proposal.token, Stage::Admitted(call));
+                    let submission = Submission::Propose(proposal);
+                    self.outgoing.borrow_mut().push(submission);
+                }
+                Err(refusal) => {
+                    self.refuse(refusal, &proposal, origin);
+                    refusals += 1;
+                }
+            }
+        }
+        false
+    }
+
+    fn refuse(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {
+        self.count_refusal(refusal, proposal, origin);
+        self.complete(proposal.token, SubmitResult::Failed(Error::from(refusal)));
+    }
+
+    fn count_refusal(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {
+        self.metrics.refused(&RefusedCall {
+            reason: refusal.name(),
+            remote: origin.remote,
+            user: &proposal.identity.username,
+            prefix: flow::prefix(&proposal.request),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{ApplyResult, ReplySink as _, Request};
+
+    use super::super::flow::tests::{proposal, put};
+    use super::super::tests::{TestQueue, block_on, client, exchange_batches};
+    use super::*;
+
+    fn propose(client: &Rc<RaftClient>, connection: u64, proposal: Proposal) -> SubmitFuture {
+        let origin = CallOrigin {
+            connection,
+            ..CallOrigin::UNKNOWN
+        };
+        origin.enter(|| client.propose(Instant::now(), proposal))
+    }
+
+    /// Answers all that the client submits, until it submits no more. Returns the requests in their order.
+    async fn serve(client: &RaftClient, queue: &TestQueue) -> Vec<Request> {
+        let mut requests = Vec::new();
+        loop {
+            exchange_batches(client).await;
+            let submitted = std::mem::take(&mut *queue.submitted.lock());
+            if submitted.is_empty() {
+                return requests;
+            }
+            for submission in submitted {
+                let Submission::Propose(Proposal { token, request, .. }) = submission else {
+                    panic!("{submission:?}")
+                };
+                requests.push(request);
+                let reply = (token, SubmitResult::Applied(ApplyResult::Done));
+                client.mailboxes.clone().deliver(vec![reply]);
+            }
+        }
+    }
+
+    #[test]
+    fn backlog_of_one_prefix_delays_no_other_prefix_connection_lease_or_compaction() {
+        block_on(async {
+            let (client, queue, _) = client(100);
+            let mut waits: Vec<_> = (0..15).map(|_| propose(&client, 2, put("a/1"))).collect();
+            let others = [
+                (2, put("b/1"), 3),
+                (4, put("a/2"), 10),
+                (2, proposal(Request::LeaseRevoke(Default::default())), 11),
+                (2, proposal(Request::Compaction(Default::default())), 1),
+            ];
+            for (connection, proposal, _) in &others {
+                waits.push(propose(&client, *connection, proposal.clone()));
+            }
+            let served = serve(&client, &queue).await;
+            for (_, proposal, place) in others {
+                assert_eq!(served[place], proposal.request);
+            }
+            for wait in waits {
+                assert!(matches!(wait.await, SubmitResult::Applied(_)));
+            }
+        });
+    }
+
+    #[test]
+    fn waiting_write_is_not_proposed_if_its_caller_is_gone_or_its_deadline_has_passed() {
+        block_on(async {
+            let (client, queue, _) = client(100);
+            let _first = propose(&client, 2, put("first"));
+            drop(propose(&client, 2, put("gone")));
+            let origin = CallOrigin {
+                timeout_ms: Some(0),
+                ..CallOrigin::UNKNOWN
+            };
+            let late = origin.enter(|| client.propose(Instant::now(), put("late")));
+            assert_eq!(serve(&client, &queue).await, [put("first").request]);
+            let outcome = late.await;
+            assert!(matches!(
+                outcome,
+                SubmitResult::Failed(Error::DeadlineExceeded)
+            ));
+        });
+    }
+
+    #[test]
+    fn full_backlog_refuses_only_the_flows_in_it() {
+        block_on(async {
+            let (client, _, _) = client(100);
+            let mut waits: Vec<_> = (0..30).map(|_| propose(&client, 2, put("a"))).collect();
+            assert_eq!(waits.iter().filter(|wait| wait.is_refused()).count(), 9);
+            assert!(!propose(&client, 4, put("a")).is_refused());
+            assert_eq!(client.waiters.borrow().len(), 21);
+            let outcome = waits.pop().unwrap().await;
+            assert!(matches!(
+                outcome,
+                SubmitResult::Failed(Error::TooManyRequests)
+            ));
+        });
+    }
+}

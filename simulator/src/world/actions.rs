@@ -235,7 +235,8 @@ impl World {
         }
     }
 
-    fn deliver_reply(&mut self, number: u64, token: Token, outcome: SubmitResult) {
+    pub(super) fn deliver_reply(&mut self, number: u64, token: Token, outcome: SubmitResult) {
+        self.finish_admitted(number, token, &outcome);
         self.add_to_digest(&(token, number, &outcome));
         self.count_outcome(&outcome);
         if self.withhold_reply(token) {

@@ -138,10 +138,7 @@ impl World {
         };
         match event {
             Event::Tick => self.tick(number),
-            Event::Inbox => {
-                let submissions = std::mem::take(&mut running.inbox);
-                running.member.handle_submissions(submissions);
-            }
+            Event::Inbox => self.handle_inbox(number),
             Event::Deliver(delivery) => return self.deliver(number, delivery),
             Event::SnapshotChunk {
                 number: arrival,
@@ -229,6 +226,7 @@ impl World {
         if stops.is_some_and(|ms| has_handed_over || now_ms >= ms) {
             return self.finish_stop(number);
         }
+        self.schedule_admission(number);
         self.after(next_ms, number, Event::Tick);
     }
 

@@ -17,6 +17,7 @@ use crate::plan::{FaultKind, Limits, Plan};
 use crate::{Canary, Random, Trace};
 
 mod actions;
+mod admission;
 mod client_api;
 mod configuration;
 mod corruption_check;
@@ -37,6 +38,7 @@ mod send;
 mod snapshot_receive;
 mod trace_format;
 
+use admission::MemberAdmission;
 pub(crate) use client_api::RequestDelivery;
 use configuration::Configuration;
 use corruption_check::ComparisonStep;
@@ -214,6 +216,8 @@ pub struct World {
     next_token: u64,
     /// Machines that must respond to pending tokens.
     waiting: BTreeMap<Token, u64>,
+    /// Admission queues, by machine.
+    admissions: BTreeMap<u64, MemberAdmission>,
     /// Lists of members that are checked again after a linearizable read.
     member_lists: BTreeMap<Token, MemberList>,
     /// Copy of a disk that may replace the original later.
@@ -263,6 +267,7 @@ impl World {
             member_list_random: Random::for_purpose(plan.seed, "member lists"),
             next_token: 1,
             waiting: BTreeMap::new(),
+            admissions: BTreeMap::new(),
             member_lists: BTreeMap::new(),
             disk_copy: None,
             cancelled: BTreeSet::new(),

@@ -107,6 +107,35 @@ impl Client {
             .await
     }
 
+    /// Sends a unary call as [`Client::call`] does, with a deadline that the server knows.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    ///
+    /// # Cancel safety
+    /// As [`Client::call`].
+    pub async fn call_within<Q, A>(
+        &self,
+        method: &str,
+        request: Q,
+        limit: Duration,
+    ) -> Result<A, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut request = Request::new(request);
+        request.set_timeout(limit);
+        let (path, codec) = (etcd_path(method), ProstCodec::<Q, A>::default());
+        let call = async {
+            let mut grpc = self.ready().await?;
+            grpc.unary(request, path_and_query(&path), codec).await
+        };
+        let answer = tokio::time::timeout(limit, call).await;
+        let answer = answer.map_err(|_| Status::deadline_exceeded("the call took too long"))?;
+        Ok(answer?.into_inner())
+    }
+
     /// Sends a unary call with the given codec and metadata.
     ///
     /// # Errors

@@ -3,13 +3,13 @@
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_integration_tests::checker::Corruption;
-use quorate_integration_tests::cluster::{ChaosOptions, SCENARIOS, Scenario, chaos};
+use quorate_integration_tests::cluster::{ChaosOptions, SCENARIOS, Scenario, chaos, overload};
 use quorate_integration_tests::{Binary, Failure, Outcome};
 
-const USAGE: &str = "usage: chaos [--minutes N] [--seed S] [--members N] [--binaries PATH,PATH,..] [--scenario NAME] [--seconds N] [--lie NAME]
+const USAGE: &str = "usage: chaos [--minutes N] [--seed S] [--members N] [--binaries PATH,PATH,..] [--scenario NAME] [--seconds N] [--lie NAME] [--overload N]
 
   --minutes   how long, ten unless said; with less than it takes the last scenarios are left out
   --seed      what the run is made of
@@ -17,12 +17,15 @@ const USAGE: &str = "usage: chaos [--minutes N] [--seed S] [--members N] [--bina
   --binaries  programs of the members, in turn: Quorate's unless said, or any that take etcd's flags
   --scenario  only this one
   --seconds   how long the faults of one scenario go on, fifteen unless said
-  --lie       makes the recording wrong, to see that the checker notices";
+  --lie       makes the recording wrong, to see that the checker notices
+  --overload  in place of the scenarios: so many times the writes that a cluster can do, with kills";
 
 struct Arguments {
     options: ChaosOptions,
     only: Option<&'static Scenario>,
     minutes: f64,
+    /// Multiple of the possible writes that is offered, in place of the scenarios.
+    overload: Option<u32>,
     /// Arguments that reproduce the run, except seed and scenario.
     rest: String,
 }
@@ -52,6 +55,9 @@ fn run(arguments: &Arguments) -> Outcome {
     ));
     let (mut runs, mut writes) = (0, 0);
     let total = Duration::from_secs_f64(arguments.minutes * 60.0);
+    if let Some(times) = arguments.overload {
+        return run_overloads(options, times, total);
+    }
     let outcome = chaos(options, arguments.only, total, |told| match told {
         Ok(report) => {
             runs += 1;
@@ -74,6 +80,23 @@ fn run(arguments: &Arguments) -> Outcome {
     }
 }
 
+/// Overloads one new cluster after the other, until the time is over.
+fn run_overloads(options: &ChaosOptions, times: u32, total: Duration) -> Outcome {
+    let (begun, mut options) = (Instant::now(), options.clone());
+    let (mut runs, mut writes) = (0, 0);
+    while begun.elapsed() < total {
+        let report = overload(&options, times);
+        let report = report.map_err(|e| e.during(&format!("FAILED with seed {}", options.seed)))?;
+        print_line(&report.to_string());
+        (runs, writes) = (runs + 1, writes + report.acknowledged);
+        options.seed += 1;
+    }
+    print_line(&format!(
+        "clean: {runs} clusters, {writes} acknowledged writes, all found, no lease lost"
+    ));
+    Ok(())
+}
+
 fn arguments() -> Outcome<Arguments> {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -86,6 +109,7 @@ fn arguments() -> Outcome<Arguments> {
         lie: None,
     };
     let (mut only, mut minutes, mut rest) = (None, 10.0, String::new());
+    let mut overload = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let value = args.next().ok_or_else(|| Failure::new(USAGE))?;
@@ -100,6 +124,7 @@ fn arguments() -> Outcome<Arguments> {
                 options.binaries = paths.collect::<Outcome<_>>()?;
             }
             "--scenario" => only = Some(Scenario::named(&value).ok_or_else(|| unknown(&value))?),
+            "--overload" => overload = Some(value.parse().map_err(|_| bad())?),
             "--lie" => {
                 let named = Corruption::ALL
                     .into_iter()
@@ -119,6 +144,7 @@ fn arguments() -> Outcome<Arguments> {
         options,
         only,
         minutes,
+        overload,
         rest: format!("{rest}--minutes 1"),
     })
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::checker::{Corruption, check};
 use quorate_integration_tests::cluster::{
-    ChaosOptions, DiskKind, RecordedRun, Report, Scenario, record, run,
+    ChaosOptions, DiskKind, RecordedRun, Report, Scenario, overload, record, run,
 };
 
 use crate::tls::Secured;
@@ -101,6 +101,15 @@ fn three_members_keep_guarantees_under_faults() {
         &options(vec![quorate()], 3, SCENARIO_TIME),
         scenarios_named(SCENARIOS_OF_THREE),
     );
+}
+
+#[test]
+fn overload_with_a_killed_leader_loses_no_lease_and_no_acknowledged_write() {
+    let _machine_lock = lock_machine();
+    let options = options(vec![quorate()], 3, Duration::from_secs(1));
+    let report = overload(&options, 4).unwrap_or_else(|failure| panic!("{failure}"));
+    println!("{report}");
+    assert!(report.kills > 0 && report.acknowledged > 0);
 }
 
 #[test]

@@ -185,6 +185,8 @@ struct Waiting<T> {
     /// Value of the clock for waits when the call arrived.
     since_us: u64,
     wait_max_us: u64,
+    /// Time after which the result would probably come too late for the caller.
+    start_by_us: u64,
     expires_us: u64,
 }
 
@@ -251,6 +253,7 @@ impl<T> Admission<T> {
     /// Lets a call wait that [`Admission::check`] has accepted. `timeout_us` is the time that its caller allows for it.
     pub fn push(&mut self, flow: Flow, cost: u64, timeout_us: Option<u64>, item: T) -> Ticket {
         let (timeout_us, limit_us) = (timeout_us.unwrap_or(u64::MAX), self.limits.timeout_us);
+        let needed_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
         self.sequence += 1;
         self.waiting_calls += 1;
         self.waiting_cost += cost;
@@ -263,6 +266,7 @@ impl<T> Admission<T> {
             cost,
             since_us: self.service_us,
             wait_max_us: (timeout_us / 2).min(limit_us / 4 * 3),
+            start_by_us: self.now_us.saturating_add(timeout_us - needed_us),
             expires_us: self.now_us.saturating_add(timeout_us.min(limit_us)),
         });
         let sequence = self.sequence;
@@ -413,7 +417,7 @@ impl<T> Admission<T> {
         }
         if self.now_us >= call.expires_us {
             Err(AdmissionError::Expired)
-        } else if is_too_long || is_long && self.is_overloaded() {
+        } else if is_too_long || is_long && self.is_overloaded() || self.now_us > call.start_by_us {
             Err(AdmissionError::Late)
         } else {
             Ok(())

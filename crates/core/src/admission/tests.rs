@@ -256,6 +256,17 @@ fn clients_that_wait_for_their_responses_are_not_refused_even_after_a_stall() {
 }
 
 #[test]
+fn overload_during_a_stall_admits_no_call_that_is_about_to_expire() {
+    let mut model = overload(4);
+    model.admission.limits.backlog_calls = usize::MAX;
+    model.stall_us = 0..2_500_000;
+    model.run(2_600);
+    assert!(model.run(200) >= 99);
+    let slowest_ms = model.clients.iter().map(Client::slowest_ms).max();
+    assert!(slowest_ms < Some(1_700), "{slowest_ms:?}");
+}
+
+#[test]
 fn few_clients_never_wait() {
     let mut model = Model::new([Client::waiting(1, 100)]);
     model.sync_us = 20_000;
@@ -275,12 +286,11 @@ fn window_grows_while_the_disk_is_slow_and_shrinks_afterwards() {
 }
 
 #[test]
-fn waiting_calls_expire_if_nothing_is_committed() {
+fn waiting_calls_end_if_nothing_is_committed() {
     let mut model = Model::new([Client::waiting(1, 500)]);
     model.stall_us = 0..u64::MAX;
     model.run(2_200);
-    assert!(model.refused(|why| why == AdmissionError::Expired) >= 340);
-    assert_eq!(model.refused(|why| why != AdmissionError::Expired), 0);
+    assert!(model.refused(|_| true) >= 340);
 }
 
 #[test]

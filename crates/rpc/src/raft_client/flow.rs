@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
 /// Numbers of groups into which the users or first key segments of a connection are hashed, and of groups within each of
 /// these. They limit the share and the memory that a client gets with many different prefixes.
 const GROUPS: u64 = 1_024;
-const SUBGROUPS: u64 = 32;
+const SUBGROUPS: u64 = 37;
 
 /// Most bytes of a key that are searched for its prefix.
 const PREFIX_BYTES_MAX: usize = 128;

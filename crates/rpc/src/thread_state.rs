@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::clock::Clock;
 use crate::deadline::Deadlines;
 use crate::http2::ConnectionState;
-use crate::memory_budget::{SLOW_READER_LIMIT_MIN, is_memory_low, slow_reader_limit};
+use crate::memory_budget::{is_memory_low, slow_reader_limit};
 use crate::metrics::ThreadMetrics;
 use crate::options::Options;
 use crate::send_buffer::{BudgetLimits, ByteBudget};
@@ -21,9 +21,6 @@ const PING_ACK_DELAY_MS: u64 = 100;
 
 /// Maximum delay of a tick, in milliseconds. A longer one means that the process or its machine was paused.
 const TICK_DELAY_MAX_MS: u64 = 500;
-
-/// Unread large responses that make a slow connection worth closing early, in bytes.
-const SLOW_READER_BYTES_MIN: usize = 8 * 1024 * 1024;
 
 /// Interval at which connections are inspected, in milliseconds.
 const INSPECT_MS: u64 = 500;
@@ -101,13 +98,8 @@ impl ThreadState {
         self.for_each_connection(|connection| {
             // This must run at every inspection, since it records since when a client is slow.
             let slow = Duration::from_millis(connection.slow_ms(now_ms));
-            // Connections with few unread bytes are closed last, since that frees little memory.
-            let is_too_slow = |max: Duration| {
-                slow >= max
-                    && (max <= SLOW_READER_LIMIT_MIN
-                        || connection.large_bytes() >= SLOW_READER_BYTES_MIN)
-            };
-            if slow_limit.is_some_and(is_too_slow) {
+            // The limit decreases while reads wait, so the clients that are furthest behind are closed first.
+            if connection.large_bytes() > 0 && slow_limit.is_some_and(|max| slow >= max) {
                 connection.close();
             }
             connection.inspect(now_ms, &self.options, is_memory_short);

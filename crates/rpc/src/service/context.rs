@@ -136,16 +136,9 @@ impl Context {
         // necessary.
         let generation = handles.live.generation();
         let current = handles.live.current();
-        let watch = WatchDriver {
-            hub: RefCell::new(WatchHub::new(current.reader.clone(), watch_options)),
-            wakers: RefCell::default(),
-            is_due: Cell::new(false),
-            driver_waker: RefCell::new(None),
-            throttle: RefCell::new(None),
-            queue: handles.intake.clone(),
-            current_stores: handles.live.clone(),
-            generation: Cell::new(generation),
-        };
+        let hub = WatchHub::new(current.reader.clone(), watch_options);
+        let (intake, stores) = (handles.intake.clone(), handles.live.clone());
+        let watch = WatchDriver::new(hub, generation, intake, stores);
         // The server has one place more than connection threads, for its metrics listeners.
         let threads = registry.threads().saturating_sub(1);
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));

@@ -1,20 +1,35 @@
 //! Benchmarks, and the code that the comparisons with etcd share.
+mod connection;
+mod load;
+pub mod machine;
+mod report;
+pub mod requests;
+mod server;
+mod transport;
+
 use std::collections::BTreeMap;
 use std::env;
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use quorate_integration_tests::Binary;
+
+pub use connection::call_once;
+pub use load::{Load, Pace, RunningLoad};
+pub use report::Report;
+pub use server::{Server, ServerOptions};
+pub use transport::{Connector, Transport, runtime};
 
 /// Result of a step of a comparison.
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Arguments of a comparison: `--quorate PATH --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0]`, and
-/// paths that only this comparison needs.
+/// flags that only this comparison has.
 #[derive(Debug)]
 pub struct Settings {
-    /// The servers, by name.
-    pub servers: [(&'static str, Binary); 2],
+    /// The servers, by name: Quorate and etcd, or the one that `--server` names.
+    pub servers: Vec<(&'static str, Binary)>,
     /// etcd's `benchmark`, if it was given.
     pub tool: Option<PathBuf>,
     /// Number of rounds, in each of which everything is measured once.
@@ -22,13 +37,14 @@ pub struct Settings {
     /// Text that the name of a case must contain for the case to be measured.
     only: Option<String>,
     /// Factor for the numbers of operations.
-    scale: f64,
-    /// Other paths, by flag.
-    paths: BTreeMap<&'static str, PathBuf>,
+    pub scale: f64,
+    /// Values of the comparison's own flags.
+    own: BTreeMap<&'static str, String>,
 }
 
 impl Settings {
-    /// Reads the arguments of the process. `flags` are the flags for paths that only this comparison needs.
+    /// Reads the arguments of the process. `flags` are the flags that only this comparison has. If `--server` is among
+    /// them, it selects one server, and the path of the other is not needed.
     ///
     /// # Errors
     /// Returns an error if a flag is missing or unknown, or if a value is invalid.
@@ -39,25 +55,32 @@ impl Settings {
             let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;
             given.insert(flag, value);
         }
-        let mut server = |flag: &str| -> Outcome<Binary> {
-            let path = given.remove(flag);
-            let path = path.ok_or_else(|| format!("missing {flag} PATH"))?;
-            Ok(Binary::at(&Path::new(&path).canonicalize()?)?)
-        };
+        let own: BTreeMap<_, _> = flags
+            .iter()
+            .filter_map(|flag| Some((*flag, given.remove(*flag)?)))
+            .collect();
+        let mut servers = Vec::new();
+        for name in ["quorate", "etcd"] {
+            let path = given.remove(&format!("--{name}"));
+            if own.get("--server").is_none_or(|only| only == name) {
+                let path = path.ok_or_else(|| format!("missing --{name} PATH"))?;
+                servers.push((name, Binary::at(&std::path::absolute(path)?)?));
+            }
+        }
+        if servers.is_empty() {
+            return Err("--server is quorate or etcd".into());
+        }
         let settings = Self {
-            servers: [
-                ("quorate", server("--quorate")?),
-                ("etcd", server("--etcd")?),
-            ],
+            servers,
             tool: given.remove("--tool").map(PathBuf::from),
             rounds: given.remove("--rounds").map_or(Ok(3), |v| v.parse())?,
             only: given.remove("--only"),
             scale: given.remove("--scale").map_or(Ok(1.0), |v| v.parse())?,
-            paths: flags
-                .iter()
-                .filter_map(|flag| Some((*flag, given.remove(*flag)?.into())))
-                .collect(),
+            own,
         };
+        if !(settings.scale.is_finite() && settings.scale > 0.0) {
+            return Err("--scale is a number above 0".into());
+        }
         match given.keys().next() {
             Some(unknown) => Err(format!("unknown flag {unknown}").into()),
             None => Ok(settings),
@@ -67,7 +90,26 @@ impl Settings {
     /// Returns the path of one of the comparison's own flags, if it was given.
     #[must_use]
     pub fn given(&self, flag: &str) -> Option<&Path> {
-        self.paths.get(flag).map(PathBuf::as_path)
+        self.text(flag).map(Path::new)
+    }
+
+    /// Returns the value of one of the comparison's own flags, if it was given.
+    #[must_use]
+    pub fn text(&self, flag: &str) -> Option<&str> {
+        self.own.get(flag).map(String::as_str)
+    }
+
+    /// Returns the directory in which the servers get their data directories: `--data`, or the one for temporary files.
+    #[must_use]
+    pub fn data_parent(&self) -> PathBuf {
+        self.given("--data")
+            .map_or_else(env::temp_dir, Path::to_owned)
+    }
+
+    /// Returns the length of a period of measurement. Scales below 0.1 are trial runs, and shorten it to a tenth at most.
+    #[must_use]
+    pub fn period(&self, seconds: f64) -> Duration {
+        Duration::from_secs_f64(seconds * (self.scale * 10.0).clamp(0.1, 1.0))
     }
 
     /// Returns the path of one of the comparison's own flags.

@@ -8,6 +8,8 @@ pub(crate) enum Load {
     Tool(&'static str),
     /// A load that this tool cannot make.
     Own(OwnLoad),
+    /// Such a load in alternating periods with and without stalled connections. The operations are those of one period.
+    WithAndWithoutStalled(OwnLoad),
 }
 
 /// One benchmark case.
@@ -126,18 +128,10 @@ pub(crate) const CASES: &[Case] = &[
         per: 1,
     },
     Case {
-        name: "put, 1,000/s, without stalled connections",
-        load: Load::Own(own_loads::paced_puts),
+        name: "put, 1,000/s, 10,000 stalled connections",
+        load: Load::WithAndWithoutStalled(own_loads::paced_puts),
         before: "",
-        operations: 6_000,
-        last_summary: false,
-        per: 1,
-    },
-    Case {
-        name: "put, 1,000/s, with 10,000 stalled connections",
-        load: Load::Own(own_loads::paced_puts_with_stalled_connections),
-        before: "",
-        operations: 6_000,
+        operations: 1_500,
         last_summary: false,
         per: 1,
     },

@@ -2,9 +2,14 @@
 //!
 //! ```text
 //! compare --quorate target/release/quorate --etcd PATH --tool PATH [--rounds 3] [--only NAME] [--scale 1.0] [--tls DIR]
+//!         [--pin CPU,CPU] [--data DIR]
+//! compare --quorate target/release/quorate --etcd PATH --pictures DIR [--only puts|ranges] [--pin CPU,CPU] [--data DIR]
 //! ```
 //!
-//! With `--tls`, server and clients identify themselves with certificates that are created in that directory.
+//! With `--tls`, server and clients identify themselves with certificates that are created in that directory. With
+//! `--pin`, the load generator runs on the first of the two processors, and the server on the second. `--data` is the directory
+//! for the servers' data; on tmpfs the disk adds no noise. With `--pictures`, it draws rate and latency against the number of
+//! clients into that directory, and does not run the cases.
 //!
 //! Server CPU is the user and system time of the server's process during a case, divided by the number of operations.
 //! Rates and latencies are the tool's. Compare figures only within one run, because the speed of machines changes.
@@ -14,30 +19,35 @@
     reason = "a tool for a terminal"
 )]
 mod cases;
+mod chart;
 mod own_loads;
+mod pictures;
+mod stalled;
 
 use std::collections::BTreeMap;
-use std::env;
-use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
 
-use quorate_benches::{Outcome, Settings};
+use quorate_benches::machine::{self, Pinned};
+use quorate_benches::{Outcome, Server, ServerOptions, Settings};
 use quorate_integration_tests::{Authority, TlsFiles};
 
 use self::cases::{CASES, Case, Load};
 
-/// Figures of one case on one server in one round. A figure is NaN if the tool did not print it.
+/// Position of a case in [`CASES`], and the ending of the name of one of its rows.
+type Row = (usize, &'static str);
+/// Figures of all rounds and periods, by row and server.
+type Table = BTreeMap<(Row, &'static str), Vec<Figures>>;
+
+/// Figures of one case on one server in one round or period. A figure is NaN if the tool did not print it.
 #[derive(Clone, Debug, Default)]
 struct Figures {
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,
     cpu_us: f64,
+    generator_cpu_us: f64,
     rss_mb: f64,
     disk_mb: f64,
     /// Seconds from a restart on the same directory until the server is healthy. Only the last case measures this.
@@ -50,23 +60,48 @@ fn create_certificates(dir: &Path) -> Outcome<TlsFiles> {
 }
 
 fn main() -> Outcome<()> {
-    let settings = Settings::parse(&["--tls"])?;
-    settings.tool()?;
+    let settings = Settings::parse(&["--tls", "--pin", "--data", "--pictures"])?;
     let certificates = settings.given("--tls").map(create_certificates);
     let certificates = certificates.transpose()?;
-    let mut table = BTreeMap::new();
-    for (number, case) in CASES.iter().enumerate() {
-        if !settings.wants(case.name) {
-            continue;
-        }
+    let processors = settings.text("--pin").map(parse_processors).transpose()?;
+    let _pinned = processors.map(|(own, _)| Pinned::to(own)).transpose()?;
+    machine::raise_open_file_limit()?;
+    let mut servers = Vec::new();
+    for (name, binary) in &settings.servers {
+        let options = ServerOptions {
+            tls: certificates.clone(),
+            processor: processors.map(|(_, server)| server),
+            ..ServerOptions::new(binary.path(), &settings.data_parent())?
+        };
+        servers.push((*name, options));
+    }
+    if let Some(dir) = settings.given("--pictures") {
+        return pictures::draw(&settings, &servers, dir);
+    }
+
+    let cases = || {
+        CASES
+            .iter()
+            .enumerate()
+            .filter(|(_, case)| settings.wants(case.name))
+    };
+    if cases().any(|(_, case)| matches!(case.load, Load::Tool(_))) {
+        settings.tool()?;
+    }
+    let mut table = Table::new();
+    for (number, case) in cases() {
         for round in 0..settings.rounds {
-            for (server, binary) in &settings.servers {
-                let figures = measure(&settings, case, binary.path(), certificates.as_ref())?;
-                eprintln!("{} round {round} {server}: {figures:?}", case.name);
-                table
-                    .entry((number, *server))
-                    .or_insert_with(Vec::new)
-                    .push(figures);
+            for (server, options) in &servers {
+                for (ending, figures) in measure(&settings, case, options.clone())? {
+                    eprintln!(
+                        "{}{ending} round {round} {server}: {figures:.2?}",
+                        case.name
+                    );
+                    table
+                        .entry(((number, ending), server))
+                        .or_default()
+                        .push(figures);
+                }
             }
         }
     }
@@ -74,173 +109,69 @@ fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// A server under test; killed when dropped.
-struct Server {
-    child: Child,
-    client: u16,
-    /// Port of a listener without TLS that answers health checks.
-    health: u16,
-    binary: PathBuf,
-    data: PathBuf,
+/// Parses the processors of the load generator and of the server.
+fn parse_processors(text: &str) -> Outcome<(usize, usize)> {
+    let pair = text.split_once(',');
+    let pair = pair.and_then(|(own, server)| Some((own.parse().ok()?, server.parse().ok()?)));
+    Ok(pair.ok_or("--pin needs two numbers of processors, such as 0,1")?)
 }
 
-impl Server {
-    fn start(binary: &Path, data: &Path, certificates: Option<&TlsFiles>) -> Outcome<Self> {
-        let (client, peer, health) = (free_port()?, free_port()?, free_port()?);
-        let scheme = certificates.map_or("http", |_| "https");
-        let (client_url, peer_url) = (
-            format!("{scheme}://127.0.0.1:{client}"),
-            format!("http://127.0.0.1:{peer}"),
-        );
-        let mut command = Command::new(binary);
-        if let Some(certificates) = certificates {
-            command.args(certificates.args(""));
-        }
-        let child = command
-            .arg(format!("--listen-metrics-urls=http://127.0.0.1:{health}"))
-            .arg(format!("--data-dir={}", data.join("d").display()))
-            .arg(format!("--listen-client-urls={client_url}"))
-            .arg(format!("--advertise-client-urls={client_url}"))
-            .arg(format!("--listen-peer-urls={peer_url}"))
-            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
-            .arg(format!("--initial-cluster=default={peer_url}"))
-            .arg("--quota-backend-bytes=8000000000")
-            .arg("--log-level=error")
-            .stdout(Stdio::null())
-            .stderr(fs::File::create(data.join("log"))?)
-            .spawn()?;
-        let mut server = Self {
-            child,
-            client,
-            health,
-            binary: binary.to_owned(),
-            data: data.to_owned(),
-        };
-        server.wait_healthy()?;
-        Ok(server)
-    }
-
-    fn wait_healthy(&mut self) -> Outcome<()> {
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while Instant::now() < deadline {
-            if let Some(status) = self.child.try_wait()? {
-                let log = fs::read_to_string(self.data.join("log")).unwrap_or_default();
-                return Err(format!("{} ended with {status}: {log}", self.binary.display()).into());
-            }
-            if self.is_healthy().unwrap_or(false) {
-                return Ok(());
-            }
-            sleep(Duration::from_millis(5));
-        }
-        Err(format!("{} is not healthy after two minutes", self.binary.display()).into())
-    }
-
-    fn is_healthy(&self) -> Outcome<bool> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.health))?;
-        stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-        stream
-            .write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer.contains("\"health\":\"true\""))
-    }
-
-    /// Returns the user and system time so far, in microseconds.
-    fn cpu_us(&self) -> Outcome<f64> {
-        const TICK_US: f64 = 10_000.0;
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        let after_name = stat.rsplit_once(')').ok_or("odd stat line")?.1;
-        let fields: Vec<&str> = after_name.split_whitespace().collect();
-        let ticks: f64 = fields[11].parse::<f64>()? + fields[12].parse::<f64>()?;
-        Ok(ticks * TICK_US)
-    }
-
-    fn peak_rss_mb(&self) -> Outcome<f64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status
-            .lines()
-            .find(|l| l.starts_with("VmHWM:"))
-            .ok_or("no VmHWM")?;
-        Ok(line
-            .split_whitespace()
-            .nth(1)
-            .ok_or("odd VmHWM")?
-            .parse::<f64>()?
-            / 1024.0)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn free_port() -> Outcome<u16> {
-    Ok(TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port())
-}
-
+/// Runs a case on a new server, and returns its figures with the endings of the names of their rows.
 fn measure(
     settings: &Settings,
     case: &Case,
-    binary: &Path,
-    certificates: Option<&TlsFiles>,
-) -> Outcome<Figures> {
-    let data = env::temp_dir().join(format!("compare-{}", std::process::id()));
-    let _ = fs::remove_dir_all(&data);
-    fs::create_dir_all(&data)?;
-    let server = Server::start(binary, &data, certificates)?;
+    options: ServerOptions,
+) -> Outcome<Vec<(&'static str, Figures)>> {
+    let server = Server::start(options)?;
     if !case.before.is_empty() {
-        run_tool(settings, &server, certificates, case.before, 0)?;
+        run_tool(settings, &server, case.before, 0)?;
     }
     let operations = settings.scaled(case.operations);
-    let before = server.cpu_us()?;
     let mut figures = match case.load {
-        Load::Tool(load) => {
-            let output = run_tool(settings, &server, certificates, load, operations)?;
-            read_output(&output, case.last_summary)
-        }
-        Load::Own(load) => {
-            let target = own_loads::Target {
-                endpoint: format!("127.0.0.1:{}", server.client),
-                tls: certificates.cloned(),
-            };
-            load(&target, operations)?
+        Load::Tool(load) => with_costs(&server, operations * case.per, || {
+            let output = run_tool(settings, &server, load, operations)?;
+            Ok(read_output(&output, case.last_summary))
+        })?,
+        Load::Own(load) => with_costs(&server, operations, || load(&server, operations))?,
+        Load::WithAndWithoutStalled(load) => {
+            return stalled::alternate(settings, &server, load, operations);
         }
     };
-    #[expect(clippy::cast_precision_loss, reason = "small counts")]
-    let counted = (operations * case.per) as f64;
-    figures.cpu_us = (server.cpu_us()? - before) / counted;
-    figures.rss_mb = server.peak_rss_mb()?;
-    figures.disk_mb = directory_mb(&data)?;
-    drop(server);
     if case.operations >= 1_000_000 {
-        let started = Instant::now();
-        let restarted_server = Server::start(binary, &data, certificates)?;
-        figures.restart_s = started.elapsed().as_secs_f64();
-        drop(restarted_server);
+        server.kill();
+        figures.restart_s = server.start_again()?.as_secs_f64();
     }
-    fs::remove_dir_all(&data)?;
-    Ok(figures)
+    Ok(vec![("", figures)])
 }
 
-fn run_tool(
-    settings: &Settings,
+/// Runs a load, and adds the CPU time, the memory and the disk space to its figures.
+fn with_costs(
     server: &Server,
-    certificates: Option<&TlsFiles>,
-    load: &str,
     operations: u64,
-) -> Outcome<String> {
+    load: impl FnOnce() -> Outcome<Figures>,
+) -> Outcome<Figures> {
+    let before_us = (server.cpu_us()?, machine::own_cpu_us()?);
+    let figures = load()?;
+    let files = server.files()?;
+    Ok(Figures {
+        cpu_us: (server.cpu_us()? - before_us.0) / operations as f64,
+        generator_cpu_us: (machine::own_cpu_us()? - before_us.1) / operations as f64,
+        rss_mb: server.peak_resident_bytes()? as f64 / 1024.0 / 1024.0,
+        disk_mb: files.iter().map(|(_, file)| file.len() as f64 / 1e6).sum(),
+        ..figures
+    })
+}
+
+fn run_tool(settings: &Settings, server: &Server, load: &str, operations: u64) -> Outcome<String> {
     let mut command = Command::new(settings.tool()?);
-    if let Some(certificates) = certificates {
+    if let Some(certificates) = server.tls() {
         command.arg("--cacert").arg(&certificates.authority);
         command.arg("--cert").arg(&certificates.own.cert);
         command.arg("--key").arg(&certificates.own.key);
     }
     command
         .arg("--endpoints")
-        .arg(format!("127.0.0.1:{}", server.client))
+        .arg(server.endpoint())
         .arg("--precise");
     for word in load.split(' ') {
         command.arg(match word {
@@ -294,35 +225,18 @@ fn read_output(output: &str, last: bool) -> Figures {
     }
 }
 
-fn directory_mb(dir: &Path) -> Outcome<f64> {
-    let mut bytes = 0;
-    let mut open = vec![dir.to_owned()];
-    while let Some(dir) = open.pop() {
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            if entry.file_type()?.is_dir() {
-                open.push(entry.path());
-            } else {
-                bytes += entry.metadata()?.len();
-            }
-        }
-    }
-    #[expect(clippy::cast_precision_loss, reason = "shown in megabytes")]
-    Ok(bytes as f64 / 1e6)
-}
-
 fn median(figures: &[Figures], of: impl Fn(&Figures) -> f64) -> f64 {
     let mut values: Vec<f64> = figures.iter().map(of).collect();
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
 }
 
-fn print_table(table: &BTreeMap<(usize, &str), Vec<Figures>>) {
+fn print_table(table: &Table) {
     println!(
-        "| case | server | rate /s | p50 ms | p99 ms | server CPU µs/op | peak RSS MB | disk MB | restart s |"
+        "| case | server | rate /s | p50 ms | p99 ms | server CPU µs/op | generator CPU µs/op | peak RSS MB | disk MB | restart s |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|");
-    for ((number, server), figures) in table {
+    println!("|---|---|---|---|---|---|---|---|---|---|");
+    for (((number, ending), server), figures) in table {
         let of = |pick: fn(&Figures) -> f64| median(figures, pick);
         let (name, restart) = (CASES[*number].name, of(|f| f.restart_s));
         let restart = if restart > 0.0 {
@@ -331,28 +245,27 @@ fn print_table(table: &BTreeMap<(usize, &str), Vec<Figures>>) {
             "–".to_owned()
         };
         println!(
-            "| {name} | {server} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} | {restart} |",
+            "| {name}{ending} | {server} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} | {restart} |",
             of(|f| f.rate),
             of(|f| f.p50_ms),
             of(|f| f.p99_ms),
             of(|f| f.cpu_us),
+            of(|f| f.generator_cpu_us),
             of(|f| f.rss_mb),
             of(|f| f.disk_mb),
         );
     }
     println!("\n| case | rate | p50 | p99 | CPU per operation | RSS |");
     println!("|---|---|---|---|---|---|");
-    for (number, case) in CASES.iter().enumerate() {
-        let (Some(quorate), Some(etcd)) = (
-            table.get(&(number, "quorate")),
-            table.get(&(number, "etcd")),
-        ) else {
+    for ((row, server), quorate) in table {
+        let ("quorate", Some(etcd)) = (*server, table.get(&(*row, "etcd"))) else {
             continue;
         };
         let ratio = |pick: fn(&Figures) -> f64| median(quorate, pick) / median(etcd, pick);
         println!(
-            "| {} | {:.2}x | {:.2}x | {:.2}x | {:.2}x | {:.2}x |",
-            case.name,
+            "| {}{} | {:.2}x | {:.2}x | {:.2}x | {:.2}x | {:.2}x |",
+            CASES[row.0].name,
+            row.1,
             ratio(|f| f.rate),
             ratio(|f| f.p50_ms),
             ratio(|f| f.p99_ms),

@@ -1,63 +1,46 @@
-//! Loads that etcd's `benchmark` cannot make: new connections, the JSON gateway, and connections that stall.
+//! Loads that etcd's `benchmark` cannot make: new connections, the JSON gateway, and puts at an even pace.
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use quorate_benches::Outcome;
-use quorate_integration_tests::{Client, TlsFiles};
-use quorate_net::quorate_tls::ClientTls;
-use quorate_net::{Socket, Stream};
+use quorate_benches::{Connector, Outcome, Server, Transport, runtime};
+use quorate_integration_tests::Client;
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
 
 use crate::Figures;
 
-const STALLED_CONNECTIONS: usize = 10_000;
-/// First bytes of a TLS handshake.
-const HELLO_BEGIN: [u8; 6] = [22, 3, 1, 2, 0, 1];
-
 /// Runs this many operations, and returns their rate and latency.
-pub(crate) type OwnLoad = fn(&Target, u64) -> Outcome<Figures>;
+pub(crate) type OwnLoad = fn(&Server, u64) -> Outcome<Figures>;
 
-/// The server under load.
-pub(crate) struct Target {
-    pub(crate) endpoint: String,
-    pub(crate) tls: Option<TlsFiles>,
-}
-
-impl Target {
-    fn http_tls(&self) -> Outcome<Option<ClientTls>> {
-        let tls = self.tls.as_ref().map(|files| files.client("http/1.1"));
-        Ok(tls.transpose()?)
-    }
-
-    async fn connect(&self, tls: Option<&ClientTls>) -> Outcome<BufReader<Stream>> {
-        let socket = TcpStream::connect(&self.endpoint).await?;
-        socket.set_nodelay(true)?;
-        let socket = Socket::Tcp(socket);
-        Ok(BufReader::new(match tls {
-            Some(tls) => Stream::connect_tls(socket, tls, "127.0.0.1").await?,
-            None => socket.into(),
-        }))
-    }
-}
+type HttpStream = BufReader<Box<dyn Transport>>;
 
 /// Opens a connection with a full handshake for each request of `/version`.
-pub(crate) fn new_connections(target: &Target, count: u64) -> Outcome<Figures> {
-    let tls = target.http_tls()?;
+pub(crate) fn new_connections(server: &Server, count: u64) -> Outcome<Figures> {
+    let connector = http_connector(server)?;
     run(measure(vec![(); 32], count, None, async |(), _| {
-        let mut stream = target.connect(tls.as_ref()).await?;
-        exchange(&mut stream, "GET /version", "").await
+        ask_version(&connector).await
     }))
 }
 
+/// Opens a connection, and requests `/version`.
+pub(crate) async fn ask_version(connector: &Connector) -> Outcome<()> {
+    exchange(&mut connect(connector).await?, "GET /version", "").await
+}
+
+pub(crate) fn http_connector(server: &Server) -> Outcome<Connector> {
+    Connector::new(&server.endpoint(), server.tls(), "http/1.1")
+}
+
+async fn connect(connector: &Connector) -> Outcome<HttpStream> {
+    Ok(BufReader::new(connector.connect().await?))
+}
+
 /// Puts values of 256 bytes as JSON over HTTP/1.1.
-pub(crate) fn gateway_puts(target: &Target, count: u64) -> Outcome<Figures> {
-    let (tls, value) = (target.http_tls()?, "dmFs".repeat(85) + "dg==");
+pub(crate) fn gateway_puts(server: &Server, count: u64) -> Outcome<Figures> {
+    let (connector, value) = (http_connector(server)?, "dmFs".repeat(85) + "dg==");
     run(async {
-        let streams = try_join_all((0..64).map(|_| target.connect(tls.as_ref()))).await?;
+        let streams = try_join_all((0..64).map(|_| connect(&connector))).await?;
         let put = async |stream: &mut _, number: u64| {
             let body = format!(r#"{{"key":"{number:044}","value":"{value}"}}"#);
             exchange(stream, "POST /v3/kv/put", &body).await
@@ -67,37 +50,14 @@ pub(crate) fn gateway_puts(target: &Target, count: u64) -> Outcome<Figures> {
 }
 
 /// Puts 1,000 values of 256 bytes per second over gRPC.
-pub(crate) fn paced_puts(target: &Target, count: u64) -> Outcome<Figures> {
-    run(put_at_pace(target, count))
+pub(crate) fn paced_puts(server: &Server, count: u64) -> Outcome<Figures> {
+    run(put_at_pace(server, count))
 }
 
-/// Does the same while other connections have sent nothing, or only the first bytes of a handshake.
-pub(crate) fn paced_puts_with_stalled_connections(target: &Target, count: u64) -> Outcome<Figures> {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: maximum,
-            maximum,
-        },
-    )?;
-    run(async {
-        let mut stalled = Vec::new();
-        for number in 0..STALLED_CONNECTIONS {
-            let mut socket = TcpStream::connect(&target.endpoint).await?;
-            socket
-                .write_all(&HELLO_BEGIN[..number % 2 * HELLO_BEGIN.len()])
-                .await?;
-            stalled.push(socket);
-        }
-        put_at_pace(target, count).await
-    })
-}
-
-async fn put_at_pace(target: &Target, count: u64) -> Outcome<Figures> {
-    let client = match &target.tls {
-        Some(files) => Client::connect_tls(&target.endpoint, files).await?,
-        None => Client::connect(&target.endpoint).await?,
+async fn put_at_pace(server: &Server, count: u64) -> Outcome<Figures> {
+    let client = match server.tls() {
+        Some(files) => Client::connect_tls(&server.endpoint(), files).await?,
+        None => Client::connect(&server.endpoint()).await?,
     };
     let put = async |(): &mut (), number: u64| {
         let request = PutRequest {
@@ -112,8 +72,7 @@ async fn put_at_pace(target: &Target, count: u64) -> Outcome<Figures> {
 }
 
 fn run(load: impl Future<Output = Outcome<Figures>>) -> Outcome<Figures> {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_all().build()?.block_on(load)
+    runtime()?.block_on(load)
 }
 
 /// Lets the clients share `count` operations, which begin `interval` apart or as soon as a client is free.
@@ -151,7 +110,7 @@ async fn measure<C>(
 }
 
 /// Sends a request of HTTP/1.1, and reads a successful response that has a length.
-async fn exchange(stream: &mut BufReader<Stream>, line: &str, body: &str) -> Outcome<()> {
+async fn exchange(stream: &mut HttpStream, line: &str, body: &str) -> Outcome<()> {
     let length = body.len();
     let request = format!("{line} HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n{body}");
     stream.write_all(request.as_bytes()).await?;

@@ -1,0 +1,337 @@
+//! A single server under test, with the figures that the system has about it.
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_integration_tests::{TlsFiles, free_port};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::Outcome;
+use crate::machine::{self, Pinned, Reserve};
+
+/// Time limit of a start, and of a stop.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// Interval at which the memory of the server and the reserve of the machine are checked.
+const MONITOR_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval at which a waiting thread checks the server.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Settings of a server, which are the same for Quorate and etcd.
+#[derive(Clone, Debug)]
+pub struct ServerOptions {
+    /// The program.
+    pub binary: PathBuf,
+    /// Directory in which the server gets a temporary directory.
+    pub parent: PathBuf,
+    /// Certificates, if clients must use TLS.
+    pub tls: Option<TlsFiles>,
+    /// Value of `--quota-backend-bytes`.
+    pub quota_bytes: u64,
+    /// The only processor that the server may use, if there is such a limit.
+    pub processor: Option<usize>,
+    /// The server is killed if the machine has less than this left.
+    pub reserve: Reserve,
+}
+
+impl ServerOptions {
+    /// Returns the options of a server without TLS, with a quota that no case reaches.
+    ///
+    /// # Errors
+    /// Returns an error if `parent` does not exist.
+    pub fn new(binary: &Path, parent: &Path) -> Outcome<Self> {
+        Ok(Self {
+            binary: binary.to_owned(),
+            parent: parent.to_owned(),
+            tls: None,
+            quota_bytes: 32 << 30,
+            processor: None,
+            reserve: Reserve::usual(parent)?,
+        })
+    }
+}
+
+/// A server on free ports of the loopback address. Dropping it kills the process and removes its files.
+#[derive(Debug)]
+pub struct Server {
+    options: ServerOptions,
+    client_port: u16,
+    peer_port: u16,
+    /// Port of a listener without TLS that answers health checks.
+    health_port: u16,
+    process: Arc<Mutex<Process>>,
+    dir: TempDir,
+}
+
+/// State that a server shares with its monitor thread.
+#[derive(Debug, Default)]
+struct Process {
+    child: Option<Child>,
+    peak_anonymous_bytes: u64,
+    /// Reason for which the monitor has killed the process.
+    killed_because: Option<String>,
+}
+
+impl Server {
+    /// Starts a server on a new directory, and waits until it is healthy.
+    ///
+    /// # Errors
+    /// Returns an error if the server ends or does not become healthy.
+    pub fn start(options: ServerOptions) -> Outcome<Self> {
+        let server = Self {
+            dir: TempDir::with_prefix_in("quorate-bench-", &options.parent)?,
+            options,
+            client_port: free_port(),
+            peer_port: free_port(),
+            health_port: free_port(),
+            process: Arc::default(),
+        };
+        let (process, options) = (Arc::downgrade(&server.process), server.options.clone());
+        thread::spawn(move || {
+            while let Some(process) = process.upgrade() {
+                lock(&process).monitor(&options);
+                thread::sleep(MONITOR_INTERVAL);
+            }
+        });
+        server.start_again()?;
+        Ok(server)
+    }
+
+    /// Starts a stopped server on its directory, and returns the time until it is healthy.
+    ///
+    /// # Errors
+    /// Returns an error if the server ends or does not become healthy.
+    pub fn start_again(&self) -> Outcome<Duration> {
+        let mut command = self.command()?;
+        let begun = Instant::now();
+        let pinned = self.options.processor.map(Pinned::to).transpose()?;
+        lock(&self.process).child = Some(command.spawn()?);
+        drop(pinned);
+        while !self.is_healthy().unwrap_or(false) {
+            if begun.elapsed() > START_TIMEOUT {
+                return Err(format!("the server is not healthy after {START_TIMEOUT:?}").into());
+            }
+            self.run_for(POLL_INTERVAL)?;
+        }
+        self.check()?;
+        Ok(begun.elapsed())
+    }
+
+    /// Sends SIGTERM, and waits until the process has ended.
+    ///
+    /// # Errors
+    /// Returns an error if the process had already ended, or does not end.
+    pub fn terminate(&self) -> Outcome<()> {
+        self.check()?;
+        if let Some(child) = &lock(&self.process).child {
+            kill_process(Pid::from_child(child), Signal::TERM)?;
+        }
+        let begun = Instant::now();
+        while self.check().is_ok() {
+            if begun.elapsed() > START_TIMEOUT {
+                return Err(format!("the server still runs after {START_TIMEOUT:?}").into());
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        self.kill();
+        Ok(())
+    }
+
+    /// Kills the process, and keeps its files.
+    pub fn kill(&self) {
+        lock(&self.process).kill();
+    }
+
+    /// Checks that the process runs.
+    ///
+    /// # Errors
+    /// Returns the reason for its end.
+    pub fn check(&self) -> Outcome<()> {
+        let mut process = lock(&self.process);
+        if let Some(reason) = &process.killed_because {
+            return Err(reason.clone().into());
+        }
+        let child = process.child.as_mut().ok_or("the server is stopped")?;
+        let Some(status) = child.try_wait()? else {
+            return Ok(());
+        };
+        let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
+        let last_line = log.lines().next_back().unwrap_or_default();
+        Err(format!("the server ended with {status}: {last_line}").into())
+    }
+
+    /// Lets time pass.
+    ///
+    /// # Errors
+    /// Returns early if the process ends.
+    pub fn run_for(&self, duration: Duration) -> Outcome<()> {
+        let end = Instant::now() + duration;
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            thread::sleep(left.min(Duration::from_millis(200)));
+            self.check()?;
+        }
+        Ok(())
+    }
+
+    /// Returns host and port for clients.
+    #[must_use]
+    pub fn endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.client_port)
+    }
+
+    /// Returns the certificates, if clients must use TLS.
+    #[must_use]
+    pub fn tls(&self) -> Option<&TlsFiles> {
+        self.options.tls.as_ref()
+    }
+
+    /// Returns the user and system time so far, in microseconds.
+    ///
+    /// # Errors
+    /// Returns an error if the process has ended.
+    pub fn cpu_us(&self) -> Outcome<f64> {
+        self.check()?;
+        let [user, system, ..] = machine::cpu_times_us(lock(&self.process).pid()?)?;
+        Ok(user + system)
+    }
+
+    /// Returns the most resident memory so far, with the mapped files.
+    ///
+    /// # Errors
+    /// Returns an error if the process has ended.
+    pub fn peak_resident_bytes(&self) -> Outcome<u64> {
+        self.check()?;
+        lock(&self.process).status_bytes("VmHWM")
+    }
+
+    /// Returns the resident memory without mapped files, which the system cannot reclaim.
+    ///
+    /// # Errors
+    /// Returns an error if the process has ended.
+    pub fn anonymous_bytes(&self) -> Outcome<u64> {
+        self.check()?;
+        lock(&self.process).status_bytes("RssAnon")
+    }
+
+    /// Returns the highest sample of [`Server::anonymous_bytes`] since the last call.
+    pub fn take_peak_anonymous_bytes(&self) -> u64 {
+        std::mem::take(&mut lock(&self.process).peak_anonymous_bytes)
+    }
+
+    /// Returns the files in the data directory, relative to it, with their metadata.
+    ///
+    /// # Errors
+    /// Returns an error if a directory cannot be read.
+    pub fn files(&self) -> Outcome<Vec<(PathBuf, fs::Metadata)>> {
+        let (mut files, mut dirs) = (Vec::new(), vec![PathBuf::new()]);
+        while let Some(dir) = dirs.pop() {
+            for entry in fs::read_dir(self.data_dir().join(&dir))? {
+                let entry = entry?;
+                let path = dir.join(entry.file_name());
+                match entry.metadata() {
+                    Ok(metadata) if metadata.is_dir() => dirs.push(path),
+                    Ok(metadata) => files.push((path, metadata)),
+                    // The server has removed the file meanwhile.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// Returns the data directory.
+    #[must_use]
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.path().join("data")
+    }
+
+    fn command(&self) -> Outcome<Command> {
+        let scheme = self.tls().map_or("http", |_| "https");
+        let client_url = format!("{scheme}://{}", self.endpoint());
+        let peer_url = format!("http://127.0.0.1:{}", self.peer_port);
+        let mut command = Command::new(&self.options.binary);
+        command
+            .args(self.tls().iter().flat_map(|files| files.args("")))
+            .arg(format!(
+                "--listen-metrics-urls=http://127.0.0.1:{}",
+                self.health_port
+            ))
+            .arg(format!("--data-dir={}", self.data_dir().display()))
+            .arg(format!("--listen-client-urls={client_url}"))
+            .arg(format!("--advertise-client-urls={client_url}"))
+            .arg(format!("--listen-peer-urls={peer_url}"))
+            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
+            .arg(format!("--initial-cluster=default={peer_url}"))
+            .arg(format!(
+                "--quota-backend-bytes={}",
+                self.options.quota_bytes
+            ))
+            .arg("--log-level=error")
+            .stdout(Stdio::null())
+            .stderr(File::create(self.dir.path().join("log"))?);
+        Ok(command)
+    }
+
+    /// Returns true if the server answers its health check, which makes a linearizable read.
+    fn is_healthy(&self) -> io::Result<bool> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.health_port))?;
+        stream.set_read_timeout(Some(Duration::from_secs(1)))?;
+        stream
+            .write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer)?;
+        Ok(answer.contains("\"health\":\"true\""))
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl Process {
+    /// Samples the memory, and kills the process if the machine runs short or the benchmark is interrupted.
+    fn monitor(&mut self, options: &ServerOptions) {
+        let Ok(bytes) = self.status_bytes("RssAnon") else {
+            return;
+        };
+        self.peak_anonymous_bytes = self.peak_anonymous_bytes.max(bytes);
+        if let Some(resource) = options.reserve.shortage(&options.parent) {
+            let gb = bytes as f64 / 1e9;
+            self.killed_because = Some(format!(
+                "killed with {gb:.1} GB of memory in use: the machine had too little {resource} left"
+            ));
+            self.kill();
+        } else if machine::is_interrupted() {
+            self.killed_because = Some("interrupted".to_owned());
+            self.kill();
+        }
+    }
+
+    fn pid(&self) -> Outcome<u32> {
+        Ok(self.child.as_ref().ok_or("the server is stopped")?.id())
+    }
+
+    fn status_bytes(&self, name: &str) -> Outcome<u64> {
+        machine::proc_bytes(&format!("/proc/{}/status", self.pid()?), name)
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            // If the process has already ended, there is nothing to do.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+fn lock(process: &Mutex<Process>) -> MutexGuard<'_, Process> {
+    process.lock().unwrap_or_else(PoisonError::into_inner)
+}

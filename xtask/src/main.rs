@@ -76,13 +76,18 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "bench",
-        usage: "bench --etcd PATH --tool PATH [--rounds N] [--only NAME] [--scale X] [--tls DIR]   compare with a real etcd",
+        usage: "bench --etcd PATH --tool PATH [--rounds N] [--only NAME] [--scale X] [--tls DIR] [--pin CPU,CPU] [--data DIR] | --etcd PATH --pictures DIR   compare with a real etcd",
         run: |args| bench("compare", args),
     },
     Command {
         name: "bench-cluster",
         usage: "bench-cluster --etcd PATH [--tool PATH] [--rounds N] [--only NAME] [--scale X] [--apart DIR]   clusters of three, the same",
         run: |args| bench("compare_cluster", args),
+    },
+    Command {
+        name: "bench-scale",
+        usage: "bench-scale --etcd PATH [--server quorate|etcd] [--only CASE] [--scale X] [--data DIR]   overload, large data and the quota, the same",
+        run: |args| bench("compare_scale", args),
     },
     Command {
         name: "fuzz",
@@ -102,12 +107,20 @@ fn dist(args: &[String]) -> Outcome {
 /// Builds the server and runs a program of another package, both as release builds.
 fn run_release_program(package: &str, program: &str, args: &[String]) -> Outcome {
     run_command(cargo().args(["build", "--release", "--bin", "quorate"]))?;
+    run_release(package, program, args)
+}
+
+/// Runs the release build of a program.
+fn run_release(package: &str, program: &str, args: &[String]) -> Outcome {
     let run = ["run", "--release", "--package", package, "--bin", program];
     run_command(cargo().args(run).arg("--").args(args))
 }
 
-/// Compares a release build with a real etcd, under etcd's own benchmark tool.
+/// Compares the release build with a real etcd. `--quorate PATH` names another build.
 fn bench(program: &str, args: &[String]) -> Outcome {
+    if args.iter().any(|arg| arg == "--quorate") {
+        return run_release("quorate-benches", program, args);
+    }
     let ours = ["--quorate", "target/release/quorate"].map(str::to_owned);
     run_release_program("quorate-benches", program, &[&ours[..], args].concat())
 }

@@ -1,0 +1,161 @@
+//! The load generator and the comparisons, with a real server.
+use std::env;
+use std::process::Command;
+use std::time::Duration;
+
+use quorate_benches::requests::{self, Requests};
+use quorate_benches::{
+    Connector, Load, Outcome, Pace, Report, Server, ServerOptions, call_once, runtime,
+};
+use quorate_integration_tests::{Authority, Binary, Client};
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::prost::Message as _;
+
+fn options() -> Outcome<ServerOptions> {
+    ServerOptions::new(Binary::quorate()?.path(), &env::temp_dir())
+}
+
+fn run(server: &Server, requests: Requests, pace: Pace, count: u64) -> Outcome<Report> {
+    let load = Load {
+        count,
+        timeout: Duration::from_secs(60),
+        ..Load::new(requests, pace, 3)
+    };
+    load.start(&server.endpoint()).finish()
+}
+
+#[test]
+fn closed_loop_writes_and_reads_more_than_the_windows() -> Outcome<()> {
+    let server = Server::start(options()?)?;
+    let (fill, count) = Requests::fill("f/", 0..500, 10_240, None);
+    assert_eq!(
+        run(&server, fill, Pace::Clients(8), count)?.acknowledged,
+        count
+    );
+    let all = RangeRequest {
+        key: "f/".into(),
+        range_end: "f0".into(),
+        ..RangeRequest::default()
+    };
+    let lists = run(
+        &server,
+        Requests::repeat("KV/Range", &all),
+        Pace::Clients(1),
+        2,
+    )?;
+    assert_eq!(lists.acknowledged, 2);
+
+    server.terminate()?;
+    server.start_again()?;
+    let stored: RangeResponse = runtime()?.block_on(async {
+        let client = Client::connect(&server.endpoint()).await?;
+        Outcome::Ok(client.call("KV/Range", all).await?)
+    })?;
+    assert_eq!(stored.count, 500);
+    assert_eq!(stored.kvs[499].value, requests::value(499, 10_240));
+    Ok(())
+}
+
+#[test]
+fn open_loop_counts_errors_as_refused() -> Outcome<()> {
+    let server = Server::start(options()?)?;
+    // A range without a key is invalid.
+    let ranges = Requests::new("KV/Range", |number| RangeRequest {
+        key: if number % 4 == 0 { "" } else { "key" }.into(),
+        ..RangeRequest::default()
+    });
+    let report = run(&server, ranges, Pace::Rate(10_000), 200)?;
+    let counts = (
+        report.offered,
+        report.sent,
+        report.acknowledged,
+        report.refused,
+    );
+    assert_eq!(counts, (200, 200, 150, 50));
+    Ok(())
+}
+
+#[test]
+fn calls_without_a_response_are_late_whether_sent_or_not() -> Outcome<()> {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let load = Load {
+        count: 10,
+        timeout: Duration::from_millis(50),
+        ..Load::new(Requests::puts("p/", 10, 10_240), Pace::Clients(10), 1)
+    };
+    let report = load.start(&silent.local_addr()?.to_string()).finish()?;
+    assert_eq!((report.late, report.acknowledged), (10, 0));
+    assert!(report.sent < 10);
+    Ok(())
+}
+
+#[test]
+fn server_accepts_the_connector_with_tls() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let files = Authority::create(dir.path())?.issue_with("member", "member", |_| {})?;
+    let server = Server::start(ServerOptions {
+        tls: Some(files),
+        ..options()?
+    })?;
+    let connector = Connector::new(&server.endpoint(), server.tls(), "h2")?;
+    let succeeds = |key: &'static str| {
+        let request = RangeRequest {
+            key: key.into(),
+            ..RangeRequest::default()
+        };
+        runtime()?.block_on(async {
+            let mut transport = connector.connect().await?;
+            let outcome = call_once(&mut *transport, "KV/Range", &request.encode_to_vec()).await;
+            Outcome::Ok(outcome.is_ok())
+        })
+    };
+    assert_eq!((succeeds("key")?, succeeds("")?), (true, false));
+    Ok(())
+}
+
+#[test]
+fn server_that_leaves_too_little_is_killed() -> Outcome<()> {
+    let (mut memory, mut disk) = (options()?, options()?);
+    memory.reserve.memory_bytes = u64::MAX;
+    disk.reserve.disk_bytes = u64::MAX;
+    for (options, reason) in [
+        (memory, "too little memory"),
+        (disk, "too little disk space"),
+    ] {
+        let outcome =
+            Server::start(options).and_then(|server| server.run_for(Duration::from_secs(60)));
+        let error = outcome.unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+    Ok(())
+}
+
+#[test]
+fn table_has_the_figures_of_one_server_and_the_failure_of_the_other() -> Outcome<()> {
+    let data = tempfile::tempdir()?;
+    let output = Command::new(env!("CARGO_BIN_EXE_compare_scale"))
+        .args([
+            "--only",
+            "lists",
+            "--scale",
+            "0.001",
+            "--etcd",
+            "/bin/false",
+            "--quorate",
+        ])
+        .arg(Binary::quorate()?.path())
+        .arg("--data")
+        .arg(data.path())
+        .output()?;
+    let table = String::from_utf8(output.stdout)?;
+    let row = table.lines().next_back().unwrap_or_default();
+    let cells: Vec<&str> = row.split(" | ").collect();
+    assert_eq!(cells.len(), 4, "{table}");
+    assert!(cells[1].contains(" of 8 refused"), "{table}");
+    assert!(
+        cells[2].contains("the server ended with exit status: 1"),
+        "{table}"
+    );
+    assert_eq!(data.path().read_dir()?.count(), 0);
+    Ok(())
+}

@@ -2,9 +2,11 @@
 
 mod priority;
 mod throttle;
+mod write_latency;
 
 // Public signatures use types of this crate.
 pub use quorate_core;
 
 pub use priority::lower_thread_priority;
 pub use throttle::Throttle;
+pub use write_latency::record_write_latency;

@@ -3,34 +3,52 @@ use std::time::Duration;
 
 use quorate_core::MemberStatus;
 
-/// Pause after a step, as a multiple of the step's duration, while the member applies entries. The work then uses at
-/// most a sixth of a processor, and a whole one if the member is idle.
-const DELAY_FACTOR: u32 = 5;
+use crate::write_latency::{WRITES, WriteCounts, WriteLatency};
+
+/// Smallest share of the time that the work gets, in percent, however slow the writes are.
+const SHARE_PERCENT_MIN: u32 = 20;
+/// The share grows by so many percent of the time after a window without too many slow writes.
+const SHARE_PERCENT_STEP: u32 = 10;
+/// Time of work and pauses after which the share is adjusted.
+const WINDOW: Duration = Duration::from_millis(50);
+/// Percentage of slow writes in a window above which the share falls by a third.
+const SLOW_WRITES_PERCENT_MAX: u64 = 2;
+/// Shortest pause. Shorter ones are added up, since timers count in milliseconds.
+const DELAY_MIN: Duration = Duration::from_millis(2);
 /// Longest pause. Steps take long on a busy machine, and the work must still come to an end.
 const DELAY_MAX: Duration = Duration::from_millis(30);
 
-/// Throttle for long work that is done in small steps. It leaves the processors to a busy member.
+/// Throttle for long work that is done in small steps.
+///
+/// The work runs without pauses as long as the member's writes are as fast as usual
+/// ([`record_write_latency`](crate::record_write_latency)). While they are slower, its share of the time falls, down to
+/// a fifth.
 pub struct Throttle {
     status: Arc<MemberStatus>,
     applied: u64,
+    share: TimeShare,
 }
 
 impl Throttle {
-    /// Creates a throttle that compares with the member's current applied index.
+    /// Creates a throttle for work that begins now.
     #[must_use]
     pub fn new(status: Arc<MemberStatus>) -> Self {
         Self {
             applied: status.applied(),
             status,
+            share: TimeShare::new(&WRITES),
         }
     }
 
-    /// Returns the pause after work that took `worked`. It is zero if the member has applied nothing since the last
-    /// call.
+    /// Returns the pause after work that took `worked`.
     pub fn delay_after(&mut self, worked: Duration) -> Duration {
+        self.share.delay_after(&WRITES, worked)
+    }
+
+    /// Returns true if the member has applied nothing since the last call. Longer steps then delay nobody.
+    pub fn is_member_idle(&mut self) -> bool {
         let applied = self.status.applied();
-        let has_applied = std::mem::replace(&mut self.applied, applied) != applied;
-        delay_after(worked, has_applied)
+        std::mem::replace(&mut self.applied, applied) == applied
     }
 
     /// Former name of [`delay_after`](Self::delay_after).
@@ -40,11 +58,57 @@ impl Throttle {
     }
 }
 
-fn delay_after(worked: Duration, has_applied: bool) -> Duration {
-    if has_applied {
-        DELAY_MAX.min(worked * DELAY_FACTOR)
-    } else {
-        Duration::ZERO
+/// Share of the time that some work gets: additive increase, multiplicative decrease.
+struct TimeShare {
+    /// **Invariant:** `SHARE_PERCENT_MIN <= percent <= 100`.
+    percent: u32,
+    /// Work and pauses in the current window.
+    elapsed: Duration,
+    /// Writes before the current window.
+    writes_before: WriteCounts,
+    /// Sum of the pauses that were too short to make.
+    owed: Duration,
+}
+
+impl TimeShare {
+    fn new(writes: &WriteLatency) -> Self {
+        Self {
+            percent: 100,
+            elapsed: Duration::ZERO,
+            writes_before: writes.counts(),
+            owed: Duration::ZERO,
+        }
+    }
+
+    fn delay_after(&mut self, writes: &WriteLatency, worked: Duration) -> Duration {
+        // At the smallest share the work cannot give way any further. The latency that remains becomes the usual one,
+        // so a heavier load or a slower disk does not hold the work back for good.
+        if self.percent > SHARE_PERCENT_MIN {
+            writes.mark_disturbed();
+        }
+        let pause = worked.saturating_mul(100 - self.percent) / self.percent;
+        let pause = pause.min(DELAY_MAX);
+        self.elapsed = self.elapsed.saturating_add(worked).saturating_add(pause);
+        if self.elapsed >= WINDOW {
+            self.end_window(writes.counts());
+        }
+        self.owed += pause;
+        if self.owed < DELAY_MIN {
+            return Duration::ZERO;
+        }
+        std::mem::take(&mut self.owed).min(DELAY_MAX)
+    }
+
+    fn end_window(&mut self, now: WriteCounts) {
+        let before = std::mem::replace(&mut self.writes_before, now);
+        let (all, slow) = (now.all - before.all, now.slow - before.slow);
+        let percent = if slow * 100 > all * SLOW_WRITES_PERCENT_MAX {
+            self.percent * 2 / 3
+        } else {
+            self.percent + SHARE_PERCENT_STEP
+        };
+        self.percent = percent.clamp(SHARE_PERCENT_MIN, 100);
+        self.elapsed = Duration::ZERO;
     }
 }
 
@@ -52,11 +116,56 @@ fn delay_after(worked: Duration, has_applied: bool) -> Duration {
 mod tests {
     use super::*;
 
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Returns writes that usually take 2 ms, and work that begins after them.
+    fn begin() -> (WriteLatency, TimeShare) {
+        let writes = WriteLatency::new();
+        (0..1_000).for_each(|_| writes.record(2 * MS));
+        let share = TimeShare::new(&writes);
+        (writes, share)
+    }
+
+    /// Runs steps of 1 ms with one write each. Returns the sum of the pauses.
+    fn run(writes: &WriteLatency, share: &mut TimeShare, steps: u32, write: Duration) -> Duration {
+        let step = |_| {
+            writes.record(write);
+            share.delay_after(writes, MS)
+        };
+        (0..steps).map(step).sum()
+    }
+
     #[test]
-    fn background_work_pauses_only_while_member_applies_entries() {
-        let worked = Duration::from_millis(2);
-        assert_eq!(delay_after(worked, false), Duration::ZERO);
-        assert_eq!(delay_after(worked, true), worked * DELAY_FACTOR);
-        assert_eq!(delay_after(Duration::from_secs(9), true), DELAY_MAX);
+    fn work_does_not_pause_while_writes_are_as_fast_as_usual() {
+        let (writes, mut share) = begin();
+        assert_eq!(run(&writes, &mut share, 1_000, 2 * MS), Duration::ZERO);
+    }
+
+    #[test]
+    fn work_gives_way_to_slow_writes_but_keeps_a_fifth_of_the_time() {
+        let (writes, mut share) = begin();
+        run(&writes, &mut share, 150, 1_000 * MS);
+        assert_eq!(run(&writes, &mut share, 10, 1_000 * MS), 40 * MS);
+        assert_eq!(share.delay_after(&writes, Duration::MAX), DELAY_MAX);
+    }
+
+    #[test]
+    fn pauses_end_when_writes_are_fast_again_or_absent() {
+        let (writes, mut share) = begin();
+        assert!(run(&writes, &mut share, 150, 1_000 * MS) > Duration::ZERO);
+        run(&writes, &mut share, 400, 2 * MS);
+        assert_eq!(run(&writes, &mut share, 100, 2 * MS), Duration::ZERO);
+        run(&writes, &mut share, 150, 1_000 * MS);
+        for _ in 0..400 {
+            share.delay_after(&writes, MS);
+        }
+        assert_eq!(share.percent, 100);
+    }
+
+    #[test]
+    fn latency_that_pauses_do_not_lower_becomes_usual() {
+        let (writes, mut share) = begin();
+        assert!(run(&writes, &mut share, 1_000, 10 * MS) > Duration::ZERO);
+        assert_eq!(run(&writes, &mut share, 100, 10 * MS), Duration::ZERO);
     }
 }

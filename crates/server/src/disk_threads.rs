@@ -4,7 +4,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_backend::FlushJob;
-use quorate_core::{CurrentStores, SnapshotToSave};
+use quorate_background::Throttle;
+use quorate_core::{Handles, SnapshotToSave};
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
@@ -19,6 +20,10 @@ use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
 const MAX_JOBS: usize = 16;
 /// Pause between two steps of preparing a log segment. During it the disk is free for more urgent work.
 const PREPARE_PAUSE: Duration = Duration::from_millis(2);
+/// Default of `--compaction-sleep-interval`. With it, a compaction pauses only while it makes writes slower.
+pub(crate) const COMPACTION_PAUSE_DEFAULT: Duration = Duration::from_millis(10);
+/// Pause of a compaction that waits for a flush or for a reader.
+const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
 
 /// Command for the backend thread.
 pub(crate) enum BackendCommand {
@@ -45,8 +50,8 @@ pub(crate) struct DiskThreads {
 /// Settings of the threads.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskThreadOptions {
-    /// Pause between two steps of a compaction.
-    pub(crate) compaction_pause: Duration,
+    /// Fixed pause between two steps of a compaction, if the operator has set one.
+    pub(crate) compaction_pause: Option<Duration>,
     /// Number of snapshot files to keep.
     pub(crate) keep_snapshots: usize,
 }
@@ -59,7 +64,7 @@ impl DiskThreads {
     pub(crate) fn start(
         wal: Wal,
         snapshotter: Snapshotter,
-        stores: CurrentStores,
+        handles: &Handles,
         queue: &Queue,
         metrics: &Metrics,
         options: &DiskThreadOptions,
@@ -74,8 +79,9 @@ impl DiskThreads {
             run_wal_thread(&writer, &wal_commands, &events)
         })?);
         let (events, pause, meters) = (queue.clone(), options.compaction_pause, metrics.clone());
+        let member = handles.clone();
         threads.push(spawn("backend", move || {
-            run_backend(&backend_commands, &stores, &events, pause, &meters)
+            run_backend(&backend_commands, &member, &events, pause, &meters)
         })?);
         let (events, wal_sender, keep) = (
             queue.clone(),
@@ -115,12 +121,12 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<Joi
 /// Runs the backend thread. Flushes come before steps of a compaction, so that a long compaction never delays a flush.
 fn run_backend(
     commands: &Receiver<BackendCommand>,
-    stores: &CurrentStores,
+    handles: &Handles,
     queue: &Queue,
-    pause: Duration,
+    fixed_pause: Option<Duration>,
     metrics: &Metrics,
 ) {
-    let mut compaction: Option<(CompactionJob, CompactionTimer)> = None;
+    let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
     let mut next_step = Instant::now();
     loop {
         let command = if compaction.is_some() {
@@ -140,25 +146,31 @@ fn run_backend(
                 metrics.observe_backend_commit(started);
             }
             Ok(BackendCommand::Compact(job)) => {
-                compaction = Some((job, metrics.start_compaction()));
+                let throttle = Throttle::new(handles.view.clone());
+                compaction = Some((job, metrics.start_compaction(), throttle));
                 next_step = Instant::now();
             }
             Ok(BackendCommand::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}
         }
-        if Instant::now() < next_step {
+        let started = Instant::now();
+        if started < next_step {
             continue;
         }
-        let Some((mut job, mut timer)) = compaction.take() else {
+        let Some((mut job, mut timer, mut throttle)) = compaction.take() else {
             continue;
         };
         match timer.step(&mut job) {
             Ok(CompactionProgress::Done(summary)) => {
-                timer.end(&summary, stores.backend().sizes());
+                timer.end(&summary, handles.live.backend().sizes());
                 queue.push(Event::Compacted);
             }
-            Ok(_) => {
-                compaction = Some((job, timer));
+            Ok(progress) => {
+                let pause = fixed_pause.unwrap_or_else(|| match progress {
+                    CompactionProgress::Blocked => BLOCKED_PAUSE,
+                    _ => throttle.delay_after(started.elapsed()),
+                });
+                compaction = Some((job, timer, throttle));
                 next_step = Instant::now() + pause;
             }
             Err(e) => return queue.push(Event::Fatal(format!("cannot compact: {e}"))),

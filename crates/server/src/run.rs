@@ -23,7 +23,7 @@ use crate::data_dir;
 use crate::data_dir_lock;
 use crate::defragment;
 use crate::discovery;
-use crate::disk_threads::{DiskThreadOptions, DiskThreads};
+use crate::disk_threads::{COMPACTION_PAUSE_DEFAULT, DiskThreadOptions, DiskThreads};
 use crate::join;
 use crate::listen::Listeners;
 use crate::local_client::{LocalClient, ReplyRouter};
@@ -375,20 +375,14 @@ fn start_raft_loop(
         auth: stores.auth.reader(),
     };
     let options = DiskThreadOptions {
-        compaction_pause: config.compaction_sleep_interval,
+        compaction_pause: Some(config.compaction_sleep_interval)
+            .filter(|pause| *pause != COMPACTION_PAUSE_DEFAULT),
         keep_snapshots: config
             .max_snapshots
             .map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX)),
     };
-    let disk_threads = DiskThreads::start(
-        wal,
-        snapshotter,
-        handles.live.clone(),
-        queue,
-        metrics,
-        &options,
-    )
-    .map_err(|e| format!("cannot start a thread: {e}"))?;
+    let disk_threads = DiskThreads::start(wal, snapshotter, &handles, queue, metrics, &options)
+        .map_err(|e| format!("cannot start a thread: {e}"))?;
     let installer = SnapshotInstaller {
         snapshot_dir: Arc::new(snapshot_dir),
         recovery: Arc::new(peer_setup.recovery),

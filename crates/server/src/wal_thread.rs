@@ -4,6 +4,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_background::record_write_latency;
 use quorate_wal::{Batch, PreparedSegment, Synced, Wal};
 
 use crate::disk_threads::BackgroundJob;
@@ -50,6 +51,7 @@ impl WalWriter {
         let started = Instant::now();
         let result = self.wal.append(batches);
         self.last_append_time = started.elapsed();
+        record_write_latency(self.last_append_time);
         result.map_err(|e| format!("cannot write the log: {e}"))
     }
 

@@ -22,7 +22,7 @@ use crate::status::{Code, Status};
 const CHUNK_BYTES: usize = 32 << 10;
 /// Maximum number of messages that one background step creates. Each snapshot in progress has as many in memory. The
 /// number is small because other calls wait while messages are written to a client that reads fast.
-const CHUNKS_MAX: usize = 4;
+const CHUNKS_MAX: usize = 8;
 
 /// Image that is being sent.
 struct OutgoingSnapshot {
@@ -60,7 +60,7 @@ pub(super) async fn serve(
         let (next, chunks) = run_step(&mut throttle, sending, OutgoingSnapshot::step).await?;
         sending = next;
         for chunk in chunks? {
-            outbound.send(Message::encode(&chunk)).await?;
+            outbound.send(chunk).await?;
         }
     }
     let hash = Bytes::copy_from_slice(&sending.hash.finish());
@@ -86,7 +86,7 @@ impl OutgoingSnapshot {
     }
 
     /// Creates the next messages.
-    fn step(&mut self) -> Result<Vec<pb::SnapshotResponse>, Status> {
+    fn step(&mut self) -> Result<Vec<Message>, Status> {
         let mut chunks = Vec::new();
         while self.remaining > 0 && chunks.len() < CHUNKS_MAX {
             let bytes =
@@ -96,12 +96,12 @@ impl OutgoingSnapshot {
             read.map_err(|e| Status::new(Code::Unknown, e.to_string()))?;
             self.hash.update(&blob);
             self.remaining -= u64::try_from(bytes).unwrap_or(u64::MAX);
-            chunks.push(pb::SnapshotResponse {
+            chunks.push(Message::encode(&pb::SnapshotResponse {
                 header: None,
                 remaining_bytes: self.remaining,
                 blob: blob.into(),
                 version: self.version.clone(),
-            });
+            }));
         }
         Ok(chunks)
     }

@@ -130,7 +130,7 @@ fn stop_if_unreadable(queue: &Queue, error: &ImageError) {
 /// Duration of work after which a pause may follow.
 const WORK_MIN: Duration = Duration::from_micros(250);
 
-/// Pauses between parts of the work while the member applies entries, so that writes are not delayed. It does not pause
+/// Pauses between parts of the work while it makes the member's writes slower. It does not pause
 /// while the log is long: the entries after the snapshot could be removed from the log before it has arrived, so the
 /// follower would need another snapshot, and so on forever.
 ///

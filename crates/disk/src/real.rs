@@ -182,6 +182,15 @@ impl File for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
+    fn allocated_bytes(&self) -> io::Result<u64> {
+        // The unit is 512 bytes, whatever the block size of the file system is.
+        Ok(self.0.metadata()?.blocks().saturating_mul(512))
+    }
+
+    fn is_removed(&self) -> io::Result<bool> {
+        Ok(self.0.metadata()?.nlink() == 0)
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         let result = self.0.set_len(len);
         result.map_err(|error| explain_write(&self.0, error))

@@ -133,6 +133,22 @@ pub trait File: Send + Sync {
         Ok(self.len()? == 0)
     }
 
+    /// Returns the space that the file takes on the disk, in bytes. Holes take none. The default is the size.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    fn allocated_bytes(&self) -> io::Result<u64> {
+        self.len()
+    }
+
+    /// Returns true if the file is known to have no name any more, not even a hard link.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    fn is_removed(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Truncates the file, or extends it with zeros. Reserves no space.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use crate::flush::FlushJob;
 use crate::maintenance::MaintenanceTxn;
 use crate::memtable::Memtable;
 use crate::options::{Identity, Options};
+use crate::pages::io_error;
 use crate::read::{MemtableView, ReadTxn};
 use crate::redb_file::{Opened, RedbFile, Snapshot};
 use crate::revision::{Revision, RevisionRow};
@@ -26,6 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 mod bulk_load;
 mod defragment;
 mod file_writer;
+mod replaced_file;
 
 pub use defragment::{
     COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
@@ -201,6 +203,29 @@ impl Backend {
         self.shared.values(revisions, bytes_max)
     }
 
+    /// Returns the lengths of the records of many revisions in bytes, in the given order; `None` if a revision has no record. Reads
+    /// no large value, and leaves the cache as it is.
+    ///
+    /// # Errors
+    /// Same as [`value`](Backend::value).
+    pub fn value_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
+        let in_memory = |rev: &Revision| self.shared.value_in_memory(*rev).map(|value| value.len());
+        let mut lens: Vec<_> = revisions.iter().map(in_memory).collect();
+        let mut missing: Vec<usize> = (0..lens.len()).filter(|at| lens[*at].is_none()).collect();
+        missing.sort_unstable_by_key(|at| revisions[*at]);
+        let repeats: Vec<_> = missing
+            .chunk_by(|a, b| revisions[*a] == revisions[*b])
+            .collect();
+        let wanted: Vec<_> = repeats.iter().map(|same| revisions[same[0]]).collect();
+        let snapshot = Arc::clone(&self.shared.view.read().snapshot);
+        snapshot.visit_each_len(&wanted, |position, len| {
+            for at in repeats[position] {
+                lens[*at] = Some(len);
+            }
+        })?;
+        Ok(lens)
+    }
+
     /// Freezes the active memtable and returns the job that flushes it. Returns `None` if there is nothing to flush or another
     /// job still exists.
     ///
@@ -239,6 +264,35 @@ impl Backend {
     pub fn is_unreadable(&self) -> bool {
         let view = self.shared.view.read();
         view.snapshot.file().pages().is_unreadable()
+    }
+
+    /// Returns the format version of the file. A defragmentation converts it to [`FORMAT_VERSION`](crate::FORMAT_VERSION).
+    #[must_use]
+    pub fn format_version(&self) -> u32 {
+        self.shared
+            .view
+            .read()
+            .snapshot
+            .file()
+            .pages()
+            .format_version()
+    }
+
+    /// Sets the size in bytes from which on values are stored apart from their keys, in later writes. The default is 512.
+    pub fn set_large_value_bytes(&self, bytes: usize) {
+        self.shared.writer.lock().file.set_large_value_bytes(bytes);
+    }
+
+    /// Returns the space that the file takes on the disk, in bytes. It is less than [`Sizes::file_bytes`] if the file has holes.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub fn disk_bytes(&self) -> Result<u64, Error> {
+        let file = Arc::clone(self.shared.view.read().snapshot.file());
+        let pages = file.pages();
+        let allocated = pages.file().allocated_bytes();
+        let allocated = allocated.map_err(|source| io_error(pages.path(), source))?;
+        Ok(allocated.min(pages.physical_len()))
     }
 
     /// Returns the sizes, from counters. Rows that are not flushed yet are included; until then a replaced row counts twice.

@@ -67,6 +67,15 @@
 //! After a failed write or sync the backend is poisoned: it writes nothing more, so that the file keeps its last complete state.
 //! Open the file again to recover.
 //!
+//! # Large values
+//!
+//! A row of [`Table::Key`] with a value of about 512 bytes or more keeps only its *head*: key, revisions, lease, and the position
+//! of the value. The values lie packed in *chunks*, rows of a second table that fill their pages exactly. Readers get whole
+//! records, except from [`ReadTxn::visit_heads`], which reads no chunk. A chunk is deleted together with its last value, in the
+//! same transaction; a defragmentation frees the rest of the deleted values.
+//!
+//! Files of format version 1 have no chunks. They are read and written in that format until a defragmentation copies them.
+//!
 //! # Bulk load of a new file
 //!
 //! A database snapshot of another member is loaded into a new file with several calls of [`Backend::append_rows`], as memory
@@ -132,6 +141,7 @@ mod state;
 mod value_cache;
 
 mod dirty_pages;
+mod head;
 mod pages;
 mod redb_file;
 mod superblock;

@@ -26,7 +26,7 @@
 
 use crate::dirty_pages::DirtyPages;
 use crate::error::Error;
-use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock};
+use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock, is_bbolt};
 use crate::{Identity, Options};
 use parking_lot::{Mutex, RwLock};
 use quorate_disk::{Disk, File, OpenMode, read_exact_at};
@@ -57,6 +57,7 @@ pub(crate) struct PagedFile {
     file: Box<dyn File>,
     path: PathBuf,
     identity: Option<Identity>,
+    format_version: u32,
     /// Logical length in bytes, as redb sees it; a multiple of [`PAGE_BYTES`].
     len: AtomicU64,
     superblock: Mutex<SuperblockState>,
@@ -122,6 +123,7 @@ impl PagedFile {
             .map_err(|source| io_error(path, source))?;
         lock(&*file, path)?;
         let block = Superblock {
+            version: FORMAT_VERSION,
             identity,
             generation: 1,
             committed_len: 0,
@@ -199,6 +201,7 @@ impl PagedFile {
             file,
             path: path.to_path_buf(),
             identity: block.identity,
+            format_version: block.version,
             len: AtomicU64::new(len),
             superblock: Mutex::new(SuperblockState {
                 block,
@@ -229,6 +232,14 @@ impl PagedFile {
 
     pub(crate) fn identity(&self) -> Option<Identity> {
         self.identity
+    }
+
+    pub(crate) fn format_version(&self) -> u32 {
+        self.format_version
+    }
+
+    pub(crate) fn file(&self) -> &dyn File {
+        &*self.file
     }
 
     /// Returns the size of the real file in bytes.
@@ -687,12 +698,6 @@ fn choose_superblock(
             found: "unknown format",
         }),
     }
-}
-
-/// Returns true if the file is a bbolt database. Source: bbolt 1.5 `internal/common/types.go` `Magic`, after a page header of 16
-/// bytes.
-fn is_bbolt(bytes: &[u8; SUPERBLOCK_BYTES]) -> bool {
-    bytes[16..20] == 0xED0C_DAED_u32.to_le_bytes()
 }
 
 pub(crate) fn io_error(path: &Path, source: io::Error) -> Error {

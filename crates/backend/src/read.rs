@@ -202,10 +202,46 @@ impl ReadTxn {
                 broken = flow.is_break();
                 flow
             })?;
+        if !broken {
+            self.visit_pending(from, to, visitor);
+        }
+        Ok(())
+    }
+
+    /// Does the same as [`visit_revisions`](ReadTxn::visit_revisions), but does not read large values. The function gets a record
+    /// that may lack its value, and the length of the whole record in bytes.
+    ///
+    /// # Errors
+    /// Same as [`get`](ReadTxn::get).
+    pub fn visit_heads(
+        &self,
+        from: Revision,
+        to: Revision,
+        mut visitor: impl FnMut(Revision, bool, &[u8], usize) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let mut broken = false;
+        self.snapshot
+            .visit_heads(from, to, |rev, tombstone, head, record_len| {
+                let flow = visitor(rev, tombstone, head, record_len);
+                broken = flow.is_break();
+                flow
+            })?;
+        if !broken {
+            self.visit_pending(from, to, |rev, tombstone, record| {
+                visitor(rev, tombstone, record, record.len())
+            });
+        }
+        Ok(())
+    }
+
+    /// Calls a function with the revision rows of the memtables, until the function breaks.
+    fn visit_pending(
+        &self,
+        from: Revision,
+        to: Revision,
+        mut visitor: impl FnMut(Revision, bool, &[u8]) -> ControlFlow<()>,
+    ) {
         for visible in &self.memtables {
-            if broken {
-                break;
-            }
             // The rows are cloned, which is cheap, so that the function runs without the memtable's lock.
             let rows: Vec<RevisionRow> = {
                 let data = visible.memtable.read();
@@ -213,11 +249,12 @@ impl ReadTxn {
                     .cloned()
                     .collect()
             };
-            broken = rows
-                .iter()
-                .any(|row| visitor(row.rev, row.tombstone, &row.record).is_break());
+            for row in rows {
+                if visitor(row.rev, row.tombstone, &row.record).is_break() {
+                    return;
+                }
+            }
         }
-        Ok(())
     }
 
     fn pending_row(&self, rev: Revision) -> Option<RevisionRow> {

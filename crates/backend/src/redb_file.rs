@@ -6,31 +6,31 @@ use crate::maintenance::MaintenanceWork;
 use crate::memtable::{Memtable, MemtableData};
 use crate::options::Options;
 use crate::pages::{PagedFile, RedbStorage, corrupt, io_error};
-use crate::revision::{Revision, RevisionRow};
+use crate::revision::Revision;
 use crate::state::{Applied, StateRow};
+use crate::superblock::CHUNKS_VERSION;
 use crate::table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table};
 use bytes::Bytes;
 use quorate_disk::Disk;
-use redb::{
-    Builder, Database, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition,
-    WriteTransaction,
-};
-use std::ops::{Bound, ControlFlow};
+use redb::{Builder, Database, ReadableDatabase, TableDefinition, WriteTransaction};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+mod chunks;
 mod copy;
+mod snapshot;
 
-type Rows = ReadOnlyTable<&'static [u8], &'static [u8]>;
-type AppendCursor<'a> = redb::CursorMut<'a, &'static [u8], &'static [u8]>;
-type WriteRows<'txn> = redb::Table<'txn, &'static [u8], &'static [u8]>;
+use chunks::{CHUNKS, ChunkWriter, LIVE_BYTES};
+pub(crate) use snapshot::{Snapshot, owned_row};
 
-/// Name of the only table that is not a bucket of etcd.
+/// Name of the table of the state row.
 const STATE_TABLE: &str = "quorate";
 /// The only key of that table.
 const STATE_KEY: &[u8] = b"state";
-/// Revisions at most this far apart are read in one scan. Skipping a row costs less than a tenth of looking one up.
-const NEAR_REVISIONS: i64 = 8;
+/// Smallest value that is stored apart from its key, in bytes. Smaller rows fill their pages well, and need one read less.
+const LARGE_VALUE_BYTES: usize = 512;
 /// Suffix of the file name while the file is being created.
 const TEMPORARY_SUFFIX: &str = ".new";
 
@@ -38,13 +38,7 @@ const TEMPORARY_SUFFIX: &str = ".new";
 pub(crate) struct RedbFile {
     database: Database,
     pages: Arc<PagedFile>,
-}
-
-/// All tables as of one commit. Its pages are not reused while the snapshot lives.
-pub(crate) struct Snapshot {
-    tables: [Rows; Table::COUNT],
-    /// Keeps the file open, since redb's reads fail after it is closed.
-    file: Arc<RedbFile>,
+    large_value_bytes: AtomicUsize,
 }
 
 /// An opened file and the state that was read from it.
@@ -110,7 +104,11 @@ impl RedbFile {
             .set_repair_callback(redb::RepairSession::abort)
             .create_with_backend(RedbStorage(Arc::clone(&pages)))
             .map_err(|error| pages.convert_error(error))?;
-        Ok(RedbFile { database, pages })
+        Ok(RedbFile {
+            database,
+            pages,
+            large_value_bytes: AtomicUsize::new(LARGE_VALUE_BYTES),
+        })
     }
 
     /// Creates the tables of a new file, and returns its state.
@@ -123,6 +121,8 @@ impl RedbFile {
             for table in Table::ALL {
                 txn.open_table(definition(table.name()))?;
             }
+            txn.open_table(CHUNKS)?;
+            txn.open_table(LIVE_BYTES)?;
             let mut table = txn.open_table(definition(STATE_TABLE))?;
             table.insert(STATE_KEY, state.encode().as_slice())?;
             Ok(())
@@ -162,18 +162,19 @@ impl RedbFile {
         &self.pages
     }
 
-    /// Opens a snapshot of the current state.
-    pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, Error> {
-        let open = || -> Result<_, redb::Error> {
-            let txn = self.database.begin_read()?;
-            let [a, b, c, d, e, f, g, h, i, j] =
-                Table::ALL.map(|table| txn.open_table(definition(table.name())));
-            Ok([a?, b?, c?, d?, e?, f?, g?, h?, i?, j?])
-        };
-        Ok(Snapshot {
-            tables: open().map_err(|error| self.pages.convert_error(error))?,
-            file: Arc::clone(self),
-        })
+    /// Closes the database, and returns its file.
+    pub(crate) fn close(self) -> Arc<PagedFile> {
+        self.pages
+    }
+
+    /// Returns true if the format of the file has heads and chunks.
+    fn has_chunks(&self) -> bool {
+        self.pages.format_version() >= CHUNKS_VERSION
+    }
+
+    /// Sets the smallest size of the values that are written to chunks.
+    pub(crate) fn set_large_value_bytes(&self, bytes: usize) {
+        self.large_value_bytes.store(bytes, Ordering::Relaxed);
     }
 
     fn read_state(&self) -> Result<StateRow, Error> {
@@ -219,9 +220,9 @@ impl RedbFile {
         let mut state = StateRow { applied, ..before };
         self.write(|txn| {
             for layer in memtables {
-                write_memtable(txn, &layer.read(), &mut state)?;
+                self.write_memtable(txn, &layer.read(), &mut state)?;
             }
-            write_applied(txn, applied, &mut state)?;
+            self.write_applied(txn, &mut state)?;
             write_state(txn, &mut state)
         })?;
         Ok(state)
@@ -237,21 +238,12 @@ impl RedbFile {
         let mut state = before;
         self.write(|txn| {
             for table in Table::ALL {
-                let mut writes = work.writes_of(table).peekable();
-                if writes.peek().is_some() {
-                    let mut rows = txn.open_table(definition(table.name()))?;
-                    for (key, value) in writes {
-                        write_row(&mut rows, key, value.map(Bytes::as_ref), &mut state)?;
-                    }
-                }
+                let writes = work.writes_of(table);
+                self.write_rows(txn, table, writes, &mut state)?;
             }
-            if !work.deleted.is_empty() {
-                let mut rows = txn.open_table(definition(Table::Key.name()))?;
-                for (rev, tombstone) in &work.deleted {
-                    let key = rev.table_key(*tombstone);
-                    write_row(&mut rows, key.as_bytes(), None, &mut state)?;
-                }
-            }
+            let deleted = work.deleted.iter();
+            let deleted = deleted.map(|(rev, tombstone)| (rev.table_key(*tombstone), None));
+            self.write_rows(txn, Table::Key, deleted, &mut state)?;
             if work.reset_high_water {
                 state.high_water_bytes = 0;
             }
@@ -259,81 +251,110 @@ impl RedbFile {
         })?;
         Ok(state)
     }
-}
 
-/// Appends a row to the end of its table, where a cursor fills page after page.
-fn append_row(
-    end: &mut AppendCursor<'_>,
-    key: &[u8],
-    value: &[u8],
-    state: &mut StateRow,
-) -> Result<(), redb::Error> {
-    end.insert_before(key, value).map_err(|error| match error {
-        redb::CursorError::Storage(error) => redb::Error::from(error),
-        other => redb::Error::Corrupted(format!("key {key:02x?}: {other}")),
-    })?;
-    state.rows_bytes += row_cost(key.len(), value.len());
-    Ok(())
-}
+    fn write_memtable(
+        &self,
+        txn: &WriteTransaction,
+        memtable: &MemtableData,
+        state: &mut StateRow,
+    ) -> Result<(), redb::Error> {
+        if memtable.row_count() > 0 {
+            // Revisions only grow, so the rows are appended to the end of the table.
+            let rows = memtable.rows().map(|row| (row.table_key(), &row.record));
+            self.append_rows(txn, Table::Key, rows, state)?;
+        }
+        for table in Table::ALL {
+            self.write_rows(txn, table, memtable.newest(table), state)?;
+        }
+        Ok(())
+    }
 
-fn write_memtable(
-    txn: &WriteTransaction,
-    memtable: &MemtableData,
-    state: &mut StateRow,
-) -> Result<(), redb::Error> {
-    if memtable.row_count() > 0 {
-        // Revisions only grow, so the rows are appended to the end of the table.
-        let mut rows = txn.open_table(definition(Table::Key.name()))?;
-        let mut end = rows.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
-        for row in memtable.rows() {
-            append_row(&mut end, row.table_key().as_bytes(), &row.record, state)?;
+    /// Appends rows to the end of their table, where a cursor fills page after page.
+    fn append_rows<'a>(
+        &self,
+        txn: &WriteTransaction,
+        table: Table,
+        rows: impl Iterator<Item = (impl AsRef<[u8]>, &'a Bytes)>,
+        state: &mut StateRow,
+    ) -> Result<(), redb::Error> {
+        let mut chunks = self.chunk_writer(txn, table)?;
+        let mut stored = txn.open_table(definition(table.name()))?;
+        let mut end = stored.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
+        for (key, value) in rows {
+            let key = key.as_ref();
+            let row = match &mut chunks {
+                Some(chunks) => chunks.store(value)?,
+                None => value,
+            };
+            end.insert_before(key, row).map_err(|error| match error {
+                redb::CursorError::Storage(error) => redb::Error::from(error),
+                other => redb::Error::Corrupted(format!("key {key:02x?}: {other}")),
+            })?;
+            state.rows_bytes += row_cost(key.len(), value.len());
         }
         end.close()?;
+        chunks.map_or(Ok(()), ChunkWriter::finish)
     }
-    for table in Table::ALL {
-        let mut newest = memtable.newest(table).peekable();
-        if newest.peek().is_some() {
-            let mut rows = txn.open_table(definition(table.name()))?;
-            for (key, value) in newest {
-                write_row(&mut rows, key, value.map(Bytes::as_ref), state)?;
-            }
-        }
-    }
-    Ok(())
-}
 
-fn write_row(
-    rows: &mut WriteRows<'_>,
-    key: &[u8],
-    value: Option<&[u8]>,
-    state: &mut StateRow,
-) -> Result<(), redb::Error> {
-    let before = match value {
-        Some(value) => rows.insert(key, value)?,
-        None => rows.remove(key)?,
-    };
-    let removed = before.map_or(0, |before| row_cost(key.len(), before.value().len()));
-    let added = value.map_or(0, |value| row_cost(key.len(), value.len()));
-    state.rows_bytes = (state.rows_bytes + added).saturating_sub(removed);
-    Ok(())
-}
-
-/// Writes the consistent index and its term. Like etcd, it never stores a zero.
-fn write_applied(
-    txn: &WriteTransaction,
-    applied: Applied,
-    state: &mut StateRow,
-) -> Result<(), redb::Error> {
-    let mut rows = txn.open_table(definition(Table::Meta.name()))?;
-    for (key, number) in [
-        (CONSISTENT_INDEX_KEY, applied.index),
-        (TERM_KEY, applied.term),
-    ] {
-        if number != 0 {
-            write_row(&mut rows, key, Some(&number.to_be_bytes()), state)?;
+    /// Sets or deletes rows anywhere in a table. No key may be set twice.
+    fn write_rows<'a>(
+        &self,
+        txn: &WriteTransaction,
+        table: Table,
+        rows: impl Iterator<Item = (impl AsRef<[u8]>, Option<&'a Bytes>)>,
+        state: &mut StateRow,
+    ) -> Result<(), redb::Error> {
+        let mut rows = rows.peekable();
+        if rows.peek().is_none() {
+            return Ok(());
         }
+        let mut chunks = self.chunk_writer(txn, table)?;
+        let mut stored = txn.open_table(definition(table.name()))?;
+        for (key, value) in rows {
+            let key = key.as_ref();
+            let before = match (value, &mut chunks) {
+                (Some(value), Some(chunks)) => stored.insert(key, chunks.store(value)?)?,
+                (Some(value), None) => stored.insert(key, value.as_ref())?,
+                (None, _) => stored.remove(key)?,
+            };
+            let before_len = match (before, &mut chunks) {
+                (Some(before), Some(chunks)) => Some(chunks.release(before.value())?),
+                (before, _) => before.map(|before| before.value().len()),
+            };
+            let removed = before_len.map_or(0, |len| row_cost(key.len(), len));
+            let added = value.map_or(0, |value| row_cost(key.len(), value.len()));
+            state.rows_bytes = (state.rows_bytes + added).saturating_sub(removed);
+        }
+        chunks.map_or(Ok(()), ChunkWriter::finish)
     }
-    Ok(())
+
+    /// Opens the chunks if the table has some.
+    fn chunk_writer<'txn>(
+        &self,
+        txn: &'txn WriteTransaction,
+        table: Table,
+    ) -> Result<Option<ChunkWriter<'txn>>, redb::Error> {
+        let open = || ChunkWriter::open(txn, self.large_value_bytes.load(Ordering::Relaxed));
+        (table == Table::Key && self.has_chunks())
+            .then(open)
+            .transpose()
+    }
+
+    /// Writes the consistent index and its term. Like etcd, it never stores a zero.
+    fn write_applied(
+        &self,
+        txn: &WriteTransaction,
+        state: &mut StateRow,
+    ) -> Result<(), redb::Error> {
+        let Applied { index, term, .. } = state.applied;
+        let rows = [(CONSISTENT_INDEX_KEY, index), (TERM_KEY, term)].map(|(key, number)| {
+            let value = (number != 0).then(|| Bytes::copy_from_slice(&number.to_be_bytes()));
+            (key, value)
+        });
+        let rows = rows.iter().filter(|(_, value)| value.is_some());
+        let rows = rows.map(|(key, value)| (key, value.as_ref()));
+        self.write_rows(txn, Table::Meta, rows, state)
+    }
 }
 
 fn write_state(txn: &WriteTransaction, state: &mut StateRow) -> Result<(), redb::Error> {
@@ -342,157 +363,4 @@ fn write_state(txn: &WriteTransaction, state: &mut StateRow) -> Result<(), redb:
     let mut rows = txn.open_table(definition(STATE_TABLE))?;
     rows.insert(STATE_KEY, state.encode().as_slice())?;
     Ok(())
-}
-
-impl Snapshot {
-    /// Returns the file that this snapshot reads.
-    pub(crate) fn file(&self) -> &Arc<RedbFile> {
-        &self.file
-    }
-
-    /// Returns the value of a key.
-    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let value = self.tables[table.slot()]
-            .get(key)
-            .map_err(|error| self.file.pages.convert_error(error))?;
-        Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
-    }
-
-    /// Calls a function with each row of a table from a bound on, until the function breaks.
-    pub(crate) fn visit(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        mut row: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Error> {
-        let rows = self.tables[table.slot()]
-            .range::<&[u8]>((from, Bound::Unbounded))
-            .map_err(|error| self.file.pages.convert_error(error))?;
-        for found in rows {
-            let (key, value) = found.map_err(|error| self.file.pages.convert_error(error))?;
-            if row(key.value(), value.value()).is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Calls a function with each revision row from `from` to `to`, without `to`, until the function breaks.
-    pub(crate) fn visit_revisions(
-        &self,
-        from: Revision,
-        to: Revision,
-        mut row: impl FnMut(Revision, bool, &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Error> {
-        let mut bad = None;
-        let first = from.table_key(false);
-        self.visit(
-            Table::Key,
-            Bound::Included(first.as_bytes()),
-            |key, record| match Revision::from_table_key(key) {
-                Some((rev, _)) if rev >= to => ControlFlow::Break(()),
-                Some((rev, tombstone)) => row(rev, tombstone, record),
-                None => {
-                    bad = Some(format!("{key:02x?} in table key is no revision"));
-                    ControlFlow::Break(())
-                }
-            },
-        )?;
-        match bad {
-            Some(what) => Err(corrupt(self.file.pages.path(), None, what)),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the record of a revision, also of a tombstone.
-    pub(crate) fn revision(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        match self.get(Table::Key, rev.table_key(false).as_bytes())? {
-            None => self.get(Table::Key, rev.table_key(true).as_bytes()),
-            found => Ok(found),
-        }
-    }
-
-    /// Calls a function with the record of each wanted revision and its position in `wanted`, until the function breaks. The
-    /// revisions must ascend. Revisions that do not exist are skipped. Neighbours are read in one scan.
-    pub(crate) fn visit_each(
-        &self,
-        wanted: &[Revision],
-        mut found: impl FnMut(usize, &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Error> {
-        let are_near = |a: &Revision, b: &Revision| b.main - a.main <= NEAR_REVISIONS;
-        let mut start = 0;
-        for run in wanted.chunk_by(are_near) {
-            let mut flow = ControlFlow::Continue(());
-            if let [single] = run {
-                if let Some(record) = self.revision(*single)? {
-                    flow = found(start, &record);
-                }
-            } else {
-                let mut next = 0;
-                let end = Revision::new(run[run.len() - 1].main.saturating_add(1), 0);
-                self.visit_revisions(run[0], end, |rev, _, record| {
-                    while run.get(next).is_some_and(|wanted| *wanted < rev) {
-                        next += 1;
-                    }
-                    if run.get(next) == Some(&rev) {
-                        flow = found(start + next, record);
-                        next += 1;
-                    }
-                    if next == run.len() {
-                        return ControlFlow::Break(());
-                    }
-                    flow
-                })?;
-            }
-            if flow.is_break() {
-                break;
-            }
-            start += run.len();
-        }
-        Ok(())
-    }
-
-    fn last_revision(&self) -> Result<Option<Revision>, Error> {
-        let last = self.tables[Table::Key.slot()]
-            .last()
-            .map_err(|error| self.file.pages.convert_error(error))?;
-        let Some((key, _)) = last else {
-            return Ok(None);
-        };
-        match Revision::from_table_key(key.value()) {
-            Some((rev, _)) => Ok(Some(rev)),
-            None => Err(corrupt(
-                self.file.pages.path(),
-                None,
-                format!("{:02x?} in table key is no revision", key.value()),
-            )),
-        }
-    }
-
-    /// Returns a number from table `meta`, stored as 8 bytes, big endian. Returns 0 if the key does not exist.
-    fn read_u64(&self, key: &[u8]) -> Result<u64, Error> {
-        let Some(value) = self.get(Table::Meta, key)? else {
-            return Ok(0);
-        };
-        let bytes: Result<[u8; 8], _> = value.as_ref().try_into();
-        bytes.map(u64::from_be_bytes).map_err(|_| {
-            corrupt(
-                self.file.pages.path(),
-                None,
-                format!(
-                    "{:?} in table meta is no number",
-                    Bytes::copy_from_slice(key)
-                ),
-            )
-        })
-    }
-}
-
-/// Copies a borrowed row.
-pub(crate) fn owned_row(rev: Revision, tombstone: bool, record: &[u8]) -> RevisionRow {
-    RevisionRow {
-        rev,
-        tombstone,
-        record: Bytes::copy_from_slice(record),
-    }
 }

@@ -5,7 +5,9 @@ use crate::Identity;
 /// Encoded size of a superblock in bytes. It is one sector, so a power loss keeps or loses it as a whole.
 pub(crate) const SUPERBLOCK_BYTES: usize = 512;
 /// Newest supported format version, which new files get.
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
+/// First format version that stores large values in chunks. A file keeps its version until a defragmentation copies it.
+pub(crate) const CHUNKS_VERSION: u32 = 2;
 /// Largest size of redb's header, in bytes.
 pub(crate) const REDB_HEADER_BYTES_MAX: usize = SUPERBLOCK_BYTES - REDB_HEADER_AT;
 
@@ -40,6 +42,8 @@ const REDB_HEADER_AT: usize = 56;
 /// In all later format versions, the first 16 bytes keep their meaning, and the checksum covers the same bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Superblock {
+    /// **Invariant:** `1 <= version <= FORMAT_VERSION`.
+    pub(crate) version: u32,
     pub(crate) identity: Option<Identity>,
     pub(crate) generation: u64,
     pub(crate) committed_len: u64,
@@ -74,7 +78,7 @@ impl Superblock {
         };
         let header_len = u32::try_from(header_len).expect("checked above");
         put(0, &MAGIC);
-        put(VERSION_AT, &FORMAT_VERSION.to_le_bytes());
+        put(VERSION_AT, &self.version.to_le_bytes());
         put(CLUSTER_AT, &cluster.to_le_bytes());
         put(MEMBER_AT, &member.to_le_bytes());
         put(HAS_IDENTITY_AT, &has_identity.to_le_bytes());
@@ -100,10 +104,11 @@ impl Superblock {
         }
         let has_identity = u32_at(bytes, HAS_IDENTITY_AT);
         let header_len = usize::try_from(u32_at(bytes, REDB_HEADER_LEN_AT)).unwrap_or(usize::MAX);
-        if version != FORMAT_VERSION || has_identity > 1 || header_len > REDB_HEADER_BYTES_MAX {
+        if version == 0 || has_identity > 1 || header_len > REDB_HEADER_BYTES_MAX {
             return Decoded::Damaged;
         }
         Decoded::Valid(Superblock {
+            version,
             identity: (has_identity == 1).then(|| Identity {
                 cluster_id: u64_at(bytes, CLUSTER_AT),
                 member_id: u64_at(bytes, MEMBER_AT),
@@ -113,6 +118,12 @@ impl Superblock {
             redb_header: bytes[REDB_HEADER_AT..REDB_HEADER_AT + header_len].to_vec(),
         })
     }
+}
+
+/// Returns true if the file is a bbolt database. Source: bbolt 1.5 `internal/common/types.go` `Magic`, after a page header of 16
+/// bytes.
+pub(crate) fn is_bbolt(bytes: &[u8; SUPERBLOCK_BYTES]) -> bool {
+    bytes[16..20] == 0xED0C_DAED_u32.to_le_bytes()
 }
 
 fn checksum(bytes: &[u8; SUPERBLOCK_BYTES]) -> u32 {
@@ -139,6 +150,7 @@ mod tests {
 
     fn sample() -> Superblock {
         Superblock {
+            version: 1,
             identity: Some(Identity {
                 cluster_id: 0x11,
                 member_id: 0x22,

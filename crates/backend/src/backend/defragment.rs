@@ -1,12 +1,14 @@
 //! Defragmentation: a copy replaces the file while reads and writes continue.
 
 use super::file_writer::{ChangedRows, FileWriter, PoisonGuard};
+use super::replaced_file::ReplacedFile;
 use super::{Backend, Shared};
 use crate::accounting::Sizes;
 use crate::error::Error;
 use crate::pages::{corrupt, io_error};
 use crate::redb_file::{RedbFile, Snapshot};
 use crate::state::StateRow;
+use crate::superblock::FORMAT_VERSION;
 use crate::table::{Table, TableRow, is_consistent_index_key};
 use bytes::Bytes;
 use std::ops::{Bound, ControlFlow};
@@ -36,7 +38,8 @@ const COPY_ORDER: [Table; Table::COUNT] = [
 pub struct DefragmentOptions {
     /// Bytes of rows that one step copies.
     pub step_bytes: usize,
-    /// Smallest gain in bytes. The file is copied only if it is larger than 1.25 times the bytes in use by at least this amount.
+    /// Smallest gain in bytes. The file is copied only if its space on the disk exceeds 1.25 times the bytes in use by at least
+    /// this amount, or if it has an older format.
     pub gain_bytes_min: u64,
 }
 
@@ -70,17 +73,19 @@ pub enum DefragmentStep {
 
 /// A defragmentation in steps: it copies the rows into a new file, which then replaces the old one.
 ///
-/// Applying, reading and flushing continue during the steps. Only the last step delays a flush, for about as long as a flush
+/// Applying, reading and flushing continue during the steps. Only the step that renames delays a flush, for about as long as a flush
 /// takes. Readers that began before the end continue to read the old file. Dropping the job cancels the defragmentation; the
 /// database does not change then.
 ///
 /// Each step reads the newest commit, updates the copied rows that changed since the last step, and copies the next rows. So
-/// after each step the copy equals the file up to the cursor.
+/// after each step the copy equals the file up to the cursor. After the rename, further steps free the space of the old file.
 pub struct DefragmentJob {
     shared: Arc<Shared>,
     options: DefragmentOptions,
     before: Sizes,
     copy: Option<FileCopy>,
+    /// The old file, after the copy has replaced it.
+    replaced: Option<ReplacedFile>,
     /// True while the backend records changed rows for this job.
     records_changes: bool,
 }
@@ -129,6 +134,7 @@ impl Backend {
             options,
             before: self.sizes(),
             copy: None,
+            replaced: None,
             records_changes: true,
         })
     }
@@ -164,6 +170,20 @@ impl DefragmentJob {
         }
     }
 
+    /// Sets the bytes of rows that the next steps copy.
+    pub fn set_step_bytes(&mut self, step_bytes: usize) {
+        self.options.step_bytes = step_bytes;
+    }
+
+    /// Returns true if the copy has replaced the file, and readers still use the old one. If the next step does not wait for them,
+    /// the last reader frees all of its space at once.
+    #[must_use]
+    pub fn old_file_has_readers(&self) -> bool {
+        self.replaced
+            .as_ref()
+            .is_some_and(ReplacedFile::has_readers)
+    }
+
     /// Runs all steps.
     ///
     /// # Errors
@@ -179,6 +199,10 @@ impl DefragmentJob {
 
     /// Runs one step. After the last step, returns whether the file was copied.
     fn advance(&mut self) -> Result<Option<bool>, Error> {
+        if let Some(replaced) = self.replaced.take() {
+            self.replaced = replaced.step();
+            return Ok(self.replaced.is_none().then_some(true));
+        }
         let Some(copy) = &mut self.copy else {
             return self.begin();
         };
@@ -199,8 +223,9 @@ impl DefragmentJob {
             self.records_changes = false;
             self.copy = None;
             drop(file);
+            self.replaced = ReplacedFile::new(Arc::clone(old.file()));
             drop(old);
-            return Ok(Some(true));
+            return Ok(self.replaced.is_none().then_some(true));
         }
         if file_lock.take().is_some() {
             copy.final_step_bytes_max = copy.final_step_bytes_max.saturating_mul(2);
@@ -210,13 +235,11 @@ impl DefragmentJob {
     }
 
     fn begin(&mut self) -> Result<Option<bool>, Error> {
-        let Sizes {
-            in_use_bytes,
-            file_bytes,
-            ..
-        } = self.before;
-        if file_bytes < in_use_bytes + in_use_bytes / 4 + self.options.gain_bytes_min {
-            let mut txn = self.backend().maintenance()?;
+        let backend = self.backend();
+        let in_use_bytes = self.before.in_use_bytes;
+        let disk_bytes_min = in_use_bytes + in_use_bytes / 4 + self.options.gain_bytes_min;
+        if backend.format_version() == FORMAT_VERSION && backend.disk_bytes()? < disk_bytes_min {
+            let mut txn = backend.maintenance()?;
             txn.reset_high_water();
             txn.commit()?;
             return Ok(Some(false));

@@ -1,6 +1,6 @@
 //! Writes to a new file: the copy of a defragmentation, and a bulk load.
 
-use super::{RedbFile, append_row, definition, write_applied, write_row, write_state};
+use super::{RedbFile, write_state};
 use crate::error::Error;
 use crate::options::Options;
 use crate::pages::PagedFile;
@@ -9,8 +9,8 @@ use crate::table::{Table, TableRow};
 use bytes::Bytes;
 use quorate_disk::Disk;
 use redb::WriteTransaction;
-use std::ops::Bound;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 impl RedbFile {
     /// Creates an empty file for a copy of this one, and overwrites an existing file.
@@ -22,6 +22,7 @@ impl RedbFile {
     ) -> Result<(RedbFile, StateRow), Error> {
         let pages = PagedFile::create(disk, path, self.pages.identity())?;
         let file = RedbFile::with_pages(pages.with_path(self.pages.path()), options)?;
+        file.set_large_value_bytes(self.large_value_bytes.load(Ordering::Relaxed));
         let state = file.make_tables()?;
         Ok((file, state))
     }
@@ -41,16 +42,14 @@ impl RedbFile {
                 let Some((table, ..)) = run.first() else {
                     continue;
                 };
-                let mut rows = txn.open_table(definition(table.name()))?;
-                for (_, key, value) in run {
-                    write_row(&mut rows, key, value.as_deref(), &mut state)?;
-                }
+                let rows = run.iter().map(|(_, key, value)| (key, value.as_ref()));
+                self.write_rows(txn, *table, rows, &mut state)?;
             }
-            append_rows(txn, rows, &mut state)?;
+            self.append_to_tables(txn, rows, &mut state)?;
             if let Some(applied) = applied {
                 state.applied = applied;
                 state.high_water_bytes = 0;
-                write_applied(txn, applied, &mut state)?;
+                self.write_applied(txn, &mut state)?;
             }
             write_state(txn, &mut state)
         })?;
@@ -61,28 +60,25 @@ impl RedbFile {
     pub(crate) fn append(&self, rows: &[TableRow], before: StateRow) -> Result<StateRow, Error> {
         let mut state = before;
         self.write(|txn| {
-            append_rows(txn, rows, &mut state)?;
+            self.append_to_tables(txn, rows, &mut state)?;
             write_state(txn, &mut state)
         })?;
         Ok(state)
     }
-}
 
-fn append_rows(
-    txn: &WriteTransaction,
-    rows: &[TableRow],
-    state: &mut StateRow,
-) -> Result<(), redb::Error> {
-    for run in rows.chunk_by(|a, b| a.0 == b.0) {
-        let Some((table, ..)) = run.first() else {
-            continue;
-        };
-        let mut rows = txn.open_table(definition(table.name()))?;
-        let mut end = rows.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
-        for (_, key, value) in run {
-            append_row(&mut end, key, value, state)?;
+    fn append_to_tables(
+        &self,
+        txn: &WriteTransaction,
+        rows: &[TableRow],
+        state: &mut StateRow,
+    ) -> Result<(), redb::Error> {
+        for run in rows.chunk_by(|a, b| a.0 == b.0) {
+            let Some((table, ..)) = run.first() else {
+                continue;
+            };
+            let rows = run.iter().map(|(_, key, value)| (key, value));
+            self.append_rows(txn, *table, rows, state)?;
         }
-        end.close()?;
+        Ok(())
     }
-    Ok(())
 }

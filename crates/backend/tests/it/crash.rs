@@ -1,6 +1,6 @@
 //! Power losses at every operation of a run.
 
-use crate::support::{Model, disk, flush, open, read_all};
+use crate::support::{Model, disk, flush, key_value, open, read_all};
 use bytes::Bytes;
 use quorate_backend::{Backend, Error, Revision, Table};
 use quorate_disk::{CrashPolicy, Fault, OperationKind, SimDisk};
@@ -36,7 +36,7 @@ fn apply(backend: &Backend, model: &mut Model, index: u64) {
     let mut txn = backend.begin_apply(index, 1 + index / 10);
     for sub in 0..3 {
         let rev = Revision::new(main, sub);
-        let record = Bytes::from(vec![u8::try_from(main % 256).unwrap(); 1500]);
+        let record = key_value(index, 1500);
         txn.put_revision(rev, sub == 2, record.clone());
         model.set(Table::Key, rev.table_key(sub == 2).as_bytes(), Some(record));
     }

@@ -1,6 +1,6 @@
 //! Tests of damaged files.
 
-use crate::support::{Model, PATH, disk, flush, open, read_all};
+use crate::support::{Model, PATH, disk, flush, key_value, open, read_all};
 use bytes::Bytes;
 use quorate_backend::{Error, Revision, Table, fuzz};
 use quorate_disk::{CrashPolicy, SimDisk};
@@ -13,7 +13,7 @@ fn filled(seed: u64) -> (SimDisk, Model) {
         let main = i64::try_from(index).unwrap() + 1;
         let mut txn = backend.begin_apply(index, 1);
         for sub in 0..10 {
-            let record = Bytes::from(vec![u8::try_from(main).unwrap(); 200]);
+            let record = key_value(index, if sub == 0 { 900 } else { 200 });
             txn.put_revision(Revision::new(main, sub), false, record);
         }
         txn.put(Table::Lease, &index.to_be_bytes(), Bytes::from(vec![3; 50]));

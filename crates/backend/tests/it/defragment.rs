@@ -1,6 +1,6 @@
 //! Tests of defragmentation: the space that it frees, writes during its steps, and crashes.
 
-use crate::support::{Model, PATH, disk, flush, open, read_all, small_options};
+use crate::support::{Model, PATH, disk, flush, key_value, open, read_all, small_options};
 use bytes::Bytes;
 use quorate_backend::{
     Backend, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep, Error, Identity,
@@ -28,7 +28,7 @@ const OPTIONS: DefragmentOptions = DefragmentOptions {
 /// Applies one batch: it adds a revision and a lease, and deletes a lease.
 fn apply(backend: &Backend, model: &mut Model, index: u64, record_bytes: usize) {
     let rev = Revision::new(i64::try_from(index).unwrap() + 1, 0);
-    let record = Bytes::from(vec![u8::try_from(index % 251).unwrap(); record_bytes]);
+    let record = key_value(index, record_bytes);
     let mut txn = backend.begin_apply(index, 1 + index / 50);
     txn.put_revision(rev, false, record.clone());
     model.set(Table::Key, rev.table_key(false).as_bytes(), Some(record));
@@ -61,9 +61,9 @@ fn compact(
 }
 
 /// Writes a few hundred rows and deletes nine in ten of them again.
-fn fill(backend: &Backend, model: &mut Model) -> Result<(), Error> {
+fn fill(backend: &Backend, model: &mut Model, record_bytes: usize) -> Result<(), Error> {
     for index in 1..=400 {
-        apply(backend, model, index, 2_000);
+        apply(backend, model, index, record_bytes);
         if index % 50 == 0 {
             backend.freeze().unwrap().run()?;
         }
@@ -89,7 +89,7 @@ pub(crate) fn defragment(backend: &Backend) -> Result<DefragmentResult, Error> {
 pub(crate) fn filled(disk: &SimDisk) -> (Backend, Model) {
     let backend = open(disk).unwrap();
     let mut model = Model::default();
-    fill(&backend, &mut model).unwrap();
+    fill(&backend, &mut model, 2_000).unwrap();
     (backend, model)
 }
 
@@ -100,7 +100,8 @@ fn check(backend: &Backend, model: &Model) {
 #[test]
 fn defragmentation_shrinks_file_and_keeps_all_rows() {
     let disk = disk(1);
-    let (backend, mut model) = filled(&disk);
+    let (backend, mut model) = (open(&disk).unwrap(), Model::default());
+    fill(&backend, &mut model, 12_000).unwrap();
     let done = defragment(&backend).unwrap();
     assert!(done.copied);
     assert!(
@@ -153,7 +154,7 @@ fn defragmentation_keeps_member_identity() {
     let open = |disk: &SimDisk| Backend::open(Arc::new(disk.clone()), Path::new(PATH), options);
     let backend = open(&disk).unwrap();
     let mut model = Model::default();
-    fill(&backend, &mut model).unwrap();
+    fill(&backend, &mut model, 2_000).unwrap();
     assert!(defragment(&backend).unwrap().copied);
     drop(backend);
     check(&open(&disk).unwrap(), &model);

@@ -108,7 +108,7 @@ fn newer_file_format_is_rejected() {
             error,
             Error::NewerFormat {
                 found: 9,
-                supported: 1,
+                supported: 2,
                 ..
             }
         )

@@ -10,6 +10,7 @@ mod crash;
 mod damage;
 mod defragment;
 mod guards;
+mod large_values;
 mod model;
 mod open_cost;
 mod renamed;

@@ -1,6 +1,6 @@
 //! Random operations on the backend, compared with plain maps.
 
-use crate::support::{Model, disk, open, read_all};
+use crate::support::{Model, disk, key_value, open, read_all};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -139,7 +139,10 @@ impl Run {
                 0 => Revision::new(last.main, last.sub + 1),
                 step => Revision::new(last.main + i64::from(*step), 0),
             };
-            let record = Bytes::from(vec![len.to_le_bytes()[0]; usize::from(*len)]);
+            let record = match len % 4 {
+                0 => Bytes::from(vec![len.to_le_bytes()[0]; usize::from(*len)]),
+                _ => key_value(u64::from(*len), usize::from(*len)),
+            };
             txn.put_revision(last, *tombstone, record.clone());
             next.set(
                 Table::Key,

@@ -1,11 +1,12 @@
-//! Opening a file after a kill reads the same few pages, however large the file is.
+//! Opening a file after a kill reads the same few pages, however large the file is, and reading the keys reads no large value.
 
-use crate::support::{PATH, disk, flush, small_options};
+use crate::support::{PATH, disk, flush, key_value, small_options};
 use bytes::Bytes;
 use quorate_backend::{Backend, Options, Revision};
 use quorate_disk::{CrashPolicy, Disk, File, Mapped, OpenMode, SimDisk};
 use std::ffi::OsString;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -122,4 +123,38 @@ fn recovery_read_size_does_not_depend_on_file_size() {
     println!("{small} bytes of {small_file}, {large} bytes of {large_file}");
     assert!(large < small + (64 << 10), "{small} {large}");
     assert!(large < 400 << 10, "{large}");
+}
+
+#[test]
+fn keys_are_read_without_large_values_after_stop_and_after_kill() {
+    let disk = disk(1);
+    let backend = crate::support::open(&disk).unwrap();
+    let record = key_value(1, 10 << 10);
+    let mut txn = backend.begin_apply(1, 1);
+    for main in 0..1_000 {
+        txn.put_revision(Revision::new(main, 0), false, record.clone());
+    }
+    txn.commit(0);
+    flush(&backend);
+    let killed = disk.crash(&CrashPolicy::KeepAll);
+    drop(backend);
+    for disk in [disk, killed] {
+        let read = Arc::new(AtomicU64::new(0));
+        let counting = Arc::new(CountingDisk {
+            disk,
+            read: Arc::clone(&read),
+        });
+        let backend = Backend::open(counting, Path::new(PATH), small_options()).unwrap();
+        let mut rows = 0;
+        let txn = backend.read().unwrap();
+        txn.visit_heads(Revision::MIN, Revision::MAX, |_, _, head, len| {
+            assert_eq!((head, len), (&b"\x0a\x03key\x30\x07"[..], record.len()));
+            rows += 1;
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+        assert_eq!(rows, 1_000);
+        let bytes = read.load(Ordering::Relaxed);
+        assert!(bytes < 400 << 10, "{bytes}");
+    }
 }

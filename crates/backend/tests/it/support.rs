@@ -39,6 +39,21 @@ pub(crate) fn flush(backend: &Backend) -> Applied {
     backend.freeze().unwrap().run().unwrap()
 }
 
+/// Returns an encoded `KeyValue` with a key, a value of `len` bytes that depend on `seed`, and a lease.
+pub(crate) fn key_value(seed: u64, len: usize) -> Bytes {
+    let mut record = b"\x0a\x03key\x2a".to_vec();
+    let mut rest = len;
+    while rest >= 0x80 {
+        record.push(rest.to_le_bytes()[0] | 0x80);
+        rest >>= 7;
+    }
+    record.push(rest.to_le_bytes()[0]);
+    let period: Vec<u8> = (seed..seed + 251).map(|n| n.to_le_bytes()[0]).collect();
+    record.extend_from_slice(&period.repeat(len.div_ceil(period.len()))[..len]);
+    record.extend_from_slice(b"\x30\x07");
+    record.into()
+}
+
 /// Generator of small pseudorandom numbers.
 pub(crate) struct Random(u64);
 

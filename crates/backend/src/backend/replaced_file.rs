@@ -1,0 +1,41 @@
+//! Release of the space of a file that a defragmentation has replaced.
+
+use crate::pages::PagedFile;
+use crate::redb_file::RedbFile;
+use std::sync::Arc;
+
+/// Bytes that one step cuts off.
+const STEP_BYTES: u64 = 16 << 20;
+
+/// A file without a name. Closing it would free all of its blocks at once, which delays the syncs of other files. So it is
+/// truncated in steps before.
+pub(super) enum ReplacedFile {
+    /// Readers may still use the database.
+    Open(Arc<RedbFile>),
+    /// Nobody reads the file any more.
+    Closed(Arc<PagedFile>),
+}
+
+impl ReplacedFile {
+    /// Returns `None` if the file must keep its content, because it may have another name.
+    pub(super) fn new(file: Arc<RedbFile>) -> Option<ReplacedFile> {
+        let is_removed = file.pages().file().is_removed().unwrap_or(false);
+        is_removed.then_some(ReplacedFile::Open(file))
+    }
+
+    pub(super) fn has_readers(&self) -> bool {
+        matches!(self, ReplacedFile::Open(file) if Arc::strong_count(file) > 1)
+    }
+
+    /// Runs one step. Returns `None` at the end. If there are readers or errors, closing the file frees the rest.
+    pub(super) fn step(self) -> Option<ReplacedFile> {
+        let pages = match self {
+            ReplacedFile::Open(file) => Arc::into_inner(file)?.close(),
+            ReplacedFile::Closed(pages) => pages,
+        };
+        let file = pages.file();
+        let len = file.len().ok()?.checked_sub(STEP_BYTES)?;
+        file.set_len(len).and_then(|()| file.sync_data()).ok()?;
+        Some(ReplacedFile::Closed(pages))
+    }
+}

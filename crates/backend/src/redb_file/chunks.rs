@@ -1,0 +1,201 @@
+//! Large values, packed into chunks.
+//!
+//! Each transaction writes the values that it adds one after another, into new chunks. So a chunk never changes, and values of
+//! neighbouring revisions share it. It is deleted in the transaction that deletes the last [`Head`] that refers to it.
+
+use crate::head::{CHUNK_BYTES, Head, is_head, part_to_move};
+use bytes::Bytes;
+use redb::{AccessGuard, ReadOnlyTable, ReadableTable, TableDefinition, WriteTransaction};
+use std::collections::BTreeMap;
+
+/// Number of a chunk to its bytes, at most [`CHUNK_BYTES`].
+pub(super) const CHUNKS: TableDefinition<u64, &[u8]> = TableDefinition::new("quorate_chunks");
+/// Number of a chunk to the number of its bytes that heads refer to. **Invariant:** it has the same keys as [`CHUNKS`].
+pub(super) const LIVE_BYTES: TableDefinition<u64, u64> =
+    TableDefinition::new("quorate_chunk_live_bytes");
+
+/// Most bytes that are reserved for a record before its chunks are found.
+const RESERVED_BYTES_MAX: usize = 16 << 20;
+
+pub(super) type Chunks = ReadOnlyTable<u64, &'static [u8]>;
+
+/// Writer of chunks, for a batch of changes of table `key` in which no key occurs twice.
+pub(super) struct ChunkWriter<'txn> {
+    chunks: redb::Table<'txn, u64, &'static [u8]>,
+    live_bytes: redb::Table<'txn, u64, u64>,
+    large_value_bytes: usize,
+    /// Number of the chunk that is being filled.
+    number: u64,
+    /// Content of that chunk. **Invariant:** shorter than [`CHUNK_BYTES`].
+    chunk: Vec<u8>,
+    /// Buffer for the newest head.
+    head: Vec<u8>,
+    /// Bytes of deleted values, by the number of their chunk.
+    released: BTreeMap<u64, u64>,
+}
+
+/// Reader of whole records. It keeps the last chunk, which often has the next value too.
+pub(super) struct ChunkReader<'a> {
+    /// `None` if the rows have no heads.
+    chunks: Option<&'a Chunks>,
+    last: Option<(u64, AccessGuard<'static, &'static [u8]>)>,
+    /// Buffer for the newest record.
+    record: Vec<u8>,
+}
+
+impl<'txn> ChunkWriter<'txn> {
+    pub(super) fn open(
+        txn: &'txn WriteTransaction,
+        large_value_bytes: usize,
+    ) -> Result<Self, redb::Error> {
+        let live_bytes = txn.open_table(LIVE_BYTES)?;
+        let last = live_bytes.last()?.map(|(number, _)| number.value());
+        Ok(ChunkWriter {
+            chunks: txn.open_table(CHUNKS)?,
+            live_bytes,
+            large_value_bytes,
+            number: last.map_or(0, |last| last.saturating_add(1)),
+            chunk: Vec::new(),
+            head: Vec::new(),
+            released: BTreeMap::new(),
+        })
+    }
+
+    /// Returns the row for a record: the record itself, or its head after the value was added to the chunks.
+    pub(super) fn store<'a>(&'a mut self, record: &'a [u8]) -> Result<&'a [u8], redb::Error> {
+        let Some(field) = part_to_move(record, self.large_value_bytes) else {
+            return Ok(record);
+        };
+        let position = (self.number.checked_mul(CHUNK_BYTES as u64))
+            .and_then(|start| start.checked_add(self.chunk.len() as u64))
+            .ok_or_else(|| bad_chunk(self.number))?;
+        Head::encode(record, field.clone(), position, &mut self.head);
+        let mut rest = &record[field];
+        while !rest.is_empty() {
+            let (part, later) = rest.split_at(rest.len().min(CHUNK_BYTES - self.chunk.len()));
+            self.chunk.extend_from_slice(part);
+            if self.chunk.len() == CHUNK_BYTES {
+                self.write_chunk()?;
+            }
+            rest = later;
+        }
+        Ok(&self.head)
+    }
+
+    /// Releases the value of a row that was deleted or replaced. Returns the length of its whole record.
+    pub(super) fn release(&mut self, row: &[u8]) -> Result<usize, redb::Error> {
+        let Some(head) = decode(row)? else {
+            return Ok(row.len());
+        };
+        for (number, part) in head.parts() {
+            *self.released.entry(number).or_default() += part.len() as u64;
+        }
+        Ok(head.record_len())
+    }
+
+    /// Writes the last chunk, and deletes the chunks that have no value left.
+    pub(super) fn finish(mut self) -> Result<(), redb::Error> {
+        if !self.chunk.is_empty() {
+            self.write_chunk()?;
+        }
+        for (number, released) in self.released {
+            let live = self.live_bytes.get(number)?.map(|live| live.value());
+            let left = live.and_then(|live| live.checked_sub(released));
+            let left = left.ok_or_else(|| bad_chunk(number))?;
+            if left == 0 {
+                self.live_bytes.remove(number)?;
+                self.chunks.remove(number)?;
+            } else {
+                self.live_bytes.insert(number, left)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_chunk(&mut self) -> Result<(), redb::Error> {
+        self.chunks.insert(self.number, self.chunk.as_slice())?;
+        self.live_bytes
+            .insert(self.number, self.chunk.len() as u64)?;
+        self.number += 1;
+        self.chunk.clear();
+        Ok(())
+    }
+}
+
+impl<'a> ChunkReader<'a> {
+    pub(super) fn new(chunks: Option<&'a Chunks>) -> Self {
+        ChunkReader {
+            chunks,
+            last: None,
+            record: Vec::new(),
+        }
+    }
+
+    /// Returns the whole record of a row.
+    pub(super) fn record<'r>(&'r mut self, row: &'r [u8]) -> Result<&'r [u8], redb::Error> {
+        Ok(if self.assemble(row)? {
+            &self.record
+        } else {
+            row
+        })
+    }
+
+    /// Returns the whole record of a row in a buffer of its own.
+    pub(super) fn into_record(mut self, row: &[u8]) -> Result<Bytes, redb::Error> {
+        Ok(match self.assemble(row)? {
+            true => self.record.into(),
+            false => Bytes::copy_from_slice(row),
+        })
+    }
+
+    /// Returns the record of a row without a value that is in the chunks, and the length of the whole record.
+    pub(super) fn head<'r>(&self, row: &'r [u8]) -> Result<(&'r [u8], usize), redb::Error> {
+        let head = self.chunks.map_or(Ok(None), |_| decode(row))?;
+        Ok(head.map_or((row, row.len()), |head| {
+            (head.without_value(), head.record_len())
+        }))
+    }
+
+    /// Puts the record of a head into the buffer. Returns false if the row is a whole record.
+    fn assemble(&mut self, row: &[u8]) -> Result<bool, redb::Error> {
+        let Some(chunks) = self.chunks else {
+            return Ok(false);
+        };
+        let Some(head) = decode(row)? else {
+            return Ok(false);
+        };
+        let (before, after) = head.around_value();
+        self.record.clear();
+        self.record
+            .reserve(head.record_len().min(RESERVED_BYTES_MAX));
+        self.record.extend_from_slice(before);
+        for (number, part) in head.parts() {
+            if self.last.as_ref().is_none_or(|(last, _)| *last != number) {
+                self.last = chunks.get(number)?.map(|chunk| (number, chunk));
+            }
+            let bytes = self
+                .last
+                .as_ref()
+                .and_then(|(_, chunk)| chunk.value().get(part));
+            self.record
+                .extend_from_slice(bytes.ok_or_else(|| bad_chunk(number))?);
+        }
+        self.record.extend_from_slice(after);
+        Ok(true)
+    }
+}
+
+/// Decodes a row. Returns `None` if it is a whole record.
+fn decode(row: &[u8]) -> Result<Option<Head<'_>>, redb::Error> {
+    if !is_head(row) {
+        return Ok(None);
+    }
+    let bad = || redb::Error::Corrupted("bad head in table key".to_owned());
+    Head::decode(row).map(Some).ok_or_else(bad)
+}
+
+fn bad_chunk(number: u64) -> redb::Error {
+    redb::Error::Corrupted(format!(
+        "chunk {number} does not match the rows of table key"
+    ))
+}

@@ -1,0 +1,274 @@
+//! Reads of the file as of one commit.
+
+use super::chunks::{CHUNKS, ChunkReader, Chunks};
+use super::{RedbFile, definition};
+use crate::error::Error;
+use crate::pages::corrupt;
+use crate::revision::{Revision, RevisionRow};
+use crate::table::Table;
+use bytes::Bytes;
+use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable};
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+
+/// Revisions at most this far apart are read in one scan. Skipping a row costs less than a tenth of looking one up.
+const NEAR_REVISIONS: i64 = 8;
+
+type Rows = ReadOnlyTable<&'static [u8], &'static [u8]>;
+/// Result of a function that is called with stored rows.
+type Visited = Result<ControlFlow<()>, redb::Error>;
+
+/// All tables as of one commit. Its pages are not reused while the snapshot lives.
+pub(crate) struct Snapshot {
+    tables: [Rows; Table::COUNT],
+    /// `None` if the format of the file has no chunks.
+    chunks: Option<Chunks>,
+    /// Keeps the file open, since redb's reads fail after it is closed.
+    file: Arc<RedbFile>,
+}
+
+impl RedbFile {
+    /// Opens a snapshot of the current state.
+    pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, Error> {
+        let open = || -> Result<_, redb::Error> {
+            let txn = self.database.begin_read()?;
+            let [a, b, c, d, e, f, g, h, i, j] =
+                Table::ALL.map(|table| txn.open_table(definition(table.name())));
+            let chunks = self.has_chunks().then(|| txn.open_table(CHUNKS));
+            Ok(Snapshot {
+                tables: [a?, b?, c?, d?, e?, f?, g?, h?, i?, j?],
+                chunks: chunks.transpose()?,
+                file: Arc::clone(self),
+            })
+        };
+        open().map_err(|error| self.pages.convert_error(error))
+    }
+}
+
+impl Snapshot {
+    /// Returns the file that this snapshot reads.
+    pub(crate) fn file(&self) -> &Arc<RedbFile> {
+        &self.file
+    }
+
+    /// Returns the value of a key.
+    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let read = || -> Result<_, redb::Error> {
+            let row = self.tables[table.slot()].get(key)?;
+            row.map(|row| self.reader(table).into_record(row.value()))
+                .transpose()
+        };
+        read().map_err(|error| self.file.pages.convert_error(error))
+    }
+
+    /// Calls a function with each row of a table from a bound on, until the function breaks.
+    pub(crate) fn visit(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        mut row: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let mut reader = self.reader(table);
+        self.visit_stored(table, from, |key, stored| {
+            Ok(row(key, reader.record(stored)?))
+        })
+    }
+
+    /// Calls a function with each revision row from `from` to `to`, without `to`, until the function breaks.
+    pub(crate) fn visit_revisions(
+        &self,
+        from: Revision,
+        to: Revision,
+        mut row: impl FnMut(Revision, bool, &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let mut reader = self.reader(Table::Key);
+        self.visit_stored_revisions(from, to, |rev, tombstone, stored| {
+            Ok(row(rev, tombstone, reader.record(stored)?))
+        })
+    }
+
+    /// Does the same as [`visit_revisions`](Self::visit_revisions), but reads no chunks. The function gets a record that may lack
+    /// its value, and the length of the whole record.
+    pub(crate) fn visit_heads(
+        &self,
+        from: Revision,
+        to: Revision,
+        mut row: impl FnMut(Revision, bool, &[u8], usize) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let reader = self.reader(Table::Key);
+        self.visit_stored_revisions(from, to, |rev, tombstone, stored| {
+            let (head, record_len) = reader.head(stored)?;
+            Ok(row(rev, tombstone, head, record_len))
+        })
+    }
+
+    /// Returns the record of a revision, also of a tombstone.
+    pub(crate) fn revision(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
+        match self.get(Table::Key, rev.table_key(false).as_bytes())? {
+            None => self.get(Table::Key, rev.table_key(true).as_bytes()),
+            found => Ok(found),
+        }
+    }
+
+    /// Calls a function with the record of each wanted revision and its position in `wanted`, until the function breaks. The
+    /// revisions must ascend. Revisions that do not exist are skipped. Neighbours are read in one scan.
+    pub(crate) fn visit_each(
+        &self,
+        wanted: &[Revision],
+        mut found: impl FnMut(usize, &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let mut reader = self.reader(Table::Key);
+        self.visit_each_stored(wanted, |at, stored| Ok(found(at, reader.record(stored)?)))
+    }
+
+    /// Does the same as [`visit_each`](Self::visit_each) with the lengths of the records, and reads no chunks.
+    pub(crate) fn visit_each_len(
+        &self,
+        wanted: &[Revision],
+        mut found: impl FnMut(usize, usize),
+    ) -> Result<(), Error> {
+        let reader = self.reader(Table::Key);
+        self.visit_each_stored(wanted, |at, stored| {
+            found(at, reader.head(stored)?.1);
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    fn visit_each_stored(
+        &self,
+        wanted: &[Revision],
+        mut found: impl FnMut(usize, &[u8]) -> Visited,
+    ) -> Result<(), Error> {
+        let are_near = |a: &Revision, b: &Revision| b.main - a.main <= NEAR_REVISIONS;
+        let mut start = 0;
+        for run in wanted.chunk_by(are_near) {
+            let mut flow = ControlFlow::Continue(());
+            if let [single] = run {
+                let visited = self
+                    .stored_revision(*single)
+                    .and_then(|row| row.map_or(Ok(flow), |row| found(start, row.value())));
+                flow = visited.map_err(|error| self.file.pages.convert_error(error))?;
+            } else {
+                let mut next = 0;
+                let end = Revision::new(run[run.len() - 1].main.saturating_add(1), 0);
+                self.visit_stored_revisions(run[0], end, |rev, _, stored| {
+                    while run.get(next).is_some_and(|wanted| *wanted < rev) {
+                        next += 1;
+                    }
+                    if run.get(next) == Some(&rev) {
+                        flow = found(start + next, stored)?;
+                        next += 1;
+                    }
+                    if next == run.len() {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                    Ok(flow)
+                })?;
+            }
+            if flow.is_break() {
+                break;
+            }
+            start += run.len();
+        }
+        Ok(())
+    }
+
+    fn stored_revision(
+        &self,
+        rev: Revision,
+    ) -> Result<Option<AccessGuard<'static, &'static [u8]>>, redb::Error> {
+        let rows = &self.tables[Table::Key.slot()];
+        Ok(match rows.get(rev.table_key(false).as_bytes())? {
+            None => rows.get(rev.table_key(true).as_bytes())?,
+            found => found,
+        })
+    }
+
+    fn reader(&self, table: Table) -> ChunkReader<'_> {
+        ChunkReader::new(self.chunks.as_ref().filter(|_| table == Table::Key))
+    }
+
+    /// Calls a function with the rows as they are stored: those of table `key` may be heads.
+    fn visit_stored(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        mut row: impl FnMut(&[u8], &[u8]) -> Visited,
+    ) -> Result<(), Error> {
+        let mut visit = || -> Result<(), redb::Error> {
+            for found in self.tables[table.slot()].range::<&[u8]>((from, Bound::Unbounded))? {
+                let (key, stored) = found?;
+                if row(key.value(), stored.value())?.is_break() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        visit().map_err(|error| self.file.pages.convert_error(error))
+    }
+
+    fn visit_stored_revisions(
+        &self,
+        from: Revision,
+        to: Revision,
+        mut row: impl FnMut(Revision, bool, &[u8]) -> Visited,
+    ) -> Result<(), Error> {
+        let first = from.table_key(false);
+        self.visit_stored(
+            Table::Key,
+            Bound::Included(first.as_bytes()),
+            |key, stored| match Revision::from_table_key(key) {
+                Some((rev, _)) if rev >= to => Ok(ControlFlow::Break(())),
+                Some((rev, tombstone)) => row(rev, tombstone, stored),
+                None => {
+                    let what = format!("{key:02x?} in table key is no revision");
+                    Err(redb::Error::Corrupted(what))
+                }
+            },
+        )
+    }
+
+    pub(super) fn last_revision(&self) -> Result<Option<Revision>, Error> {
+        let last = self.tables[Table::Key.slot()]
+            .last()
+            .map_err(|error| self.file.pages.convert_error(error))?;
+        let Some((key, _)) = last else {
+            return Ok(None);
+        };
+        match Revision::from_table_key(key.value()) {
+            Some((rev, _)) => Ok(Some(rev)),
+            None => Err(corrupt(
+                self.file.pages.path(),
+                None,
+                format!("{:02x?} in table key is no revision", key.value()),
+            )),
+        }
+    }
+
+    /// Returns a number from table `meta`, stored as 8 bytes, big endian. Returns 0 if the key does not exist.
+    pub(super) fn read_u64(&self, key: &[u8]) -> Result<u64, Error> {
+        let Some(value) = self.get(Table::Meta, key)? else {
+            return Ok(0);
+        };
+        let bytes: Result<[u8; 8], _> = value.as_ref().try_into();
+        bytes.map(u64::from_be_bytes).map_err(|_| {
+            corrupt(
+                self.file.pages.path(),
+                None,
+                format!(
+                    "{:?} in table meta is no number",
+                    Bytes::copy_from_slice(key)
+                ),
+            )
+        })
+    }
+}
+
+/// Copies a borrowed row.
+pub(crate) fn owned_row(rev: Revision, tombstone: bool, record: &[u8]) -> RevisionRow {
+    RevisionRow {
+        rev,
+        tombstone,
+        record: Bytes::copy_from_slice(record),
+    }
+}

@@ -27,7 +27,7 @@ const BATCH_ROWS_MAX: usize = 1 << 16;
 const BATCH_KEY_BYTES_MAX: usize = 16 << 20;
 
 /// Restores the store's state. Uses the given index if it was built from the rows that the backend has. Otherwise it reads the
-/// revision table once, in order. Besides the index, memory use is limited.
+/// revision table once, in order, without large values. Besides the index, memory use is limited.
 ///
 /// The current revision is the largest of 1, the newest row, and the revisions of the requested and the finished compaction. The
 /// last two matter if the newest rows were tombstones that a compaction deleted.
@@ -126,10 +126,10 @@ impl KeyIndexBuilder {
     fn from_table(txn: &ReadTxn, options: &Options) -> Result<KeyIndexBuilder, Error> {
         let mut builder = KeyIndexBuilder::new(options);
         let mut result = Ok(());
-        txn.visit_revisions(
+        txn.visit_heads(
             Revision::MIN,
             Revision::MAX,
-            |revision, tombstone, record| {
+            |revision, tombstone, record, _| {
                 result = builder.add(revision, tombstone, record);
                 if result.is_ok() {
                     ControlFlow::Continue(())

@@ -16,7 +16,7 @@ const STEP_BYTES: usize = 256 << 10;
 
 /// Encoder of a database image. It produces the image while it is read.
 ///
-/// It reads the tables twice: once when it is opened, to compute the size, and again in steps while the image is read.
+/// It reads the tables twice: once without large values, to compute the size, and again in steps while the image is read.
 /// It holds a few rows and the buffers of [`ImageWriter`] in memory. It keeps the transaction open, and thereby the
 /// pages that the transaction sees.
 pub struct BboltEncoder {
@@ -34,6 +34,73 @@ pub struct BboltEncoder {
 pub(super) trait RowSink {
     fn bucket(&mut self, table: Table) -> Result<(), ImageError>;
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImageError>;
+
+    /// Takes rows of the revision table from a revision on, for one step. Returns the last one, if there was any.
+    fn revisions(&mut self, txn: &ReadTxn, from: Revision) -> Result<Option<Revision>, ImageError> {
+        let mut step = RevisionStep::default();
+        txn.visit_revisions(from, Revision::MAX, |revision, tombstone, record| {
+            let written = self.row(revision.table_key(tombstone).as_bytes(), record);
+            step.add(revision, record.len(), written)
+        })?;
+        step.finish()
+    }
+}
+
+/// Progress of one step through the revision table.
+#[derive(Default)]
+struct RevisionStep {
+    rows: usize,
+    bytes: usize,
+    last: Option<Revision>,
+    error: Option<ImageError>,
+}
+
+impl RevisionStep {
+    /// Counts a row of which `bytes` were read. Breaks at the end of the step.
+    fn add(
+        &mut self,
+        revision: Revision,
+        bytes: usize,
+        written: Result<(), ImageError>,
+    ) -> ControlFlow<()> {
+        self.rows += 1;
+        self.bytes += bytes;
+        self.last = Some(revision);
+        self.error = written.err();
+        if self.error.is_some() || self.rows >= STEP_ROWS || self.bytes >= STEP_BYTES {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    fn finish(self) -> Result<Option<Revision>, ImageError> {
+        self.error.map_or(Ok(self.last), Err)
+    }
+}
+
+/// Sink that computes the layout of an image. It needs only the lengths of values.
+struct LayoutSink<'a>(&'a mut ImageWriter<io::Sink>);
+
+impl RowSink for LayoutSink<'_> {
+    fn bucket(&mut self, table: Table) -> Result<(), ImageError> {
+        RowSink::bucket(self.0, table)
+    }
+
+    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImageError> {
+        RowSink::row(self.0, key, value)
+    }
+
+    fn revisions(&mut self, txn: &ReadTxn, from: Revision) -> Result<Option<Revision>, ImageError> {
+        let mut step = RevisionStep::default();
+        txn.visit_heads(from, Revision::MAX, |revision, tombstone, head, len| {
+            let measured = self
+                .0
+                .measure_row(revision.table_key(tombstone).as_bytes(), len);
+            step.add(revision, head.len(), measured.map_err(ImageError::from))
+        })?;
+        step.finish()
+    }
 }
 
 impl<W: Write> RowSink for ImageWriter<W> {
@@ -99,7 +166,7 @@ impl BboltSizer {
     /// # Errors
     /// Returns an error if the tables cannot be read, or if a row does not fit into the format.
     pub fn step(&mut self) -> Result<bool, ImageError> {
-        self.rows.step(&self.txn, &mut self.image)
+        self.rows.step(&self.txn, &mut LayoutSink(&mut self.image))
     }
 
     /// Returns the encoder. Call it after the last step.
@@ -261,21 +328,7 @@ impl TableCursor {
         txn: &ReadTxn,
         image: &mut impl RowSink,
     ) -> Result<bool, ImageError> {
-        let (mut rows, mut bytes) = (0, 0);
-        let mut last = None;
-        let mut written = Ok(());
-        txn.visit_revisions(self.next, Revision::MAX, |revision, tombstone, record| {
-            written = image.row(revision.table_key(tombstone).as_bytes(), record);
-            last = Some(revision);
-            rows += 1;
-            bytes += record.len();
-            if written.is_err() || rows >= STEP_ROWS || bytes >= STEP_BYTES {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        })?;
-        written?;
+        let last = image.revisions(txn, self.next)?;
         let Some(Revision { main, sub }) = last else {
             return Ok(false);
         };

@@ -107,6 +107,18 @@ impl ImageWriter<io::Sink> {
     pub fn measure() -> ImageWriter<io::Sink> {
         ImageWriter::with(io::sink(), None)
     }
+
+    /// Adds a row of which only the key and the length of the value are known. The layout depends on nothing else.
+    ///
+    /// # Errors
+    /// Same as [`row`](ImageWriter::row).
+    ///
+    /// # Panics
+    /// Same as [`row`](ImageWriter::row), and if the writer is not from [`measure`](ImageWriter::measure).
+    pub fn measure_row(&mut self, key: &[u8], value_bytes: usize) -> Result<(), Error> {
+        assert!(self.pages.is_measuring, "only a measured row has no value");
+        self.add_row(key, &[], value_bytes)
+    }
 }
 
 impl<W: Write> ImageWriter<W> {
@@ -182,10 +194,15 @@ impl<W: Write> ImageWriter<W> {
     /// # Panics
     /// If no bucket was started, or if the keys are not in ascending order.
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        if key.is_empty() || key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+        self.add_row(key, value, value.len())
+    }
+
+    /// Adds a row. `value_bytes` is the length of `value`, unless the image is only measured.
+    fn add_row(&mut self, key: &[u8], value: &[u8], value_bytes: usize) -> Result<(), Error> {
+        if key.is_empty() || key.len() > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
             return Err(Error::UnfitRow {
                 key_bytes: key.len(),
-                value_bytes: value.len(),
+                value_bytes,
             });
         }
         let bucket = self
@@ -198,7 +215,9 @@ impl<W: Write> ImageWriter<W> {
         );
         bucket.last_key.clear();
         bucket.last_key.extend_from_slice(key);
-        bucket.tree.push(&mut self.pages, 0, key, value)
+        bucket
+            .tree
+            .push(&mut self.pages, 0, key, value, value_bytes)
     }
 
     /// Finishes the image. Returns the output and the layout.
@@ -233,7 +252,8 @@ impl<W: Write> ImageWriter<W> {
             row.resize(BUCKET_BYTES, 0);
         }
         let name = std::mem::take(&mut self.last_bucket);
-        self.root.push(&mut self.pages, BUCKET_FLAG, &name, &row)?;
+        self.root
+            .push(&mut self.pages, BUCKET_FLAG, &name, &row, row.len())?;
         self.last_bucket = name;
         Ok(())
     }
@@ -259,16 +279,17 @@ impl Tree {
         flags: u32,
         key: &[u8],
         value: &[u8],
+        value_bytes: usize,
     ) -> Result<(), Error> {
         let leaf = self.levels.first_mut().expect("a tree has leaves");
-        if !leaf.elements.is_empty() && !leaf.has_room_for(key.len() + value.len()) {
+        if !leaf.elements.is_empty() && !leaf.has_room_for(key.len() + value_bytes) {
             let (first_key, page) = pages.write(leaf, PageKind::Leaf)?;
             leaf.clear();
             self.push_child(pages, 1, &first_key, page)?;
         }
         let leaf = self.levels.first_mut().expect("a tree has leaves");
-        if pages.is_measuring && !leaf.elements.is_empty() {
-            leaf.count(flags, key, value);
+        if pages.is_measuring {
+            leaf.count(flags, key, value_bytes);
         } else {
             leaf.push(flags, 0, key, value);
         }
@@ -352,9 +373,12 @@ impl Node {
         self.add(flags, page, key.len(), value.len());
     }
 
-    /// Adds the sizes of a row without its data.
-    fn count(&mut self, flags: u32, key: &[u8], value: &[u8]) {
-        self.add(flags, 0, key.len(), value.len());
+    /// Adds the sizes of a row without its data, except for the first key.
+    fn count(&mut self, flags: u32, key: &[u8], value_bytes: usize) {
+        if self.elements.is_empty() {
+            self.data.extend_from_slice(key);
+        }
+        self.add(flags, 0, key.len(), value_bytes);
     }
 
     fn add(&mut self, flags: u32, page: u64, key_bytes: usize, value_bytes: usize) {

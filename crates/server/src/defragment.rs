@@ -1,4 +1,4 @@
-//! Logs defragmentations of the database, and runs the one at the start.
+//! Logs defragmentations of the database, and runs those that no client requests.
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,6 +8,10 @@ use quorate_core::backend_path;
 use quorate_rpc::{DefragmentEvent, DefragmentLog};
 
 use crate::config::{Config, GoDuration};
+
+mod automatic;
+
+pub(crate) use automatic::run_defragment_thread;
 
 /// Returns a callback that logs defragmentations requested by clients, in etcd's words.
 ///

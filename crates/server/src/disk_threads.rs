@@ -1,4 +1,6 @@
-//! Threads that access the disk: one for the log, one for the backend, and one for slow background jobs.
+//! Threads that access the disk: one for the log, one for the backend, one for slow background jobs, and one for
+//! automatic defragmentations.
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -11,6 +13,7 @@ use quorate_proto::TXN_STACK_BYTES;
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{PrepareJob, PrepareStep, Wal};
 
+use crate::defragment::run_defragment_thread;
 use crate::metrics::{CompactionTimer, Metrics};
 use crate::queue::{Event, Queue};
 use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
@@ -54,6 +57,8 @@ pub(crate) struct DiskThreadOptions {
     pub(crate) compaction_pause: Option<Duration>,
     /// Number of snapshot files to keep.
     pub(crate) keep_snapshots: usize,
+    /// Path of the database.
+    pub(crate) database: PathBuf,
 }
 
 impl DiskThreads {
@@ -80,8 +85,20 @@ impl DiskThreads {
         })?);
         let (events, pause, meters) = (queue.clone(), options.compaction_pause, metrics.clone());
         let member = handles.clone();
+        let (compacted, compactions) = sync_channel(1);
         threads.push(spawn("backend", move || {
-            run_backend(&backend_commands, &member, &events, pause, &meters)
+            run_backend(
+                &backend_commands,
+                &member,
+                &events,
+                pause,
+                &meters,
+                &compacted,
+            )
+        })?);
+        let (path, member) = (options.database.clone(), handles.clone());
+        threads.push(spawn("defragment", move || {
+            run_defragment_thread(path, &member, &compactions);
         })?);
         let (events, wal_sender, keep) = (
             queue.clone(),
@@ -125,6 +142,7 @@ fn run_backend(
     queue: &Queue,
     fixed_pause: Option<Duration>,
     metrics: &Metrics,
+    compacted: &SyncSender<()>,
 ) {
     let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
     let mut next_step = Instant::now();
@@ -164,6 +182,8 @@ fn run_backend(
             Ok(CompactionProgress::Done(summary)) => {
                 timer.end(&summary, handles.live.backend().sizes());
                 queue.push(Event::Compacted);
+                // If the channel is full, a check is due anyway.
+                let _ = compacted.try_send(());
             }
             Ok(progress) => {
                 let pause = fixed_pause.unwrap_or_else(|| match progress {

@@ -9,6 +9,7 @@
 //! | `wal` | appends to the log and syncs it, batch after batch; the raft loop itself does a small append if nothing else waits |
 //! | `backend` | flushes to the database, and steps of compactions |
 //! | `chores` | snapshot files, and preparing the next log segment |
+//! | `defragment` | copies the database when much of its space is free, or when it has an older format |
 //! | `peers` | connections to other members, and their requests |
 //! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
 //! | `conn-N` | client connections: framing, decoding, reads, watches, encoding |

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use quorate_core::{Handles, Member, has_new_history};
+use quorate_core::{Handles, Member, backend_path, has_new_history};
 use quorate_disk::{Disk, RealDisk};
 use quorate_net::Listener;
 use quorate_proto::{TXN_STACK_BYTES, etcdserverpb as pb};
@@ -377,6 +377,7 @@ fn start_raft_loop(
     let options = DiskThreadOptions {
         compaction_pause: Some(config.compaction_sleep_interval)
             .filter(|pause| *pause != COMPACTION_PAUSE_DEFAULT),
+        database: backend_path(&config.data_dir),
         keep_snapshots: config
             .max_snapshots
             .map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX)),

@@ -20,6 +20,8 @@ use crate::status::{Code, Status};
 
 /// Lock that lets the process run one defragmentation at a time.
 static DEFRAGMENT_LOCK: Semaphore = Semaphore::const_new(1);
+/// Pause before the next attempt while the server defragments by itself.
+const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Progress of a defragmentation, for the log.
 #[derive(Clone, Debug)]
@@ -84,10 +86,16 @@ async fn run(context: Rc<Context>, permit: SemaphorePermit<'static>) -> Result<M
     let begun = Instant::now();
     log.notify(&DefragmentEvent::Started(backend.sizes()));
     let mut throttle = Throttle::new(context.handles.view.clone());
-    let begin = move |(): &mut ()| backend.defragment(DefragmentOptions::default());
-    let ended = match run_step(&mut throttle, (), begin).await? {
-        ((), Ok(job)) => run_steps(&context, &mut throttle, job).await?,
-        ((), Err(error)) => Err(error),
+    let ended = loop {
+        let backend = backend.clone();
+        let begin = move |(): &mut ()| backend.defragment(DefragmentOptions::default());
+        match run_step(&mut throttle, (), begin).await?.1 {
+            Ok(job) => break run_steps(&context, &mut throttle, job).await?,
+            Err(Error::Defragmenting) if context.is_serving() => {
+                tokio::time::sleep(BUSY_PAUSE).await
+            }
+            Err(error) => break Err(error),
+        }
     };
     drop(in_progress);
     drop(permit);

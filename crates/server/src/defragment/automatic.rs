@@ -1,0 +1,264 @@
+//! Defragmentations that start by themselves, to return the space of compacted history and to convert an older format.
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use quorate_backend::{
+    Backend, DefragmentJob, DefragmentOptions, DefragmentStep, Error, FORMAT_VERSION,
+};
+use quorate_background::{Throttle, lower_thread_priority};
+use quorate_core::Handles;
+use quorate_disk::{Disk, RealDisk};
+
+use super::{log_finished, log_started};
+
+/// Smallest gain that is worth a copy, and smallest database that is converted, in bytes.
+const GAIN_BYTES_MIN: u64 = 64 << 20;
+/// Free space of the disk that a copy leaves to the log and to flushes, in bytes.
+const RESERVE_BYTES: u64 = 256 << 20;
+/// Bytes that a step copies while no entry is applied. Larger steps need fewer syncs.
+const IDLE_STEP_BYTES: usize = 8 << 20;
+/// Time between two checks if no compaction ends.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Time before the next attempt after a failure. It doubles with each further failure, up to [`RETRY_MAX`].
+const RETRY_MIN: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(3_600);
+/// Pause while readers use the replaced file, and the largest number of such pauses.
+const READER_PAUSE: Duration = Duration::from_millis(10);
+const READER_PAUSES_MAX: u32 = 500;
+
+/// Runs the thread `defragment`. It gets a message at the end of each compaction, and ends when the sender is dropped.
+pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted: &Receiver<()>) {
+    lower_thread_priority();
+    let mut defragmenter = Defragmenter::new(Arc::new(RealDisk), path);
+    let (mut retry, mut not_before) = (RETRY_MIN, Instant::now());
+    let mut wait = CHECK_INTERVAL;
+    loop {
+        match compacted.recv_timeout(std::mem::replace(&mut wait, CHECK_INTERVAL)) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) if handles.view.is_compacting() => continue,
+            _ if Instant::now() < not_before => continue,
+            _ => {}
+        }
+        let mut throttle = Throttle::new(handles.view.clone());
+        let mut reader_pauses = 0..READER_PAUSES_MAX;
+        let between_steps = |job: &mut DefragmentJob, worked| {
+            job.set_step_bytes(match throttle.is_member_idle() {
+                true => IDLE_STEP_BYTES,
+                false => DefragmentOptions::default().step_bytes,
+            });
+            while job.old_file_has_readers() && reader_pauses.next().is_some() {
+                pause(compacted, READER_PAUSE)?;
+            }
+            pause(compacted, throttle.delay_after(worked))
+        };
+        match defragmenter.run_if_due(&handles.live.backend(), between_steps) {
+            // A compaction may have ended meanwhile.
+            Outcome::Done => (retry, wait) = (RETRY_MIN, Duration::ZERO),
+            Outcome::Skipped => {}
+            Outcome::Failed(error) => {
+                tracing::warn!(error, "failed to defragment automatically");
+                not_before = Instant::now() + retry;
+                retry = RETRY_MAX.min(retry * 2);
+            }
+        }
+    }
+}
+
+/// Waits, at most for a duration. Breaks if the thread must end.
+fn pause(compacted: &Receiver<()>, duration: Duration) -> ControlFlow<()> {
+    match compacted.recv_timeout(duration) {
+        Err(RecvTimeoutError::Disconnected) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    }
+}
+
+/// Decides when the database is copied, and copies it.
+struct Defragmenter {
+    disk: Arc<dyn Disk>,
+    /// Path of the database.
+    path: PathBuf,
+    gain_bytes_min: u64,
+    /// Space that the last copy took beyond the size in use, in bytes. Another copy would not free it.
+    overhead_bytes: u64,
+}
+
+/// Result of [`Defragmenter::run_if_due`].
+#[derive(Debug, PartialEq, Eq)]
+enum Outcome {
+    Done,
+    /// Nothing was due, a client defragments, the database was replaced, or the member stops.
+    Skipped,
+    /// The database is unchanged, for this reason.
+    Failed(String),
+}
+
+impl Defragmenter {
+    fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
+        Self {
+            disk,
+            path,
+            gain_bytes_min: GAIN_BYTES_MIN,
+            overhead_bytes: 0,
+        }
+    }
+
+    /// Defragments if that is due. `between_steps` gets the duration of each step; if it breaks, the work is cancelled.
+    fn run_if_due(
+        &mut self,
+        backend: &Backend,
+        between_steps: impl FnMut(&mut DefragmentJob, Duration) -> ControlFlow<()>,
+    ) -> Outcome {
+        let result = self.is_due(backend).and_then(|is_due| match is_due {
+            true => self.run(backend, between_steps),
+            false => Ok(Outcome::Skipped),
+        });
+        result.unwrap_or_else(|error| match error {
+            Error::Defragmenting | Error::Replaced => Outcome::Skipped,
+            error => Outcome::Failed(error.to_string()),
+        })
+    }
+
+    /// Returns true if a copy frees at least half as much as it writes, or converts a large file.
+    fn is_due(&self, backend: &Backend) -> Result<bool, Error> {
+        let in_use_bytes = backend.sizes().in_use_bytes;
+        let gain_bytes = backend
+            .disk_bytes()?
+            .saturating_sub(in_use_bytes + self.overhead_bytes);
+        let is_old = backend.format_version() < FORMAT_VERSION;
+        Ok(gain_bytes >= self.gain_bytes_min.max(in_use_bytes / 2)
+            || (is_old && in_use_bytes >= self.gain_bytes_min))
+    }
+
+    fn run(
+        &mut self,
+        backend: &Backend,
+        mut between_steps: impl FnMut(&mut DefragmentJob, Duration) -> ControlFlow<()>,
+    ) -> Result<Outcome, Error> {
+        let mut job = backend.defragment(DefragmentOptions {
+            gain_bytes_min: 0,
+            ..DefragmentOptions::default()
+        })?;
+        let (sizes, started) = (backend.sizes(), Instant::now());
+        if let Some(failed) = self.check_space(sizes.in_use_bytes + RESERVE_BYTES) {
+            return Ok(failed);
+        }
+        tracing::info!(
+            "format-version" = backend.format_version(),
+            "starting automatic defragment"
+        );
+        log_started(&self.path, sizes);
+        // Rows that a compaction deletes during the copy leave free space in it, which is no overhead.
+        let mut in_use_bytes_max = sizes.in_use_bytes;
+        loop {
+            let step_started = Instant::now();
+            let step = job.step()?;
+            in_use_bytes_max = in_use_bytes_max.max(backend.sizes().in_use_bytes);
+            job = match step {
+                DefragmentStep::More(job) => job,
+                DefragmentStep::Done(result) => {
+                    self.overhead_bytes = backend.disk_bytes()?.saturating_sub(in_use_bytes_max);
+                    log_finished(&self.path, result, started.elapsed());
+                    return Ok(Outcome::Done);
+                }
+            };
+            if let Some(failed) = self.check_space(RESERVE_BYTES) {
+                return Ok(failed);
+            }
+            if between_steps(&mut job, step_started.elapsed()).is_break() {
+                return Ok(Outcome::Skipped);
+            }
+        }
+    }
+
+    /// Returns a failure if the disk is known to have less free space than this.
+    fn check_space(&self, needed_bytes: u64) -> Option<Outcome> {
+        let free_bytes = self.disk.free_space(&self.path).ok()??.bytes;
+        (free_bytes < needed_bytes).then(|| {
+            Outcome::Failed(format!(
+                "the disk has {free_bytes} free bytes, the copy needs {needed_bytes}"
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_backend::{Options, Revision};
+    use quorate_disk::SimDisk;
+
+    use super::*;
+
+    /// Returns a database with revisions 1 to 1,000 of 4,000 bytes each.
+    fn filled() -> (SimDisk, Backend, Defragmenter) {
+        let disk = SimDisk::new(1);
+        let mut defragmenter = Defragmenter::new(Arc::new(disk.clone()), "/db".into());
+        defragmenter.gain_bytes_min = 4 << 20;
+        let backend =
+            Backend::open(Arc::new(disk.clone()), "/db".as_ref(), Options::default()).unwrap();
+        let mut txn = backend.begin_apply(1, 1);
+        for main in 1..=1_000 {
+            txn.put_revision(Revision::new(main, 0), false, vec![7; 4_000].into());
+        }
+        txn.commit(0);
+        backend.freeze().unwrap().run().unwrap();
+        (disk, backend, defragmenter)
+    }
+
+    fn compact(backend: &Backend) {
+        let mut txn = backend.maintenance().unwrap();
+        for main in (1..=1_000).filter(|main| main % 100 != 0) {
+            txn.delete_revision(Revision::new(main, 0), false);
+        }
+        txn.commit().unwrap();
+    }
+
+    fn run(defragmenter: &mut Defragmenter, backend: &Backend) -> Outcome {
+        defragmenter.run_if_due(backend, |_, _| ControlFlow::Continue(()))
+    }
+
+    #[test]
+    fn space_of_compacted_history_is_returned_once() {
+        let (_disk, backend, mut defragmenter) = filled();
+        assert_eq!(run(&mut defragmenter, &backend), Outcome::Skipped);
+        compact(&backend);
+        let before = backend.disk_bytes().unwrap();
+        assert_eq!(run(&mut defragmenter, &backend), Outcome::Done);
+        assert!(backend.disk_bytes().unwrap() * 3 < before);
+        assert!(backend.value(Revision::new(500, 0)).unwrap().is_some());
+        // The new file is far larger than its few rows, but another copy would be as large.
+        defragmenter.gain_bytes_min = 1;
+        assert_eq!(run(&mut defragmenter, &backend), Outcome::Skipped);
+    }
+
+    #[test]
+    fn copy_leaves_a_reserve_of_free_space() {
+        let (disk, backend, mut defragmenter) = filled();
+        compact(&backend);
+        disk.set_capacity(Some(RESERVE_BYTES));
+        let refused = defragmenter.run_if_due(&backend, |_, _| panic!("the copy has begun"));
+        assert!(matches!(refused, Outcome::Failed(_)));
+        disk.set_capacity(None);
+        let cancelled = defragmenter.run_if_due(&backend, |job, _| {
+            job.set_step_bytes(1);
+            disk.set_capacity(Some(RESERVE_BYTES));
+            ControlFlow::Continue(())
+        });
+        assert!(matches!(cancelled, Outcome::Failed(_)));
+        assert_eq!(disk.list("/".as_ref()).unwrap(), ["db"]);
+    }
+
+    #[test]
+    fn stop_and_defragmentation_of_a_client_are_no_failures() {
+        let (disk, backend, mut defragmenter) = filled();
+        compact(&backend);
+        let of_client = backend.defragment(DefragmentOptions::default()).unwrap();
+        assert_eq!(run(&mut defragmenter, &backend), Outcome::Skipped);
+        drop(of_client);
+        let stopped = defragmenter.run_if_due(&backend, |_, _| ControlFlow::Break(()));
+        assert_eq!(stopped, Outcome::Skipped);
+        assert_eq!(disk.list("/".as_ref()).unwrap(), ["db"]);
+    }
+}

@@ -32,6 +32,7 @@ pub(crate) struct RunningMember {
     pub(crate) snapshotter: Snapshotter,
     pub(crate) snapshot_dir: SnapshotDir,
     pub(crate) recovery: recovery::Options,
+    pub(crate) large_value_bytes: usize,
     pub(crate) keep_snapshots: usize,
     /// True if old snapshot files were removed since the start.
     pub(crate) has_released: bool,
@@ -169,6 +170,7 @@ impl RunningMember {
             .install(index)
             .map_err(|e| e.to_string())
             .and_then(|backend| {
+                backend.set_large_value_bytes(self.large_value_bytes);
                 let key_index = self.incoming_snapshots.take_index(index);
                 recovery::restore_with_index(&backend, &self.recovery, key_index)
                     .map_err(|e| e.to_string())

@@ -152,6 +152,7 @@ impl Machine {
             next_tick_ms: own_ms + self.limits.tick_ms,
             remotes,
             recovery: self.limits.recovery_options(),
+            large_value_bytes: self.limits.large_value_bytes,
             keep_snapshots: self.limits.snapshots_kept,
             has_released: false,
             member,
@@ -192,6 +193,9 @@ impl Machine {
         stores: Stores,
         now_ms: u64,
     ) -> Result<Member, String> {
+        stores
+            .backend
+            .set_large_value_bytes(self.limits.large_value_bytes);
         let next = self.next_version.take();
         self.version = next.unwrap_or_else(|| self.version_for(&stores));
         let config = self.config(now_ms);

@@ -36,6 +36,8 @@ pub struct Limits {
     pub page_cache_bytes: usize,
     /// Size of the value cache, in bytes.
     pub value_cache_bytes: u64,
+    /// Size from which on values are stored apart from their keys, in bytes.
+    pub large_value_bytes: usize,
     /// Rows per step of a compaction.
     pub compaction_rows: usize,
     /// Maximum number of rows per read of the database.
@@ -110,6 +112,7 @@ impl Default for Limits {
             segment_bytes: 1 << 15,
             page_cache_bytes: 1 << 20,
             value_cache_bytes: 1 << 16,
+            large_value_bytes: 512,
             compaction_rows: 1_000,
             scan_rows: 4_096,
             event_log_bytes: 1 << 20,
@@ -221,6 +224,10 @@ impl Limits {
         if self.has_quota {
             self.quota_bytes = i64::try_from(random.choose(&QUOTAS_BYTES)).unwrap_or(0);
         }
+        self.large_value_bytes = choose_size(
+            &mut Random::for_purpose(seed, "large values"),
+            &[1, 1, 16, 512],
+        );
         self.draw_added_limits(&mut Random::for_purpose(seed, "later"));
     }
 

@@ -9,7 +9,7 @@
 //! | a member is full, and no keys were deleted since the alarm | none: the history stays |
 //! | a member is full, keys were deleted, and a retention is configured | none: the automatic compaction removes the history |
 //! | a member is full, and keys were deleted | compacts the older half of the history, then all up to the deletion |
-//! | all members that were full have space again | ends the alarm |
+//! | all members that were full have space again | ends the alarm; after a delay if it has not made the space itself |
 //!
 //! Differs from etcd, where an operator compacts, defragments and disarms.
 use std::collections::BTreeMap;
@@ -29,6 +29,9 @@ const WARNING_INTERVAL_MS: u64 = 600_000;
 /// Milliseconds between a deletion and its compaction. Watchers get the events meanwhile, and a script that deletes and then
 /// compacts does not find its revision compacted.
 const COMPACTION_DELAY_MS: u64 = 1_500;
+/// Milliseconds for which an alarm stays after a client's compaction has made space. A script that compacts, defragments and
+/// disarms still finds the alarm, as with etcd.
+const DISARM_DELAY_MS: u64 = 3_000;
 /// Keys that end with their leases count as deleted from this percentage of all keys on. A few expire all the time, and must not
 /// cost the history.
 const REVOKED_KEYS_PERCENT_MIN: u64 = 10;
@@ -59,6 +62,8 @@ struct AlarmState {
     /// Revision of the last deletion.
     deleted_revision: i64,
     has_compacted_half: bool,
+    /// Time since when this leader sees that all members have space.
+    freed_ms: Option<u64>,
 }
 
 impl Member {
@@ -118,13 +123,18 @@ impl Member {
         };
         let compact_revision = self.stores.kv.reader().compact_revision();
         let mut full = usages.iter().filter(|u| u.space == Space::Full).peekable();
-        let requests = if full.peek().is_none() {
-            let is_freed = usages.iter().any(|u| u.space == Space::Freed);
-            if is_freed { self.end_alarms() } else { vec![] }
+        let is_freed = full.peek().is_none() && usages.iter().any(|u| u.space == Space::Freed);
+        let alarm = &mut self.quota_monitor.alarm;
+        alarm.freed_ms = is_freed.then(|| alarm.freed_ms.unwrap_or(self.now_ms));
+        let requests = if let Some(freed_ms) = alarm.freed_ms {
+            if !alarm.has_compacted_half && self.now_ms < freed_ms + DISARM_DELAY_MS {
+                return;
+            }
+            self.end_alarms()
         } else if full.any(|u| u.compacted_revision == Some(compact_revision)) {
             Vec::from_iter(self.compact_deletions(compact_revision))
         } else {
-            // The last compaction may still free enough.
+            // No member is full, or the last compaction may still free enough.
             return;
         };
         if requests.is_empty() {

@@ -12,7 +12,7 @@ use crate::harness::{Harness, MEMBER, config, put};
 const QUOTA_BYTES: i64 = 500_000;
 const VALUE_BYTES: usize = 5_000;
 /// Time in which a member does all that it does by itself, in milliseconds.
-const SETTLE_MS: u64 = 3_000;
+const SETTLE_MS: u64 = 4_000;
 
 fn small_quota() -> Config {
     Config {
@@ -136,11 +136,13 @@ fn newer_half_of_history_stays_if_the_older_one_frees_enough() {
 }
 
 #[test]
-fn client_may_compact_right_after_its_deletion() {
+fn script_that_deletes_compacts_and_disarms_is_not_overtaken() {
     let mut harness = full(small_quota());
     delete(&mut harness, 50);
     harness.run_ms(1_000);
     compact(&mut harness);
+    harness.run_ms(2_500);
+    assert!(has_alarm(&harness));
     assert_eq!(settle(&mut harness), (false, true));
 }
 

@@ -1,17 +1,19 @@
 //! Tests of the hub with the real store, because the test store may differ in history, previous key-values and compaction.
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_disk::CrashPolicy;
 use quorate_mvcc::{
-    CompactionJob, CompactionProgress, Reader, StreamId, WatchCreate, WatchHub, WatchOptions,
+    CompactionJob, CompactionProgress, DeferredResponse, Error, Options, Reader, ResponsePart,
+    StreamId, WatchCreate, WatchHub, WatchOptions, WatchResponse,
 };
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use quorate_proto::etcdserverpb::{self as pb, DeleteRangeRequest, PutRequest};
 use quorate_random::SplitMix64;
 
 use crate::harness::{Db, op, small_options, txn};
 use crate::watch_model::KEYS;
-use crate::watch_store::{Client, TestStore, Write};
+use crate::watch_store::{Client, TestStore, Write, decode};
 
 /// The real store, and a test store that keeps its full history.
 struct Pair {
@@ -20,6 +22,7 @@ struct Pair {
     hub: WatchHub<Reader>,
     streams: Vec<(StreamId, Client)>,
     jobs: Vec<CompactionJob>,
+    deferred_count: usize,
 }
 
 impl Pair {
@@ -28,11 +31,15 @@ impl Pair {
         let options = WatchOptions {
             seed,
             outbox_bytes_per_watcher: 2000,
-            stretch_rows: 4,
+            stretch_rows: if seed < 40 { 4 } else { 1 },
+            fragment_bytes: 200,
             stretches_kept: usize::from(seed.is_multiple_of(2)),
             ..WatchOptions::default()
         };
         let mut hub = WatchHub::new(db.reader(), options);
+        if seed >= 40 {
+            hub = hub.with_deferred_events(if seed.is_multiple_of(3) { 300 } else { 80 });
+        }
         let streams = (0..3)
             .map(|_| (hub.open_stream(0), Client::default()))
             .collect();
@@ -42,6 +49,7 @@ impl Pair {
             hub,
             streams,
             jobs: Vec::new(),
+            deferred_count: 0,
         }
     }
 
@@ -81,6 +89,8 @@ impl Pair {
             range_end: random.pick(&["", "\0", "b", "c"]).as_bytes().into(),
             start_revision: i64::try_from(random.index(current + 3)).unwrap(),
             prev_kv: random.one_in(2),
+            fragment: random.one_in(2),
+            no_put: random.one_in(6),
             ..WatchCreate::default()
         };
         let (id, client) = &mut self.streams[random.index(3)];
@@ -116,15 +126,37 @@ impl Pair {
         self.hub.replace_source(self.db.reader());
     }
 
+    /// Passes responses of a stream to its client. Returns true if there were any.
+    fn receive(&mut self, stream: usize, bytes_max: usize) -> bool {
+        let (id, client) = &mut self.streams[stream];
+        let mut responses = self.hub.take(*id, bytes_max);
+        let has_responses = !responses.is_empty();
+        if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
+            self.deferred_count += 1;
+            let mut deferred = DeferredResponse::new(last, false).unwrap();
+            while !deferred.is_done() {
+                match self.hub.read_deferred(&mut deferred) {
+                    Ok(ResponsePart::Messages(messages)) => responses.extend(messages),
+                    Err(Error::Compacted) => {
+                        self.hub.close_stream(*id);
+                        (*id, *client) = (self.hub.open_stream(0), Client::default());
+                        return true;
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+        }
+        for response in &responses {
+            client.receive(&self.mirror, response);
+        }
+        has_responses
+    }
+
     fn drain_and_check(&mut self) {
         loop {
             let mut has_more = self.hub.advance().unwrap();
-            for (id, client) in &mut self.streams {
-                let responses = self.hub.take(*id, 1 << 20);
-                has_more |= !responses.is_empty();
-                responses
-                    .iter()
-                    .for_each(|response| client.receive(&self.mirror, response));
+            for stream in 0..self.streams.len() {
+                has_more |= self.receive(stream, 1 << 20);
             }
             if !has_more {
                 break;
@@ -138,8 +170,9 @@ impl Pair {
 
 #[test]
 fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
-    let mut compacted = 0;
-    for seed in 0..40 {
+    let (mut compacted, mut deferred) = (0, 0);
+    // From seed 40 on, the hub defers events.
+    for seed in 0..60 {
         let mut random = SplitMix64::new(seed);
         let mut pair = Pair::new(seed);
         for _ in 0..200 {
@@ -150,12 +183,9 @@ fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
                 }
                 9 | 10 => pair.create(&mut random),
                 11 | 12 => {
-                    let (id, client) = &mut pair.streams[random.index(3)];
-                    let responses = pair.hub.take(*id, 500);
-                    responses
-                        .iter()
-                        .for_each(|response| client.receive(&pair.mirror, response));
-                    pair.hub.request_progress(*id);
+                    let stream = random.index(3);
+                    pair.receive(stream, 500);
+                    pair.hub.request_progress(pair.streams[stream].0);
                 }
                 13 if random.one_in(4) => pair.compact(&mut random),
                 14 => pair.compact_further(),
@@ -165,6 +195,7 @@ fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
             }
         }
         pair.drain_and_check();
+        deferred += pair.deferred_count;
         let watchers = pair
             .streams
             .iter()
@@ -172,6 +203,139 @@ fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
         compacted += watchers.filter(|seen| seen.compacted).count();
     }
     assert!(compacted > 20, "{compacted} compacted watchers");
+    assert!(deferred > 200, "{deferred} deferred responses");
+}
+
+const DELETED_KEYS: usize = 300;
+const RESPONSE_BYTES_MAX: usize = 2000;
+
+/// Deletes many keys in revision 3, and returns the deferred response of a watcher that was created before or after that.
+fn large_deletion(is_history: bool, fragment: bool) -> (Db, WatchHub, DeferredResponse) {
+    let mut db = Db::new(Options {
+        event_log_bytes_max: 0,
+        ..Options::default()
+    });
+    let put = |number: usize| {
+        op(Request::RequestPut(PutRequest {
+            key: format!("k{number:03}").into(),
+            value: vec![b'v'; 100].into(),
+            ..Default::default()
+        }))
+    };
+    db.txn(&txn((0..DELETED_KEYS).map(put).collect())).unwrap();
+    let options = WatchOptions {
+        stretch_rows: 10,
+        stretch_bytes: 500,
+        fragment_bytes: RESPONSE_BYTES_MAX,
+        ..WatchOptions::default()
+    };
+    let mut hub = WatchHub::new(db.reader(), options).with_deferred_events(RESPONSE_BYTES_MAX);
+    let stream = hub.open_stream(0);
+    let create = WatchCreate {
+        key: "k".into(),
+        range_end: "l".into(),
+        start_revision: 3,
+        prev_kv: true,
+        fragment,
+        ..WatchCreate::default()
+    };
+    hub.create(stream, create);
+    let delete = op(Request::RequestDeleteRange(DeleteRangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        ..Default::default()
+    }));
+    db.txn(&txn(vec![delete])).unwrap();
+    if is_history {
+        // The log keeps only its newest revision.
+        db.txn(&txn(vec![put(0)])).unwrap();
+    }
+    while hub.advance().unwrap() {}
+    assert!(hub.stats().pending_bytes < RESPONSE_BYTES_MAX);
+    let last = hub.take(stream, usize::MAX).pop().unwrap();
+    (db, hub, DeferredResponse::new(last, true).unwrap())
+}
+
+fn read_all(
+    hub: &mut WatchHub,
+    deferred: &mut DeferredResponse,
+) -> Result<Vec<ResponsePart>, Error> {
+    let mut parts = Vec::new();
+    while !deferred.is_done() {
+        parts.push(hub.read_deferred(deferred)?);
+    }
+    parts.retain(|part| *part != ResponsePart::Messages(Vec::new()));
+    Ok(parts)
+}
+
+fn check_deletions(events: &[quorate_proto::mvccpb::Event]) {
+    assert_eq!(events.len(), DELETED_KEYS);
+    for (number, event) in events.iter().enumerate() {
+        let (kv, prev_kv) = (event.kv.as_ref().unwrap(), event.prev_kv.as_ref().unwrap());
+        assert_eq!(kv.key, format!("k{number:03}"));
+        assert_eq!((kv.mod_revision, prev_kv.value.len()), (3, 100));
+    }
+}
+
+#[test]
+fn large_revision_is_one_message_in_small_parts() {
+    for is_history in [false, true] {
+        let (_db, mut hub, mut deferred) = large_deletion(is_history, false);
+        let parts = read_all(&mut hub, &mut deferred).unwrap();
+        let mut body = Vec::new();
+        for part in &parts[1..] {
+            let ResponsePart::Events(events) = part else {
+                panic!("{part:?}");
+            };
+            assert!(events.bytes().len() < RESPONSE_BYTES_MAX);
+            body.extend_from_slice(events.bytes());
+        }
+        let ResponsePart::Begin {
+            response,
+            events_bytes,
+        } = &parts[0]
+        else {
+            panic!("{:?}", parts[0]);
+        };
+        assert_eq!((*events_bytes, response.fragment), (body.len(), false));
+        check_deletions(&pb::WatchResponse::decode(&body[..]).unwrap().events);
+        assert_eq!(hub.stats().events_sent, DELETED_KEYS as u64);
+    }
+}
+
+#[test]
+fn large_revision_is_read_fragment_by_fragment() {
+    for is_history in [false, true] {
+        let (_db, mut hub, mut deferred) = large_deletion(is_history, true);
+        let mut fragments: Vec<WatchResponse> = Vec::new();
+        for part in read_all(&mut hub, &mut deferred).unwrap() {
+            match part {
+                ResponsePart::Messages(messages) if messages.len() <= 2 => {
+                    fragments.extend(messages)
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        for (at, fragment) in fragments.iter().enumerate() {
+            assert!(fragment.events.bytes().len() < RESPONSE_BYTES_MAX);
+            assert_eq!(fragment.fragment, at + 1 < fragments.len());
+        }
+        check_deletions(&fragments.iter().flat_map(decode).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn message_in_parts_fails_if_compaction_removes_previous_values_or_events() {
+    for compact_revision in [3, 4] {
+        let (mut db, mut hub, mut deferred) = large_deletion(true, false);
+        while !matches!(
+            hub.read_deferred(&mut deferred).unwrap(),
+            ResponsePart::Begin { .. }
+        ) {}
+        db.compact(compact_revision).unwrap();
+        let rest = read_all(&mut hub, &mut deferred);
+        assert!(matches!(rest, Err(Error::Compacted)), "{rest:?}");
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
-use quorate_mvcc::{StreamId, WatchCreate, WatchResponse};
+use quorate_mvcc::{DeferredResponse, ResponsePart, StreamId, WatchCreate, WatchResponse};
 
 use super::context::Context;
 
@@ -50,6 +50,9 @@ impl KeyWatch {
                 }
                 // Watchers that waited for room in the stream can continue.
                 driver.schedule();
+                if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
+                    self.read_deferred(last, &mut responses);
+                }
                 responses.retain(|response| !response.created || response.canceled);
                 if !responses.is_empty() {
                     return Poll::Ready(responses);
@@ -57,6 +60,24 @@ impl KeyWatch {
             }
         })
         .await
+    }
+
+    /// Appends the events of a large response, or a cancellation if they cannot be read any more.
+    fn read_deferred(&self, response: WatchResponse, out: &mut Vec<WatchResponse>) {
+        let watch_id = response.watch_id;
+        let mut deferred = DeferredResponse::new(response, false);
+        while let Some(response) = deferred.as_mut().filter(|response| !response.is_done()) {
+            let Ok(ResponsePart::Messages(messages)) =
+                self.context.watch_driver.read_deferred(response)
+            else {
+                return out.push(WatchResponse {
+                    watch_id,
+                    canceled: true,
+                    ..WatchResponse::default()
+                });
+            };
+            out.extend(messages);
+        }
     }
 }
 

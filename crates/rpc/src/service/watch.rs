@@ -1,18 +1,21 @@
 //! The Watch service: creates and cancels watchers, and sends their events.
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{self, Poll};
 use std::time::Instant;
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_auth::Operation;
-use quorate_mvcc::{StreamId, WatchCreate, WatchResponse};
+use quorate_mvcc::{DeferredResponse, ResponsePart, StreamId, WatchCreate, WatchResponse};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::context::{Context, decode};
 use super::credentials::Credentials;
 use crate::encode;
+use crate::message::{Message, MessageBuilder};
 use crate::metrics::{StreamApi, WatchSendCounts};
 use crate::service_api::{RequestStream, ResponseSink};
 use crate::status::{Code, Status};
@@ -23,11 +26,16 @@ const TAKE_MAX_BYTES: usize = 128 * 1024;
 /// Maximum number of iterations of a stream before other tasks run.
 const ITERATIONS_MAX: usize = 64;
 
+/// Number of requests of a stream after which other tasks run.
+const REQUESTS_PER_TURN: usize = 128;
+
 /// Watch stream of the hub, closed when dropped.
 struct Stream {
     context: Rc<Context>,
     id: StreamId,
     credentials: Credentials,
+    /// Large response that is being sent. Later responses wait in the hub.
+    deferred: RefCell<Option<Box<DeferredResponse>>>,
 }
 
 impl Drop for Stream {
@@ -52,11 +60,16 @@ pub(super) async fn serve(
         context,
         id,
         credentials,
+        deferred: RefCell::new(None),
     };
     let mut is_ended = false;
     loop {
-        let request = poll_fn(|cx| stream.poll(cx, &mut inbound, &outbound, &mut is_ended)).await?;
-        stream.handle(request).await?;
+        for _ in 0..REQUESTS_PER_TURN {
+            let request =
+                poll_fn(|cx| stream.poll(cx, &mut inbound, &outbound, &mut is_ended)).await?;
+            stream.handle(request).await?;
+        }
+        tokio::task::yield_now().await;
     }
 }
 
@@ -88,6 +101,10 @@ impl Stream {
             if !sent {
                 return Poll::Pending;
             }
+            // Each part of a large response reads the store.
+            if self.deferred.borrow().is_some() {
+                break;
+            }
         }
         cx.waker().wake_by_ref();
         Poll::Pending
@@ -95,26 +112,35 @@ impl Stream {
 
     /// Sends pending responses if the caller has room for them. Returns true if there were any.
     fn send(&self, cx: &mut task::Context<'_>, outbound: &ResponseSink) -> Result<bool, Status> {
-        if outbound.poll_ready(cx).is_pending() {
+        if outbound.poll_ready(cx).is_pending() && !outbound.may_pass_unread_streams() {
             return Ok(false);
         }
-        let responses = self
-            .context
-            .watch_driver
-            .hub
-            .borrow_mut()
-            .take(self.id, TAKE_MAX_BYTES);
-        if responses.is_empty() {
-            return Ok(false);
-        }
+        let driver = &self.context.watch_driver;
+        let mut deferred = self.deferred.borrow_mut();
+        let part = if let Some(response) = &mut *deferred {
+            let part = driver.read_deferred(response);
+            deferred.take_if(|response| response.is_done());
+            part.map_err(|status| self.record_failure(true, status))?
+        } else {
+            let mut responses = driver.hub.borrow_mut().take(self.id, TAKE_MAX_BYTES);
+            if responses.is_empty() {
+                return Ok(false);
+            }
+            if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
+                *deferred = DeferredResponse::new(last, true).map(Box::new);
+            }
+            // Watchers that waited for room in the stream can continue.
+            driver.schedule();
+            ResponsePart::Messages(responses)
+        };
         let started = Instant::now();
-        outbound
-            .send_now(encode::watch(self.context.header(0), &responses))
-            .map_err(|status| self.record_failure(true, status))?;
-        let metrics = &self.context.metrics;
-        metrics.watch_sent(count(&responses), started.elapsed());
-        // Watchers that waited for room in the stream can continue.
-        self.context.watch_driver.schedule();
+        let (message, counts) = encode_part(self.context.header(0), &part);
+        if message.wire_len() > 0 {
+            outbound
+                .send_now(message)
+                .map_err(|status| self.record_failure(true, status))?;
+            self.context.metrics.watch_sent(counts, started.elapsed());
+        }
         Ok(true)
     }
 
@@ -182,6 +208,40 @@ impl Stream {
         self.context
             .authorize(&identity, &Operation::Watch(request))
     }
+}
+
+/// Encodes whole responses or a part of one, and counts its messages and events.
+fn encode_part(header: pb::ResponseHeader, part: &ResponsePart) -> (Message, WatchSendCounts) {
+    let mut counts = WatchSendCounts::default();
+    let builder = match part {
+        ResponsePart::Messages(responses) => {
+            return (encode::watch(header, responses), count(responses));
+        }
+        ResponsePart::Begin {
+            response,
+            events_bytes,
+        } => {
+            counts.responses = 1;
+            let revision = response.revision;
+            let fields = pb::WatchResponse {
+                header: Some(pb::ResponseHeader { revision, ..header }),
+                watch_id: response.watch_id,
+                ..pb::WatchResponse::default()
+            };
+            let fields = fields.encode_to_vec();
+            let mut builder = MessageBuilder::with_capacity(fields.len());
+            builder.begin(fields.len() + events_bytes);
+            builder.put_slice(&fields);
+            builder
+        }
+        ResponsePart::Events(events) => {
+            counts.events = events.len() as u64;
+            let mut builder = MessageBuilder::with_capacity(0);
+            builder.append_shared(events.bytes());
+            builder
+        }
+    };
+    (builder.finish_part(), counts)
 }
 
 /// Counts the messages and events in responses.

@@ -5,11 +5,13 @@ use std::future::Future as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_core::{CurrentStores, RequestQueue};
-use quorate_mvcc::{Reader, StreamId, WatchHub};
+use quorate_mvcc::{DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchHub};
 use tokio::time::{Sleep, sleep};
+
+use crate::status::{Code, Status};
 
 /// Approximate time that a client needs to read one watch response. After sending many responses, the driver pauses for
 /// that time, so that a client with many watchers gets fewer and larger responses. After a quiet moment, events are
@@ -22,6 +24,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(4);
 
 /// Maximum number of steps of the watch hub before other tasks of the thread run.
 const WATCH_STEPS_MAX: usize = 16;
+
+/// Time after which the hub begins no further step before other tasks of the thread run.
+const WATCH_STEPS_TIME_MAX: Duration = Duration::from_millis(1);
+
+/// Size from which on the events of a response are read only as fast as the client reads them, in bytes.
+const QUEUED_RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The thread's watch hub, and the streams that wait for it.
 pub(crate) struct WatchDriver {
@@ -46,7 +54,7 @@ impl WatchDriver {
         current_stores: CurrentStores,
     ) -> Self {
         Self {
-            hub: RefCell::new(hub),
+            hub: RefCell::new(hub.with_deferred_events(QUEUED_RESPONSE_BYTES_MAX)),
             wakers: RefCell::default(),
             is_due: Cell::new(false),
             driver_waker: RefCell::new(None),
@@ -84,6 +92,31 @@ impl WatchDriver {
         self.schedule();
     }
 
+    /// Reads the next part of a large response.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable` if the rest cannot be read. Clients then watch again from the last revision that they have.
+    pub(super) fn read_deferred(
+        &self,
+        response: &mut DeferredResponse,
+    ) -> Result<ResponsePart, Status> {
+        let part = self.hub.borrow_mut().read_deferred(response);
+        part.map_err(|error| {
+            if !matches!(error, Error::Compacted) {
+                self.fail(&error);
+            }
+            let text = format!("cannot finish a large watch response: {error}");
+            Status::new(Code::Unavailable, text)
+        })
+    }
+
+    /// Stops the member. That is better than watchers that silently miss events.
+    fn fail(&self, error: &Error) {
+        self.queue
+            .fail(format!("cannot read history for watchers: {error}"));
+    }
+
     /// Becomes ready when the pause after many responses is over.
     pub(super) fn poll_throttle(&self, cx: &mut task::Context<'_>) -> Poll<()> {
         let mut pause = self.throttle.borrow_mut();
@@ -105,14 +138,14 @@ impl WatchDriver {
         }
         let queued_before = hub.responses_queued();
         let mut more = true;
+        // Most calls need one step, and do not read the clock.
+        let mut started = None;
         for _ in 0..WATCH_STEPS_MAX {
-            // The member stops if this fails. That is better than watchers that silently miss events.
             more = hub.advance().unwrap_or_else(|error| {
-                self.queue
-                    .fail(format!("cannot read history for watchers: {error}"));
+                self.fail(&error);
                 false
             });
-            if !more {
+            if !more || started.get_or_insert_with(Instant::now).elapsed() >= WATCH_STEPS_TIME_MAX {
                 break;
             }
         }

@@ -229,3 +229,65 @@ fn slow_watch_client_gets_all_events_in_fewer_messages() {
         assert!(messages < PUTS / 2, "{messages} messages");
     });
 }
+
+#[test]
+fn large_deletion_with_previous_values_waits_for_its_client_and_holds_up_no_other_stream() {
+    const KEYS: usize = 12;
+    let value = "v".repeat(1 << 20);
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        for number in 0..KEYS {
+            client.put(&format!("k{number:02}"), &value).await.unwrap();
+        }
+        let all = |fragment| {
+            create(pb::WatchCreateRequest {
+                range_end: "l".into(),
+                prev_kv: true,
+                watch_id: 7,
+                fragment,
+                ..key("k")
+            })
+        };
+        let mut streams = Vec::new();
+        for request in [all(false), all(true), create(key("other"))] {
+            // One unread stream fills the window of a test client's connection.
+            let mut stream = member.client().await.open(WATCH).await;
+            stream.send(&request);
+            assert!(next(&mut stream).await.created);
+            streams.push(stream);
+        }
+        let delete = pb::DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            ..Default::default()
+        };
+        let deleted: pb::DeleteRangeResponse = client
+            .call("/etcdserverpb.KV/DeleteRange", &delete)
+            .await
+            .unwrap();
+        client.put("k", "later").await.unwrap();
+        client.put("other", "x").await.unwrap();
+        assert_eq!(next(&mut streams[2]).await.events.len(), 1);
+        for (stream, message_count) in streams.iter_mut().zip([1, KEYS]) {
+            let mut events = Vec::new();
+            for number in 1..=message_count {
+                let response = next(stream).await;
+                assert_eq!(
+                    (response.watch_id, response.fragment),
+                    (7, number < message_count)
+                );
+                assert!(response.header.unwrap().revision >= deleted.header.unwrap().revision);
+                events.extend(response.events);
+            }
+            assert_eq!(events.len(), KEYS);
+            assert!(
+                events
+                    .iter()
+                    .all(|event| event.prev_kv.as_ref().unwrap().value == value)
+            );
+            let later = next(stream).await.events;
+            assert_eq!(later[0].kv.as_ref().unwrap().value, "later");
+        }
+    });
+}

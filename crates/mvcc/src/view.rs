@@ -35,6 +35,11 @@ pub(crate) trait RecordSource {
         revisions: &[Revision],
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error>;
+
+    /// Returns the lengths of the records of many revisions, in their order. For `None`, read the record.
+    fn record_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
+        Ok(vec![None; revisions.len()])
+    }
 }
 
 impl RecordSource for Backend {
@@ -48,6 +53,10 @@ impl RecordSource for Backend {
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         Ok(Backend::values(self, revisions, bytes_max)?)
+    }
+
+    fn record_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
+        Ok(Backend::value_lens(self, revisions)?)
     }
 }
 
@@ -177,11 +186,11 @@ impl View<'_> {
 
     /// Returns the lengths of the records of revisions in the index, in their order.
     pub(crate) fn record_lens(&self, revisions: &[Revision]) -> Result<Vec<usize>, ReadError> {
-        let records = self.read_ahead(revisions, usize::MAX)?;
-        let len = |(revision, record): (&Revision, Option<Bytes>)| {
-            Ok(record.map_or_else(|| self.load(*revision), Ok)?.len())
+        let lens = self.record_source.record_lens(revisions)?;
+        let len = |(revision, len): (&Revision, Option<usize>)| {
+            len.map_or_else(|| Ok(self.load(*revision)?.len()), Ok)
         };
-        revisions.iter().zip(records).map(len).collect()
+        revisions.iter().zip(lens).map(len).collect()
     }
 
     /// Returns the record of a revision in the index, without charging it.

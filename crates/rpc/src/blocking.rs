@@ -2,6 +2,7 @@
 use quorate_mvcc::{Error, ReadLimit};
 use tokio::sync::Semaphore;
 
+use crate::fair_semaphore::FairSemaphore;
 use crate::memory_budget::{BUDGET_KIB, MemoryPermit, RESPONSE_KIB_MAX, kib, reserve};
 use crate::message::Message;
 use crate::status::Status;
@@ -30,7 +31,7 @@ pub(crate) const SMALL_READ: ReadLimit = ReadLimit {
 
 static PASSWORD_HASHES: Semaphore = Semaphore::const_new(HASHES_MAX);
 static STORE_HASHES: Semaphore = Semaphore::const_new(HASHES_MAX);
-static READS: Semaphore = Semaphore::const_new(READS_MAX);
+static READS: FairSemaphore = FairSemaphore::new(READS_MAX);
 
 /// Hashes a password on the blocking pool. A hash that has not started is dropped if its caller goes away.
 pub(crate) async fn hash_password_on_pool<T: Send + 'static>(
@@ -53,8 +54,22 @@ async fn run_on_pool<T: Send + 'static>(
     semaphore: &'static Semaphore,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
-    // Both calls fail only if the runtime shuts down or the work panics.
     let permit = semaphore.acquire().await.map_err(|_| Status::STOPPED)?;
+    run_with_permit(permit, work).await
+}
+
+/// Runs a read on the blocking pool when its connection has its turn.
+async fn read_in_turn<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    run_with_permit(READS.acquire().await?, read).await
+}
+
+/// Runs work on the blocking pool, and then drops the permit. Fails only if the runtime shuts down or the work panics.
+async fn run_with_permit<T: Send + 'static>(
+    permit: impl Send + 'static,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
     tokio::task::spawn_blocking(move || {
         let _turn = permit;
         work()
@@ -67,12 +82,10 @@ async fn run_on_pool<T: Send + 'static>(
 pub(crate) async fn step_on_pool<T: Send + 'static>(
     step: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Status> {
-    run_on_pool(&READS, step)
-        .await?
-        .map_err(|error| match error {
-            Error::TooLarge => Status::ANSWER_TOO_LARGE,
-            error => error.into(),
-        })
+    read_in_turn(step).await?.map_err(|error| match error {
+        Error::TooLarge => Status::ANSWER_TOO_LARGE,
+        error => error.into(),
+    })
 }
 
 /// Runs a large read on the blocking pool and encodes its response there. Waits while memory is low. The memory stays
@@ -99,7 +112,7 @@ pub(crate) async fn read_with_growing_budget<T: Send + 'static>(
             bytes_max: budget_kib as usize * 1024,
             ..LARGE_READ
         };
-        let made = run_on_pool(&READS, move || (read(limit), read, permit)).await?;
+        let made = read_in_turn(move || (read(limit), read, permit)).await?;
         let (result, room);
         (result, read, room) = made;
         match result {
@@ -117,7 +130,7 @@ pub(crate) async fn read_chunk_on_pool<T: Send + 'static>(
     work: impl FnOnce() -> (T, Result<Option<Message>, Error>) + Send + 'static,
 ) -> Result<(T, Option<Message>), Status> {
     let permit = reserve(kib(bytes)).await?;
-    let ((rest, piece), room) = run_on_pool(&READS, move || (work(), permit)).await?;
+    let ((rest, piece), room) = read_in_turn(move || (work(), permit)).await?;
     Ok((rest, piece?.map(|chunk| chunk.with_permit(room))))
 }
 

@@ -16,6 +16,7 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 
 pub(crate) use self::pieces::{Pieces, Remainder};
 use crate::blocking::{LARGE_READ, step_on_pool};
+use crate::connection_info::CallOrigin;
 use crate::encode::{self, MeasuredRange, Outline};
 use crate::memory_budget::{MemoryPermit, RESPONSE_KIB_MAX, kib, reserve};
 use crate::message::{MESSAGE_MAX_BYTES, Message};
@@ -37,6 +38,7 @@ const STEP_TIME: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(crate) struct LargeRead {
     read: PinnedRead,
+    origin: CallOrigin,
     permit: MemoryPermit,
     /// Cursors of the ranges that are not measured to their end.
     cursors: VecDeque<RangeCursor>,
@@ -86,6 +88,7 @@ impl LargeRead {
             kept_bytes: 0,
             kv_count: 0,
             cursors: cursors.into(),
+            origin: CallOrigin::current(),
             read,
             permit,
         })
@@ -129,7 +132,13 @@ impl LargeRead {
     }
 
     fn into_pieces(self, outline: Outline) -> Message {
-        let remainder = Remainder::new(self.read, outline.tails, outline.rest_len, self.permit);
+        let remainder = Remainder::new(
+            self.read,
+            self.origin,
+            outline.tails,
+            outline.rest_len,
+            self.permit,
+        );
         outline.head.with_remainder(remainder)
     }
 

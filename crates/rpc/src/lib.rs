@@ -94,6 +94,7 @@ mod clock;
 mod connection_info;
 mod deadline;
 mod encode;
+mod fair_semaphore;
 pub mod fuzz;
 mod gateway;
 mod gzip;

@@ -40,8 +40,7 @@ impl Encoder {
         }
     }
 
-    /// Appends a header block with these fields. Long values and `grpc-message` are not stored in the table, since they
-    /// rarely repeat.
+    /// Appends a header block with these fields. Long values are not stored in the table, since they rarely repeat.
     pub(crate) fn encode<'n, 'v>(
         &mut self,
         fields: impl Iterator<Item = (&'n str, &'v [u8])>,
@@ -63,7 +62,7 @@ impl Encoder {
         if let Some(index) = index.or_else(static_index) {
             return integer::encode(index, 7, 0x80, out);
         }
-        let is_kept = value.len() <= INDEXED_VALUE_MAX && name != "grpc-message";
+        let is_kept = value.len() <= INDEXED_VALUE_MAX;
         let (prefix, first) = if is_kept { (6, 0x40) } else { (4, 0) };
         match STATIC.iter().position(|(n, _)| *n == name) {
             Some(place) => integer::encode(place + 1, prefix, first, out),

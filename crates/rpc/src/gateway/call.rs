@@ -11,6 +11,7 @@ use super::call_record::CallRecord;
 use super::client::ClientConnection;
 use super::json_writer::{JsonWriter, Malformed};
 use super::response::status_json;
+use crate::connection_info::CallOrigin;
 use crate::memory_budget::{is_memory_low, with_connection_usage};
 use crate::message_reader::PREFIX_BYTES;
 use crate::method::MethodKind;
@@ -52,7 +53,9 @@ impl RunningCall {
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
         let usage = self.client.unsent().connection_usage().clone();
-        let end = match with_connection_usage(&usage, || self.handler.as_mut().poll(cx)) {
+        let origin = CallOrigin::new(self.client.info(), None);
+        let poll = || origin.enter(|| self.handler.as_mut().poll(cx));
+        let end = match with_connection_usage(&usage, poll) {
             Poll::Ready(end) => end,
             Poll::Pending => match self.end.as_mut().poll(cx) {
                 Poll::Ready(status) => Err(status),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{MessageStream, ResponseWriter, slow};
 use crate::client_certificate::{ClientCertificate, with_certificate};
-use crate::connection_info::ConnectionInfo;
+use crate::connection_info::{CallOrigin, ConnectionInfo};
 use crate::deadline::Deadline;
 use crate::large_read::Pieces;
 use crate::memory_budget::{ConnectionUsage, with_connection_usage};
@@ -76,6 +76,17 @@ impl CallContext {
         self.thread
             .metrics
             .call_ended(method, started, now_ms.get(), *clock)
+    }
+
+    fn origin(&self) -> CallOrigin {
+        let now_ms = self.thread.now_ms.get();
+        let timeout_ms = self.deadline.as_ref().map(|d| d.left_ms(now_ms));
+        CallOrigin::new(&self.client, timeout_ms)
+    }
+
+    /// Polls the handler of the call. Its memory and its work count towards the connection.
+    fn enter<T>(&self, poll: impl FnOnce() -> T) -> T {
+        with_connection_usage(&self.share, || self.origin().enter(poll))
     }
 
     fn is_due(&self, cx: &Context<'_>) -> bool {
@@ -149,9 +160,7 @@ impl<S: Service> Unary<S> {
             Step::Done => return Poll::Ready(()),
         };
         let answer = match &mut self.step {
-            Step::Handling(future) => {
-                with_connection_usage(&self.context.share, || future.as_mut().poll(cx))
-            }
+            Step::Handling(future) => self.context.enter(|| future.as_mut().poll(cx)),
             _ => answer,
         };
         match answer {
@@ -218,9 +227,10 @@ impl<S: Service> Unary<S> {
             self.request = body.clone();
         }
         let metadata = std::mem::take(&mut self.metadata);
+        let origin = self.context.origin();
         with_certificate(self.certificate.take(), || {
             with_trace_headers(self.context.trace.take(), || {
-                self.service.unary(self.method, metadata, body)
+                origin.enter(|| self.service.unary(self.method, metadata, body))
             })
         })
     }
@@ -288,7 +298,7 @@ impl Stream {
         let Some(handler) = &mut self.handler else {
             return Poll::Ready(());
         };
-        let end = match with_connection_usage(&self.context.share, || handler.as_mut().poll(cx)) {
+        let end = match self.context.enter(|| handler.as_mut().poll(cx)) {
             Poll::Ready(end) => Some(end),
             Poll::Pending if self.context.is_due(cx) => {
                 Some(Err(Status::CONTEXT_DEADLINE_EXCEEDED))

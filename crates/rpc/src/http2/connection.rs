@@ -7,6 +7,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures_util::stream::{FuturesUnordered, Stream as _};
@@ -34,6 +35,10 @@ use crate::trace_headers::{TraceHeaders, with_trace_headers};
 
 /// Most calls that one poll of the task starts, so that other connections are served too.
 const STARTS_MAX: usize = 256;
+
+/// Time after which one poll of the task starts no more calls, since some take long. The clock is read once in so many calls.
+const POLL_TIME_MAX: Duration = Duration::from_micros(300);
+const STARTS_PER_CLOCK_READ: usize = 8;
 
 /// Most reads in one poll of the task.
 const READS_MAX: usize = 16;
@@ -247,7 +252,14 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// Reads requests, and starts their calls.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         let mut reads = 0;
-        for _ in 0..STARTS_MAX {
+        let mut begun = None;
+        for turn in 1..=STARTS_MAX {
+            if turn % STARTS_PER_CLOCK_READ == 0 {
+                let now = Instant::now();
+                if now - *begun.get_or_insert(now) > POLL_TIME_MAX {
+                    break;
+                }
+            }
             let may_start = !self.unsent.is_paused();
             if may_start && let Some(incoming) = self.held_back.pop_front() {
                 self.held_back_bytes -= held_back_bytes(&incoming);

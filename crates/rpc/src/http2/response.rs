@@ -1,4 +1,5 @@
 //! Response to a call: header, messages, trailers.
+use std::borrow::Cow;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -148,7 +149,10 @@ pub(super) fn send_trailers_only(
     content_type: &[u8],
     error: Option<&Status>,
 ) -> Result<(), StreamClosed> {
-    let http_status = http_status.to_string();
+    let http_status: Cow<'_, str> = match http_status {
+        200 => "200".into(),
+        other => other.to_string().into(),
+    };
     with_status(error, |status| {
         let header = [
             (STATUS, http_status.as_bytes()),

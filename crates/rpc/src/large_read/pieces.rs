@@ -1,5 +1,7 @@
 //! The part of a large response that is read from the store while the client takes it.
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
@@ -10,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::{PIECE_BYTES, STEP_TIME, memory_bytes};
 use crate::blocking::step_on_pool;
+use crate::connection_info::CallOrigin;
 use crate::encode;
 use crate::memory_budget::MemoryPermit;
 use crate::message::Message;
@@ -34,6 +37,7 @@ const WRONG_LENGTH: Status = Status::fixed(
 #[derive(Debug)]
 pub(crate) struct Remainder {
     read: PinnedRead,
+    origin: CallOrigin,
     /// Encoded fields that follow the key-values of each range.
     tails: Vec<Bytes>,
     len: usize,
@@ -43,12 +47,18 @@ pub(crate) struct Remainder {
 impl Remainder {
     pub(super) fn new(
         read: PinnedRead,
+        origin: CallOrigin,
         tails: Vec<Bytes>,
         len: usize,
         permit: MemoryPermit,
     ) -> Self {
         Self {
             read,
+            // A response that has begun is not rejected because its pieces wait long for their turn.
+            origin: CallOrigin {
+                timeout_ms: None,
+                ..origin
+            },
             tails,
             len,
             permit: Arc::new(permit),
@@ -77,10 +87,11 @@ impl Remainder {
 
     pub(super) fn start_with(&self, piece_time: Duration) -> Pieces {
         let (sender, receiver) = mpsc::channel(1);
-        let reader = self.reader();
+        let (reader, origin) = (self.reader(), self.origin);
         // A task of its own releases the pin even if nothing polls the response.
         tokio::spawn(async move {
-            if let Err(status) = reader.send_all(&sender, piece_time).await {
+            let mut sending = pin!(reader.send_all(&sender, piece_time));
+            if let Err(status) = poll_fn(|cx| origin.enter(|| sending.as_mut().poll(cx))).await {
                 // An error means that the client is gone.
                 let _ = sender.send(Err(status)).await;
             }

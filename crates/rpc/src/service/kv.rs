@@ -126,6 +126,9 @@ pub(super) fn replicate(
         };
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
         let wait = context.propose(request, raw, identity);
+        if wait.is_refused() {
+            return UnaryResponse::Now(Err(Status::REQUEST_TOO_MANY_REQUESTS));
+        }
         let context = context.clone();
         return UnaryResponse::later(async move {
             let applied = context.wait_for_proposal(wait).await?;

@@ -11,7 +11,7 @@ pub(super) const FLAGS: &[Flag] = &[
     flag("compaction-batch-limit", Kind::Int, "0", FlagSupport::Supported,
         "Revisions removed in one step of a compaction (0: 1000)."),
     flag("compaction-sleep-interval", Kind::Duration, "0s", FlagSupport::Supported,
-        "Pause between steps of a compaction (0: 10ms)."),
+        "Pause between steps of a compaction (0 or 10ms: only while it slows writes)."),
     flag("watch-progress-notify-interval", Kind::Duration, "0s", FlagSupport::Supported,
         "Time between progress notifications to idle watchers that want them (0: 10m; 100ms at least)."),
     flag("warning-apply-duration", Kind::Duration, "100ms", FlagSupport::Supported,

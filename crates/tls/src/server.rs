@@ -177,8 +177,8 @@ impl ServerTls {
 
 /// Configurations that differ only in their groups for the key exchange.
 ///
-/// `rustls` prefers P-384 to X25519 and P-256. Clients send a key for one of those two, so P-384 would cost them another round
-/// trip, and both sides several times the work. As in Go, it is used only if the client supports nothing faster.
+/// `rustls` prefers P-384 to X25519 and P-256, whatever the client prefers. A client sends a key for its first group, so P-384
+/// would cost most clients another round trip, and both sides more work. It is used only if the client names it first.
 #[derive(Debug)]
 struct ServerConfigs {
     without_p384: Arc<ServerConfig>,
@@ -219,12 +219,13 @@ impl ServerConfigs {
     }
 
     fn for_client(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
-        let is_fast =
-            |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
-        if hello.named_groups().unwrap_or_default().iter().any(is_fast) {
-            Arc::clone(&self.without_p384)
-        } else {
+        use NamedGroup::{X25519, secp256r1, secp384r1};
+        let mut groups = hello.named_groups().unwrap_or_default().iter();
+        let first = groups.find(|group| matches!(group, X25519 | secp256r1 | secp384r1));
+        if first == Some(&secp384r1) {
             Arc::clone(&self.with_p384)
+        } else {
+            Arc::clone(&self.without_p384)
         }
     }
 }

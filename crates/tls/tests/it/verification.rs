@@ -235,6 +235,7 @@ async fn key_exchange_uses_first_key_of_usual_clients_without_retry() {
         vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1],
         vec![X25519, SECP256R1, SECP384R1],
         vec![SECP256R1, SECP384R1],
+        vec![SECP384R1, SECP256R1],
         vec![SECP384R1],
     ] {
         let first = groups[0].name();

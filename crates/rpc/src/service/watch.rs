@@ -27,7 +27,7 @@ const TAKE_MAX_BYTES: usize = 128 * 1024;
 const ITERATIONS_MAX: usize = 64;
 
 /// Number of requests of a stream after which other tasks run.
-const REQUESTS_PER_TURN: usize = 128;
+const REQUESTS_PER_TURN: usize = 16;
 
 /// Watch stream of the hub, closed when dropped.
 struct Stream {
@@ -69,8 +69,17 @@ pub(super) async fn serve(
                 poll_fn(|cx| stream.poll(cx, &mut inbound, &outbound, &mut is_ended)).await?;
             stream.handle(request).await?;
         }
-        tokio::task::yield_now().await;
+        yield_to_sockets().await;
     }
+}
+
+/// Waits until the runtime has polled its sockets.
+///
+/// `yield_now` alone would end when the driver of the hub wakes this task, which it does after every request. It lasts in a task
+/// of its own.
+async fn yield_to_sockets() {
+    // The task fails only if the runtime shuts down.
+    let _ = tokio::spawn(tokio::task::yield_now()).await;
 }
 
 impl Stream {

@@ -175,6 +175,12 @@ impl DefragmentJob {
         self.options.step_bytes = step_bytes;
     }
 
+    /// Returns true if the copy has begun, and has not replaced the file yet.
+    #[must_use]
+    pub fn is_copying(&self) -> bool {
+        self.copy.is_some()
+    }
+
     /// Returns true if the copy has replaced the file, and readers still use the old one. If the next step does not wait for them,
     /// the last reader frees all of its space at once.
     #[must_use]
@@ -244,6 +250,9 @@ impl DefragmentJob {
             txn.commit()?;
             return Ok(Some(false));
         }
+        if !*self.shared.owns_path.lock() {
+            return Err(Error::Replaced);
+        }
         let original = Arc::clone(&self.shared.writer.lock().file);
         let mut path = original.pages().path().as_os_str().to_owned();
         path.push(COPY_SUFFIX);
@@ -275,12 +284,13 @@ impl DefragmentJob {
 
 impl Drop for DefragmentJob {
     fn drop(&mut self) {
-        if self.records_changes {
-            self.shared.writer.lock().changed_rows = None;
-        }
         if let Some(copy) = self.copy.take() {
             copy.file.pages().block_writes();
             self.remove(&copy.path);
+        }
+        // This lets the next job begin, whose copy has the same path.
+        if self.records_changes {
+            self.shared.writer.lock().changed_rows = None;
         }
     }
 }

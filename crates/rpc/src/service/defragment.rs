@@ -87,7 +87,7 @@ async fn run(context: Rc<Context>, permit: SemaphorePermit<'static>) -> Result<M
     log.notify(&DefragmentEvent::Started(backend.sizes()));
     let mut throttle = Throttle::new(context.handles.view.clone());
     let ended = loop {
-        let backend = backend.clone();
+        let backend = context.handles.live.backend();
         let begin = move |(): &mut ()| backend.defragment(DefragmentOptions::default());
         match run_step(&mut throttle, (), begin).await?.1 {
             Ok(job) => break run_steps(&context, &mut throttle, job).await?,

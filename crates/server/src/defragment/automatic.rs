@@ -35,11 +35,14 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
     let mut defragmenter = Defragmenter::new(Arc::new(RealDisk), path);
     let (mut retry, mut not_before) = (RETRY_MIN, Instant::now());
     let mut wait = CHECK_INTERVAL;
+    let in_use_bytes = || handles.live.backend().sizes().in_use_bytes;
+    let mut failed_bytes = 0;
     loop {
         match compacted.recv_timeout(std::mem::replace(&mut wait, CHECK_INTERVAL)) {
             Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) if handles.view.is_compacting() => continue,
-            _ if Instant::now() < not_before => continue,
+            // A database that has become much smaller since the failure may fit now.
+            _ if Instant::now() < not_before && in_use_bytes() >= failed_bytes / 4 * 3 => continue,
             _ => {}
         }
         let mut throttle = Throttle::new(handles.view.clone());
@@ -56,11 +59,13 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
         };
         match defragmenter.run_if_due(&handles.live.backend(), between_steps) {
             // A compaction may have ended meanwhile.
-            Outcome::Done => (retry, wait) = (RETRY_MIN, Duration::ZERO),
+            Outcome::Done => {
+                (retry, wait, not_before) = (RETRY_MIN, Duration::ZERO, Instant::now())
+            }
             Outcome::Skipped => {}
             Outcome::Failed(error) => {
                 tracing::warn!(error, "failed to defragment automatically");
-                not_before = Instant::now() + retry;
+                (not_before, failed_bytes) = (Instant::now() + retry, in_use_bytes());
                 retry = RETRY_MAX.min(retry * 2);
             }
         }
@@ -121,15 +126,24 @@ impl Defragmenter {
         })
     }
 
-    /// Returns true if a copy frees at least half as much as it writes, or converts a large file.
+    /// Returns true if a copy frees at least half as much as it writes, or converts a large file. An eighth is enough if the
+    /// disk will soon have no room for a copy.
     fn is_due(&self, backend: &Backend) -> Result<bool, Error> {
         let in_use_bytes = backend.sizes().in_use_bytes;
         let gain_bytes = backend
             .disk_bytes()?
             .saturating_sub(in_use_bytes + self.overhead_bytes);
         let is_old = backend.format_version() < FORMAT_VERSION;
-        Ok(gain_bytes >= self.gain_bytes_min.max(in_use_bytes / 2)
-            || (is_old && in_use_bytes >= self.gain_bytes_min))
+        let room_bytes = in_use_bytes + in_use_bytes / 2 + RESERVE_BYTES;
+        let divisor = if self.check_space(room_bytes).is_some() {
+            8
+        } else {
+            2
+        };
+        Ok(
+            gain_bytes >= self.gain_bytes_min.max(in_use_bytes / divisor)
+                || (is_old && in_use_bytes >= self.gain_bytes_min),
+        )
     }
 
     fn run(
@@ -164,7 +178,9 @@ impl Defragmenter {
                     return Ok(Outcome::Done);
                 }
             };
-            if let Some(failed) = self.check_space(RESERVE_BYTES) {
+            if job.is_copying()
+                && let Some(failed) = self.check_space(RESERVE_BYTES)
+            {
                 return Ok(failed);
             }
             if between_steps(&mut job, step_started.elapsed()).is_break() {

@@ -194,8 +194,8 @@ impl Database {
         let info = check_image(image).map_err(database_error(&self.path))?;
         let mut bytes = 0;
         for row in Table::ALL.into_iter().flat_map(|table| self.rows_of(table)) {
-            let (_, key, value) = row?;
-            bytes += space::backend_row_bytes(key.len() + value.len());
+            let (table, key, value) = row?;
+            bytes += space::backend_row_bytes(table, key.len() + value.len());
         }
         self.summary.revision = self.summary.revision.max(info.revision.main);
         (self.rows, self.backend_bytes) = (info.rows, bytes);

@@ -1,6 +1,7 @@
 //! Estimates of the space for new files, and the check that it is free.
 use std::path::Path;
 
+use quorate_backend::Table;
 use quorate_disk::{Disk, FreeSpace};
 
 use crate::directories::{Directories, exists};
@@ -9,6 +10,9 @@ use crate::error::{Error, io_error};
 const PAGE_BYTES: u64 = 4096;
 /// Size of a row of Quorate's database in addition to its key and value, in bytes.
 const ROW_OVERHEAD_BYTES: u64 = 12;
+/// Size from which a revision is taken to have a packed value, and the size of the reference to that value, in bytes.
+const PACKED_ROW_BYTES_MIN: u64 = 1024;
+const HEAD_OVERHEAD_BYTES: u64 = 64;
 /// Size of Quorate's database without rows, with the pages that its last transactions free, in bytes.
 const BACKEND_BASE_BYTES: u64 = 4 << 20;
 /// Share of Quorate's database for branch pages and checksums, as a divisor.
@@ -27,9 +31,13 @@ pub(crate) struct Needed {
     pub(crate) log_bytes: u64,
 }
 
-/// Returns the share of the pages of Quorate's database that a row takes, in bytes. A large row gets a power of two of pages.
-pub(crate) fn backend_row_bytes(key_and_value_bytes: usize) -> u64 {
+/// Returns the share of the pages of Quorate's database that a row takes, in bytes. Large values of keys are packed.
+/// Any other large row gets a power of two of pages.
+pub(crate) fn backend_row_bytes(table: Table, key_and_value_bytes: usize) -> u64 {
     let bytes = key_and_value_bytes as u64 + ROW_OVERHEAD_BYTES;
+    if table == Table::Key && bytes >= PACKED_ROW_BYTES_MIN {
+        return bytes + HEAD_OVERHEAD_BYTES;
+    }
     match PAGE_BYTES / bytes {
         0 => bytes.next_power_of_two(),
         rows_per_page => PAGE_BYTES.div_ceil(rows_per_page),

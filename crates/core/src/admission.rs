@@ -22,6 +22,13 @@ const CONTENTION_US: u64 = 1_000_000;
 /// otherwise keep it up forever.
 const OVERLOAD_MAX_US: u64 = 30_000_000;
 
+/// Wait after which a call goes before the turns of heavy flows, as a multiple of [`AdmissionLimits::wait_us`]. Without it, a
+/// client with large values or many open calls would time out among thousands of small clients, although there is no overload.
+const OVERDUE_WAITS: u64 = 5;
+
+/// Largest number of calls whose order of arrival is kept. Further ones only get the turns of their flows.
+const ARRIVALS_MAX: usize = 128 * 1024;
+
 /// Limits of an [`Admission`]. Sizes are costs: see [`OPERATION_COST`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -130,7 +137,7 @@ pub struct Admitted {
 /// | state | calls |
 /// |---|---|
 /// | little work in progress | pass at once: [`Admission::try_admit`] |
-/// | window is full | wait, and flows take turns; refused after half of their timeout |
+/// | window is full | wait, and flows take turns, but a call that has waited long goes first; refused after half of their timeout |
 /// | overload: more than [`AdmissionLimits::backlog_calls`] wait, or calls have waited for half of their timeout | refused after [`AdmissionLimits::wait_us`]; further calls of such a flow are refused when they arrive |
 ///
 /// A long wait alone is no overload: clients that each wait for their response cause one too, and refusing them would
@@ -142,6 +149,9 @@ pub struct Admission<T> {
     limits: AdmissionLimits,
     window: Window,
     connections: FairQueue<FairQueue<Backlog<T>>>,
+    /// Calls that have begun to wait outside an overload, oldest first, each with its time on the clock for waits. Those that wait
+    /// no more are removed when they are overdue, or when no call waits.
+    arrivals: VecDeque<(u64, Ticket)>,
     /// Cost of all admitted calls.
     admitted: u64,
     /// Cost of all calls up to the newest one with a result. The log keeps their order, so the earlier ones are done or
@@ -197,6 +207,7 @@ impl<T> Admission<T> {
             window: Window::new(&limits),
             limits,
             connections: FairQueue::new(TURN_COST),
+            arrivals: VecDeque::new(),
             admitted: 0,
             finished: 0,
             expected: 0,
@@ -254,6 +265,9 @@ impl<T> Admission<T> {
     pub fn push(&mut self, flow: Flow, cost: u64, timeout_us: Option<u64>, item: T) -> Ticket {
         let (timeout_us, limit_us) = (timeout_us.unwrap_or(u64::MAX), self.limits.timeout_us);
         let needed_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
+        if self.waiting_calls == 0 || self.is_overloaded() {
+            self.arrivals.clear();
+        }
         self.sequence += 1;
         self.waiting_calls += 1;
         self.waiting_cost += cost;
@@ -270,7 +284,11 @@ impl<T> Admission<T> {
             expires_us: self.now_us.saturating_add(timeout_us.min(limit_us)),
         });
         let sequence = self.sequence;
-        Ticket { flow, sequence }
+        let ticket = Ticket { flow, sequence };
+        if self.arrivals.len() < ARRIVALS_MAX {
+            self.arrivals.push_back((self.service_us, ticket));
+        }
+        ticket
     }
 
     /// Returns the next call that is admitted or refused, or `None` if the remaining ones must wait.
@@ -283,9 +301,10 @@ impl<T> Admission<T> {
             self.window.mark_full();
             return None;
         }
-        let (group, backlog) = groups.first()?;
-        let call = backlog.calls.pop_front()?;
-        let flow = Flow { connection, group };
+        let (group, _) = groups.first()?;
+        let overdue = if is_light { None } else { self.overdue_flow() };
+        let flow = overdue.unwrap_or(Flow { connection, group });
+        let call = self.backlog(flow)?.calls.pop_front()?;
         let verdict = self.judge(&call);
         self.settle(flow, call.cost, Some(verdict));
         Some((call.item, verdict.map(|()| self.admit(call.cost))))
@@ -353,6 +372,19 @@ impl<T> Admission<T> {
         });
         self.waiting_calls -= expired.len();
         expired
+    }
+
+    /// Takes the flow of the oldest waiting call if that call is overdue. See [`OVERDUE_WAITS`].
+    fn overdue_flow(&mut self) -> Option<Flow> {
+        let overdue_us = OVERDUE_WAITS * self.limits.wait_us;
+        let since_max_us = self.service_us.checked_sub(overdue_us)?;
+        while let Some((_, ticket)) = self.arrivals.pop_front_if(|(us, _)| *us <= since_max_us) {
+            let first = self.backlog(ticket.flow).and_then(|b| b.calls.front());
+            if first.is_some_and(|call| call.sequence <= ticket.sequence) {
+                return Some(ticket.flow);
+            }
+        }
+        None
     }
 
     fn admit(&mut self, cost: u64) -> Admitted {

@@ -208,6 +208,21 @@ fn overload_ends_soon_after_its_load() {
 }
 
 #[test]
+fn large_or_parallel_client_is_not_refused_among_many_small_ones() {
+    let large = Client {
+        cost: 100 * OPERATION_COST,
+        ..Client::waiting(0, 1)
+    };
+    for unequal in [large, Client::waiting(0, 100)] {
+        let small = (1..=1_000).map(|id| Client::waiting(id, 1));
+        let mut model = Model::new([unequal].into_iter().chain(small));
+        assert!(model.run(2_500) >= 95);
+        assert_eq!(model.refused(|_| true), 0);
+        assert!(model.clients[0].latencies_us.len() >= 3);
+    }
+}
+
+#[test]
 fn groups_of_a_connection_share_its_part() {
     let of_group = |group, rate| {
         let mut client = Client::at_rate(1, rate);

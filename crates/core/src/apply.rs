@@ -62,9 +62,9 @@ pub(crate) struct ApplyContext {
 pub(crate) struct Effects {
     pub(crate) compaction: Option<CompactionJob>,
     pub(crate) revoked: Vec<LeaseId>,
-    /// Number of keys that were deleted with their leases.
+    /// Number of keys that were deleted with their leases. During a NOSPACE alarm, also of those with a lease that a client deleted.
     pub(crate) revoked_keys: u64,
-    /// True if a client deleted keys during a NOSPACE alarm.
+    /// True if a client deleted keys without a lease during a NOSPACE alarm.
     pub(crate) deleted_while_full: bool,
     pub(crate) cluster_changed: bool,
     pub(crate) alarms_changed: bool,
@@ -106,15 +106,25 @@ impl Stores {
         self.check_auth(identity, request)?;
         let cost = quota::cost(request);
         let fits = cost == 0 || quota.has_room(cost);
-        let revision = self.kv.current_revision();
-        let applied = self.apply_to_backend(txn, ctx, request, effects);
-        effects.deleted_while_full |= matches!(request, Request::DeleteRange(_) | Request::Txn(_))
-            && self.kv.current_revision() > revision
+        let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
             && self.alarms.is_active(AlarmType::Nospace);
+        let before = may_free_space.then(|| self.key_counts());
+        let applied = self.apply_to_backend(txn, ctx, request, effects);
+        if let Some((keys_before, leased_before)) = before {
+            let (keys, leased) = self.key_counts();
+            let deleted_leased = leased_before.saturating_sub(leased);
+            effects.revoked_keys += deleted_leased as u64;
+            effects.deleted_while_full |= keys_before.saturating_sub(keys) > deleted_leased;
+        }
         match applied {
             Ok(_) | Err(Error::AnswerTooLarge) if !fits => Err(Error::NoSpace),
             applied => applied,
         }
+    }
+
+    /// Returns the number of all keys, and of those with a lease.
+    fn key_counts(&self) -> (usize, usize) {
+        (self.kv.reader().keys_total(), self.lessor.key_count())
     }
 
     fn check_alarms(&self, request: &Request) -> Result<(), Error> {

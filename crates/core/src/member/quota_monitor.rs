@@ -7,7 +7,7 @@
 //! | a member may be one of etcd | none, as in etcd |
 //! | no member was full, because the alarm was raised by hand | none |
 //! | a member is full, and no keys were deleted since the alarm | none: the history stays |
-//! | a member is full, keys were deleted, and a retention is configured | none: the automatic compaction removes the history |
+//! | a member is full, keys were deleted, and a retention is configured | none: the history stays as long as the retention says |
 //! | a member is full, and keys were deleted | compacts the older half of the history, then all up to the deletion |
 //! | all members that were full have space again | ends the alarm; after a delay if it has not made the space itself |
 //!
@@ -32,8 +32,8 @@ const COMPACTION_DELAY_MS: u64 = 1_500;
 /// Milliseconds for which an alarm stays after a client's compaction has made space. A script that compacts, defragments and
 /// disarms still finds the alarm, as with etcd.
 const DISARM_DELAY_MS: u64 = 3_000;
-/// Keys that end with their leases count as deleted from this percentage of all keys on. A few expire all the time, and must not
-/// cost the history.
+/// Keys with a lease count as deleted from this percentage of all keys on. A few end all the time, such as those of locks, and
+/// must not cost the history.
 const REVOKED_KEYS_PERCENT_MIN: u64 = 10;
 
 /// State of the quota's supervision.

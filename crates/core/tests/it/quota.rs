@@ -159,6 +159,22 @@ fn configured_retention_is_never_cut_short() {
 }
 
 #[test]
+fn release_of_a_lock_does_not_cost_the_history() {
+    let mut harness = started(small_quota());
+    harness.call(Request::LeaseGrant(pb::LeaseGrantRequest {
+        id: 1,
+        ttl: 600,
+    }));
+    harness.call(put("lock", "1", 1));
+    fill(&mut harness, 200, 0);
+    harness.call(Request::DeleteRange(pb::DeleteRangeRequest {
+        key: "lock".into(),
+        ..Default::default()
+    }));
+    assert_eq!(settle(&mut harness), (true, false));
+}
+
+#[test]
 fn only_many_keys_that_end_with_leases_count_as_deleted() {
     let mut harness = started(small_quota());
     for id in [1, 2] {

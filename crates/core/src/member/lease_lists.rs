@@ -79,10 +79,12 @@ impl Member {
 
     /// Lists the keys of a lease, or of all leases, in byte order.
     pub(super) fn lease_keys(&mut self, token: Token, id: Option<LeaseId>) {
-        let snapshot = match id {
-            Some(id) => self.stores.lessor.key_snapshot(id),
-            None => Some(self.stores.lessor.key_snapshot_of_all()),
-        };
+        if let Some(id) = id {
+            // A renewal waits for these keys, so they must not wait for other lists.
+            let keys = self.stores.lessor.keys(id).unwrap_or_default();
+            return self.reply(token, SubmitResult::LeaseKeys(keys));
+        }
+        let snapshot = Some(self.stores.lessor.key_snapshot_of_all());
         self.reply_with_keys(token, snapshot, |mut keys| {
             keys.sort_unstable();
             SubmitResult::LeaseKeys(keys)

@@ -41,6 +41,11 @@ pub(super) async fn write(
         _ => Request::RequestTxn(decode(body)?),
     };
     let guarded = guard(prefix, request);
+    if guarded.compare.is_empty() {
+        // A transaction that only reads needs no entry in the log.
+        let body = proxy.prepare(method, body.clone())?;
+        return proxy.forward(method, metadata, body).await;
+    }
     let mut wait = RETRY_MIN;
     loop {
         let response = commit(proxy, metadata, &guarded).await?;

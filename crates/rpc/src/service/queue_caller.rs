@@ -150,6 +150,9 @@ fn without_code(status: Status) -> Status {
     Status::new(Code::Unknown, status.message().to_owned())
 }
 
+/// Time after which a deletion is repeated that was refused because of an overload.
+const DELETE_RETRY: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// Deletes a key for its caller when dropped.
 struct DeleteOnDrop<'a>(Option<(&'a Caller, &'a QueuedKey)>);
 
@@ -158,8 +161,15 @@ impl Drop for DeleteOnDrop<'_> {
         if let Some((caller, entry)) = self.0 {
             let (caller, delete) = (caller.clone(), entry.delete());
             tokio::task::spawn_local(async move {
-                // If this fails, the key is deleted with its lease.
-                let _ = caller.txn(&delete).await;
+                // The caller may keep its lease, so the key must not stay because of an overload. After any other
+                // failure it is deleted with its lease.
+                let refusal = Status::REQUEST_TOO_MANY_REQUESTS;
+                let is_refused = |status: Status| status.message() == refusal.message();
+                while caller.txn(&delete).await.is_err_and(is_refused)
+                    && caller.context.is_serving()
+                {
+                    tokio::time::sleep(DELETE_RETRY).await;
+                }
             });
         }
     }

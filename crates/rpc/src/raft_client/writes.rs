@@ -87,7 +87,12 @@ impl RaftClient {
 
     fn refuse(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {
         self.count_refusal(refusal, proposal, origin);
-        self.complete(proposal.token, SubmitResult::Failed(Error::from(refusal)));
+        let error = match refusal {
+            // Only the server's own time limit can have ended the call.
+            AdmissionError::Expired if origin.timeout_ms.is_none() => Error::Timeout,
+            refusal => refusal.into(),
+        };
+        self.complete(proposal.token, SubmitResult::Failed(error));
     }
 
     fn count_refusal(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::deadline::Deadlines;
-use crate::http2::ConnectionState;
+use crate::http2::{ConnectionState, TurnQueue};
 use crate::memory_budget::{is_memory_low, slow_reader_limit};
 use crate::metrics::ThreadMetrics;
 use crate::options::Options;
@@ -40,6 +40,7 @@ pub(crate) struct ThreadState {
     /// Bytes of incomplete request messages.
     pub(crate) unfinished: Rc<ByteBudget>,
     pub(crate) metrics: Arc<ThreadMetrics>,
+    pub(crate) busy_connections: TurnQueue,
     connections: RefCell<Vec<Weak<ConnectionState>>>,
     /// Connections whose PING acks wait for other frames. **Limit:** one entry per connection.
     delayed_flushes: RefCell<Vec<Weak<ConnectionState>>>,
@@ -59,6 +60,7 @@ impl ThreadState {
             streams: Cell::new(0),
             unfinished: ByteBudget::new(None),
             metrics,
+            busy_connections: TurnQueue::default(),
             connections: RefCell::default(),
             delayed_flushes: RefCell::default(),
             flushed_ms: Cell::new(0),

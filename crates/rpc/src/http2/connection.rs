@@ -20,6 +20,7 @@ use super::ping_policy::PingPolicy;
 use super::request::{certificate, validate_headers};
 use super::response::send_trailers_only;
 use super::shared::{SharedConnection, StreamHandle};
+use super::turns::{Turn, Turns};
 use super::{MessageStream, ResponseWriter, http_request};
 use crate::client_certificate::with_certificate;
 use crate::client_http::ClientHttp;
@@ -42,6 +43,10 @@ const STARTS_PER_CLOCK_READ: usize = 8;
 
 /// Most reads in one poll of the task.
 const READS_MAX: usize = 16;
+
+/// Most calls and reads of one poll while other connections wait for their turns.
+const SHORT_TURN_STARTS_MAX: usize = 16;
+const SHORT_TURN_READS_MAX: usize = 3;
 
 /// Size of a read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
@@ -98,6 +103,7 @@ pub(crate) struct Connection<S, T> {
     http2: Rc<SharedConnection>,
     /// Beginning of an incomplete frame.
     unfinished: BytesMut,
+    turns: Turns,
     pings: PingPolicy,
     client: Rc<ConnectionInfo>,
     calls: FuturesUnordered<Call<S>>,
@@ -145,6 +151,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             io,
             http2,
             unfinished: BytesMut::new(),
+            turns: Turns::new(&thread.busy_connections),
             pings: if http_request::serves_http(&client) {
                 PingPolicy::against_floods()
             } else {
@@ -203,6 +210,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     fn begin_close(&mut self) {
         self.is_closing = true;
+        self.turns.leave();
         self.state.begin_close(self.thread.now_ms.get());
     }
 
@@ -251,10 +259,15 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Reads requests, and starts their calls.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+        let turn = ready!(self.turns.poll_turn(cx));
+        let (starts_max, reads_max) = match turn {
+            Turn::Short => (SHORT_TURN_STARTS_MAX, SHORT_TURN_READS_MAX),
+            Turn::Full { .. } => (STARTS_MAX, READS_MAX),
+        };
         let mut reads = 0;
         let mut begun = None;
-        for turn in 1..=STARTS_MAX {
-            if turn % STARTS_PER_CLOCK_READ == 0 {
+        for step in 1..=starts_max {
+            if step % STARTS_PER_CLOCK_READ == 0 {
                 let now = Instant::now();
                 if now - *begun.get_or_insert(now) > POLL_TIME_MAX {
                     break;
@@ -282,7 +295,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             if !may_start {
                 self.unsent.wake_on_release(cx.waker());
             }
-            if reads == READS_MAX {
+            if reads == reads_max {
                 break;
             }
             reads += 1;
@@ -290,7 +303,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 return Poll::Ready(end);
             }
         }
-        cx.waker().wake_by_ref();
+        self.turns.wait_for_next(cx, turn);
         Poll::Pending
     }
 

@@ -9,8 +9,10 @@ mod request;
 mod response;
 mod shared;
 pub(crate) mod slow;
+mod turns;
 
 pub(crate) use connection::Connection;
 pub(crate) use control::ConnectionState;
 pub(crate) use inbound::MessageStream;
 pub(crate) use response::ResponseWriter;
+pub(crate) use turns::TurnQueue;

@@ -1,0 +1,114 @@
+//! Turns of the connections that send more than their thread can read at once.
+//!
+//! The runtime polls tasks in the order in which they wake. If all busy connections were always ready, each step of a light
+//! client's call would wait for all of them. So only one of them is ready at a time, and the sockets are polled before its turn.
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Queue of the busy connections of a thread. **Limit:** one entry per connection.
+#[derive(Clone, Debug)]
+pub(crate) struct TurnQueue(Arc<Semaphore>);
+
+/// Place of one connection in a [`TurnQueue`].
+pub(super) struct Turns {
+    queue: TurnQueue,
+    waiting: Option<Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>>>>>,
+}
+
+/// Amount that a connection may read now.
+pub(super) enum Turn {
+    /// A little, because other connections wait for their turns.
+    Short,
+    /// A full share. The next connection gets its turn when this is dropped.
+    Full {
+        _permit: Option<OwnedSemaphorePermit>,
+    },
+}
+
+impl Default for TurnQueue {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(1)))
+    }
+}
+
+impl Turns {
+    pub(super) fn new(queue: &TurnQueue) -> Self {
+        Self {
+            queue: queue.clone(),
+            waiting: None,
+        }
+    }
+
+    /// Becomes ready when the connection may read: at once, unless it is in the queue.
+    pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
+        let Some(waiting) = &mut self.waiting else {
+            return Poll::Ready(match self.queue.0.available_permits() {
+                0 => Turn::Short,
+                _ => Turn::Full { _permit: None },
+            });
+        };
+        let _permit = ready!(waiting.as_mut().poll(cx));
+        self.waiting = None;
+        Poll::Ready(Turn::Full { _permit })
+    }
+
+    /// Ends a turn that was too short for all input, and enters the queue. The task is woken for its next turn.
+    pub(super) fn wait_for_next(&mut self, cx: &mut Context<'_>, ended: Turn) {
+        drop(ended);
+        let semaphore = self.queue.0.clone();
+        let waiting = self.waiting.insert(Box::pin(async move {
+            // The semaphore is never closed.
+            let permit = semaphore.acquire_owned().await.ok();
+            tokio::task::yield_now().await;
+            permit
+        }));
+        let is_pending = waiting.as_mut().poll(cx).is_pending();
+        assert!(is_pending, "the future yields before it ends");
+    }
+
+    /// Leaves the queue. A connection that reads no more must call this, or the others wait for its turn.
+    pub(super) fn leave(&mut self) {
+        self.waiting = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    /// Polls often enough to pass the yield, and returns the turn if the connection has one.
+    fn turn(turns: &mut Turns) -> Option<Turn> {
+        let cx = &mut Context::from_waker(Waker::noop());
+        (0..2).find_map(|_| match turns.poll_turn(cx) {
+            Poll::Ready(turn) => Some(turn),
+            Poll::Pending => None,
+        })
+    }
+
+    #[test]
+    fn busy_connections_read_one_after_the_other_and_a_light_one_at_once() {
+        let cx = &mut Context::from_waker(Waker::noop());
+        let queue = TurnQueue::default();
+        let [mut first, mut second, mut third, mut light] = [(); 4].map(|()| Turns::new(&queue));
+        assert!(matches!(turn(&mut light), Some(Turn::Full { .. })));
+        for busy in [&mut first, &mut second, &mut third] {
+            let used_up = turn(busy).unwrap();
+            busy.wait_for_next(cx, used_up);
+        }
+        assert!(matches!(turn(&mut light), Some(Turn::Short)));
+        assert!(turn(&mut second).is_none());
+
+        let used_up = turn(&mut first).unwrap();
+        first.wait_for_next(cx, used_up);
+        assert!(turn(&mut first).is_none() && turn(&mut third).is_none());
+        second.leave();
+        assert!(matches!(turn(&mut third), Some(Turn::Full { .. })));
+        drop(first);
+        assert!(matches!(turn(&mut light), Some(Turn::Full { .. })));
+    }
+}

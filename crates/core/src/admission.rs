@@ -183,7 +183,7 @@ struct Backlog<T> {
     cost: u64,
     /// Cost that was admitted between the last two sweeps, and since the last one.
     served: [u64; 2],
-    /// Whether a call was refused in the same two periods.
+    /// True if a call was refused, for the same two periods.
     was_refused: [bool; 2],
 }
 
@@ -374,12 +374,15 @@ impl<T> Admission<T> {
         expired
     }
 
-    /// Takes the flow of the oldest waiting call if that call is overdue. See [`OVERDUE_WAITS`].
+    /// Takes the flow of the oldest waiting call if that call is overdue. See [`OVERDUE_WAITS`]. A flow with more than
+    /// [`AdmissionLimits::burst`] waiting gets only its turns.
     fn overdue_flow(&mut self) -> Option<Flow> {
         let overdue_us = OVERDUE_WAITS * self.limits.wait_us;
         let since_max_us = self.service_us.checked_sub(overdue_us)?;
         while let Some((_, ticket)) = self.arrivals.pop_front_if(|(us, _)| *us <= since_max_us) {
-            let first = self.backlog(ticket.flow).and_then(|b| b.calls.front());
+            let burst = self.limits.burst;
+            let backlog = self.backlog(ticket.flow).filter(|b| b.cost <= burst);
+            let first = backlog.and_then(|b| b.calls.front());
             if first.is_some_and(|call| call.sequence <= ticket.sequence) {
                 return Some(ticket.flow);
             }

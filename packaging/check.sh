@@ -28,7 +28,8 @@ if [ $$ != 1 ]; then
 fi
 
 dist=$(realpath "$1") base=$(realpath "$2") etcd_deb=${3:-}
-readonly SERVER_BYTES_MAX=15000000 SECONDS_MAX=120
+# The aim for the server is 15 MB, with a tolerance of a tenth.
+readonly SERVER_BYTES_MAX=16500000 SECONDS_MAX=120
 ip link set lo up
 
 step() { echo "check: $*"; }

@@ -28,6 +28,10 @@ const OVERLOAD_MAX_US: u64 = 30_000_000;
 /// client with large values or many open calls would time out among thousands of small clients, although there is no overload.
 const OVERDUE_WAITS: u64 = 5;
 
+/// Cost in progress after [`Admission::handle_input_backlog`], and the time for which that applies, in microseconds.
+const BACKLOG_ROOM: u64 = 8 * OPERATION_COST;
+const BACKLOG_US: u64 = 2_000;
+
 /// Largest number of calls whose order of arrival is kept. Further ones only get the turns of their flows.
 const ARRIVALS_MAX: usize = 128 * 1024;
 
@@ -135,6 +139,7 @@ pub struct Admission<T> {
     last_waiting_us: u64,
     swept_us: u64,
     contended_until_us: u64,
+    input_backlog_until_us: u64,
     overloaded_until_us: u64,
 }
 
@@ -184,6 +189,7 @@ impl<T> Admission<T> {
             last_waiting_us: 0,
             swept_us: 0,
             contended_until_us: 0,
+            input_backlog_until_us: 0,
             overloaded_until_us: 0,
         }
     }
@@ -204,6 +210,12 @@ impl<T> Admission<T> {
     /// Adjusts the window after a batch of results. `busy_us` is the time that the raft loop has worked since its start.
     pub fn adjust_window(&mut self, busy_us: u64) {
         self.window.adjust(self.now_us, busy_us, &self.limits);
+    }
+
+    /// Handles a call that has waited long before it was read. For a moment few calls are admitted, so that the processor reads
+    /// the others: only those that wait here can be counted, and refused in time.
+    pub fn handle_input_backlog(&mut self) {
+        self.input_backlog_until_us = self.now_us + BACKLOG_US;
     }
 
     /// Admits a call if none waits and there is room. Otherwise the call needs [`Admission::check`] and [`Admission::push`].
@@ -261,7 +273,9 @@ impl<T> Admission<T> {
         let is_full = self.in_progress() >= room + if is_light { room / 4 } else { 0 };
         let (connection, groups) = self.connections.first()?;
         if is_full && self.expected > 0 && !self.may_probe {
-            self.window.mark_full();
+            if room >= self.window.cost {
+                self.window.mark_full();
+            }
             return None;
         }
         let (group, _) = groups.first()?;
@@ -370,7 +384,9 @@ impl<T> Admission<T> {
 
     /// Returns the cost in progress up to which calls are admitted.
     fn room(&self) -> u64 {
-        if self.now_us < self.contended_until_us {
+        if self.now_us < self.input_backlog_until_us {
+            self.window.cost.min(BACKLOG_ROOM)
+        } else if self.now_us < self.contended_until_us {
             self.window.cost
         } else {
             self.window.cost.max(self.limits.burst)

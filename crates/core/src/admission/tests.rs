@@ -223,6 +223,18 @@ fn large_or_parallel_client_is_not_refused_among_many_small_ones() {
 }
 
 #[test]
+fn few_calls_are_admitted_while_others_wait_to_be_read() {
+    let mut admission = Admission::<()>::new(limits());
+    let admit_all = |admission: &mut Admission<()>| {
+        std::iter::from_fn(|| admission.try_admit(OPERATION_COST)).count()
+    };
+    admission.handle_input_backlog();
+    assert_eq!(admit_all(&mut admission), 8);
+    admission.handle_time(BACKLOG_US);
+    assert!(admit_all(&mut admission) > 100);
+}
+
+#[test]
 fn groups_of_a_connection_share_its_part() {
     let of_group = |group, rate| {
         let mut client = Client::at_rate(1, rate);

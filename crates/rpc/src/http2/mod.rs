@@ -15,4 +15,4 @@ pub(crate) use connection::Connection;
 pub(crate) use control::ConnectionState;
 pub(crate) use inbound::MessageStream;
 pub(crate) use response::ResponseWriter;
-pub(crate) use turns::TurnQueue;
+pub(crate) use turns::{TurnQueue, has_input_backlog};

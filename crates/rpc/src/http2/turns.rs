@@ -2,11 +2,26 @@
 //!
 //! The runtime polls tasks in the order in which they wake. If all busy connections were always ready, each step of a light
 //! client's call would wait for all of them. So only one of them is ready at a time, and the sockets are polled before its turn.
+use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Time without reaching the end of its input after which a connection has a backlog.
+const BACKLOG_TIME: Duration = Duration::from_millis(50);
+
+thread_local! {
+    /// True during the turn of a connection with a backlog.
+    static HAS_BACKLOG: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Returns true if the call that is being started comes from a connection that sends faster than it is read.
+pub(crate) fn has_input_backlog() -> bool {
+    HAS_BACKLOG.get()
+}
 
 /// Queue of the busy connections of a thread. **Limit:** one entry per connection.
 #[derive(Clone, Debug)]
@@ -16,6 +31,8 @@ pub(crate) struct TurnQueue(Arc<Semaphore>);
 pub(super) struct Turns {
     queue: TurnQueue,
     waiting: Option<Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>>>>>,
+    /// End of the first of the turns in a row that have left input.
+    busy_since: Option<Instant>,
 }
 
 /// Amount that a connection may read now.
@@ -26,6 +43,12 @@ pub(super) enum Turn {
     Full {
         _permit: Option<OwnedSemaphorePermit>,
     },
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        HAS_BACKLOG.set(false);
+    }
 }
 
 impl Default for TurnQueue {
@@ -39,12 +62,14 @@ impl Turns {
         Self {
             queue: queue.clone(),
             waiting: None,
+            busy_since: None,
         }
     }
 
     /// Becomes ready when the connection may read: at once, unless it is in the queue.
     pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         let Some(waiting) = &mut self.waiting else {
+            self.busy_since = None;
             return Poll::Ready(match self.queue.0.available_permits() {
                 0 => Turn::Short,
                 _ => Turn::Full { _permit: None },
@@ -52,12 +77,17 @@ impl Turns {
         };
         let _permit = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
+        HAS_BACKLOG.set(
+            self.busy_since
+                .is_some_and(|at| at.elapsed() >= BACKLOG_TIME),
+        );
         Poll::Ready(Turn::Full { _permit })
     }
 
     /// Ends a turn that was too short for all input, and enters the queue. The task is woken for its next turn.
     pub(super) fn wait_for_next(&mut self, cx: &mut Context<'_>, ended: Turn) {
         drop(ended);
+        self.busy_since.get_or_insert_with(Instant::now);
         let semaphore = self.queue.0.clone();
         let waiting = self.waiting.insert(Box::pin(async move {
             // The semaphore is never closed.
@@ -88,6 +118,21 @@ mod tests {
             Poll::Ready(turn) => Some(turn),
             Poll::Pending => None,
         })
+    }
+
+    #[test]
+    fn backlog_lasts_until_a_turn_reaches_the_end_of_the_input() {
+        let cx = &mut Context::from_waker(Waker::noop());
+        let mut turns = Turns::new(&TurnQueue::default());
+        let first = turn(&mut turns).unwrap();
+        turns.wait_for_next(cx, first);
+        turns.busy_since = Some(Instant::now() - BACKLOG_TIME);
+        let last = turn(&mut turns);
+        assert!(has_input_backlog());
+        drop(last);
+        assert!(!has_input_backlog());
+        let _next = turn(&mut turns);
+        assert!(!has_input_backlog() && turns.busy_since.is_none());
     }
 
     #[test]

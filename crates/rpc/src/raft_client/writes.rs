@@ -6,6 +6,7 @@ use quorate_core::{AdmissionError, Error, Proposal, Submission, SubmitResult};
 
 use super::{RaftClient, Stage, SubmitFuture, flow};
 use crate::connection_info::CallOrigin;
+use crate::http2::has_input_backlog;
 use crate::metrics::RefusedCall;
 
 /// Most waiting writes that one exchange refuses, so that the thread serves its connections in between.
@@ -24,6 +25,9 @@ impl RaftClient {
         };
         proposal.token = token;
         let mut admission = self.admission.borrow_mut();
+        if has_input_backlog() {
+            admission.handle_input_backlog();
+        }
         let stage = if let Some(call) = admission.try_admit(cost) {
             let submission = Submission::Propose(proposal);
             self.outgoing.borrow_mut().push(submission);

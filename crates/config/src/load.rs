@@ -260,7 +260,7 @@ fn check(
     }
     flag_support::warn_about_ignored(flags, notices);
     advertise_default_host(flags, notices);
-    peer_connections::enforce_minimum(flags, from_file, notices);
+    peer_connections::raise_timeouts_and_log(flags, from_file, notices);
     warn_about_unusual_values(flags, notices);
     Config::from_flags(flags, log.clone())
 }

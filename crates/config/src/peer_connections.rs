@@ -76,11 +76,15 @@ pub(crate) fn copy_from_args(args: &FlagSet, flags: &mut FlagSet) {
     }
 }
 
-/// Raises timeouts that are too short, unless there is a configuration file. Logs this, and the result of the gate for
-/// the local address.
+/// Raises the timeouts of peers to their minimum, unless there is a configuration file. Logs that, and the local address that
+/// the feature gate `SetMemberLocalAddr` selects.
 ///
 /// Source: etcd v3.7.1 server/etcdmain/config.go `configFromCmdLine`.
-pub(crate) fn enforce_minimum(flags: &mut FlagSet, from_file: bool, notices: &mut Vec<Record>) {
+pub(crate) fn raise_timeouts_and_log(
+    flags: &mut FlagSet,
+    from_file: bool,
+    notices: &mut Vec<Record>,
+) {
     for name in [READ_TIMEOUT_FLAG, WRITE_TIMEOUT_FLAG] {
         if !from_file && flags.nanos(name) < TIMEOUT_NS_MIN {
             flags.put(name, Value::Duration(TIMEOUT_NS_MIN));
@@ -124,7 +128,7 @@ mod tests {
         let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
         flags.parse_args(&args).unwrap();
         let mut notices = Vec::new();
-        enforce_minimum(&mut flags, false, &mut notices);
+        raise_timeouts_and_log(&mut flags, false, &mut notices);
         let said = notices.iter().map(|n| n.message().to_owned()).collect();
         (PeerConnectionOptions::from_flags(&flags), said)
     }
@@ -144,7 +148,7 @@ mod tests {
         args.parse_args(&given.map(str::to_owned)).unwrap();
         let (mut flags, mut notices) = (FlagSet::new(), Vec::new());
         copy_from_args(&args, &mut flags);
-        enforce_minimum(&mut flags, true, &mut notices);
+        raise_timeouts_and_log(&mut flags, true, &mut notices);
         let options = PeerConnectionOptions::from_flags(&flags);
         assert_eq!(options.read_timeout, Duration::from_secs(1));
         // This timeout is practically infinite.

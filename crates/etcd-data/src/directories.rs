@@ -167,8 +167,8 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
-    /// Adds Quorate's lock, which stays in its place while the other files move.
-    pub(crate) fn add_member(&mut self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
+    /// Acquires Quorate's lock file, unless it is held already. That file stays in place while the others move.
+    pub(crate) fn lock_member(&mut self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         if self.member.is_none() {
             self.member = Some(dirs.lock(disk)?);
         }

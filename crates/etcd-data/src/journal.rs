@@ -77,7 +77,7 @@ pub(crate) fn convert(
             .both()
             .iter()
             .try_for_each(|dir| sync_dir(disk, dir))?;
-        locks.add_member(disk, dirs)?;
+        locks.lock_member(disk, dirs)?;
         KeptName::next(disk, dirs, from)
     };
     let kept = stage().inspect_err(|_| {

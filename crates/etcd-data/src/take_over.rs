@@ -103,7 +103,7 @@ pub fn take_over(
     }
     let mut locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
     if locks.is_empty() {
-        locks.add_member(&**disk, dirs)?;
+        locks.lock_member(&**disk, dirs)?;
     }
     // Another process may have begun or finished a conversion before the locks were free.
     if exists(&**disk, &Journal::path(dirs))? {

@@ -138,7 +138,8 @@ impl KvHasher {
         }
     }
 
-    /// Adds the next row. `is_kept` is called only if the result matters.
+    /// Hashes the next row, unless the compaction removes it. `is_kept` says whether the compaction keeps the row, and is called
+    /// only if that matters.
     pub(crate) fn add(
         &mut self,
         revision: Revision,

@@ -159,7 +159,7 @@ impl Store {
             .map(|written| written.result)
     }
 
-    /// Writes a key like [`Store::put`]. Data for the response is read only within the limit `answer`. With `None`, none is read,
+    /// Writes a key like [`Store::put`]. Data for the response is read only within the limit `response_limit`. With `None`, none is read,
     /// because no client waits for the response.
     ///
     /// # Errors
@@ -197,7 +197,7 @@ impl Store {
             .map(|written| written.result)
     }
 
-    /// Deletes keys like [`Store::delete_range`]. `answer` limits the data for the response, as in [`Store::put_within`].
+    /// Deletes keys like [`Store::delete_range`]. `response_limit` limits the data for the response, as in [`Store::put_within`].
     ///
     /// # Errors
     /// Same as [`Store::delete_range`].
@@ -257,7 +257,7 @@ impl Store {
             .map(|written| written.result)
     }
 
-    /// Runs a transaction like [`Store::txn`]. `answer` limits the data for the response, as in [`Store::put_within`]. The limit
+    /// Runs a transaction like [`Store::txn`]. `response_limit` limits the data for the response, as in [`Store::put_within`]. The limit
     /// covers all operations together, including nested ones.
     ///
     /// # Errors

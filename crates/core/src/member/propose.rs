@@ -47,7 +47,7 @@ impl Member {
         self.has_priority_requests = true;
     }
 
-    /// Admits a proposal: checks the limits, assigns an id, encodes the entry and registers the waiter. Source: etcd
+    /// Prepares a proposal: checks the limits, assigns an id, encodes the entry and registers the waiter. Source: etcd
     /// v3.7.1 v3_server.go processInternalRaftRequestOnce.
     pub(super) fn prepare_proposal(&mut self, proposal: Proposal, entries: &mut Vec<Entry>) {
         let Proposal {

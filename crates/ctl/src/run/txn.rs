@@ -163,8 +163,8 @@ fn parse_compare(line: &[u8]) -> Outcome<Compare> {
 
 type CompareParts = (Vec<u8>, Vec<u8>, Vec<u8>);
 
-/// Returns key, operator and value after the parenthesis. If the text is malformed, returns the parsed key and
-/// operator.
+/// Splits `"key") op "value"`, the rest of a comparison after `target(`. If the text is malformed, the error has key and
+/// operator as far as they were parsed.
 fn split_compare(text: &[u8]) -> Result<CompareParts, (Vec<u8>, Vec<u8>)> {
     let none = || (Vec::new(), Vec::new());
     let (key, rest) = scan(text).map_err(|_| none())?;

@@ -251,7 +251,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if self.state.take_flush() || !self.http2.http2().output().has_only_ping_acks() {
             return false;
         }
-        if self.state.defer_flush() {
+        if self.state.mark_flush_deferred() {
             self.thread.flush_later(&self.state);
         }
         true

@@ -217,8 +217,8 @@ impl ConnectionState {
         wants_flush
     }
 
-    /// Records that PING acks wait. Returns whether none waited before.
-    pub(super) fn defer_flush(&self) -> bool {
+    /// Marks the flush as deferred. Returns true if it was not marked before; the caller must then schedule it.
+    pub(super) fn mark_flush_deferred(&self) -> bool {
         !self.is_flush_deferred.replace(true)
     }
 

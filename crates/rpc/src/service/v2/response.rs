@@ -144,6 +144,7 @@ pub(super) fn body(client: &ClientConnection, bytes: Vec<u8>) -> HttpBody {
     large_body(client, to_message(bytes))
 }
 
+/// Wraps the bytes of a v2 response in one [`Message`].
 pub(super) fn to_message(bytes: Vec<u8>) -> Message {
     let mut message = MessageBuilder::with_capacity(0);
     message.begin(bytes.len());

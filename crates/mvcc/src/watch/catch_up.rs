@@ -12,7 +12,7 @@ use super::options::WatchOptions;
 use super::packed_range::PackedRange;
 use super::range_index::RangeIndex;
 use super::stream::SendResult;
-use super::watcher::{State, Watcher};
+use super::watcher::Watcher;
 use super::watcher_group::{WatchFilter, WatcherGroups};
 use crate::event_log::LogRead;
 use crate::{Error, EventRecord};
@@ -187,18 +187,10 @@ impl<H: History> WatchHub<H> {
     ///
     /// Source: etcd v3.7.1 `server/storage/mvcc/watcher_group.go` `chooseAll`.
     pub(super) fn cancel_as_compacted(&mut self, watcher: u32, compact_revision: i64) {
-        self.leave_state(watcher);
-        let found = &mut self.watchers[watcher];
-        found.state = State::Compacted;
-        let response = WatchResponse {
-            watch_id: found.watch_id,
-            canceled: true,
-            compact_revision,
-            ..WatchResponse::default()
-        };
-        let stream = found.stream;
-        self.streams.at_mut(stream).compacted += 1;
-        self.streams.push(stream, response);
+        self.make_compacted(watcher);
+        let found = &self.watchers[watcher];
+        let response = WatchResponse::compacted(found.watch_id, compact_revision);
+        self.streams.push(found.stream, response);
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{History, PrevKvCache};
 use super::hub::WatchHub;
-use super::message::WatchResponse;
+use super::message::{StreamId, WatchResponse};
 use super::options::WatchOptions;
 use super::packed_range::PackedRange;
 use super::watcher_group::WatchFilter;
@@ -268,8 +268,8 @@ impl<H: History> WatchHub<H> {
     /// measured first and then returned in parts.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if a compaction has overtaken the response, or an error of the backend. The stream must then be
-    /// closed, since its client would miss events.
+    /// [`Error::Compacted`] if a compaction has overtaken the response: call [`cancel_deferred`](WatchHub::cancel_deferred).
+    /// After an error of the backend, the stream must be closed, since its client would miss events.
     pub fn read_deferred(
         &mut self,
         response: &mut DeferredResponse,
@@ -284,5 +284,30 @@ impl<H: History> WatchHub<H> {
         };
         self.streams.events_sent += events as u64;
         Ok(part)
+    }
+
+    /// Ends a deferred response that a compaction has overtaken, and cancels its watcher as compacted. Returns the
+    /// cancellation, which must be the next message of the stream. Other watchers of the stream continue.
+    ///
+    /// Returns `None` if a part of a message was already returned. The stream must then be closed.
+    pub fn cancel_deferred(
+        &mut self,
+        stream: StreamId,
+        response: &mut DeferredResponse,
+    ) -> Option<WatchResponse> {
+        if matches!(response.stage, Stage::Sending { .. }) {
+            return None;
+        }
+        let at = self.streams.resolve(stream)?;
+        response.stage = Stage::Done;
+        let watch_id = response.head.watch_id;
+        // If the client has cancelled the watcher, its id may belong to a new one.
+        let is_removed = self.streams.discard_responses(at, watch_id);
+        if !is_removed && let Some(&watcher) = self.streams.at(at).watchers.get(&watch_id) {
+            self.make_compacted(watcher);
+        }
+        self.resume_victims(at);
+        let compact_revision = self.source.compact_revision();
+        Some(WatchResponse::compacted(watch_id, compact_revision))
     }
 }

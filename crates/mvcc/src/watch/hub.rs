@@ -388,7 +388,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Resumes the victims of a stream that has drained.
-    fn resume_victims(&mut self, at: u32) {
+    pub(super) fn resume_victims(&mut self, at: u32) {
         if !self.streams.at(at).has_drained() {
             return;
         }

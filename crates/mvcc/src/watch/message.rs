@@ -84,4 +84,14 @@ impl WatchResponse {
     pub fn queued_bytes(&self) -> usize {
         size_of::<WatchResponse>() + self.events.queued_bytes() + self.cancel_reason.len()
     }
+
+    /// Returns the response that cancels a watcher because revisions that it needs are compacted.
+    pub(super) fn compacted(watch_id: i64, compact_revision: i64) -> WatchResponse {
+        WatchResponse {
+            watch_id,
+            canceled: true,
+            compact_revision,
+            ..WatchResponse::default()
+        }
+    }
 }

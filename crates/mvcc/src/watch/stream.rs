@@ -245,6 +245,32 @@ impl Streams {
         SendResult::Queued
     }
 
+    /// Drops the queued responses of a watcher that has missed events, and progress of the whole stream, which would hide that.
+    /// Stops at the response to the client's request to cancel the watcher, and returns true if there is one.
+    pub(super) fn discard_responses(&mut self, at: u32, watch_id: i64) -> bool {
+        let stream = &mut self.streams[at];
+        let (mut is_removed, mut bytes, mut events) = (false, 0, 0);
+        stream.outbox.retain(|response| {
+            let is_own = response.watch_id == watch_id && !response.created;
+            is_removed |= is_own && response.canceled && response.compact_revision == 0;
+            let is_stream_progress = response.watch_id == WatchResponse::NO_WATCH_ID
+                && !response.created
+                && !response.canceled
+                && response.events.is_empty();
+            let is_dropped = !is_removed && (is_own || is_stream_progress);
+            if is_dropped {
+                bytes += response.queued_bytes();
+                events += response.events.len();
+            }
+            !is_dropped
+        });
+        self.pending_events -= events;
+        self.pending_bytes -= bytes;
+        stream.outbox_bytes -= bytes;
+        stream.is_half_full = stream.outbox_bytes > stream.limit_bytes / 2;
+        is_removed
+    }
+
     /// Returns true if a stream has become half full since the last call. The hub then stops, so that streams can drain.
     pub(super) fn take_half_full_flag(&mut self) -> bool {
         std::mem::take(&mut self.became_half_full)

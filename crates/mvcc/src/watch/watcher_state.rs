@@ -82,6 +82,14 @@ impl<H: History> WatchHub<H> {
         };
     }
 
+    /// Stops all events and progress notifications of a watcher, because revisions that it needs are compacted.
+    pub(super) fn make_compacted(&mut self, at: u32) {
+        self.leave_state(at);
+        let watcher = &mut self.watchers[at];
+        watcher.state = State::Compacted;
+        self.streams.at_mut(watcher.stream).compacted += 1;
+    }
+
     /// Makes a watcher wait until its stream drains.
     pub(super) fn make_victim(&mut self, at: u32, next: i64) {
         self.leave_state(at);

@@ -138,9 +138,7 @@ impl Pair {
                 match self.hub.read_deferred(&mut deferred) {
                     Ok(ResponsePart::Messages(messages)) => responses.extend(messages),
                     Err(Error::Compacted) => {
-                        self.hub.close_stream(*id);
-                        (*id, *client) = (self.hub.open_stream(0), Client::default());
-                        return true;
+                        responses.push(self.hub.cancel_deferred(*id, &mut deferred).unwrap());
                     }
                     other => panic!("{other:?}"),
                 }
@@ -210,7 +208,7 @@ const DELETED_KEYS: usize = 300;
 const RESPONSE_BYTES_MAX: usize = 2000;
 
 /// Deletes many keys in revision 3, and returns the deferred response of a watcher that was created before or after that.
-fn large_deletion(is_history: bool, fragment: bool) -> (Db, WatchHub, DeferredResponse) {
+fn large_deletion(is_history: bool, fragment: bool) -> (Db, WatchHub, StreamId, DeferredResponse) {
     let mut db = Db::new(Options {
         event_log_bytes_max: 0,
         ..Options::default()
@@ -253,7 +251,7 @@ fn large_deletion(is_history: bool, fragment: bool) -> (Db, WatchHub, DeferredRe
     while hub.advance().unwrap() {}
     assert!(hub.stats().pending_bytes < RESPONSE_BYTES_MAX);
     let last = hub.take(stream, usize::MAX).pop().unwrap();
-    (db, hub, DeferredResponse::new(last, true).unwrap())
+    (db, hub, stream, DeferredResponse::new(last, true).unwrap())
 }
 
 fn read_all(
@@ -280,7 +278,7 @@ fn check_deletions(events: &[quorate_proto::mvccpb::Event]) {
 #[test]
 fn large_revision_is_one_message_in_small_parts() {
     for is_history in [false, true] {
-        let (_db, mut hub, mut deferred) = large_deletion(is_history, false);
+        let (_db, mut hub, _, mut deferred) = large_deletion(is_history, false);
         let parts = read_all(&mut hub, &mut deferred).unwrap();
         let mut body = Vec::new();
         for part in &parts[1..] {
@@ -306,7 +304,7 @@ fn large_revision_is_one_message_in_small_parts() {
 #[test]
 fn large_revision_is_read_fragment_by_fragment() {
     for is_history in [false, true] {
-        let (_db, mut hub, mut deferred) = large_deletion(is_history, true);
+        let (_db, mut hub, _, mut deferred) = large_deletion(is_history, true);
         let mut fragments: Vec<WatchResponse> = Vec::new();
         for part in read_all(&mut hub, &mut deferred).unwrap() {
             match part {
@@ -327,7 +325,7 @@ fn large_revision_is_read_fragment_by_fragment() {
 #[test]
 fn message_in_parts_fails_if_compaction_removes_previous_values_or_events() {
     for compact_revision in [3, 4] {
-        let (mut db, mut hub, mut deferred) = large_deletion(true, false);
+        let (mut db, mut hub, stream, mut deferred) = large_deletion(true, false);
         while !matches!(
             hub.read_deferred(&mut deferred).unwrap(),
             ResponsePart::Begin { .. }
@@ -335,7 +333,86 @@ fn message_in_parts_fails_if_compaction_removes_previous_values_or_events() {
         db.compact(compact_revision).unwrap();
         let rest = read_all(&mut hub, &mut deferred);
         assert!(matches!(rest, Err(Error::Compacted)), "{rest:?}");
+        assert_eq!(hub.cancel_deferred(stream, &mut deferred), None);
     }
+}
+
+/// Puts a key and queues its events. Returns its revision.
+fn put_and_advance(db: &mut Db, hub: &mut WatchHub, key: &str) -> i64 {
+    let revision = db.put(key, "v").revision;
+    while hub.advance().unwrap() {}
+    revision
+}
+
+fn watch_key(key: &'static str, watch_id: i64) -> WatchCreate {
+    WatchCreate {
+        key: key.into(),
+        watch_id,
+        ..WatchCreate::default()
+    }
+}
+
+/// Takes all responses. Returns the watch id and the number of events of each.
+fn take_counts(hub: &mut WatchHub, stream: StreamId) -> Vec<(i64, usize)> {
+    let responses = hub.take(stream, usize::MAX);
+    let count = |response: &WatchResponse| (response.watch_id, response.events.len());
+    responses.iter().map(count).collect()
+}
+
+#[test]
+fn compaction_between_messages_cancels_only_the_watcher_of_the_deferred_response() {
+    // After ten reads, the message is being measured, or its first fragments are sent.
+    for (fragment, reads) in [(false, 0), (false, 10), (true, 10)] {
+        let (mut db, mut hub, stream, mut deferred) = large_deletion(false, fragment);
+        for _ in 0..reads {
+            hub.read_deferred(&mut deferred).unwrap();
+        }
+        hub.create(stream, watch_key("k1", 7));
+        let revision = put_and_advance(&mut db, &mut hub, "k1");
+        hub.request_progress(stream);
+        db.compact(revision).unwrap();
+        let part = hub.read_deferred(&mut deferred);
+        assert!(matches!(part, Err(Error::Compacted)), "{part:?}");
+        let cancellation = WatchResponse {
+            canceled: true,
+            compact_revision: revision,
+            ..WatchResponse::default()
+        };
+        assert_eq!(
+            hub.cancel_deferred(stream, &mut deferred),
+            Some(cancellation)
+        );
+        assert!(deferred.is_done());
+        put_and_advance(&mut db, &mut hub, "k1");
+        assert_eq!(take_counts(&mut hub, stream), [(7, 0), (7, 1), (7, 1)]);
+        let stats = hub.stats();
+        assert_eq!((stats.pending_bytes, stats.pending_events), (0, 0));
+    }
+}
+
+#[test]
+fn overtaken_response_does_not_cancel_a_new_watcher_with_the_same_id() {
+    let mut db = Db::new(Options::default());
+    let mut hub = WatchHub::new(db.reader(), WatchOptions::default()).with_deferred_events(100);
+    let stream = hub.open_stream(0);
+    hub.create(stream, watch_key("a", 7));
+    db.put("a", &"v".repeat(200));
+    while hub.advance().unwrap() {}
+    let last = hub.take(stream, usize::MAX).pop().unwrap();
+    let mut deferred = DeferredResponse::new(last, true).unwrap();
+    put_and_advance(&mut db, &mut hub, "a");
+    hub.cancel(stream, 7);
+    hub.create(stream, watch_key("b", 7));
+    let revision = put_and_advance(&mut db, &mut hub, "b");
+    db.compact(revision).unwrap();
+    assert!(hub.read_deferred(&mut deferred).is_err());
+    assert!(hub.cancel_deferred(stream, &mut deferred).is_some());
+    put_and_advance(&mut db, &mut hub, "b");
+    // The responses to the two requests are followed by the events of the new watcher.
+    assert_eq!(
+        take_counts(&mut hub, stream),
+        [(7, 0), (7, 0), (7, 1), (7, 1)]
+    );
 }
 
 #[test]

@@ -68,7 +68,7 @@ impl KeyWatch {
         let mut deferred = DeferredResponse::new(response, false);
         while let Some(response) = deferred.as_mut().filter(|response| !response.is_done()) {
             let Ok(ResponsePart::Messages(messages)) =
-                self.context.watch_driver.read_deferred(response)
+                self.context.watch_driver.read_deferred(self.id, response)
             else {
                 return out.push(WatchResponse {
                     watch_id,

@@ -127,7 +127,7 @@ impl Stream {
         let driver = &self.context.watch_driver;
         let mut deferred = self.deferred.borrow_mut();
         let part = if let Some(response) = &mut *deferred {
-            let part = driver.read_deferred(response);
+            let part = driver.read_deferred(self.id, response);
             deferred.take_if(|response| response.is_done());
             part.map_err(|status| self.record_failure(true, status))?
         } else {

@@ -11,6 +11,7 @@ use quorate_core::{CurrentStores, RequestQueue};
 use quorate_mvcc::{DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchHub};
 use tokio::time::{Sleep, sleep};
 
+use crate::connection_info::CallOrigin;
 use crate::status::{Code, Status};
 
 /// Approximate time that a client needs to read one watch response. After sending many responses, the driver pauses for
@@ -92,23 +93,34 @@ impl WatchDriver {
         self.schedule();
     }
 
-    /// Reads the next part of a large response.
+    /// Reads the next part of a large response. If a compaction has overtaken it, that part cancels its watcher.
     ///
     /// # Errors
     ///
-    /// `Unavailable` if the rest cannot be read. Clients then watch again from the last revision that they have.
+    /// `Unavailable` if the backend fails, or if a message that has begun cannot be finished. For such a truncated
+    /// message, grpc-go reports `Internal: unexpected EOF` instead. After either status, etcd's client watches again from
+    /// the last revision that it has.
     pub(super) fn read_deferred(
         &self,
+        stream: StreamId,
         response: &mut DeferredResponse,
     ) -> Result<ResponsePart, Status> {
-        let part = self.hub.borrow_mut().read_deferred(response);
-        part.map_err(|error| {
-            if !matches!(error, Error::Compacted) {
-                self.fail(&error);
-            }
-            let text = format!("cannot finish a large watch response: {error}");
-            Status::new(Code::Unavailable, text)
-        })
+        let mut hub = self.hub.borrow_mut();
+        let error = match hub.read_deferred(response) {
+            Ok(part) => return Ok(part),
+            Err(error) => error,
+        };
+        if !matches!(error, Error::Compacted) {
+            self.fail(&error);
+        } else if let Some(cancellation) = hub.cancel_deferred(stream, response) {
+            // Watchers that waited for room in the stream can continue.
+            self.schedule();
+            return Ok(ResponsePart::Messages(vec![cancellation]));
+        }
+        let remote = CallOrigin::current().remote;
+        tracing::warn!(%remote, %error, "cannot finish a large watch response; closing its stream");
+        let text = format!("cannot finish a large watch response: {error}");
+        Err(Status::new(Code::Unavailable, text))
     }
 
     /// Stops the member. That is better than watchers that silently miss events.

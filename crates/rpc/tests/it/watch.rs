@@ -291,3 +291,60 @@ fn large_deletion_with_previous_values_waits_for_its_client_and_holds_up_no_othe
         }
     });
 }
+
+#[test]
+fn compaction_during_a_large_response_cancels_its_watcher_and_keeps_the_stream() {
+    let value = "v".repeat(1 << 20);
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        for number in 0..12 {
+            client.put(&format!("k{number:02}"), &value).await.unwrap();
+        }
+        let large = pb::WatchCreateRequest {
+            range_end: "l".into(),
+            prev_kv: true,
+            fragment: true,
+            ..key("k")
+        };
+        let mut stream = member.client().await.open(WATCH).await;
+        for request in [large, key("quiet")] {
+            stream.send(&create(request));
+            assert!(next(&mut stream).await.created);
+        }
+        let delete = pb::DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            ..Default::default()
+        };
+        let deleted: pb::DeleteRangeResponse = client
+            .call("/etcdserverpb.KV/DeleteRange", &delete)
+            .await
+            .unwrap();
+        assert!(next(&mut stream).await.fragment);
+        client.put("k", "later").await.unwrap();
+        let compact = pb::CompactionRequest {
+            revision: deleted.header.unwrap().revision + 1,
+            physical: false,
+        };
+        let _: pb::CompactionResponse = client
+            .call("/etcdserverpb.KV/Compact", &compact)
+            .await
+            .unwrap();
+        client.put("quiet", "x").await.unwrap();
+        let mut response = next(&mut stream).await;
+        while response.fragment {
+            response = next(&mut stream).await;
+        }
+        assert_eq!(
+            (
+                response.watch_id,
+                response.canceled,
+                response.compact_revision
+            ),
+            (0, true, compact.revision)
+        );
+        let response = next(&mut stream).await;
+        assert_eq!((response.watch_id, response.events.len()), (1, 1));
+    });
+}

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use quorate_proto::etcdserverpb::{RangeRequest, TxnRequest};
 
 use crate::range::resolve_revision;
-use crate::range_cursor::{RangeCursor, sort_bytes};
+use crate::range_cursor::{KeyBytes, RangeCursor, measure_keys, sort_bytes};
 use crate::shared::Shared;
 use crate::txn::chosen_ranges;
 use crate::view::{Budget, ReadError, ReadLimit, View};
@@ -35,6 +35,7 @@ pub(crate) struct PinnedRange {
     pub(crate) at: i64,
     /// Number of keys at that revision, ignoring the limit and the filters.
     pub(crate) count: usize,
+    pub(crate) key_bytes: KeyBytes,
 }
 
 /// Request for a [`PinnedRead`].
@@ -63,12 +64,15 @@ impl PinnedRead {
             for request in requests {
                 let at = resolve_revision(request.revision, pin.current, pin.compact)?;
                 let keys = KeyRange::from_wire(&request.key, &request.range_end);
-                ranges.push(PinnedRange {
+                let mut range = PinnedRange {
                     request: request.clone(),
                     count: view.count(&keys, at)?,
                     keys,
                     at,
-                });
+                    key_bytes: KeyBytes::default(),
+                };
+                range.key_bytes = measure_keys(&view, &range)?;
+                ranges.push(range);
             }
             let oldest = ranges.iter().fold(pin.current, |at, one| at.min(one.at));
             pin.keep(oldest);

@@ -52,15 +52,24 @@ enum Position {
 /// Place of a key in a sorted result: its sort value, then its number in key order. It is unique, and the same in every walk.
 type Rank = (i64, usize);
 
+/// Lengths of the keys that sorted batches may keep, in bytes. They are 0 if the batches keep only revisions.
+#[derive(Debug, Default)]
+pub(crate) struct KeyBytes {
+    longest: usize,
+    total: usize,
+}
+
 /// Number of index chunks that one batch in key order examines.
 const CHUNKS_PER_BATCH: usize = 8;
 /// Most bytes of keys in a batch in key order.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Smallest size of a sorted batch, in index chunks.
+/// Smallest size of a sorted batch with short keys, in index chunks.
 const CHUNKS_PER_SORTED_BATCH_MIN: usize = 128;
+/// Most bytes of keys in a sorted batch, unless the range would need more than [`SORTED_BATCHES_MAX`] batches.
+const SORTED_BATCH_BYTES_MAX: usize = 4 << 20;
 /// Most sorted batches of a range. Each needs two walks over the range.
 const SORTED_BATCHES_MAX: usize = 16;
-/// Approximate memory for each key of a sorted batch, in bytes.
+/// Approximate memory for each key of a sorted batch without the key itself, in bytes.
 const SORTED_KEY_BYTES: usize = 96;
 /// Number of records in the first read, when their size is not known.
 const FIRST_RECORDS: usize = 8;
@@ -215,7 +224,24 @@ pub(crate) fn sort_bytes(range: &PinnedRange, chunk_keys: usize) -> usize {
         Some(SortTarget::Value) => fetched,
         Some(_) => (sorted_batch_len(range, chunk_keys).min(fetched)).min(limit(range)),
     };
+    let KeyBytes { longest, total } = range.key_bytes;
+    let key_bytes = keys.saturating_mul(longest).min(total);
     keys.saturating_mul(SORTED_KEY_BYTES)
+        .saturating_add(key_bytes)
+}
+
+/// Measures the keys of a range if its sorted batches keep them.
+pub(crate) fn measure_keys(view: &View<'_>, range: &PinnedRange) -> Result<KeyBytes, ReadError> {
+    let mut bytes = KeyBytes::default();
+    let keeps_keys = range.request.keys_only && !range.request.count_only && !drops_values(range);
+    if keeps_keys && sort_target(range).is_some() {
+        visit_ranked(view, range, |_, key, _| {
+            let len = key.0.len() + key.1.len();
+            bytes.longest = bytes.longest.max(len);
+            bytes.total = bytes.total.saturating_add(len);
+        })?;
+    }
+    Ok(bytes)
 }
 
 fn limit(range: &PinnedRange) -> usize {
@@ -320,6 +346,8 @@ fn in_rank_order(
 
 fn sorted_batch_len(range: &PinnedRange, chunk_keys: usize) -> usize {
     let least = chunk_keys.saturating_mul(CHUNKS_PER_SORTED_BATCH_MIN);
+    let fitting = SORTED_BATCH_BYTES_MAX / range.key_bytes.longest.max(1);
+    let least = least.min(fitting).max(1);
     range.count.div_ceil(SORTED_BATCHES_MAX).max(least)
 }
 

@@ -2,6 +2,7 @@
 use quorate_mvcc::{
     CompactionProgress, Error, OpResult, Options, PinnedRead, RangeCursor, RangeResult, ReadLimit,
 };
+use quorate_proto::etcdserverpb::range_request::SortOrder;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, TxnRequest};
 
@@ -92,6 +93,23 @@ fn cursor_returns_the_same_as_a_range_in_every_order() {
             assert_eq!(lens(only(&pinned)), expected, "{request:?}");
         }
     }
+}
+
+#[test]
+fn sorted_batch_of_long_keys_is_limited_and_counted() {
+    let mut db = Db::new(Options::default());
+    for n in 0..100 {
+        db.put(&format!("k{n:02}{}", "x".repeat(100_000)), "v");
+    }
+    let request = RangeRequest {
+        keys_only: true,
+        sort_order: SortOrder::Descend.into(),
+        ..range("k", "l")
+    };
+    let pinned = db.reader().pin_range(&request, ReadLimit::NONE).unwrap();
+    let batch_bytes: usize = only(&pinned).next_lens().unwrap().iter().sum();
+    assert!((batch_bytes..5 << 20).contains(&pinned.sort_bytes()));
+    assert!(read(only(&pinned), 1 << 20) == db.reader().range(&request).unwrap());
 }
 
 #[test]

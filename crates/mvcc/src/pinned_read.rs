@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_proto::etcdserverpb::{RangeRequest, TxnRequest};
 
@@ -112,6 +113,12 @@ impl PinnedRead {
     /// Returns true if a compaction waits for the end of this read.
     pub fn delays_compaction(&self) -> bool {
         self.0.shared.horizon.compact() > self.0.oldest
+    }
+
+    /// Returns true if the [`Store`](crate::Store) was dropped, as after a snapshot was installed. This read then keeps its index
+    /// and its backend from being freed.
+    pub fn outlives_store(&self) -> bool {
+        self.0.shared.is_closed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn range(&self, index: usize) -> &PinnedRange {

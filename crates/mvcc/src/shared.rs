@@ -1,5 +1,5 @@
 use std::fmt;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::RwLock;
 use quorate_backend::Backend;
@@ -8,7 +8,7 @@ use crate::hash::StoredHashes;
 use crate::horizon::{Horizon, HorizonPin};
 use crate::index::KeyIndex;
 use crate::view::{ReadError, RecordSource, View};
-use crate::{Error, EventLog, Options};
+use crate::{Error, EventLog, Options, Store};
 
 /// State that the writer and all readers share.
 pub(crate) struct Shared {
@@ -20,6 +20,8 @@ pub(crate) struct Shared {
     pub(crate) hashes: StoredHashes,
     /// Revision of the newest finished compaction; -1 if there is none.
     pub(crate) finished_compaction: AtomicI64,
+    /// True after the writer was dropped.
+    pub(crate) is_closed: AtomicBool,
 }
 
 impl fmt::Debug for Shared {
@@ -27,6 +29,12 @@ impl fmt::Debug for Shared {
         f.debug_struct("Shared")
             .field("horizon", &self.horizon)
             .finish_non_exhaustive()
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        self.shared().is_closed.store(true, Ordering::Relaxed);
     }
 }
 
@@ -85,7 +93,7 @@ mod tests {
 
     use super::*;
     use crate::range::{CountMode, RangeResult, read_range};
-    use crate::{CompactionJob, CompactionProgress, Store};
+    use crate::{CompactionJob, CompactionProgress};
 
     /// A store with the keys `a` and `b`. Each revision from 2 on puts one of them, alternately.
     struct BusyStore {

@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -117,6 +117,7 @@ impl Store {
             event_log: EventLog::new(restored.current, options.event_log_bytes_max),
             hashes: crate::hash::StoredHashes::default(),
             finished_compaction: AtomicI64::new(restored.finished),
+            is_closed: AtomicBool::new(false),
             options,
         };
         let pending = (restored.compact > restored.finished).then_some(Compaction {
@@ -366,7 +367,6 @@ impl Store {
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }

@@ -37,8 +37,9 @@
 //! - A large response counts from before it is read from the store until it is sent. While other reads wait for memory,
 //!   connections that read less than 1 MiB/s of their large responses are closed, the slowest first.
 //!
-//! A range that does not fit into memory is sent in pieces from a pinned revision. If a compaction has waited for such a
-//! client for a minute, its call fails as compacted.
+//! A range that does not fit into memory is sent in pieces from a pinned revision. The response is cut off, with a
+//! warning in the log, when it has waited for its client for a minute in total since a compaction above that revision or
+//! the installation of a snapshot. Its status is "compacted", but grpc-go reports `Internal: unexpected EOF`.
 //!
 //! Large reads and hashes run on the blocking pool, so that they do not delay the other connections of the thread. On
 //! shutdown, bidirectional streams (watches, lease keep-alives) end at once, and other calls may finish.

@@ -19,11 +19,12 @@ use crate::message::Message;
 use crate::send_buffer::ByteBudget;
 use crate::status::{Code, Status};
 
-/// Time in which a client must take a piece, while a compaction waits for the end of its response.
-const PIECE_TIME: Duration = Duration::from_secs(1);
+/// Total time that a response waits for its client while it delays a compaction, or keeps a store that a snapshot has
+/// replaced. Then the response is cut off.
+const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Number of times that a client may miss [`PIECE_TIME`]. Then its response fails, so that the compaction can run.
-const LATE_PIECES_MAX: u32 = 60;
+/// Interval at which a waiting response checks [`DELAY_MAX`].
+const DELAY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of unsent bytes below which the next piece is passed to the connection.
 const UNSENT_BYTES_MAX: usize = 64 * 1024;
@@ -82,16 +83,20 @@ impl Remainder {
 
     /// Starts a task that reads the pieces, one ahead of the client.
     pub(crate) fn start(&self) -> Pieces {
-        self.start_with(PIECE_TIME)
+        self.start_with(DELAY_MAX)
     }
 
-    pub(super) fn start_with(&self, piece_time: Duration) -> Pieces {
+    pub(super) fn start_with(&self, delay_max: Duration) -> Pieces {
         let (sender, receiver) = mpsc::channel(1);
         let (reader, origin) = (self.reader(), self.origin);
         // A task of its own releases the pin even if nothing polls the response.
         tokio::spawn(async move {
-            let mut sending = pin!(reader.send_all(&sender, piece_time));
+            let mut sending = pin!(reader.send_all(&sender, delay_max));
             if let Err(status) = poll_fn(|cx| origin.enter(|| sending.as_mut().poll(cx))).await {
+                if !sender.is_closed() {
+                    // A client may hide the status: grpc-go reports a truncated message as `Internal: unexpected EOF`.
+                    tracing::warn!(remote = %origin.remote, %status, "cannot finish a large response");
+                }
                 // An error means that the client is gone.
                 let _ = sender.send(Err(status)).await;
             }
@@ -115,7 +120,7 @@ impl Remainder {
 /// Receiver of the pieces of a response. Dropping it stops the read.
 #[derive(Debug)]
 pub(crate) struct Pieces {
-    receiver: mpsc::Receiver<Result<Message, Status>>,
+    pub(super) receiver: mpsc::Receiver<Result<Message, Status>>,
     /// Number of bytes that the response still lacks.
     left: usize,
 }
@@ -155,15 +160,19 @@ impl PieceReader {
     async fn send_all(
         mut self,
         sender: &mpsc::Sender<Result<Message, Status>>,
-        piece_time: Duration,
+        delay_max: Duration,
     ) -> Result<(), Status> {
-        let mut late_pieces = 0;
+        let (mut delay, interval) = (Duration::ZERO, DELAY_CHECK_INTERVAL.min(delay_max));
         while !self.ranges.is_empty() {
-            let Ok(room) = tokio::time::timeout(piece_time, sender.reserve()).await else {
-                late_pieces += u32::from(self.read.delays_compaction());
-                if late_pieces == LATE_PIECES_MAX {
+            let begun = Instant::now();
+            let room = tokio::time::timeout(interval, sender.reserve()).await;
+            if self.read.delays_compaction() || self.read.outlives_store() {
+                delay += begun.elapsed();
+                if delay >= delay_max {
                     return Err(Status::COMPACTED);
                 }
+            }
+            let Ok(room) = room else {
                 continue;
             };
             let room = room.map_err(|_| Status::CONTEXT_CANCELED)?;

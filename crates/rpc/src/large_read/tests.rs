@@ -146,3 +146,37 @@ async fn unread_response_fails_only_if_it_delays_a_compaction() {
     }
     assert_eq!(collect(unread).await, Err(Status::COMPACTED));
 }
+
+/// Takes each piece 40 ms after it is ready. No single wait reaches the limit of 100 ms, but their sum does.
+async fn read_slowly(mut message: Message) -> Result<(), Status> {
+    let mut pieces = (message.take_remainder().unwrap()).start_with(Duration::from_millis(100));
+    let unsent = ByteBudget::new(None);
+    loop {
+        while pieces.receiver.is_empty() && !pieces.receiver.is_closed() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        tokio::time::sleep(Duration::from_millis(40)).await;
+        if poll_fn(|cx| pieces.poll_next(cx, &unsent)).await?.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+#[tokio::test]
+async fn steady_slow_client_delays_a_compaction_for_a_limited_time() {
+    let _turn = BUDGET_TESTS.lock().await;
+    let mut filled = Filled::new();
+    let message = filled.measure_all().await.into_range_response(&header());
+    let mut job = filled.overtake();
+    assert_eq!(read_slowly(message).await, Err(Status::COMPACTED));
+    assert!(matches!(job.run().unwrap(), CompactionProgress::Done(_)));
+}
+
+#[tokio::test]
+async fn slow_client_keeps_a_replaced_store_for_a_limited_time() {
+    let _turn = BUDGET_TESTS.lock().await;
+    let filled = Filled::new();
+    let message = filled.measure_all().await.into_range_response(&header());
+    drop(filled.store);
+    assert_eq!(read_slowly(message).await, Err(Status::COMPACTED));
+}

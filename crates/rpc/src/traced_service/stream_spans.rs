@@ -73,8 +73,9 @@ impl StreamSpans {
         if self.method == Method::LeaseKeepAlive {
             self.request = None;
         }
-        // The responses of a stream are only decoded while a watcher is being created.
-        if self.responses == self.creations {
+        // The responses of a stream are only decoded while a watcher is being created. A later part of a large
+        // response has no length prefix.
+        if self.responses == self.creations || message.count() == 0 {
             return;
         }
         let mut wire = message.to_wire();

@@ -69,13 +69,23 @@ impl<T> SharedIo<T> {
 impl<T: AsyncRead + Unpin> Shared<T> {
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if self.ahead.is_empty() {
-            let mut bytes = [MaybeUninit::uninit(); AHEAD_BYTES];
-            let mut buf = ReadBuf::uninit(&mut bytes);
-            if ready!(Pin::new(&mut self.io).poll_read(cx, &mut buf)).is_ok() {
-                self.ahead = Bytes::copy_from_slice(buf.filled());
-            }
+            self.poll_read_ahead(cx)
+        } else {
+            Poll::Ready(true)
         }
-        Poll::Ready(!self.ahead.is_empty())
+    }
+
+    /// Appends to `ahead`, which must be shorter than [`AHEAD_BYTES`]. Becomes ready with false at the end of the
+    /// connection.
+    fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        let mut bytes = [MaybeUninit::uninit(); AHEAD_BYTES];
+        let mut buf = ReadBuf::uninit(&mut bytes[self.ahead.len()..]);
+        let read = ready!(Pin::new(&mut self.io).poll_read(cx, &mut buf));
+        if read.is_err() || buf.filled().is_empty() {
+            return Poll::Ready(false);
+        }
+        self.ahead = [&self.ahead[..], buf.filled()].concat().into();
+        Poll::Ready(true)
     }
 }
 
@@ -137,8 +147,8 @@ trait PollEnd {
 impl<T: AsyncRead + Unpin> PollEnd for RefCell<Shared<T>> {
     fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut shared = self.borrow_mut();
-        if shared.ahead.is_empty() {
-            if !ready!(shared.poll_fill(cx)) {
+        while shared.ahead.len() < AHEAD_BYTES {
+            if !ready!(shared.poll_read_ahead(cx)) {
                 return Poll::Ready(());
             }
             // The HTTP library has found nothing to read before, and nothing else would wake it now.
@@ -226,5 +236,18 @@ mod tests {
         assert_eq!(&read, b"abc");
         client.shutdown().await.unwrap();
         poll_fn(|cx| end.poll_end(cx)).await;
+    }
+
+    #[tokio::test]
+    async fn end_is_noticed_behind_unread_bytes() {
+        let (mut client, server) = tokio::io::duplex(64);
+        let mut io = SharedIo::new(server);
+        io.unread(Bytes::from_static(b"ab"));
+        client.write_all(b"c").await.unwrap();
+        client.shutdown().await.unwrap();
+        assert!(poll_fn(|cx| Poll::Ready(io.0.poll_end(cx).is_ready())).await);
+        let mut read = Vec::new();
+        io.read_to_end(&mut read).await.unwrap();
+        assert_eq!(read, b"abc");
     }
 }

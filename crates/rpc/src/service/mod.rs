@@ -242,27 +242,36 @@ impl Service for Services {
     }
 }
 
-async fn serve_stream(
+/// Returns the handler of a streaming method. Each has a box of its own size, so that an idle watch does not need the
+/// memory of the largest one.
+fn serve_stream(
     context: Rc<Context>,
     method: Method,
     credentials: Credentials,
     inbound: RequestStream,
     outbound: ResponseSink,
-) -> Result<(), Status> {
+) -> LocalBoxFuture<Result<(), Status>> {
     match method {
-        Method::KvRangeStream => range_stream::serve(context, credentials, inbound, outbound).await,
-        Method::WatchWatch => watch::serve(context, credentials, inbound, outbound).await,
-        Method::LeaseKeepAlive => lease::keep_alive(context, credentials, inbound, outbound).await,
-        Method::MaintenanceSnapshot => {
-            snapshot::serve(context, credentials, inbound, outbound).await
+        Method::KvRangeStream => {
+            Box::pin(range_stream::serve(context, credentials, inbound, outbound))
         }
-        Method::ElectionObserve => {
+        Method::WatchWatch => Box::pin(watch::serve(context, credentials, inbound, outbound)),
+        Method::LeaseKeepAlive => {
+            Box::pin(lease::keep_alive(context, credentials, inbound, outbound))
+        }
+        Method::MaintenanceSnapshot => {
+            Box::pin(snapshot::serve(context, credentials, inbound, outbound))
+        }
+        Method::ElectionObserve => Box::pin(async move {
             let caller = Caller::new(&context, &credentials);
             election::observe(caller, inbound, outbound).await
+        }),
+        Method::HealthWatch => Box::pin(health::watch(context, inbound, outbound)),
+        Method::ReflectionV1 => Box::pin(reflection::serve_v1(inbound, outbound)),
+        Method::ReflectionV1Alpha => Box::pin(reflection::serve_v1alpha(inbound, outbound)),
+        method => {
+            let status = Status::unknown_method(method.service(), method.name());
+            Box::pin(std::future::ready(Err(status)))
         }
-        Method::HealthWatch => health::watch(context, inbound, outbound).await,
-        Method::ReflectionV1 => reflection::serve_v1(inbound, outbound).await,
-        Method::ReflectionV1Alpha => reflection::serve_v1alpha(inbound, outbound).await,
-        method => Err(Status::unknown_method(method.service(), method.name())),
     }
 }

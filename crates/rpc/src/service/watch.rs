@@ -67,7 +67,8 @@ pub(super) async fn serve(
         for _ in 0..REQUESTS_PER_TURN {
             let request =
                 poll_fn(|cx| stream.poll(cx, &mut inbound, &outbound, &mut is_ended)).await?;
-            stream.handle(request).await?;
+            // The box keeps an idle stream small.
+            Box::pin(stream.handle(request)).await?;
         }
         yield_to_sockets().await;
     }

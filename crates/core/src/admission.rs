@@ -4,10 +4,12 @@ use std::collections::VecDeque;
 use self::window::Window;
 use crate::{Error, SubmitResult};
 
+mod error;
 mod fair_queue;
 mod limits;
 mod window;
 
+pub use error::AdmissionError;
 pub use fair_queue::FairQueue;
 pub use limits::AdmissionLimits;
 
@@ -42,43 +44,6 @@ pub struct Flow {
     pub connection: u64,
     /// User or key prefix of the calls. The groups of a connection get equal shares of its part.
     pub group: u64,
-}
-
-/// Reason why a call is not admitted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum AdmissionError {
-    /// It has waited too long.
-    Late,
-    /// Its flow has more waiting calls than it can get served in time.
-    OverShare,
-    /// The waiting calls take too much memory.
-    Full,
-    /// Its deadline has passed.
-    Expired,
-}
-
-impl AdmissionError {
-    /// Returns the name in metrics and in the log.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Late => "waited-too-long",
-            Self::OverShare => "over-share",
-            Self::Full => "queue-full",
-            Self::Expired => "deadline-exceeded",
-        }
-    }
-}
-
-impl From<AdmissionError> for Error {
-    fn from(refusal: AdmissionError) -> Self {
-        match refusal {
-            AdmissionError::Expired => Self::DeadlineExceeded,
-            AdmissionError::Late | AdmissionError::OverShare | AdmissionError::Full => {
-                Self::TooManyRequests
-            }
-        }
-    }
 }
 
 /// Place of a waiting call, with which it can be cancelled.
@@ -212,10 +177,18 @@ impl<T> Admission<T> {
         self.window.adjust(self.now_us, busy_us, &self.limits);
     }
 
-    /// Handles a call that has waited long before it was read. For a moment few calls are admitted, so that the processor reads
-    /// the others: only those that wait here can be counted, and refused in time.
-    pub fn handle_input_backlog(&mut self) {
+    /// Handles a call that has waited long before it was read. Outside an overload few calls are admitted for a moment, so that
+    /// the processor reads the others: only those that wait here can be counted.
+    ///
+    /// # Errors
+    /// Refuses the call during an overload, which lasts while such calls arrive.
+    pub fn handle_input_backlog(&mut self) -> Result<(), AdmissionError> {
+        if self.is_overloaded() {
+            self.last_waiting_us = self.now_us;
+            return Err(AdmissionError::OverShare);
+        }
         self.input_backlog_until_us = self.now_us + BACKLOG_US;
+        Ok(())
     }
 
     /// Admits a call if none waits and there is room. Otherwise the call needs [`Admission::check`] and [`Admission::push`].

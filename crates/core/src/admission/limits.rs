@@ -28,7 +28,7 @@ impl AdmissionLimits {
         let share = |all: u64, least: u64| (all / queues.max(1) as u64).max(least);
         Self {
             burst: 5 << 20,
-            window_min: share(2 << 20, 256 << 10),
+            window_min: share(4 << 20, 256 << 10),
             window_max: 64 << 20,
             latency_us: 5_000,
             wait_us: 100_000,

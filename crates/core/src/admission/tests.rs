@@ -15,7 +15,8 @@ fn limits() -> AdmissionLimits {
     let real = AdmissionLimits::new(1, 7_000);
     AdmissionLimits {
         burst: real.burst / 10,
-        window_min: real.window_min / 10,
+        // About 6 ms of work, as on a fast processor.
+        window_min: real.window_min / 20,
         backlog_calls: real.backlog_calls / 10,
         ..real
     }
@@ -228,10 +229,15 @@ fn few_calls_are_admitted_while_others_wait_to_be_read() {
     let admit_all = |admission: &mut Admission<()>| {
         std::iter::from_fn(|| admission.try_admit(OPERATION_COST)).count()
     };
-    admission.handle_input_backlog();
+    assert_eq!(admission.handle_input_backlog(), Ok(()));
     assert_eq!(admit_all(&mut admission), 8);
     admission.handle_time(BACKLOG_US);
     assert!(admit_all(&mut admission) > 100);
+
+    let mut overloaded = overload(4);
+    overloaded.run(1_000);
+    let refusal = overloaded.admission.handle_input_backlog();
+    assert_eq!(refusal, Err(AdmissionError::OverShare));
 }
 
 #[test]

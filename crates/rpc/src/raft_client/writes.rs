@@ -25,8 +25,12 @@ impl RaftClient {
         };
         proposal.token = token;
         let mut admission = self.admission.borrow_mut();
-        if has_input_backlog() {
-            admission.handle_input_backlog();
+        if has_input_backlog()
+            && let Err(refusal) = admission.handle_input_backlog()
+        {
+            waiters.release(token);
+            self.count_refusal(refusal, &proposal, CallOrigin::current());
+            return self.future(None);
         }
         let stage = if let Some(call) = admission.try_admit(cost) {
             let submission = Submission::Propose(proposal);

@@ -1,0 +1,39 @@
+//! Reasons for refusing a write.
+use crate::Error;
+
+/// Reason why a call is not admitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum AdmissionError {
+    /// It has waited too long.
+    Late,
+    /// Its flow has more waiting calls than it can get served in time.
+    OverShare,
+    /// The waiting calls take too much memory.
+    Full,
+    /// Its deadline has passed.
+    Expired,
+}
+
+impl AdmissionError {
+    /// Returns the name in metrics and in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Late => "waited-too-long",
+            Self::OverShare => "over-share",
+            Self::Full => "queue-full",
+            Self::Expired => "deadline-exceeded",
+        }
+    }
+}
+
+impl From<AdmissionError> for Error {
+    fn from(refusal: AdmissionError) -> Self {
+        match refusal {
+            AdmissionError::Expired => Self::DeadlineExceeded,
+            AdmissionError::Late | AdmissionError::OverShare | AdmissionError::Full => {
+                Self::TooManyRequests
+            }
+        }
+    }
+}

@@ -263,6 +263,7 @@ fn restore_rejects_invalid_backups_and_flags_and_creates_no_files() {
     let mut flipped = whole.clone();
     flipped[9_000] ^= 1;
     refused(&flipped, &[], "sha256 does not match");
+    refused(&flipped, &[], "Error: expected sha256");
     refused(
         &whole[..whole.len() - 32],
         &[],

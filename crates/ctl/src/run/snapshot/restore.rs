@@ -70,7 +70,11 @@ fn run(restore: &RestoreConfig) -> Result<Restored, Failure> {
         if !matches!(error, ImageError::NotEmpty(_) | ImageError::WalDirExists(_)) {
             before.iter().for_each(DirContents::remove_new_entries);
         }
-        Failure::error(error.to_string())
+        Failure::error(match error {
+            // Scripts look for the first words of etcdutl's message.
+            ImageError::BrokenSeal(_) => format!("expected sha256 of the content; {error}"),
+            _ => error.to_string(),
+        })
     })
 }
 

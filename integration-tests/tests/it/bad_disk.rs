@@ -50,6 +50,11 @@ async fn put(client: &Client, n: usize, len: usize) -> Result<PutResponse, tonic
 
 /// Returns the number of keys, and checks their values.
 async fn count(setup: &ServerSetup, len: usize) -> usize {
+    try_count(setup, len).await.unwrap()
+}
+
+/// Works like [`count`], but returns the error of a read.
+async fn try_count(setup: &ServerSetup, len: usize) -> Result<usize, tonic::Status> {
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     let mut count = 0;
     loop {
@@ -57,9 +62,9 @@ async fn count(setup: &ServerSetup, len: usize) -> usize {
             key: Bytes::from(format!("k{count:05}")),
             ..RangeRequest::default()
         };
-        let answer: RangeResponse = client.call("KV/Range", request).await.unwrap();
+        let answer: RangeResponse = client.call("KV/Range", request).await?;
         let Some(kv) = answer.kvs.first() else {
-            return count;
+            return Ok(count);
         };
         assert_eq!(
             kv.value,
@@ -170,7 +175,7 @@ fn unwritable_data_directory_is_rejected() {
     );
 }
 
-/// Flips a bit at random positions. The server must refuse to start or have all data.
+/// Flips a bit at random positions. The server must report the damage or have all data.
 #[tokio::test]
 async fn flipped_bit_in_data_file_is_detected_or_harmless() {
     const KEYS: usize = 40;
@@ -273,7 +278,7 @@ async fn torn_wal_tail_is_truncated_and_logged() {
     }
 }
 
-/// Starts the server with damaged files. Returns true if all data exists, and false if the server refuses to start with an error.
+/// Starts the server with damaged files. Returns true if all data exists, and false if its start or a read reports the damage.
 async fn start_and_check(setup: &ServerSetup, keys: usize, len: usize, damage: &str) -> bool {
     let mut server = setup.spawn().unwrap();
     if server.wait_ready().is_err() {
@@ -286,13 +291,17 @@ async fn start_and_check(setup: &ServerSetup, keys: usize, len: usize, damage: &
         assert!(!log.contains("panicked"), "{damage}: {log}");
         return false;
     }
-    assert_eq!(
-        count(setup, len).await,
-        keys,
-        "{damage}: keys are lost without a word"
-    );
+    let counted = try_count(setup, len).await;
+    match &counted {
+        Ok(count) => assert_eq!(*count, keys, "{damage}: keys are lost without a word"),
+        // A start reads no large values, so the first read of one finds its damage.
+        Err(status) => assert!(
+            status.message().contains("is corrupt at byte"),
+            "{damage}: {status}"
+        ),
+    }
     server.kill().unwrap();
-    true
+    counted.is_ok()
 }
 
 /// Without space the server must stop acknowledging writes. After a restart with space, all acknowledged writes must exist.

@@ -81,8 +81,8 @@ pub struct Admission<T> {
     limits: AdmissionLimits,
     window: Window,
     connections: FairQueue<FairQueue<Backlog<T>>>,
-    /// Calls that have begun to wait outside an overload, oldest first, each with its time on the clock for waits. Those that wait
-    /// no more are removed when they are overdue, or when no call waits.
+    /// Up to [`ARRIVALS_MAX`] calls that have begun to wait, oldest first, each with its time on the clock for waits. Those that
+    /// wait no more are removed when they are overdue, or when no call waits.
     arrivals: VecDeque<(u64, Ticket)>,
     /// Cost of all admitted calls.
     admitted: u64,
@@ -325,13 +325,16 @@ impl<T> Admission<T> {
     }
 
     /// Takes the flow of the oldest waiting call if that call is overdue. See [`OVERDUE_WAITS`]. A flow with more than
-    /// [`AdmissionLimits::burst`] waiting gets only its turns.
+    /// [`AdmissionLimits::burst`] waiting gets only its turns. So does every flow while few connections wait: their turns
+    /// come soon enough.
     fn overdue_flow(&mut self) -> Option<Flow> {
         let overdue_us = OVERDUE_WAITS * self.limits.wait_us;
         let since_max_us = self.service_us.checked_sub(overdue_us)?;
         while let Some((_, ticket)) = self.arrivals.pop_front_if(|(us, _)| *us <= since_max_us) {
-            let burst = self.limits.burst;
-            let backlog = self.backlog(ticket.flow).filter(|b| b.cost <= burst);
+            let (burst, is_crowded) = (self.limits.burst, self.connections.is_crowded());
+            let backlog = self
+                .backlog(ticket.flow)
+                .filter(|b| is_crowded && b.cost <= burst);
             let first = backlog.and_then(|b| b.calls.front());
             if first.is_some_and(|call| call.sequence <= ticket.sequence) {
                 return Some(ticket.flow);

@@ -99,6 +99,11 @@ impl<V: Default> FairQueue<V> {
         first.is_some_and(|(position, _)| position.start.is_none())
     }
 
+    /// Returns true if so many flows wait that their turns are shortened.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.turn_cost() < self.turn_cost_max
+    }
+
     /// Counts a cost for a known flow. If this ends its turn, the flow goes behind those that have got less.
     pub fn charge(&mut self, key: u64, cost: u64) {
         let turn_cost = self.turn_cost();

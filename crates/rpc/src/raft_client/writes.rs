@@ -24,13 +24,16 @@ impl RaftClient {
             return self.future(None);
         };
         proposal.token = token;
+        let mut refuse = |refusal, proposal| {
+            waiters.release(token);
+            self.count_refusal(refusal, proposal, CallOrigin::current());
+            self.future(None)
+        };
         let mut admission = self.admission.borrow_mut();
         if has_input_backlog()
             && let Err(refusal) = admission.handle_input_backlog()
         {
-            waiters.release(token);
-            self.count_refusal(refusal, &proposal, CallOrigin::current());
-            return self.future(None);
+            return refuse(refusal, &proposal);
         }
         let stage = if let Some(call) = admission.try_admit(cost) {
             let submission = Submission::Propose(proposal);
@@ -40,9 +43,7 @@ impl RaftClient {
             let origin = CallOrigin::current();
             let flow = flow::flow(origin.connection, &proposal);
             if let Err(refusal) = admission.check(flow) {
-                waiters.release(token);
-                self.count_refusal(refusal, &proposal, origin);
-                return self.future(None);
+                return refuse(refusal, &proposal);
             }
             let timeout_us = origin.timeout_ms.map(|ms| ms.saturating_mul(1_000));
             Stage::Queued(admission.push(flow, cost, timeout_us, Box::new((proposal, origin))))

@@ -104,10 +104,12 @@ impl Snapshot {
 
     /// Returns the record of a revision, also of a tombstone.
     pub(crate) fn revision(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        match self.get(Table::Key, rev.table_key(false).as_bytes())? {
-            None => self.get(Table::Key, rev.table_key(true).as_bytes()),
-            found => Ok(found),
-        }
+        let read = || -> Result<_, redb::Error> {
+            let row = self.stored_revision(rev)?;
+            row.map(|row| self.reader(Table::Key).into_record(row.value()))
+                .transpose()
+        };
+        read().map_err(|error| self.file.pages.convert_error(error))
     }
 
     /// Calls a function with the record of each wanted revision and its position in `wanted`, until the function breaks. The

@@ -50,7 +50,7 @@ pub use feature_gates::{FeatureGates, Gate};
 pub use go::GoDuration;
 pub use initial_cluster::{InitialClusterConfig, LOOKUP_TIMEOUT, same_addresses};
 pub use load::{Exit, Loaded, load};
-pub use member_config::{Config, Keepalive, MetricsLevel};
+pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLevel};
 pub use migration::MigrationOptions;
 pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;

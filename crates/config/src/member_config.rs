@@ -191,8 +191,8 @@ const BACKEND_BATCH_INTERVAL: Duration = Duration::from_millis(100);
 const BACKEND_BATCH_LIMIT: usize = 10_000;
 /// Default of `compaction-batch-limit`. Source: etcd v3.7.1 server/storage/mvcc/kvstore.go.
 const COMPACTION_BATCH_LIMIT: usize = 1_000;
-/// Default of `compaction-sleep-interval`. Source: the same.
-const COMPACTION_SLEEP_INTERVAL: Duration = Duration::from_millis(10);
+/// Default of `compaction-sleep-interval`. Source: etcd v3.7.1 server/storage/mvcc/kvstore.go.
+pub const COMPACTION_SLEEP_INTERVAL: Duration = Duration::from_millis(10);
 /// Default of `watch-progress-notify-interval`. Source: etcd v3.7.1 server/etcdserver/api/v3rpc/watch.go.
 const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 /// Shortest progress interval. Source: the same.

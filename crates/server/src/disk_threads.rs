@@ -23,8 +23,6 @@ use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
 const MAX_JOBS: usize = 16;
 /// Pause between two steps of preparing a log segment. During it the disk is free for more urgent work.
 const PREPARE_PAUSE: Duration = Duration::from_millis(2);
-/// Default of `--compaction-sleep-interval`. With it, a compaction pauses only while it makes writes slower.
-pub(crate) const COMPACTION_PAUSE_DEFAULT: Duration = Duration::from_millis(10);
 /// Pause of a compaction that waits for a flush or for a reader.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
 

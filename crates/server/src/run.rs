@@ -15,7 +15,7 @@ use quorate_trace::Exporter;
 use quorate_transport::Transport;
 
 use crate::bootstrap::{Opened, Start};
-use crate::config::{Config, Gate, LOOKUP_TIMEOUT};
+use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, LOOKUP_TIMEOUT};
 use crate::connection_threads::{BoundServer, ServiceParts, start_connection_threads};
 use crate::crate_options::{self, connection_threads, member_config, service_options};
 use crate::credentials::Credentials;
@@ -23,7 +23,7 @@ use crate::data_dir;
 use crate::data_dir_lock;
 use crate::defragment;
 use crate::discovery;
-use crate::disk_threads::{COMPACTION_PAUSE_DEFAULT, DiskThreadOptions, DiskThreads};
+use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::join;
 use crate::listen::Listeners;
 use crate::local_client::{LocalClient, ReplyRouter};
@@ -375,8 +375,9 @@ fn start_raft_loop(
         auth: stores.auth.reader(),
     };
     let options = DiskThreadOptions {
+        // With the default, a compaction pauses only while it makes writes slower.
         compaction_pause: Some(config.compaction_sleep_interval)
-            .filter(|pause| *pause != COMPACTION_PAUSE_DEFAULT),
+            .filter(|pause| *pause != COMPACTION_SLEEP_INTERVAL),
         database: backend_path(&config.data_dir),
         keep_snapshots: config
             .max_snapshots

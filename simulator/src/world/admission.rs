@@ -45,7 +45,7 @@ fn flow(token: Token) -> Flow {
 }
 
 /// Draws the limits of a run, or `None` if it has no admission.
-fn draw_limits(seed: u64) -> Option<AdmissionLimits> {
+pub(super) fn draw_limits(seed: u64) -> Option<AdmissionLimits> {
     let mut random = Random::for_purpose(seed, "admission");
     let mut limits = AdmissionLimits::new(1, random.choose(&[300, 1_000]));
     limits.burst = COST * random.choose(&[0, 0, 3]);
@@ -125,7 +125,7 @@ impl MemberAdmission {
 impl World {
     /// Returns the admission queue of a running member, with its clock set; `None` if the run has no admission.
     fn admission(&mut self, number: u64) -> Option<&mut MemberAdmission> {
-        let limits = draw_limits(self.plan.seed)?;
+        let limits = self.admission_limits?;
         let (epoch, now_ms) = (self.epoch(number), self.member_now_ms(number));
         self.admissions
             .retain(|machine, queue| *machine != number || queue.epoch == epoch);

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::{ClusterMember, MemberChange, SubmitResult, Token};
+use quorate_core::{AdmissionLimits, ClusterMember, MemberChange, SubmitResult, Token};
 use quorate_mvcc::StreamId;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::Message;
@@ -216,6 +216,8 @@ pub struct World {
     next_token: u64,
     /// Machines that must respond to pending tokens.
     waiting: BTreeMap<Token, u64>,
+    /// Limits of the admission queues; `None` if the run has none.
+    admission_limits: Option<AdmissionLimits>,
     /// Admission queues, by machine.
     admissions: BTreeMap<u64, MemberAdmission>,
     /// Lists of members that are checked again after a linearizable read.
@@ -267,6 +269,7 @@ impl World {
             member_list_random: Random::for_purpose(plan.seed, "member lists"),
             next_token: 1,
             waiting: BTreeMap::new(),
+            admission_limits: admission::draw_limits(plan.seed),
             admissions: BTreeMap::new(),
             member_lists: BTreeMap::new(),
             disk_copy: None,

@@ -4,7 +4,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb;
 
 use crate::echo_server::run;
-use crate::member::{Stream, TestMember};
+use crate::member::{Client, Stream, TestMember};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
@@ -23,6 +23,16 @@ fn key(key: &str) -> pb::WatchCreateRequest {
 
 async fn next(stream: &mut Stream) -> pb::WatchResponse {
     stream.next().await.unwrap()
+}
+
+async fn delete_range(client: &Client, key: &str, end: &str) -> pb::DeleteRangeResponse {
+    let delete = pb::DeleteRangeRequest {
+        key: key.to_owned().into(),
+        range_end: end.to_owned().into(),
+        ..Default::default()
+    };
+    let deleted = client.call("/etcdserverpb.KV/DeleteRange", &delete);
+    deleted.await.unwrap()
 }
 
 #[test]
@@ -257,15 +267,7 @@ fn large_deletion_with_previous_values_waits_for_its_client_and_holds_up_no_othe
             assert!(next(&mut stream).await.created);
             streams.push(stream);
         }
-        let delete = pb::DeleteRangeRequest {
-            key: "k".into(),
-            range_end: "l".into(),
-            ..Default::default()
-        };
-        let deleted: pb::DeleteRangeResponse = client
-            .call("/etcdserverpb.KV/DeleteRange", &delete)
-            .await
-            .unwrap();
+        let deleted = delete_range(&client, "k", "l").await;
         client.put("k", "later").await.unwrap();
         client.put("other", "x").await.unwrap();
         assert_eq!(next(&mut streams[2]).await.events.len(), 1);
@@ -312,15 +314,7 @@ fn compaction_during_a_large_response_cancels_its_watcher_and_keeps_the_stream()
             stream.send(&create(request));
             assert!(next(&mut stream).await.created);
         }
-        let delete = pb::DeleteRangeRequest {
-            key: "k".into(),
-            range_end: "l".into(),
-            ..Default::default()
-        };
-        let deleted: pb::DeleteRangeResponse = client
-            .call("/etcdserverpb.KV/DeleteRange", &delete)
-            .await
-            .unwrap();
+        let deleted = delete_range(&client, "k", "l").await;
         assert!(next(&mut stream).await.fragment);
         client.put("k", "later").await.unwrap();
         let compact = pb::CompactionRequest {

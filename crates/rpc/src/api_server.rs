@@ -70,6 +70,7 @@ impl PendingHandshakes {
         close
     }
 
+    /// Tells the oldest connection without a known protocol to close, if it is at least `EVICTABLE_AFTER` old.
     fn close_oldest(&self) {
         let mut pending = self.0.lock();
         let is_old = |(since, _): &mut (Instant, _)| since.elapsed() >= EVICTABLE_AFTER;
@@ -249,6 +250,7 @@ impl ConnectionThread {
         Ok(())
     }
 
+    /// Serves each socket of this thread in a task of its own. After the stop, waits for the connections to close.
     async fn serve<S: Service>(mut self, thread: Rc<ThreadState>, service: Rc<S>) {
         tokio::task::spawn_local(tick(thread.clone(), service.clone()));
         if let Some(acceptor) = self.acceptor.take() {
@@ -282,6 +284,7 @@ impl ConnectionThread {
     }
 }
 
+/// Ticks the thread's state and the service every `TICK_MS`, forever.
 async fn tick<S: Service>(thread: Rc<ThreadState>, service: Rc<S>) {
     let mut interval = tokio::time::interval(Duration::from_millis(TICK_MS));
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -292,7 +295,7 @@ async fn tick<S: Service>(thread: Rc<ThreadState>, service: Rc<S>) {
     }
 }
 
-/// Waits until all connections are closed, at most [`Options::drain_ms`].
+/// Asks all connections to shut down, and waits until they are closed, at most [`Options::drain_ms`].
 async fn drain(thread: &Rc<ThreadState>) {
     let until_ms = thread
         .clock

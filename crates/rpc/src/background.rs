@@ -15,7 +15,8 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Queue of the background thread that [`run`] uses, one for the whole process. **Limit:** one job per caller.
 static JOBS: Mutex<Option<mpsc::Sender<Job>>> = Mutex::new(None);
 
-/// Runs a step on the background thread and then pauses. The process runs one step at a time.
+/// Runs `work` on `state` on the background thread, then pauses as long as `throttle` asks. Returns the state and the
+/// result of `work`. The process runs one step at a time.
 pub(crate) async fn run_step<T: Send + 'static, R: Send + 'static>(
     throttle: &mut Throttle,
     mut state: T,
@@ -47,6 +48,7 @@ async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Re
     result.await.map_err(|_| Status::STOPPED)
 }
 
+/// Queues a job for the background thread, and starts that thread if it is not running.
 fn submit(job: Job) -> io::Result<()> {
     let mut jobs = JOBS.lock();
     let job = match &*jobs {

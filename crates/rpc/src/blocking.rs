@@ -58,7 +58,7 @@ async fn run_on_pool<T: Send + 'static>(
     run_with_permit(permit, work).await
 }
 
-/// Runs a read on the blocking pool when its connection has its turn.
+/// Runs a read on the blocking pool, after waiting for one of the read permits that all connections share fairly.
 async fn read_in_turn<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
@@ -88,8 +88,8 @@ pub(crate) async fn step_on_pool<T: Send + 'static>(
     })
 }
 
-/// Runs a large read on the blocking pool and encodes its response there. Waits while memory is low. The memory stays
-/// reserved until the response is sent.
+/// Runs `read`, which returns an encoded response and any extra value, on the blocking pool. Waits while memory is low.
+/// The memory stays reserved until the response is sent.
 pub(crate) async fn read_on_pool<M: Send + 'static>(
     read: impl Fn(ReadLimit) -> Result<(Message, M), Error> + Send + 'static,
 ) -> Result<(Message, M), Status> {
@@ -124,7 +124,8 @@ pub(crate) async fn read_with_growing_budget<T: Send + 'static>(
     Ok(None)
 }
 
-/// Creates one chunk of a streamed response on the blocking pool; `bytes` is its approximate maximum size.
+/// Reserves `bytes` of memory, and runs `work` on the blocking pool to create one chunk of a streamed response. Returns
+/// the state that `work` hands back, and the chunk if there is one.
 pub(crate) async fn read_chunk_on_pool<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> (T, Result<Option<Message>, Error>) + Send + 'static,

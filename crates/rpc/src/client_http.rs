@@ -67,6 +67,7 @@ impl Default for HttpOptions {
     }
 }
 
+/// Returns true if an allow list is empty, or contains `*` or `value`.
 fn allows(list: &[String], value: &str) -> bool {
     list.is_empty()
         || list
@@ -160,6 +161,8 @@ impl<S: Service> ClientHttp<S> {
         response
     }
 
+    /// Returns true if the gateway must reject this client: its certificate has a common name, and both
+    /// `client-cert-auth` and authentication are on.
     fn rejects_common_name(&self, client: &ConnectionInfo) -> bool {
         let auth = self.options.client_cert_auth.as_ref();
         client
@@ -169,6 +172,7 @@ impl<S: Service> ClientHttp<S> {
             && auth.is_some_and(AuthReader::is_enabled)
     }
 
+    /// Returns the redirect from `/v3` to `/v3/`, or from a path with redundant segments; `None` for other paths.
     fn redirect(&self, request: &HttpRequest) -> Option<HttpResponse> {
         let is_gateway = gateway::PREFIX.strip_suffix('/') == Some(&*request.path);
         if self.options.has_gateway && is_gateway {

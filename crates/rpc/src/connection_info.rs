@@ -42,7 +42,7 @@ impl CallOrigin {
         CURRENT.get()
     }
 
-    /// Starts or polls a call of this origin.
+    /// Runs `poll` with this origin as the thread's current one, and then restores the previous origin.
     pub(crate) fn enter<T>(self, poll: impl FnOnce() -> T) -> T {
         let before = CURRENT.replace(self);
         let result = poll();

@@ -71,6 +71,7 @@ fn to_u64(len: usize) -> u64 {
     u64::try_from(len).unwrap_or(u64::MAX)
 }
 
+/// Writes a varint field, unless its value is 0.
 fn write_number(out: &mut MessageBuilder, tag: u8, value: u64) {
     if value != 0 {
         out.put_slice(&[tag]);
@@ -78,6 +79,7 @@ fn write_number(out: &mut MessageBuilder, tag: u8, value: u64) {
     }
 }
 
+/// Writes the tag and the length of a length-delimited field. The caller writes the content.
 fn write_len(out: &mut MessageBuilder, tag: u8, len: usize) {
     out.put_slice(&[tag]);
     out.put_varint(to_u64(len));
@@ -154,7 +156,7 @@ pub(crate) fn range(header: &ResponseHeader, result: &RangeResult) -> Message {
     out.finish()
 }
 
-/// Encodes a `RangeStreamResponse`; only the last chunk has a header, `more` and a count.
+/// Encodes a `RangeStreamResponse`. `last` has the header, `more` and the count, which only the last chunk carries.
 pub(crate) fn range_chunk(last: Option<(&ResponseHeader, bool, i64)>, kvs: &[Bytes]) -> Message {
     let (header, more, count) =
         last.map_or((None, false, 0), |(h, more, count)| (Some(h), more, count));
@@ -387,6 +389,7 @@ impl EncodedHeader {
     }
 }
 
+/// Returns the encoded length of a watch response without its header and events.
 fn watch_fields_len(response: &WatchResponse) -> usize {
     let reason = response.cancel_reason.len();
     number_len(unsigned(response.watch_id))

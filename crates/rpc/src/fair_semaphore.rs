@@ -69,6 +69,7 @@ impl FairSemaphore {
         permit.ok_or(Status::REQUEST_TOO_MANY_REQUESTS)
     }
 
+    /// Creates a permit whose holding time, from now on, is charged to `connection`.
     fn permit(&'static self, connection: u64) -> FairPermit {
         FairPermit {
             semaphore: Some(self),

@@ -122,8 +122,8 @@ where
     linger(io, stop).await;
 }
 
-/// Answers requests until the connection ends or switches to another protocol. Returns the bytes that were read after
-/// the last request if another protocol may follow.
+/// Answers requests with `answer` until the connection ends or switches to another protocol. If another protocol may
+/// follow, returns the bytes that were read after the last request; otherwise `None`.
 ///
 /// hyper has the connection only while a request or a response is under way. It is dropped with its buffers while the
 /// connection waits for the next request, or for the next chunk of a response such as a watch.
@@ -160,8 +160,8 @@ where
     }
 }
 
-/// Lets hyper serve a connection. Returns the bytes that it has read ahead, with the event that the connection waits for
-/// unless it has ended. Returns `None` after an error.
+/// Lets hyper serve a connection until it ends or only waits. Returns the bytes that hyper has read ahead, and the
+/// awaited event unless the connection has ended. Returns `None` after an error.
 async fn run_hyper<T, F>(
     io: SharedIo<T>,
     answer: &impl Fn(hyper::Request<RequestBody>) -> F,
@@ -233,7 +233,7 @@ async fn write_chunks(mut io: impl AsyncWrite + Unpin, mut body: HttpBody) -> io
     io.flush().await
 }
 
-/// Closes a connection, after at most [`LINGER`].
+/// Closes the sending side, and discards input until the client closes too, the server stops, or [`LINGER`] is over.
 async fn linger(mut io: impl AsyncRead + AsyncWrite + Unpin, mut stop: watch::Receiver<bool>) {
     tokio::select! {
         biased;
@@ -318,7 +318,7 @@ fn prefers_gzip(headers: &HeaderMap) -> bool {
     weight(gzip::NAME) > weight("identity")
 }
 
-/// Converts the response of a service.
+/// Converts the response of a service to hyper's type. With `may_compress`, a body with status 200 is gzipped.
 pub(crate) fn respond(answer: HttpResponse, may_compress: bool) -> hyper::Response<HttpBody> {
     let is_compressed = may_compress && answer.status == 200;
     let body = if is_compressed {

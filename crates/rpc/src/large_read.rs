@@ -50,7 +50,8 @@ pub(crate) struct LargeRead {
 }
 
 impl LargeRead {
-    /// Pins a read and measures its response. Waits while there is no memory for its pieces.
+    /// Pins a revision by calling `pin`, and measures the response at that revision. Waits while there is no memory for
+    /// reading it.
     ///
     /// # Cancel safety
     ///
@@ -72,6 +73,7 @@ impl LargeRead {
         Ok(read)
     }
 
+    /// Reserves `bytes` of memory, and then pins the revision by calling `pin`. Measures nothing yet.
     async fn begin(
         pin: Arc<impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static>,
         bytes: usize,
@@ -113,7 +115,8 @@ impl LargeRead {
         encode::range(header, &self.take_results()[0]).with_permit(self.permit)
     }
 
-    /// Encodes the response to a transaction. Also returns its result, which lacks the key-values if they were not kept.
+    /// Encodes the response to a transaction. Also returns its result, which lacks the key-values if they did not fit
+    /// into memory.
     pub(crate) fn into_txn_response(mut self, header: &ResponseHeader) -> (Message, TxnResult) {
         let is_kept = self.kept.is_some();
         let result = TxnResult {
@@ -131,6 +134,7 @@ impl LargeRead {
         (message, result)
     }
 
+    /// Returns a response that has only its first bytes in memory. Its key-values are read while it is sent.
     fn into_pieces(self, outline: Outline) -> Message {
         let remainder = Remainder::new(
             self.read,
@@ -142,6 +146,7 @@ impl LargeRead {
         outline.head.with_remainder(remainder)
     }
 
+    /// Returns the result of each range, and moves into it the key-values that are in memory, if any.
     fn take_results(&mut self) -> Vec<RangeResult> {
         let mut kept = self.kept.take().into_iter().flatten();
         let result = |range: &MeasuredRange| RangeResult {
@@ -153,7 +158,7 @@ impl LargeRead {
         self.ranges.iter().map(result).collect()
     }
 
-    /// Measures for about [`STEP_TIME`]. Fails if the response is too long for gRPC.
+    /// Measures more key-values of the response, for about [`STEP_TIME`]. Fails if the response is too long for gRPC.
     fn step(&mut self) -> Result<(), Error> {
         let begun = Instant::now();
         while begun.elapsed() < STEP_TIME {
@@ -180,12 +185,13 @@ impl LargeRead {
         Ok(())
     }
 
+    /// Adds key-values of these lengths to the measured size of the range with index `at`.
     fn add(&mut self, at: usize, lens: impl ExactSizeIterator<Item = usize>) {
         self.kv_count += lens.len();
         lens.for_each(|len| self.ranges[at].add_kv(len));
     }
 
-    /// Keeps key-values for the response. Drops all of them if there is no spare memory.
+    /// Keeps key-values of the range with index `at` in memory. Drops all kept ones if there is no spare memory.
     fn keep(&mut self, at: usize, kvs: Vec<Bytes>) {
         self.kept_bytes += memory_bytes(&kvs);
         let spare_bytes = self.kept_bytes.saturating_sub(RESERVED_BYTES);

@@ -72,13 +72,14 @@ impl ConnectionUsage {
         self.sent.load(Ordering::Relaxed)
     }
 
+    /// Returns true if the connection may reserve `kib` more.
     fn allows(&self, kib: u32) -> bool {
         let taken = self.reserved_kib.load(Ordering::Relaxed);
         taken.saturating_add(kib) <= CONNECTION_KIB_MAX || taken < CONNECTION_KIB_MAX / 2
     }
 }
 
-/// Polls a call. Memory that it reserves counts towards the given connection.
+/// Runs `poll`, which polls a call, so that memory which the call reserves counts towards `usage`.
 pub(crate) fn with_connection_usage<T>(
     usage: &Arc<ConnectionUsage>,
     poll: impl FnOnce() -> T,
@@ -108,7 +109,8 @@ impl MemoryPermit {
         }
     }
 
-    /// Increases the spare memory of this permit to `bytes`. Returns false if too little is free.
+    /// Increases this permit's share of the spare memory, in which large reads keep whole responses, to `bytes`.
+    /// Returns false if too little is free.
     pub(crate) fn try_grow_spare(&mut self, bytes: usize) -> bool {
         let taken_kib = self.spare.as_ref().map_or(0, SemaphorePermit::num_permits);
         let missing_kib = kib(bytes.saturating_sub(taken_kib * 1024));
@@ -160,13 +162,15 @@ pub(crate) fn is_memory_low() -> bool {
     BUDGET.available_permits() < BUDGET_KIB as usize / 4
 }
 
-/// Returns how long a reader may be slow at present, or `None` if no reservation has waited for [`SLOW_READER_GRACE`].
+/// Returns how long a client may read slowly before it is disconnected. Returns `None`, no limit, unless a reservation
+/// has waited for memory for [`SLOW_READER_GRACE`].
 pub(crate) fn slow_reader_limit() -> Option<Duration> {
     let waiting = WAITING.lock();
     let waited = waiting.values().min()?.elapsed();
     (waited >= SLOW_READER_GRACE).then(|| slow_reader_limit_after(waited))
 }
 
+/// Returns how long a client may read slowly when a reservation has waited for memory for `waited`.
 fn slow_reader_limit_after(waited: Duration) -> Duration {
     SLOW_READER_LIMIT_MAX
         .saturating_sub(waited * 2)

@@ -37,6 +37,7 @@ pub(crate) struct MessageChunk {
 }
 
 impl MessageChunk {
+    /// Creates a chunk with only shared bytes.
     fn of(shared: Bytes) -> Self {
         Self {
             own: [0; OWN_BYTES_MAX],
@@ -54,7 +55,7 @@ impl MessageChunk {
         usize::from(self.own_len) + self.shared.len()
     }
 
-    /// Returns the first `len` bytes without copying them, if they are shared ones.
+    /// Returns the first `len` bytes without copying them, or `None` if they are not all in the shared bytes.
     pub(crate) fn slice(&self, len: usize) -> Option<Bytes> {
         (self.own_len == 0 && len <= self.shared.len()).then(|| self.shared.slice(..len))
     }
@@ -133,7 +134,7 @@ impl Message {
         all.freeze()
     }
 
-    /// Appends bytes that are still in the store.
+    /// Appends the end of a large response, which is read from the store only when it is sent.
     pub(crate) fn with_remainder(mut self, remainder: Remainder) -> Self {
         self.wire_len += remainder.len();
         self.remainder = Some(Arc::new(remainder));
@@ -152,7 +153,7 @@ impl Message {
         Some(remainder)
     }
 
-    /// Reads the part that is still in the store, on this thread.
+    /// Returns the message wholly in memory. A part that is still in the store is read on this thread.
     pub(crate) fn into_complete(mut self) -> Result<Self, Status> {
         if let Some(remainder) = self.remainder.take() {
             let pieces = remainder.read_all()?.into_iter();
@@ -180,7 +181,7 @@ impl Message {
         self.with_shared_permit(Arc::new(permit))
     }
 
-    /// Attaches memory that is reserved for all pieces of a response.
+    /// Attaches reserved memory that all parts of a large response share.
     pub(crate) fn with_shared_permit(mut self, permit: Arc<MemoryPermit>) -> Self {
         self.memory_permit = Some(permit);
         self
@@ -317,6 +318,7 @@ impl MessageBuilder {
         self.chunks.push(chunk);
     }
 
+    /// Turns the bytes that were copied into the buffer into a chunk, if there are any.
     fn flush_copied(&mut self) {
         if !self.buf.is_empty() {
             let copied = self.buf.split().freeze();

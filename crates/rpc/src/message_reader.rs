@@ -100,6 +100,8 @@ impl MessageReader {
         self.decompress(flag, message).map(Some)
     }
 
+    /// Returns the current message once all its `length` bytes have arrived. Until then buffers them and returns
+    /// `None`.
     fn take_body(&mut self, length: usize) -> Option<Bytes> {
         if self.body.is_empty() && self.rest.len() >= length {
             let message = self.rest.split_to(length);

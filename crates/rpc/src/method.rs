@@ -163,6 +163,7 @@ impl Method {
     }
 }
 
+/// Splits a path of the form `/service/method` into service and method.
 fn split(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix('/')?.rsplit_once('/')
 }

@@ -126,6 +126,7 @@ impl OpenConnections {
         ended
     }
 
+    /// Tells the oldest connection to close after its request in progress.
     fn close_oldest(&self) {
         if let Some(oldest) = self.stop_senders.borrow_mut().pop_front() {
             oldest.send_replace(true);

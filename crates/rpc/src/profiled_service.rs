@@ -139,6 +139,7 @@ enum Source {
     Snapshot(fn() -> io::Result<Profile>),
 }
 
+/// Records a profile as the parameters `seconds` and `debug` ask, and returns it. A stop of the server ends it.
 async fn serve_profile(
     source: Source,
     request: HttpRequest,
@@ -223,8 +224,8 @@ async fn record(
     on_own_thread(work).await
 }
 
-/// Runs `work` on a new thread, and tells it when the future was dropped. A thread of the blocking pool would be missing
-/// for large reads during the whole profile.
+/// Runs `work` on a new thread. Its argument returns true once the future is dropped. The blocking pool is not used,
+/// since large reads would lack that thread during the whole profile.
 async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

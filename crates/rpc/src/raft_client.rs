@@ -123,6 +123,7 @@ impl ReplySink for Mailboxes {
 }
 
 impl Mailbox {
+    /// Adds results to the inbox, and wakes its thread.
     fn put(&self, mut replies: Vec<(Token, SubmitResult)>) {
         {
             let mut outcomes = self.outcomes.lock();
@@ -176,7 +177,7 @@ impl Waiters {
         self.slots.len() - self.free.len()
     }
 
-    /// Takes a free slot. Returns `None` if too many are in use.
+    /// Takes a free slot for a request of `thread`, and returns its token. Returns `None` if too many are in use.
     fn acquire(&mut self, thread: usize) -> Option<Token> {
         let slot = match self.free.pop() {
             Some(slot) => slot,
@@ -195,17 +196,19 @@ impl Waiters {
         Some(token(thread, self.slots[at].generation, slot))
     }
 
-    /// Sets the stage of a request, and returns the former one.
+    /// Sets how far a request has come through admission, and returns its former stage.
     fn replace_stage(&mut self, token: Token, stage: Stage) -> Stage {
         let slot = self.slot(token);
         slot.map_or(Stage::Submitted, |s| std::mem::replace(&mut s.stage, stage))
     }
 
+    /// Returns the slot of a token, or `None` if the slot was released since the token was made.
     fn slot(&mut self, token: Token) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(slot_of(token))?;
         (slot.generation == generation_of(token)).then_some(slot)
     }
 
+    /// Frees the slot of a token. A result that still arrives for the token is then ignored.
     fn release(&mut self, token: Token) {
         let Some(slot) = self.slot(token) else { return };
         slot.state = State::Free;
@@ -251,7 +254,8 @@ impl RaftClient {
         })
     }
 
-    /// Queues a submission. The next [`RaftClient::exchange_batches`] sends it together with all others of the thread.
+    /// Queues the submission that `build` creates for a new token, and returns the future of its result. The next
+    /// [`RaftClient::exchange_batches`] sends it together with all others of the thread.
     pub(crate) fn submit(self: &Rc<Self>, build: impl FnOnce(Token) -> Submission) -> SubmitFuture {
         let token = self.waiters.borrow_mut().acquire(self.thread);
         if let Some(token) = token {
@@ -261,6 +265,7 @@ impl RaftClient {
         self.future(token)
     }
 
+    /// Returns the future of a request's result. Without a token, it fails with "too many requests".
     fn future(self: &Rc<Self>, token: Option<Token>) -> SubmitFuture {
         let client = self.clone();
         SubmitFuture { client, token }
@@ -281,6 +286,7 @@ impl RaftClient {
         self.wake_driver();
     }
 
+    /// Wakes the task that exchanges batches with the raft loop.
     fn wake_driver(&self) {
         if let Some(waker) = self.driver_waker.borrow_mut().take() {
             waker.wake();
@@ -330,6 +336,7 @@ impl RaftClient {
         mailbox.published.swap(false, Ordering::SeqCst)
     }
 
+    /// Stores the result of a request, reports it to admission, and wakes the waiting task.
     fn complete(&self, token: Token, outcome: SubmitResult) {
         let mut waiters = self.waiters.borrow_mut();
         // A cancelled request has released its slot; its result is discarded.

@@ -86,11 +86,12 @@ impl ByteBudget {
         })
     }
 
+    /// Returns the number of bytes that are counted now.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    /// Returns the number of counted bytes with reserved memory.
+    /// Returns the number of counted bytes that belong to large responses with reserved memory.
     pub(crate) fn reserved_bytes(&self) -> usize {
         self.bytes.get() - self.unreserved.get()
     }
@@ -117,7 +118,7 @@ impl ByteBudget {
         self.is_over_hard_limit.get()
     }
 
-    /// Returns true if the reader must read before it gets more responses.
+    /// Returns true if senders must wait until the client reads: this budget or its parent has reached its soft limit.
     ///
     /// A reader that has read everything is never paused because of others.
     pub(crate) fn is_paused(&self) -> bool {
@@ -172,6 +173,7 @@ impl ByteBudget {
         }
     }
 
+    /// Counts more bytes here and in all parents, and records if the hard limit is exceeded.
     fn add(&self, bytes: usize, is_reserved: bool) {
         self.bytes.set(self.bytes.get() + bytes);
         if !is_reserved {
@@ -185,6 +187,8 @@ impl ByteBudget {
         }
     }
 
+    /// Returns true if the bytes without reserved memory exceed `hard_limit_bytes`, or exceed `FAIR_SHARE_BYTES` while
+    /// the parent is above its own hard limit.
     fn exceeds(&self, hard_limit_bytes: usize) -> bool {
         let is_parent_beyond =
             |parent: &Self| parent.unreserved.get() > parent.limits.hard_limit_bytes;
@@ -193,6 +197,7 @@ impl ByteBudget {
                 && self.parent.as_deref().is_some_and(is_parent_beyond))
     }
 
+    /// Stops counting bytes here and in all parents, and wakes the tasks that wait for room.
     fn sub(&self, bytes: usize, is_reserved: bool) {
         let decrease = |cell: &Cell<usize>| {
             let now = cell.get().checked_sub(bytes);
@@ -232,7 +237,8 @@ impl ByteBudget {
         }
     }
 
-    /// Wakes everything that waits here if this budget is not paused. Its parent can end the pause too, and wakes nobody here.
+    /// Wakes all tasks that wait for this budget, unless it is paused. This is needed because a pause can also end
+    /// through the parent, which does not wake them.
     pub(crate) fn wake_if_resumed(&self) {
         if !self.is_paused() {
             let waker = self.waker.borrow_mut().take();
@@ -281,6 +287,7 @@ pub(crate) struct SendBuf {
 }
 
 impl SendBuf {
+    /// Creates the payload for a message, counted in `budget`. Reserves memory for a large one if that is possible.
     pub(crate) fn new(message: Message, budget: &Rc<ByteBudget>) -> Self {
         let remaining = message.wire_len();
         let (pieces, room) = message.into_parts();

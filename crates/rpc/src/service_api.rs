@@ -144,7 +144,7 @@ impl RequestStream {
         }
     }
 
-    /// Shows each further message to the spans of a traced call.
+    /// Sets the trace spans that record each further request of this call.
     pub(crate) fn set_spans(&mut self, spans: Rc<RefCell<StreamSpans>>) {
         self.spans = Some(spans);
     }
@@ -239,7 +239,7 @@ impl ResponseSink {
         }
     }
 
-    /// Shows each further message to the spans of a traced call.
+    /// Sets the trace spans that record each further response of this call.
     pub(crate) fn set_spans(&mut self, spans: Rc<RefCell<StreamSpans>>) {
         self.spans = Some(spans);
     }
@@ -263,8 +263,8 @@ impl ResponseSink {
         self.budget.poll_below(cx, self.max_bytes)
     }
 
-    /// Returns true if a message may be sent although [`ResponseSink::poll_ready`] waits: only other streams are unread, and the
-    /// connection is far from being closed for that.
+    /// Returns true if a message may be sent although [`ResponseSink::poll_ready`] waits: this stream has no unread
+    /// bytes, and its connection and thread are less than halfway to their hard limits.
     pub fn may_pass_unread_streams(&self) -> bool {
         self.budget.is_empty_within_limits()
     }

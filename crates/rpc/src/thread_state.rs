@@ -92,7 +92,7 @@ impl ThreadState {
         }
     }
 
-    /// Closes connections whose clients read too slowly, and inspects the others.
+    /// Closes connections whose clients read too slowly, and checks the keep-alive and the timeouts of all connections.
     fn inspect_connections(&self, now_ms: u64) {
         let is_memory_short =
             is_memory_low() || self.unsent.bytes() >= self.options.thread_unsent_max_bytes / 2;
@@ -121,7 +121,7 @@ impl ThreadState {
             });
     }
 
-    /// Registers a connection for inspections until it is dropped.
+    /// Registers a connection for the periodic checks and the shutdown, until it is dropped.
     pub(crate) fn register(&self, connection: &Rc<ConnectionState>) {
         self.connections
             .borrow_mut()

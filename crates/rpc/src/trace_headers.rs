@@ -22,6 +22,7 @@ pub struct TraceHeaders {
 }
 
 impl TraceHeaders {
+    /// Returns the trace context in a request's header, or `None` if it has no `traceparent`.
     pub(crate) fn of(head: &RequestHead) -> Option<Box<Self>> {
         Some(Box::new(Self {
             parent: head.get("traceparent")?.clone(),

@@ -54,6 +54,7 @@ impl<S> TracedService<S> {
         }
     }
 
+    /// Starts the server span of a call. Returns `None` if tracing is off or the call is not sampled.
     #[inline]
     fn start_span(&self, method: Method) -> Option<CallSpan> {
         let tracer = self.tracer.as_ref()?;
@@ -124,6 +125,7 @@ impl<S: Service> Service for TracedService<S> {
     }
 }
 
+/// Returns `response`, wrapped so that the spans of the call and of its request end with its result.
 fn trace_unary(
     call: CallSpan,
     mut request: Option<RequestSpan>,

@@ -32,7 +32,7 @@ impl MeasuredRange {
             + number_len(unsigned(self.count))
     }
 
-    /// Begins the bytes that follow the key-values.
+    /// Returns a builder with the fields that follow the key-values: `more` and `count`.
     fn tail(&self) -> MessageBuilder {
         let mut out = MessageBuilder::with_capacity(FIXED_BYTES);
         write_number(&mut out, tag::RANGE_MORE, u64::from(self.more));
@@ -52,6 +52,7 @@ pub(crate) struct Outline {
 }
 
 impl Outline {
+    /// Creates the outline of a response that has `body_len` bytes in all, key-values included.
     fn new(body_len: usize, head: MessageBuilder, tails: Vec<MessageBuilder>) -> Self {
         let head = head.finish_part();
         let tails = tails.into_iter().map(|tail| tail.into_unframed().into());
@@ -63,7 +64,7 @@ impl Outline {
     }
 }
 
-/// Encodes the outline of a `RangeResponse`.
+/// Encodes all of a `RangeResponse` except its key-values, which are sent later.
 pub(crate) fn range_outline(header: &ResponseHeader, range: &MeasuredRange) -> Outline {
     let len = range.len(header);
     let mut head = MessageBuilder::with_capacity(FIXED_BYTES);
@@ -72,7 +73,7 @@ pub(crate) fn range_outline(header: &ResponseHeader, range: &MeasuredRange) -> O
     Outline::new(len, head, vec![range.tail()])
 }
 
-/// Encodes the outline of the `TxnResponse` to a read-only transaction.
+/// Encodes all of the `TxnResponse` to a read-only transaction except its key-values, which are sent later.
 pub(crate) fn txn_outline(
     header: &ResponseHeader,
     succeeded: bool,
@@ -98,7 +99,7 @@ pub(crate) fn txn_outline(
     Outline::new(len, head, tails)
 }
 
-/// Encodes a piece of a response: key-values of a range, then other fields.
+/// Encodes one part of a large response: key-values of a range, then the already encoded fields in `tail`.
 pub(crate) fn range_piece(kvs: &[Bytes], tail: &[u8]) -> Message {
     let lens = kvs.iter().map(Bytes::len);
     let mut out = MessageBuilder::with_shared(lens.clone().sum(), tail.len(), lens);

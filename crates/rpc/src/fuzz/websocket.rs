@@ -64,7 +64,8 @@ fn valid_frames(random: &mut SplitMix64) -> (Vec<u8>, Vec<u8>) {
     (wire, text)
 }
 
-/// Returns the body that a call gets from these pieces, and the code with which the server closes the websocket.
+/// Feeds `pieces` to a websocket, one after the other. Returns the request body that its call gets, and the close code
+/// if the server has closed the websocket.
 fn receive(pieces: &[&[u8]]) -> (Vec<u8>, Option<CloseCode>) {
     let (mut client, server) = tokio::io::duplex(4096);
     let unfinished = ByteBudget::new(None);

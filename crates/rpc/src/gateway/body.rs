@@ -49,7 +49,7 @@ impl RequestBody {
         }
     }
 
-    /// Ends the body now, if the client cannot.
+    /// Replaces a body that the client cannot end, that of a websocket, by an empty one.
     pub(super) fn end_if_endless(&mut self) {
         if self.is_endless {
             *self = Self::new(Full::<Bytes>::default());

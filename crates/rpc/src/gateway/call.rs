@@ -51,6 +51,8 @@ impl RunningCall {
         }
     }
 
+    /// Polls the handler, and records the result. The call also ends at its timeout, at a stop of the server, or when
+    /// the client closes the connection.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
         let usage = self.client.unsent().connection_usage().clone();
         let origin = CallOrigin::new(self.client.info(), None);
@@ -148,7 +150,8 @@ impl CallBody {
             && self.error.is_none()
     }
 
-    /// Returns the text of the response if all of it is known and it is short.
+    /// Returns the whole JSON text if the call has ended and the text fits one part. Returns `None` if the body must be
+    /// streamed.
     pub(super) fn take_short_text(
         &mut self,
         cx: &Context<'_>,
@@ -158,7 +161,7 @@ impl CallBody {
         Ok(is_finished.then(|| std::mem::take(&mut self.text)))
     }
 
-    /// Returns the next part of the text. That of a stream has at most one line.
+    /// Returns the next part of the JSON text, or `None` at its end. For a stream, a part has at most one line.
     pub(super) fn poll_text(
         &mut self,
         cx: &mut Context<'_>,
@@ -187,7 +190,7 @@ impl CallBody {
         Poll::Ready((!text.is_empty()).then_some(Ok(text)))
     }
 
-    /// Converts responses until there are none, or until `text` must be sent.
+    /// Converts pending responses to JSON in `text`, until none is left or `text` must be sent.
     fn write(&mut self) -> Result<(), Malformed> {
         while !self.is_part_complete {
             if self.current.is_none() {

@@ -21,6 +21,7 @@ pub(super) struct CallRecord {
 }
 
 impl CallRecord {
+    /// Counts a call as started, and creates its record.
     pub(super) fn begin(thread: StreamGuard, method: Method) -> Rc<Self> {
         thread.metrics.started(method);
         let started = thread.metrics.call_started(thread.now_ms.get());
@@ -42,7 +43,7 @@ impl CallRecord {
         self.method
     }
 
-    /// Counts the result, unless that was done before. Returns the duration of the call if it must be reported.
+    /// Counts the result of the call, only the first time. Returns the duration if the call must be reported as slow.
     pub(super) fn end<T>(&self, result: &Result<T, Status>) -> Option<Duration> {
         if self.is_ended.replace(true) {
             return None;

@@ -44,7 +44,7 @@ impl<T> SharedIo<T> {
         })))
     }
 
-    /// Returns bytes to the connection, so that they are read next. They are copied, which frees their buffer.
+    /// Puts bytes back, so that the next read returns them first. They are copied, which frees their buffer.
     pub(crate) fn unread(&self, bytes: Bytes) {
         if !bytes.is_empty() {
             let ahead = &mut self.0.borrow_mut().ahead;
@@ -75,8 +75,8 @@ impl<T: AsyncRead + Unpin> Shared<T> {
         }
     }
 
-    /// Appends to `ahead`, which must be shorter than [`AHEAD_BYTES`]. Becomes ready with false at the end of the
-    /// connection.
+    /// Reads from the socket into `ahead`, which must be shorter than [`AHEAD_BYTES`]. Becomes ready with true after a
+    /// read, or with false at the end of the connection.
     fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut bytes = [MaybeUninit::uninit(); AHEAD_BYTES];
         let mut buf = ReadBuf::uninit(&mut bytes[self.ahead.len()..]);
@@ -201,6 +201,7 @@ impl ClientConnection {
         &self.info
     }
 
+    /// Returns the budget that counts the response bytes which the client has not read.
     pub(crate) fn unsent(&self) -> &Rc<ByteBudget> {
         &self.unsent
     }

@@ -128,6 +128,7 @@ impl<S: Service> Gateway<S> {
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.close(code)).await;
     }
 
+    /// Starts the call for an HTTP request. Returns the body of its response, which runs the call, and its record.
     fn start(
         &self,
         method: Method,
@@ -156,6 +157,7 @@ impl<S: Service> Gateway<S> {
         ))
     }
 
+    /// Returns the future that passes `requests` to the service and queues its responses in `responses`.
     fn handle(
         &self,
         record: &Rc<CallRecord>,

@@ -69,6 +69,7 @@ pub(crate) fn accept_websocket(path: &str, head: &Parts) -> Response<HttpBody> {
     response
 }
 
+/// Returns the error response to a failed handshake, which names the supported websocket version.
 fn reject(status: StatusCode) -> Response<HttpBody> {
     let mut error = plain_error(status.as_u16(), status.canonical_reason().unwrap_or(""));
     error
@@ -77,7 +78,7 @@ fn reject(status: StatusCode) -> Response<HttpBody> {
     http1::respond(error, false)
 }
 
-/// Returns the proof that the server has read the client's key, or `None` if the key is malformed.
+/// Returns the value of `Sec-WebSocket-Accept` for the client's key, or `None` if the key is malformed.
 fn accept_value(key: &HeaderValue) -> Option<HeaderValue> {
     STANDARD
         .decode(key)
@@ -87,7 +88,7 @@ fn accept_value(key: &HeaderValue) -> Option<HeaderValue> {
     HeaderValue::try_from(STANDARD.encode(hash.finalize())).ok()
 }
 
-/// Returns the items of all fields with this name.
+/// Splits the values of all header fields with this name at `separator`, and returns the trimmed items.
 fn items<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
@@ -99,10 +100,12 @@ fn items<'a>(
         .map(<[u8]>::trim_ascii)
 }
 
+/// Returns true if a comma-separated header field contains `wanted`, ignoring case.
 fn lists(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
     items(headers, name, b',').any(|item| item.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
+/// Returns the value of `Sec-WebSocket-Protocol`; empty if it is missing or not text.
 fn protocols(headers: &HeaderMap) -> &str {
     let value = headers.get(SEC_WEBSOCKET_PROTOCOL);
     value.and_then(|value| value.to_str().ok()).unwrap_or("")

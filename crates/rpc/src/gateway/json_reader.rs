@@ -162,6 +162,7 @@ impl<'de> DeserializeSeed<'de> for FieldSeed<'_> {
 }
 
 impl FieldSeed<'_> {
+    /// Encodes a scalar as the value of the field. Returns false, which means that the value is not `null`.
     fn single<E: Error>(self, value: Value<'_>) -> Result<bool, E> {
         if self.field.is_repeated {
             return Err(E::custom(format_args!("unexpected token {value}")));
@@ -261,6 +262,7 @@ impl<'de> DeserializeSeed<'de> for ElementSeed {
 }
 
 impl ElementSeed {
+    /// Encodes a scalar as an element of the list. Returns `None` for the name of an unknown enum value.
     fn single<E: Error>(self, value: Value<'_>) -> Result<Option<Encoded>, E> {
         encode(self.0, &value)
     }
@@ -317,7 +319,7 @@ impl Encoded {
         }
     }
 
-    /// Appends the value, after the key of the field with this number.
+    /// Appends the value to `out`, after the key of field `number`. Elements of a packed list have no key: `None`.
     fn put(&self, number: Option<u32>, out: &mut Vec<u8>) {
         let wire = match self {
             Self::Number(_) => WireType::Varint,
@@ -391,7 +393,7 @@ fn integer<T: TryFrom<i128>>(value: &Value<'_>) -> Option<T> {
     T::try_from(whole).ok()
 }
 
-/// Converts a number without a fraction. Very large ones fit no field.
+/// Converts a float to an integer. Returns `None` if it has a fraction, or is far too large for any field.
 fn whole(value: f64) -> Option<i128> {
     (value.fract() == 0.0 && value.abs() < 1e30)
         .then(|| format!("{value:.0}").parse().ok())
@@ -409,6 +411,7 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
     engine.decode(text).ok()
 }
 
+/// Returns the error for a JSON token that does not fit the type of the field.
 fn unexpected<E: Error>(field: &FieldDescriptor, token: &str) -> E {
     E::custom(format_args!(
         "unexpected token {token} for the field {}",

@@ -86,6 +86,7 @@ impl JsonWriter {
         Ok(self.open.is_empty())
     }
 
+    /// Begins the JSON object for a message of `left` encoded bytes.
     fn open_message(
         &mut self,
         descriptor: &'static MessageDescriptor,
@@ -101,6 +102,7 @@ impl JsonWriter {
         });
     }
 
+    /// Converts the next field in `source` to JSON. A nested message or a bytes value is only begun.
     fn write_field(&mut self, source: &mut impl Buf, out: &mut String) -> Result<(), Malformed> {
         let message = self.open.last_mut().ok_or(Malformed)?;
         let before = source.remaining();
@@ -144,12 +146,13 @@ impl JsonWriter {
 }
 
 impl OpenMessage {
+    /// Counts `bytes` of the encoded message as read. Fails if it has fewer left.
     fn consume(&mut self, bytes: usize) -> Result<(), Malformed> {
         self.left = self.left.checked_sub(bytes).ok_or(Malformed)?;
         Ok(())
     }
 
-    /// Writes all that comes before a value of this field.
+    /// Writes the JSON before a value of this field: a comma, the name and the start of a list, as needed.
     fn begin_value(&mut self, field: &FieldDescriptor, out: &mut String) {
         if self.list == Some(field.number) {
             out.push(',');
@@ -180,6 +183,7 @@ pub(super) fn quote(text: &str) -> String {
     serde_json::to_string(text).unwrap_or_default()
 }
 
+/// Appends formatted text to `out`.
 fn put(out: &mut String, text: impl Display) {
     // Writing to a string cannot fail.
     let _ = write!(out, "{text}");
@@ -204,7 +208,8 @@ fn write_number(field_type: FieldType, value: u64, out: &mut String) -> Result<(
     Ok(())
 }
 
-/// Writes a part of a value and returns the number of bytes that are left, or `None` after the last.
+/// Writes some of the `left` remaining bytes of a value as base64. Returns the number still left, or `None` when the
+/// value is complete.
 fn write_base64(
     source: &mut impl Buf,
     left: usize,

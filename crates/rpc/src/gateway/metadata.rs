@@ -9,7 +9,7 @@ use crate::status::{Code, Status};
 /// Prefix of header fields that become metadata of the call.
 const PREFIX: &str = "grpc-metadata-";
 
-/// Returns the metadata.
+/// Collects a call's metadata from the header fields `Authorization` and `Grpc-Metadata-*`.
 ///
 /// Source: grpc-gateway v2.29.0 runtime/context.go `annotateContext`, mux.go `DefaultHeaderMatcher`.
 pub(super) fn collect_metadata(headers: &HeaderMap) -> Metadata {

@@ -32,7 +32,7 @@ impl PendingResponses {
         })
     }
 
-    /// Adds messages.
+    /// Queues response messages and wakes the body that sends them. `budget` counts their bytes until then.
     ///
     /// # Errors
     ///
@@ -52,11 +52,12 @@ impl PendingResponses {
         Ok(())
     }
 
+    /// Removes the oldest queued response, if there is one.
     pub(super) fn take(&self) -> Option<SendBuf> {
         self.queue.borrow_mut().pop_front()
     }
 
-    /// Returns true if there is no response. Then the task is woken by the next one.
+    /// Returns true if no response is queued, and then registers the task to be woken by the next one.
     pub(super) fn is_empty(&self, cx: &Context<'_>) -> bool {
         let is_empty = self.queue.borrow().is_empty();
         if is_empty {

@@ -102,6 +102,7 @@ impl JsonRequests {
         Poll::Ready(())
     }
 
+    /// Converts one JSON request to Protobuf, checks its size, and counts it in the metrics.
     fn convert(&self, json: &[u8]) -> Result<Bytes, Status> {
         let message =
             read_message(json, self.input).inspect_err(|_| self.record.is_json_wrong.set(true))?;

@@ -38,7 +38,7 @@ pub(super) fn error_response(status: &Status, is_stream: bool) -> Response<HttpB
     response
 }
 
-/// Returns the JSON of an error; that of a stream is a line.
+/// Returns the JSON of an error. For a stream, it is wrapped in an object `error` and ends with a newline.
 pub(super) fn status_json(status: &Status, is_stream: bool) -> String {
     let (code, message) = (status.code().number(), quote(status.message()));
     if is_stream {

@@ -109,7 +109,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         self.has_received.get()
     }
 
-    /// Sends a close frame, or answers that of the client.
+    /// Sends a close frame with `code`, or answers the client's close frame.
     ///
     /// Differs from etcd: etcd closes the connection without that frame, which clients report as an error.
     ///
@@ -125,7 +125,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         let _ = self.flush().await;
     }
 
-    /// Passes the client's messages to the call, as fast as it takes them. The library answers pings.
+    /// Passes the client's messages to the call, as fast as it takes them. Returns the close code when the client
+    /// closes the websocket or reading fails. The library answers pings.
     async fn read(&self, requests: &mpsc::Sender<Received>) -> CloseCode {
         let mut unfinished = self.unfinished.hold(0);
         let mut bytes = 0;
@@ -178,7 +179,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         self.flush().await
     }
 
-    /// Returns the next part of a body. Frames are written before it waits.
+    /// Returns the next data of a body, or `None` at its end. Flushes the websocket before it waits for data.
     async fn next_part(&self, body: &mut HttpBody) -> Result<Option<Bytes>, BodyError> {
         let frame = match poll_fn(|cx| Poll::Ready(Pin::new(&mut *body).poll_frame(cx))).await {
             Poll::Ready(frame) => frame,

@@ -74,7 +74,7 @@ impl Progress {
         })
     }
 
-    /// Observes the body of a response.
+    /// Wraps the body of a response, so that its progress is recorded and it can be taken back from hyper.
     pub(super) fn respond(
         self: &Rc<Self>,
         response: Response<HttpBody>,
@@ -91,7 +91,8 @@ impl Progress {
         })
     }
 
-    /// Returns the event that the connection waits for, if hyper is not needed for that. hyper must not be polled afterwards.
+    /// Returns the event that the connection waits for, or `None` while hyper is still needed. After an event is
+    /// returned, hyper must not be polled again.
     pub(super) fn take_wait(&self) -> Option<Wait> {
         if !self.is_request_read.get() || !self.is_flushed.get() {
             return None;

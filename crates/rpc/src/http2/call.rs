@@ -84,11 +84,12 @@ impl CallContext {
         CallOrigin::new(&self.client, timeout_ms)
     }
 
-    /// Polls the handler of the call. Its memory and its work count towards the connection.
+    /// Runs `poll`, which polls the call's handler, so that its memory and its work count towards the connection.
     fn enter<T>(&self, poll: impl FnOnce() -> T) -> T {
         with_connection_usage(&self.share, || self.origin().enter(poll))
     }
 
+    /// Returns true if the call's deadline has passed. Otherwise registers the task to wake when it does.
     fn is_due(&self, cx: &Context<'_>) -> bool {
         self.deadline
             .as_ref()
@@ -152,6 +153,7 @@ impl<S: Service> Unary<S> {
         self.respond(cx, result)
     }
 
+    /// Advances the call: receives the request, polls the handler, sends the response. Ready when it has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let answer = match &mut self.step {
             Step::Receiving(_) => self.poll_receive(cx),
@@ -180,7 +182,7 @@ impl<S: Service> Unary<S> {
         Poll::Ready(())
     }
 
-    /// Sends the pieces of a large response as the client takes them.
+    /// Sends the remaining parts of a large response as the client reads them, and then ends the call.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Step::Sending(pieces, unsent) = &mut self.step else {
             return Poll::Ready(());
@@ -222,6 +224,7 @@ impl<S: Service> Unary<S> {
         }
     }
 
+    /// Passes the request to the service, with the call's certificate, trace context and origin set for the thread.
     fn handle(&mut self, body: Bytes) -> UnaryResponse {
         if slow::keeps_request(self.method) {
             self.request = body.clone();
@@ -235,7 +238,7 @@ impl<S: Service> Unary<S> {
         })
     }
 
-    /// Sends the response. Ready unless it has pieces that are not sent yet.
+    /// Records the call's duration and sends its result. Ready unless parts of a large response remain to be sent.
     fn respond(&mut self, cx: &mut Context<'_>, result: Result<Message, Status>) -> Poll<()> {
         // Drops the handler before the response is sent.
         self.step = Step::Done;
@@ -294,6 +297,7 @@ impl Stream {
         }
     }
 
+    /// Polls the handler. Ready when it ends, the deadline passes, or the client resets the stream.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(handler) = &mut self.handler else {
             return Poll::Ready(());

@@ -68,8 +68,7 @@ const HEADER_LIST_MAX_BYTES: usize = 64 * 1024;
 /// Memory of the whole process for receive windows beyond the initial ones, in bytes.
 const WINDOW_BUDGET_BYTES: usize = 512 * 1024 * 1024;
 
-/// Most bytes of decoded headers of calls that wait until their client has read its responses. The connection is closed if
-/// there are more.
+/// Most bytes of decoded headers of calls that wait for their client to read responses. More close the connection.
 const HELD_BACK_MAX_BYTES: usize = 8 * 1024 * 1024;
 
 /// Size that a waiting call counts in addition to its header, in bytes.
@@ -194,6 +193,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         is_over
     }
 
+    /// Serves the connection, or continues to close it. Ready when it can be dropped.
     fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.state.is_dead() {
             return Poll::Ready(());
@@ -234,7 +234,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         Poll::Pending
     }
 
-    /// Applies the flags that were set from outside the task.
+    /// Begins a graceful shutdown or sends a ping, if the thread has requested that.
     fn apply_control_flags(&mut self) {
         if self.state.take_drain() {
             self.http2.http2().shut_down();
@@ -323,6 +323,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         })
     }
 
+    /// Processes the complete frames in `input`. Fails after a protocol error, or too many pings or settings.
     fn receive(&mut self, input: &mut BytesMut) -> Result<(), End> {
         let now_ms = self.thread.now_ms.get();
         self.state.set_last_read(now_ms);
@@ -341,7 +342,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         Err(End::Closing)
     }
 
-    /// Writes the output; ready once it is empty.
+    /// Writes the output to the socket, and counts the unwritten bytes as unsent. Ready once all is written.
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = self.poll_write(cx);
         let waiting = self.http2.http2().output().len();
@@ -392,6 +393,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         })
     }
 
+    /// Starts the gRPC call or the HTTP request of a new stream.
     fn start(&mut self, cx: &mut Context<'_>, (id, head): Incoming) {
         let stream = StreamHandle::new(self.http2.clone(), id);
         if !http_request::is_for_http(&self.client, &head) {

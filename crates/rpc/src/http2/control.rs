@@ -102,8 +102,8 @@ impl ConnectionState {
         }
     }
 
-    /// Pings a silent client, and closes the connection if the client does not respond. Also closes it if memory for
-    /// responses is short and the client does not read its own.
+    /// Sends a keep-alive ping to a silent client, and closes the connection if the client does not respond. Also
+    /// closes it if a graceful close takes too long, or if `is_memory_short` and the client has stopped reading.
     pub(crate) fn inspect(&self, now_ms: u64, options: &Options, is_memory_short: bool) {
         self.unsent.wake_if_resumed();
         let is_closing_late = self
@@ -133,8 +133,8 @@ impl ConnectionState {
         }
     }
 
-    /// Returns how far the client is behind one that reads large responses at [`PACE_BYTES_PER_S`], in milliseconds. This grows
-    /// fastest for a client that reads nothing.
+    /// Returns by how many milliseconds the client lags behind a reader of large responses at [`PACE_BYTES_PER_S`].
+    /// Restarts the measurement if the client has caught up or has no large response.
     pub(crate) fn slow_ms(&self, now_ms: u64) -> u64 {
         let sent = self.unsent.connection_usage().sent();
         let since_ms = now_ms.saturating_sub(self.paced_ms.get());
@@ -194,6 +194,7 @@ impl ConnectionState {
         self.task.wake();
     }
 
+    /// Returns true if the connection must be closed at once.
     pub(super) fn is_dead(&self) -> bool {
         self.is_dead.get()
     }

@@ -121,6 +121,7 @@ struct BodyWriter<'a> {
 }
 
 impl BodyWriter<'_> {
+    /// Sends the header and the body of a response. `is_head` is true for a HEAD request, which gets no body.
     async fn send(&self, response: Response<HttpBody>, is_head: bool) -> Result<(), StreamClosed> {
         let (head, mut body) = response.into_parts();
         let length = body.size_hint().exact().map(|length| length.to_string());
@@ -167,7 +168,7 @@ impl BodyWriter<'_> {
         Poll::Pending
     }
 
-    /// Returns the payload with these bytes: a message without gRPC's prefix.
+    /// Wraps `data` for sending, without gRPC's prefix. It counts as unsent until it is written.
     fn payload(&self, data: &Bytes) -> SendBuf {
         let mut message = MessageBuilder::with_capacity(0);
         message.begin(data.len());

@@ -39,7 +39,7 @@ pub(super) struct PingPolicy {
 }
 
 impl PingPolicy {
-    /// Allows a ping every `min_ms`; 0 means grpc-go's default.
+    /// Creates a policy that allows a ping every `min_ms`; 0 means grpc-go's default.
     pub(super) fn new(min_ms: u64) -> Self {
         Self {
             min_ms: if min_ms == 0 { PING_MIN_MS } else { min_ms },
@@ -52,8 +52,8 @@ impl PingPolicy {
         }
     }
 
-    /// Rejects only floods. On a port with TLS that also serves HTTP, etcd uses Go's HTTP/2 server, which answers all
-    /// pings. Clients rely on that, and ping while they have no call.
+    /// Creates a policy that rejects only floods of pings. On a port with TLS that also serves HTTP, etcd uses Go's
+    /// HTTP/2 server, which answers all pings. Clients rely on that, and ping while they have no call.
     pub(super) fn against_floods() -> Self {
         Self {
             idle_min_ms: FLOOD_PING_MIN_MS,
@@ -76,6 +76,7 @@ impl PingPolicy {
             && self.settings <= SETTINGS_STRIKES_MAX
     }
 
+    /// Counts a ping, as a strike if it comes too early. Returns `false` if there are too many strikes.
     fn allows_ping(&mut self, now_ms: u64, has_streams: bool) -> bool {
         let min_ms = if has_streams {
             self.min_ms

@@ -106,7 +106,7 @@ pub(super) fn validate_headers(head: &RequestHead) -> Result<Accepted, Box<Rejec
     })
 }
 
-/// Returns the verified certificate for a call.
+/// Returns the client's verified certificate for a call, or `None` if the client has shown none.
 ///
 /// Source: etcd v3.7.1 server/auth/store.go `AuthInfoFromTLS`.
 pub(super) fn certificate(
@@ -138,6 +138,7 @@ fn find_method(path: &[u8]) -> Result<Method, Status> {
     }
 }
 
+/// Returns the error text for a request with more than one `host` field; `None` for other requests.
 fn several_hosts(head: &RequestHead) -> Option<String> {
     let hosts = head.values("host").count();
     (hosts > 1).then(|| {
@@ -148,7 +149,7 @@ fn several_hosts(head: &RequestHead) -> Option<String> {
     })
 }
 
-/// Returns the content type of the response, or `None` if that of the request is not gRPC.
+/// Returns the content type of the response, or `None` if `request_type` is not a gRPC type.
 fn content_type(request_type: &[u8]) -> Option<Bytes> {
     let rest = request_type.strip_prefix(GRPC.as_bytes())?;
     match rest.split_first() {

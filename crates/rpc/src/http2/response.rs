@@ -83,7 +83,7 @@ impl ResponseWriter {
         Ok(())
     }
 
-    /// Ends the call.
+    /// Ends the call: sends its status as trailers, and counts it in the metrics.
     pub(crate) fn finish(&mut self, end: Result<(), Status>) {
         let error = end.err();
         let code = error.as_ref().map_or(Code::Ok, Status::code);
@@ -116,6 +116,7 @@ impl ResponseWriter {
         self.state = SendState::Closed;
     }
 
+    /// Counts the call as handled with `code`, only the first time.
     fn count_end(&mut self, code: Code) {
         if !std::mem::replace(&mut self.is_counted, true) {
             self.thread.metrics.handled(self.method, code);

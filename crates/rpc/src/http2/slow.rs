@@ -24,7 +24,7 @@ pub(crate) fn keeps_request(method: Method) -> bool {
     )
 }
 
-/// Reports a call. For methods outside `KV`, the report has no details of the request and response.
+/// Reports a slow call to the log. For methods outside `KV`, the report has no details of the request and response.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go `logUnaryRequestStats`.
 pub(crate) fn report(
@@ -126,6 +126,7 @@ fn count<M: prost::Message + Default>(response: Option<&Message>, extract: fn(M)
     response.map_or(0, |answer| decode(answer).map_or(-1, extract))
 }
 
+/// Decodes a response. Returns `None` if it is too large, not wholly in memory, or malformed.
 fn decode<M: prost::Message + Default>(response: &Message) -> Option<M> {
     if response.wire_len() > RESPONSE_MAX_BYTES || response.has_remainder() {
         return None;

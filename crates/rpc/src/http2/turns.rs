@@ -66,7 +66,8 @@ impl Turns {
         }
     }
 
-    /// Becomes ready when the connection may read: at once, unless it is in the queue.
+    /// Becomes ready when the connection may read, with the amount that it may read. Only a connection that has queued
+    /// up behind other busy ones must wait.
     pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         let Some(waiting) = &mut self.waiting else {
             self.busy_since = None;
@@ -84,7 +85,8 @@ impl Turns {
         Poll::Ready(Turn::Full { _permit })
     }
 
-    /// Ends a turn that was too short for all input, and enters the queue. The task is woken for its next turn.
+    /// Queues a connection that has input left behind the other busy connections, and releases the `ended` turn. The
+    /// task is woken when it may read again.
     pub(super) fn wait_for_next(&mut self, cx: &mut Context<'_>, ended: Turn) {
         drop(ended);
         self.busy_since.get_or_insert_with(Instant::now);
@@ -99,7 +101,7 @@ impl Turns {
         assert!(is_pending, "the future yields before it ends");
     }
 
-    /// Leaves the queue. A connection that reads no more must call this, or the others wait for its turn.
+    /// Leaves the queue of busy connections. A connection that reads no more must call this, or it blocks the queue.
     pub(super) fn leave(&mut self) {
         self.waiting = None;
     }

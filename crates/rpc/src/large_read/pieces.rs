@@ -71,7 +71,7 @@ impl Remainder {
         self.len
     }
 
-    /// Reads all pieces on this thread.
+    /// Reads and encodes all remaining bytes of the response at once, on this thread.
     pub(crate) fn read_all(&self) -> Result<Vec<Message>, Status> {
         let (mut reader, mut pieces) = (self.reader(), Vec::new());
         while !reader.ranges.is_empty() {
@@ -81,11 +81,13 @@ impl Remainder {
         (len == self.len).then_some(pieces).ok_or(WRONG_LENGTH)
     }
 
-    /// Starts a task that reads the pieces, one ahead of the client.
+    /// Starts a task that reads the remaining bytes of the response in pieces, one piece ahead of the client.
     pub(crate) fn start(&self) -> Pieces {
         self.start_with(DELAY_MAX)
     }
 
+    /// Starts the reading task. It cuts the response off once it has waited `delay_max` for the client while it delays
+    /// a compaction or keeps a replaced store.
     pub(super) fn start_with(&self, delay_max: Duration) -> Pieces {
         let (sender, receiver) = mpsc::channel(1);
         let (reader, origin) = (self.reader(), self.origin);
@@ -126,7 +128,8 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    /// Returns the next piece when the client has taken the earlier ones, which `unsent` counts. Returns `None` after the last.
+    /// Returns the next part of the response once `unsent`, which counts the earlier parts, is nearly empty. Returns
+    /// `None` after the last.
     ///
     /// Other responses of the connection do not delay it, since the memory of the pieces is reserved.
     pub(crate) fn poll_next(
@@ -156,7 +159,8 @@ struct PieceReader {
 }
 
 impl PieceReader {
-    /// Reads each piece on the blocking pool when the channel has room for it.
+    /// Reads each part of the response on the blocking pool when `sender` has room for it. Fails as "compacted" once it
+    /// has waited `delay_max` while it delays a compaction or keeps a replaced store.
     async fn send_all(
         mut self,
         sender: &mpsc::Sender<Result<Message, Status>>,
@@ -183,7 +187,8 @@ impl PieceReader {
         Ok(())
     }
 
-    /// Reads and encodes the next piece. It ends between two fields, and at the latest with its range.
+    /// Reads and encodes the next part of the response, of up to about `PIECE_BYTES`. The part ends between two fields,
+    /// and at the latest with its range.
     fn next_piece(&mut self) -> Result<Message, Error> {
         let begun = Instant::now();
         let (mut kvs, mut bytes, mut tail) = (Vec::new(), 0, Bytes::new());

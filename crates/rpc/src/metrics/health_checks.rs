@@ -33,6 +33,7 @@ impl HealthCheck {
         }
     }
 
+    /// Returns the name of the endpoint that runs this check: `livez` or `readyz`.
     fn page(self) -> &'static str {
         if self == Self::LiveSerializableRead {
             "livez"
@@ -45,7 +46,8 @@ impl HealthCheck {
         LIVE.into_iter().chain(READY)
     }
 
-    /// Returns the checks of a page: all of them, or the one with the given name.
+    /// Returns the check with this name of `/livez` (`is_live`) or `/readyz`, or all its checks for an empty name.
+    /// Returns `None` for an unknown name.
     pub(crate) fn find(is_live: bool, name: &str) -> Option<&'static [HealthCheck]> {
         let page: &'static [HealthCheck] = if is_live { &LIVE } else { &READY };
         if name.is_empty() {

@@ -40,6 +40,7 @@ impl HistogramSnapshot {
     }
 }
 
+/// Returns `count` bucket bounds from `start` on, each `factor` times the one before.
 fn exponential(start: f64, factor: f64, count: usize) -> impl Iterator<Item = f64> {
     std::iter::successors(Some(start), move |b| Some(b * factor)).take(count)
 }
@@ -98,7 +99,7 @@ impl Histogram {
     }
 }
 
-/// Returns bounds that double, in nanoseconds.
+/// Returns bucket bounds from `first_ns` on, each twice the one before.
 pub(super) const fn doubling_bounds<const N: usize>(first_ns: u64) -> [u64; N] {
     let mut bounds = [first_ns; N];
     let mut at = 1;

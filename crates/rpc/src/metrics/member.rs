@@ -73,6 +73,7 @@ fn write_raft(handles: &Handles, text: &mut TextEncoder) {
     }
 }
 
+/// Writes the member's id, the server and cluster versions, the known members and the alarms.
 fn write_identity(handles: &Handles, server_version: &str, text: &mut TextEncoder) {
     let view = &handles.view;
     let own = view.member_id().to_string();
@@ -189,6 +190,7 @@ fn write_own_requests(handles: &Handles, text: &mut TextEncoder) {
     }
 }
 
+/// Converts a histogram of nanoseconds, whose bounds double from `first_bound_ns` on, to a snapshot in seconds.
 fn time_snapshot<const N: usize>(
     times: &ExponentialHistogram<N>,
     first_bound_ns: u64,
@@ -197,6 +199,7 @@ fn time_snapshot<const N: usize>(
     snapshot(times, bound, seconds(times.sum()))
 }
 
+/// Converts a histogram to a snapshot with the given `sum`. `bound` returns the upper bound for a bucket's index.
 fn snapshot<const N: usize>(
     values: &ExponentialHistogram<N>,
     bound: impl Fn(usize) -> f64,

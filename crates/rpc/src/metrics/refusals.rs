@@ -54,7 +54,7 @@ impl ThreadMetrics {
         }
     }
 
-    /// Reports the refusals since the last report, unless that was recent.
+    /// Reports the writes that were refused since the last report, at most once in `REPORT_INTERVAL_MS`.
     pub(crate) fn report_refusals(&self, now_ms: u64) {
         let mut refusals = self.refusals.lock();
         if now_ms >= refusals.next_report_ms

@@ -149,6 +149,7 @@ impl Registry {
         self.health.count_check(check, is_ok);
     }
 
+    /// Returns the sum over all threads of the counter that `of` reads.
     fn sum(&self, of: impl Fn(&ThreadMetrics) -> u64) -> u64 {
         self.threads.iter().map(|thread| of(thread)).sum()
     }

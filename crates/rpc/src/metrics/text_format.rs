@@ -177,6 +177,7 @@ impl TextEncoder {
             .expect("a metric is started before its samples")
     }
 
+    /// Adds a sample to the current metric, with `suffix` appended to its name.
     fn line(&mut self, suffix: &str, labels: &[(&str, &str)], value: f64) -> &mut Self {
         let family = self.last_family();
         let name = format!("{}{suffix}", family.name);

@@ -214,26 +214,30 @@ impl ThreadMetrics {
         }
     }
 
+    /// Counts a call that has started.
     pub(crate) fn started(&self, method: Method) {
         self.methods[method.index()].started.add(1);
     }
 
+    /// Counts a call that has ended with `code`.
     pub(crate) fn handled(&self, method: Method, code: Code) {
         self.methods[method.index()].handled[usize::from(code.number())].add(1);
     }
 
+    /// Counts a request message of `bytes` bytes.
     pub(crate) fn received(&self, method: Method, bytes: usize) {
         self.methods[method.index()].received.add(1);
         self.received_bytes.add(to_u64(bytes));
     }
 
+    /// Counts response messages that have `bytes` bytes together.
     pub(crate) fn sent(&self, method: Method, messages: usize, bytes: usize) {
         self.methods[method.index()].sent.add(to_u64(messages));
         self.sent_bytes.add(to_u64(bytes));
     }
 
-    /// Records when a call began. Uses the thread's coarse clock, which costs nothing, unless durations are recorded or
-    /// the limit for slow calls is too short for it.
+    /// Returns the start time of a call. Uses only `coarse_ms`, the thread's coarse clock, which costs nothing, unless
+    /// durations are recorded or the limit for slow calls is too short for that clock.
     pub(crate) fn call_started(&self, coarse_ms: u64) -> CallStart {
         let options = &*self.options;
         let is_exact = options.times_calls
@@ -245,7 +249,7 @@ impl ThreadMetrics {
         }
     }
 
-    /// Records the duration of a call. Returns it if the call must be reported.
+    /// Records the duration of a call. Returns the duration if the call is slow or all calls are reported.
     pub(crate) fn call_ended(
         &self,
         method: Method,
@@ -285,8 +289,8 @@ impl ThreadMetrics {
         self.options.slow_read
     }
 
-    /// Records a replicated request and its duration. If raft accepted the request, it counts as a success, whatever
-    /// its result.
+    /// Records the duration of a replicated request whose kind has the index `op`. If raft accepted the request, it
+    /// counts as a success, whatever its result.
     pub(crate) fn replicated(&self, op: usize, was_accepted: bool, took: Duration) {
         self.requests[op][usize::from(was_accepted)].observe(took);
     }

@@ -38,7 +38,8 @@ fn count_operations(txn: &TxnRequest) -> u64 {
     u64::max(success, failure)
 }
 
-/// Returns the flow of a write on a connection, whose number is even.
+/// Returns the flow in which a write waits for admission: its connection, and a group by user and key prefix.
+/// `connection` must be even.
 ///
 /// Grants and revocations of leases count as a connection of their own, so that they do not wait behind the client's
 /// other writes.
@@ -58,7 +59,7 @@ pub(super) fn flow(connection: u64, proposal: &Proposal) -> Flow {
     }
 }
 
-/// Returns the key prefix of a write.
+/// Returns the first key of a write up to its second slash, such as `/registry/pods/`.
 pub(super) fn prefix(request: &Request) -> &[u8] {
     prefixes(key(request)).1
 }

@@ -13,7 +13,8 @@ use crate::metrics::RefusedCall;
 const REFUSALS_MAX: usize = 256;
 
 impl RaftClient {
-    /// Submits a proposal of the call that is being polled, when it is admitted. Replaces its token.
+    /// Submits a proposal as soon as admission allows it, and returns the future of its result. The proposal gets a new
+    /// token, and counts towards the connection of the call that is being polled.
     pub(crate) fn propose(self: &Rc<Self>, now: Instant, mut proposal: Proposal) -> SubmitFuture {
         let Some(cost) = flow::cost(&proposal) else {
             return self.submit(|token| Submission::Propose(Proposal { token, ..proposal }));
@@ -65,12 +66,14 @@ impl RaftClient {
         }
     }
 
+    /// Advances the clock of admission to `now`.
     pub(super) fn set_time(&self, now: Instant) {
         let now_us = u64::try_from((now - self.started).as_micros()).unwrap_or(u64::MAX);
         self.admission.borrow_mut().handle_time(now_us);
     }
 
-    /// Submits or refuses the waiting writes that have their turn. Returns false if it must be called again soon.
+    /// Submits the waiting writes that admission lets through, and fails those that it refuses. Returns false if it
+    /// stopped after `REFUSALS_MAX` refusals and must be called again soon.
     pub(super) fn admit_queued(&self) -> bool {
         let mut refusals = 0;
         while refusals < REFUSALS_MAX {
@@ -94,6 +97,7 @@ impl RaftClient {
         false
     }
 
+    /// Fails a waiting write with the error for `refusal`, and counts it in the metrics.
     fn refuse(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {
         self.count_refusal(refusal, proposal, origin);
         let error = match refusal {

@@ -31,6 +31,7 @@ pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N], Status> {
     Ok(bytes)
 }
 
+/// Returns a random number for each letter of a simple token.
 fn random_letters() -> Result<[u32; TOKEN_LETTERS], Status> {
     let bytes: [u8; 4 * TOKEN_LETTERS] = random_bytes()?;
     let mut letters = [0; TOKEN_LETTERS];
@@ -109,6 +110,7 @@ async fn sign_token(context: &Context, user: String, revision: u64) -> Result<St
 struct TimeBudget(Duration);
 
 impl TimeBudget {
+    /// Awaits `wait` and subtracts the time that it takes. Fails with a timeout when no time is left.
     async fn wait_for<T>(
         &mut self,
         wait: impl Future<Output = Result<T, Status>>,
@@ -120,7 +122,7 @@ impl TimeBudget {
     }
 }
 
-/// Handles all other requests of the service, which go through the log.
+/// Handles a request of the service `Auth` other than `Authenticate`. All of these go through the log.
 pub(super) fn handle_replicated_request(
     context: &Rc<Context>,
     credentials: &Credentials,

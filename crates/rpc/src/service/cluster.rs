@@ -131,6 +131,7 @@ pub(super) fn member_update(
     })
 }
 
+/// Authorizes and replicates a membership change. Returns the id of the changed member and the new list of members.
 async fn change_members(
     context: &Context,
     credentials: &Credentials,

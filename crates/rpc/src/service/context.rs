@@ -185,6 +185,7 @@ impl Context {
         self.clock.now_ms()
     }
 
+    /// Returns the limits for validating a transaction.
     pub(crate) fn limits(&self) -> Limits {
         Limits {
             txn_ops_max: self.options.max_txn_ops,
@@ -360,7 +361,8 @@ impl Context {
         self.now_ms() >= self.commit_watchdog.last_progress_ms.get() + self.request_timeout_ms()
     }
 
-    /// Requests a read index from raft in any case. This also proves that the raft loop works.
+    /// Requests a read index from raft even if this member is the only voter. This also proves that the raft loop
+    /// works.
     pub(crate) async fn read_index_through_raft(&self) -> Result<(), Status> {
         let wait = self
             .raft_client

@@ -12,7 +12,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Returns the caller. A token decides alone, even an invalid one.
+    /// Returns the identity of the caller. A token takes precedence over the certificate, even an invalid token.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `AuthInfoFromCtx`.
     pub(super) fn identify(&self, auth: &AuthReader, now_ms: u64) -> Result<Identity, Error> {

@@ -79,6 +79,7 @@ pub(super) fn defragment(context: &Rc<Context>, credentials: &Credentials) -> Un
     })
 }
 
+/// Runs one whole defragmentation, logs its progress, and returns the response. Holds `permit` until the work ends.
 async fn run(context: Rc<Context>, permit: SemaphorePermit<'static>) -> Result<Message, Status> {
     let log = &context.options.defragment_log;
     let backend = context.handles.live.backend();
@@ -113,6 +114,8 @@ async fn run(context: Rc<Context>, permit: SemaphorePermit<'static>) -> Result<M
     }
 }
 
+/// Runs the steps of `job` on the background thread until it ends. The inner result is that of the job; the outer one
+/// is an error if the member stops.
 async fn run_steps(
     context: &Context,
     throttle: &mut Throttle,

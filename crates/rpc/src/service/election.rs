@@ -17,7 +17,7 @@ use crate::message::Message;
 use crate::service_api::{RequestStream, ResponseSink};
 use crate::status::Status;
 
-/// Waits until the lease leads. Returns at once if it leads already.
+/// Handles `Campaign`: waits until the request's lease leads the election. Returns at once if it leads already.
 ///
 /// Differs from etcd: if the lease ends before it leads, the call fails. In etcd it continues to wait, and then
 /// succeeds.
@@ -65,7 +65,8 @@ fn entry_of(leader: LeaderKey) -> QueuedKey {
     }
 }
 
-/// Changes the value of a key, unless it was deleted.
+/// Changes the value of a candidate's key, and returns the response header. Fails with "not leader" if the key was
+/// deleted.
 async fn change_value(
     caller: &Caller,
     entry: &QueuedKey,
@@ -117,7 +118,8 @@ pub(super) async fn observe(
     }
 }
 
-/// Sends all leaders. Ends without an error if the leader cannot be read, as in etcd.
+/// Sends the key-value of each leader of the election, and its changes. Ends without an error if the leader cannot be
+/// read, as in etcd.
 async fn send_leaders(
     caller: &Caller,
     queue: &KeyQueue,
@@ -153,7 +155,8 @@ async fn send_leader(
     outbound.send(Message::encode(&response)).await
 }
 
-/// Waits for the first put in an empty queue after a revision. Returns `None` if the queue must be read again.
+/// Waits for the first put after `revision` in an election without candidates, and returns its key-value. Returns
+/// `None` if the watch is cancelled and the candidates must be read again.
 async fn first_put(caller: &Caller, queue: &KeyQueue, revision: i64) -> Option<KeyValue> {
     let (key, range_end) = queue.range();
     let watch = KeyWatch::open(&caller.context);

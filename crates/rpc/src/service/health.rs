@@ -33,6 +33,7 @@ fn status_now(context: &Context) -> ServingStatus {
     }
 }
 
+/// Handles `Check`. Only the empty service name, which means the whole server, is known.
 pub(super) fn check(context: &Context, body: Bytes) -> UnaryResponse {
     let request = decode::<HealthCheckRequest>(body);
     UnaryResponse::Now(request.and_then(|request| match request.service.as_str() {

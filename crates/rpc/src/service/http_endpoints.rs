@@ -157,6 +157,7 @@ fn log_health_check(context: &Context, request: &HttpRequest, status: u16, outpu
     report_health(context, report);
 }
 
+/// Checks alarms, leader and a read for `/health`. Returns the reason of the first failure, or `None` if healthy.
 async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<String> {
     let excluded = query_values(request, "exclude");
     for alarm in &*context.handles.view.alarms() {

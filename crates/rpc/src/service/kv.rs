@@ -61,6 +61,7 @@ pub(super) fn range(
     })
 }
 
+/// Authorizes a range, and reads it from the local store. `begun` is the start of the call, for the metrics.
 fn read_range(
     context: &Rc<Context>,
     begun: Instant,
@@ -111,7 +112,8 @@ pub(super) fn reject_over_quota(context: &Rc<Context>) -> UnaryResponse {
     raise_alarm_and_reject(context)
 }
 
-/// Proposes a request and encodes its result as the response.
+/// Proposes a request as the caller, and turns its result into the response with `encode`. `raw` has the request's
+/// bytes as the client sent them, so that they need not be encoded again.
 pub(super) fn replicate(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -167,7 +169,8 @@ fn replicate_with_reserved_memory(
     })
 }
 
-/// Reserves memory for the response to a write if it is large.
+/// Reserves memory for the response to a write, which reads as much as `request`. Returns `None` if the response is
+/// small or the caller lacks the permission. Fails if the response would be too large.
 async fn reserve_response_memory(
     context: &Rc<Context>,
     identity: &Identity,
@@ -318,6 +321,7 @@ pub(super) fn txn(context: &Rc<Context>, credentials: &Credentials, body: Bytes)
     )
 }
 
+/// Answers a transaction without writes from the local store, after a read index if it needs one.
 fn read_only_txn(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -344,6 +348,7 @@ fn read_only_txn(
     })
 }
 
+/// Authorizes a read-only transaction, and runs it on the local store. `begun` is the start of the call.
 fn read_txn(
     context: &Rc<Context>,
     begun: Instant,

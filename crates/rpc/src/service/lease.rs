@@ -83,7 +83,7 @@ pub(super) fn revoke(
     })
 }
 
-/// Renews the leases of all requests that have arrived at once, and responds in their order.
+/// Serves a keep-alive stream. Runs the renewals concurrently, and responds in the order of the requests.
 ///
 /// Differs from etcd, which renews one after the other. A stream with many leases then loses some if each renewal is slow.
 pub(super) async fn keep_alive(
@@ -142,7 +142,8 @@ async fn answer_keep_alive(
     }))
 }
 
-/// Runs a request on this member, or on the leader if that is another one, until it succeeds or its time is over.
+/// Runs a request on this member, or on the leader if that is another one, until it succeeds or its time is over. The
+/// inner error is the leader's rejection of a forwarded request.
 ///
 /// `ask` creates the submission for the raft loop, and `read` extracts the response from the result. If another member
 /// leads, `forward` sends the request to it. If `may_repeat` is true, the request goes to a new leader while the old
@@ -208,7 +209,7 @@ async fn wait_for_new_leader(context: &Context, leader: MemberId) {
     }
 }
 
-/// Renews a lease on the member that can do it. Returns 0 if the lease does not exist.
+/// Renews a lease on the leader. Returns its TTL in seconds, or 0 if the lease does not exist.
 async fn renew(context: &Context, id: LeaseId) -> Result<i64, Status> {
     let renewed = run_on_leader(
         context,
@@ -224,6 +225,7 @@ async fn renew(context: &Context, id: LeaseId) -> Result<i64, Status> {
     Ok(renewed.await?.unwrap_or(0))
 }
 
+/// Asks the leader for the TTL of a lease, and for its keys if `keys` is true. An unknown lease has -1 seconds left.
 async fn query_time_to_live(
     context: &Context,
     id: LeaseId,

@@ -114,7 +114,8 @@ impl Services {
         }
     }
 
-    /// Runs the checks that apply to every call, and counts the call.
+    /// Counts a call, and rejects it if this member is a learner that may not answer it, if its API version is invalid,
+    /// or if it requires a leader and there is none.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go.
     fn admit(

@@ -25,7 +25,7 @@ impl PendingProposal {
 }
 
 impl Context {
-    /// Submits a request to be proposed to raft.
+    /// Submits a request to be proposed to raft. `raw` has its bytes as the client sent them, if they can be reused.
     pub(crate) fn propose(
         &self,
         request: Request,

@@ -38,6 +38,7 @@ impl Caller {
         }
     }
 
+    /// Runs the `handler` of a unary method with the caller's credentials, and decodes its response.
     async fn call<R: Decodable>(
         &self,
         handler: Handler,
@@ -68,7 +69,7 @@ impl Caller {
         self.call(kv::delete_range, &request).await
     }
 
-    /// Returns the lease of a request, or a new one if the request has none.
+    /// Returns `id`, or the id of a newly granted lease if `id` is 0.
     pub(super) async fn lease(&self, id: i64) -> Result<i64, Status> {
         if id != 0 {
             return Ok(id);
@@ -81,7 +82,8 @@ impl Caller {
         Ok(granted.id)
     }
 
-    /// Adds the key of a lease to a queue.
+    /// Adds the key of a lease to the waiters of a lock or election, unless it exists. Returns the key and its
+    /// position.
     pub(super) async fn add_key(
         &self,
         queue: &KeyQueue,
@@ -114,6 +116,8 @@ impl Caller {
         result
     }
 
+    /// Waits until `entry` is the oldest key of its queue. Returns the header of the last read, or `None` if the key
+    /// was deleted.
     async fn wait_for_position(
         &self,
         queue: &KeyQueue,

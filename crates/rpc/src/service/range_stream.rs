@@ -52,7 +52,7 @@ pub(super) async fn serve(
     Ok(context.auth().recheck(&identity)?)
 }
 
-/// Reads and encodes the next chunk of a streamed range.
+/// Reads and encodes the next chunk of a streamed range. Returns `None` after the last.
 fn read_next_chunk(
     stream: &mut RangeStream,
     view: &MemberStatus,

@@ -12,8 +12,8 @@ use crate::status::Status;
 /// Result of a read: its response, and a summary of the response for the log.
 type ReadResult = Result<(Message, String), Status>;
 
-/// Records a range whose call began at `begun`, and returns its response. The result includes the number of key-value
-/// pairs.
+/// Records the metrics of a range whose call began at `begun`, reports it if it was slow, and returns its response.
+/// `gave` has the response and its number of key-values.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Range`.
 pub(super) fn record_range(
@@ -39,8 +39,8 @@ pub(super) fn record_range(
     report_slow_read(context, took, "read-only range ", range_text(request), gave)
 }
 
-/// Records a read-only transaction whose call began at `begun`, and returns its response. The result includes its
-/// operations and the number of their responses.
+/// Records the metrics of a read-only transaction whose call began at `begun`, reports it if it was slow, and returns
+/// its response. `gave` has the response, the counts of its operations, and the number of their responses.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Txn`.
 pub(super) fn record_txn(

@@ -85,7 +85,7 @@ impl OutgoingSnapshot {
         })
     }
 
-    /// Creates the next messages.
+    /// Reads the next bytes of the image, adds them to its hash, and encodes them as up to `CHUNKS_MAX` messages.
     fn step(&mut self) -> Result<Vec<Message>, Status> {
         let mut chunks = Vec::new();
         while self.remaining > 0 && chunks.len() < CHUNKS_MAX {

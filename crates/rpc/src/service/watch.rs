@@ -84,7 +84,8 @@ async fn yield_to_sockets() {
 }
 
 impl Stream {
-    /// Sends pending responses. Becomes ready with the next request of the caller.
+    /// Sends pending responses. Becomes ready with the next request of the caller. Sets `is_ended` after the caller's
+    /// last request.
     fn poll(
         &self,
         cx: &mut task::Context<'_>,
@@ -164,6 +165,7 @@ impl Stream {
         canceled(status)
     }
 
+    /// Decodes a request, and creates a watcher, cancels one, or requests progress.
     async fn handle(&self, request: Bytes) -> Result<(), Status> {
         let request: pb::WatchRequest = decode(request)?;
         match request.request_union {

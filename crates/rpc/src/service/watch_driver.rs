@@ -66,7 +66,7 @@ impl WatchDriver {
         }
     }
 
-    /// Schedules the next steps of the hub.
+    /// Wakes the driver task, so that it advances the watch hub.
     pub(crate) fn schedule(&self) {
         self.is_due.set(true);
         if let Some(waker) = self.driver_waker.borrow_mut().take() {
@@ -93,7 +93,8 @@ impl WatchDriver {
         self.schedule();
     }
 
-    /// Reads the next part of a large response. If a compaction has overtaken it, that part cancels its watcher.
+    /// Reads the next part of a large response. If its events have been compacted meanwhile, returns the cancellation
+    /// of its watcher instead.
     ///
     /// # Errors
     ///
@@ -123,7 +124,7 @@ impl WatchDriver {
         Err(Status::new(Code::Unavailable, text))
     }
 
-    /// Stops the member. That is better than watchers that silently miss events.
+    /// Stops the member after a failed read of the history. That is better than watchers that silently miss events.
     fn fail(&self, error: &Error) {
         self.queue
             .fail(format!("cannot read history for watchers: {error}"));

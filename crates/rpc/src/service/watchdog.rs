@@ -25,6 +25,7 @@ pub(super) struct CommitWatchdog {
 }
 
 impl CommitWatchdog {
+    /// Records `now_ms` as the time of the last progress if the commit index has changed or no entry waits for it.
     pub(super) fn check(&self, now_ms: u64, view: &MemberStatus) {
         // The appended index is read first. Otherwise it could be ahead just because the commit index was read earlier.
         let appended = view.appended();
@@ -36,6 +37,8 @@ impl CommitWatchdog {
 }
 
 impl LeaderWatchdog {
+    /// Checks for a leader once per election timeout. Notifies the waiting streams after `NO_LEADER_MAX` misses in a
+    /// row.
     pub(super) fn tick(&self, now_ms: u64, election_timeout_ms: u64, has_leader: bool) {
         if now_ms < self.checked_ms.get() + election_timeout_ms {
             return;

@@ -71,6 +71,7 @@ impl RequestSpan {
         }
     }
 
+    /// Ends the span with the result of the request. The span of an invalid request is discarded.
     pub(super) fn finish(mut self, result: &Result<Message, Status>) {
         let is_proposed = self.is_write && self.is_accepted;
         match result {

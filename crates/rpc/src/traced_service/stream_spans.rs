@@ -49,6 +49,7 @@ impl StreamSpans {
         }
     }
 
+    /// Starts the span for a request message, or ends the span of the watcher that the message cancels.
     pub(crate) fn handle_request(&mut self, body: &Bytes) {
         if self.method != Method::WatchWatch {
             self.request = RequestSpan::start(&self.call.0, self.method, body);
@@ -69,6 +70,7 @@ impl StreamSpans {
         }
     }
 
+    /// Ends the span of a lease renewal, or matches watch responses with the spans of watchers that are being created.
     pub(crate) fn handle_response(&mut self, message: &Message) {
         if self.method == Method::LeaseKeepAlive {
             self.request = None;
@@ -87,6 +89,7 @@ impl StreamSpans {
         }
     }
 
+    /// Stores the span of a created watcher under its id, or drops the span of a rejected or cancelled one.
     fn handle_watch_response(&mut self, response: &pb::WatchResponse) {
         if !response.created {
             // The request that cancels a watcher may have come before its id was known.
@@ -107,6 +110,7 @@ impl StreamSpans {
     }
 }
 
+/// Starts the span of a watcher inside the span `call`.
 fn watch(call: &Span, request: &pb::WatchCreateRequest) -> Span {
     let mut span = call.child(SCOPE, "watch");
     // etcd shows the defaults that it has filled in.

@@ -118,13 +118,14 @@ impl ReadRequest for pb::TxnRequest {
     }
 }
 
+/// Returns the counts of a transaction's operations and the number of its responses, for the metrics.
 fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> (OpCounts, usize) {
     let work = OpCounts::of_txn(request, result.succeeded, &result.responses);
     (work, result.responses.len())
 }
 
 /// Runs a small read on this thread. Runs a large one on the blocking pool, so that other callers of the thread do not
-/// wait for it.
+/// wait for it. `permitted` is the result of the permission check; its error is recorded and returned.
 pub(super) fn read_inline_or_on_pool(
     context: &Rc<Context>,
     begun: Instant,
@@ -148,6 +149,7 @@ pub(super) fn read_inline_or_on_pool(
     UnaryResponse::Now(request.record(context, begun, gave))
 }
 
+/// Measures and encodes a large read on the blocking pool. Returns its response and its summary for the metrics.
 async fn read_large<R: ReadRequest>(
     context: &Context,
     request: Arc<R>,
@@ -158,7 +160,7 @@ async fn read_large<R: ReadRequest>(
     step_on_pool(move || Ok(request.encode_large(read, &header))).await
 }
 
-/// Returns the result of a read if the caller's permissions are still valid.
+/// Returns `value`, the result of a read, if the caller's permissions are still valid.
 fn recheck_auth<T>(context: &Context, identity: &Identity, value: T) -> Result<T, Status> {
     context.auth().recheck(identity)?;
     Ok(value)

@@ -83,7 +83,8 @@ impl Api {
         checked.map_err(|_| denied_by_v3())
     }
 
-    /// Checks both kinds of permissions.
+    /// Checks that the v2 API may read its keys in the v3 store, and that the request's v2 user has the permission
+    /// `need`.
     ///
     /// Source: etcd v3.4.16 etcdserver/api/v2http/client_auth.go `hasRootAccess`, `hasKeyPrefixAccess`.
     pub(super) async fn authorize(
@@ -151,7 +152,8 @@ fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Logs a warning whenever the two kinds of authentication begin to contradict each other.
+/// Logs a warning whenever the settings of v2 and v3 authentication begin to contradict each other, until the member
+/// stops.
 pub(super) async fn warn_of_weak_settings(api: Rc<Api>) {
     let mut last = None;
     while api.context.is_serving() {

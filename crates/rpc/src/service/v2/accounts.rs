@@ -9,6 +9,7 @@ use crate::blocking::hash_password_on_pool;
 use crate::service::auth::random_bytes;
 use crate::status::Status;
 
+/// Authorizes and answers a request for `path` below `/v2/auth`.
 pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {
     let target = match AuthTarget::parse(path) {
         Ok(Some(target)) => target,
@@ -35,6 +36,7 @@ pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) 
     with_cluster_id(&api.context.handles.view, reply)
 }
 
+/// Runs an authorized request for users, roles or the auth setting. Retries a change that conflicts with another.
 async fn serve(
     api: &Api,
     exchange: &mut Exchange<'_>,
@@ -71,6 +73,7 @@ async fn serve(
     Err(cluster_error(Status::TIMEOUT))
 }
 
+/// Hashes a password with bcrypt on the blocking pool.
 async fn hash(api: &Api, text: String) -> Result<String, Error> {
     let (cost, salt) = (
         api.context.auth().bcrypt_cost(),

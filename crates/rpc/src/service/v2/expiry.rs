@@ -20,7 +20,7 @@ const RETRY_DELAY_NS: i64 = 2_000_000_000;
 /// Minimum time between two warnings about such removals.
 const WARNING_INTERVAL_MS: u64 = 60_000;
 
-/// Removes due nodes until the member stops.
+/// Removes expired v2 nodes until the member stops.
 pub(super) async fn run(api: Rc<Api>) {
     let view = &api.context.handles.view;
     let mut queue = ExpiryQueue::new(false);
@@ -44,7 +44,8 @@ pub(super) async fn run(api: Rc<Api>) {
     }
 }
 
-/// Updates the queue or removes a batch of nodes. Returns true if there is more to do at once.
+/// Updates the expiry queue from the store, or removes a batch of expired nodes. Returns true if there is more to do at
+/// once. Failed removals are not logged before `next_warning_ms`.
 async fn step(
     api: &Api,
     queue: &mut ExpiryQueue,

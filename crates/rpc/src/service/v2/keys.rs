@@ -20,6 +20,7 @@ use crate::status::Status;
 /// Bytes of memory that a listing needs for each byte that it reads: records, nodes and JSON.
 const LISTING_BYTES_PER_BYTE: usize = 4;
 
+/// Answers a request for `path` below `/v2/keys`.
 pub(super) async fn respond(api: &Rc<Api>, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {
     if let Some(rejection) = exchange.reject_method("HEAD,GET,PUT,POST,DELETE") {
         return rejection;
@@ -28,6 +29,7 @@ pub(super) async fn respond(api: &Rc<Api>, mut exchange: Exchange<'_>, path: &[u
     reply.unwrap_or_else(|error| key_error(&api.context.handles.view, exchange.client, &error))
 }
 
+/// Parses and authorizes a request, and runs it as a get, a watch or a write.
 async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Result<Reply, Error> {
     let request = parse(exchange, path).await?;
     let need = Need::Key {
@@ -65,6 +67,7 @@ async fn parse(exchange: &mut Exchange<'_>, path: &[u8]) -> Result<KeyRequest, E
     KeyRequest::parse(exchange.method(), path, query.as_bytes(), &form)
 }
 
+/// Returns the response with an event as JSON, without its nodes if `omits_nodes` is true.
 fn event_reply(api: &Api, client: &ClientConnection, event: &Event, omits_nodes: bool) -> Reply {
     let json = if omits_nodes {
         event.to_json_without_nodes()
@@ -95,6 +98,7 @@ async fn get(
     }
 }
 
+/// Reads a large directory listing on the blocking pool, with reserved memory, and returns the response.
 async fn list(
     api: &Api,
     client: &ClientConnection,
@@ -127,7 +131,8 @@ async fn list(
     ))
 }
 
-/// Plans and replicates a write until its transaction succeeds, or until it fails on a tree that is known to be current.
+/// Turns a v2 write into a transaction, replicates it, and returns its event. Retries after a conflict. An error from
+/// the local tree is returned only when that tree is known to be up to date.
 async fn replicate(api: &Api, write: &Write) -> Result<Event, Error> {
     let context = &api.context;
     let deadline_ms = context.now_ms() + context.request_timeout_ms();

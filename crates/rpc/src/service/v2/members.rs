@@ -60,6 +60,7 @@ pub(super) fn machines(api: &Api, exchange: &Exchange<'_>) -> Reply {
     )
 }
 
+/// Answers a request for `path` below `/v2/members`.
 pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {
     if let Some(rejection) = exchange.reject_method("GET,POST,DELETE,PUT") {
         return rejection;
@@ -80,6 +81,7 @@ pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) 
     )
 }
 
+/// Checks the permission of a request. A change needs the v2 role `root`, and the v3 permission to change members.
 async fn authorize(api: &Api, exchange: &Exchange<'_>) -> Result<(), Error> {
     if exchange.method() == "GET" {
         return api.authorize(exchange, Need::Nothing).await;
@@ -101,10 +103,12 @@ fn to_json(member: &pb::Member) -> String {
     escape_html(serde_json::to_string(&member).expect("strings can be encoded"))
 }
 
+/// Returns a JSON response whose body ends with a newline.
 fn line(status: u16, json: String) -> Reply {
     response::json(status, HttpBody::full(json + "\n"))
 }
 
+/// Answers a GET with all members if `name` is empty, or with the leader if it is `leader`.
 fn read(api: &Api, name: &str) -> Result<Reply, Error> {
     let view = &api.context.handles.view;
     let members = view.members();
@@ -127,6 +131,7 @@ fn read(api: &Api, name: &str) -> Result<Reply, Error> {
     }
 }
 
+/// Adds a voting member with the peer URLs in the request's body.
 async fn add(api: &Api, exchange: &mut Exchange<'_>) -> Result<Reply, Error> {
     let peer_urls = read_peer_urls(exchange).await?;
     let change = MemberChange::Add {
@@ -141,6 +146,7 @@ async fn add(api: &Api, exchange: &mut Exchange<'_>) -> Result<Reply, Error> {
     Ok(line(201, to_json(&member)))
 }
 
+/// Sets the peer URLs of a member for a PUT, and otherwise removes it. `name` is its id in hexadecimal.
 async fn update_or_remove(
     api: &Api,
     exchange: &mut Exchange<'_>,
@@ -217,6 +223,7 @@ fn json_error(body: &[u8], error: &serde_json::Error) -> Error {
     Error::message(400, format!("invalid character {found:?} {context}"))
 }
 
+/// Replicates a membership change, and returns the member's id. `name` is only used in the error for an unknown member.
 async fn change_members(api: &Api, change: MemberChange, name: &str) -> Result<MemberId, Error> {
     let context = &api.context;
     let changed = async {

@@ -80,7 +80,8 @@ struct Exchange<'a> {
 }
 
 impl V2Api {
-    /// Creates the API and spawns its tasks. The first one that uses the options also removes expired nodes.
+    /// Creates the API of one thread and spawns its tasks. The first thread that starts with these options also runs
+    /// the periodic work, such as removing expired nodes.
     pub(super) fn start(context: &Rc<Context>, options: &V2Options) -> Self {
         let api = Rc::new(Api {
             context: context.clone(),
@@ -162,7 +163,7 @@ impl Api {
         (self.shared.unix_time_ns)()
     }
 
-    /// Reads the local tree.
+    /// Runs `read` on the v2 tree in the local store, which may be out of date.
     fn read<T>(&self, read: impl FnMut(&Tree<'_>) -> Result<T, Error>) -> Result<T, Error> {
         Tree::read(&self.shared.layout, &self.context.reader(), read)
     }
@@ -198,7 +199,7 @@ impl Exchange<'_> {
         self.head.method.as_str()
     }
 
-    /// Returns the response for a method that is not in the list, whose items are separated by commas.
+    /// Returns a 405 response unless the request's method is in the comma-separated list `allowed`.
     fn reject_method(&self, allowed: &'static str) -> Option<Reply> {
         let is_allowed = allowed.split(',').any(|method| method == self.method());
         (!is_allowed).then(|| method_not_allowed(allowed))
@@ -245,7 +246,7 @@ impl Exchange<'_> {
     }
 }
 
-/// Converts a failure of the cluster.
+/// Converts the status of a failed v3 request to an error of the v2 API.
 fn cluster_error(status: Status) -> Error {
     if status == Status::PERMISSION_DENIED {
         return access::denied_by_v3();

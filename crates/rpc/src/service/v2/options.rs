@@ -56,7 +56,7 @@ impl V2Options {
         Self { shared }
     }
 
-    /// Returns true for the first caller.
+    /// Claims the periodic work, such as expiry, for the calling thread. Returns true only for the first caller.
     pub(super) fn claim_periodic_work(&self) -> bool {
         !self.shared.has_periodic_work.swap(true, Ordering::Relaxed)
     }

@@ -33,6 +33,7 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
 pub(super) type Reply = Response<HttpBody>;
 
+/// Creates a response with a status, a content type and a body.
 pub(super) fn with_type(status: u16, content_type: &'static str, body: HttpBody) -> Reply {
     let mut reply = Response::new(body);
     *reply.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -136,7 +137,7 @@ fn number(digits: Arguments<'_>) -> HeaderValue {
     HeaderValue::from_bytes(&text.get_ref()[..length]).expect("digits are valid in a header")
 }
 
-/// Returns a body. A large one counts towards the unread responses of the connection.
+/// Turns bytes into a response body. A large one counts towards the unread responses of the connection.
 pub(super) fn body(client: &ClientConnection, bytes: Vec<u8>) -> HttpBody {
     if bytes.len() <= PART_BYTES {
         return HttpBody::full(bytes);

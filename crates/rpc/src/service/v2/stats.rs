@@ -119,6 +119,7 @@ impl Stats {
 }
 
 impl Follower {
+    /// Adds one latency sample: the mean round-trip time of the probes since the last update, if there were any.
     fn update(&mut self, now: FollowerStats) {
         let last = self.last.replace(now);
         let (probes, sum) = last.map_or((0, Duration::ZERO), |last| {
@@ -159,7 +160,7 @@ impl Follower {
     }
 }
 
-/// Takes samples until the member stops.
+/// Updates the statistics about the leader and the followers periodically, until the member stops.
 pub(super) async fn sample(api: Rc<Api>) {
     while api.context.is_serving() {
         take_sample(&api);
@@ -167,6 +168,7 @@ pub(super) async fn sample(api: Rc<Api>) {
     }
 }
 
+/// Updates the current leader, the counts of sent and received entries, and the latencies of the followers.
 fn take_sample(api: &Api) {
     let (view, measured) = (&api.context.handles.view, (api.shared.followers)());
     let mut samples = api.shared.stats.samples.lock();
@@ -193,6 +195,7 @@ fn take_sample(api: &Api) {
     }
 }
 
+/// Answers a request for `path` below `/v2/stats`.
 pub(super) fn respond(api: &Api, exchange: &Exchange<'_>, path: &[u8]) -> Reply {
     let describe = match path {
         b"/self" => describe_self,
@@ -210,6 +213,7 @@ pub(super) fn respond(api: &Api, exchange: &Exchange<'_>, path: &[u8]) -> Reply 
     }
 }
 
+/// Returns the JSON for `/v2/stats/self`.
 fn describe_self(api: &Api) -> Result<String, Error> {
     let (stats, id) = (&api.shared.stats, api.context.handles.view.member_id().0);
     let samples = stats.samples.lock();
@@ -238,6 +242,7 @@ fn describe_self(api: &Api) -> Result<String, Error> {
     ))
 }
 
+/// Returns the JSON for `/v2/stats/leader`. Fails if this member is not the leader.
 fn describe_leader(api: &Api) -> Result<String, Error> {
     let id = api.context.handles.view.member_id().0;
     let samples = api.shared.stats.samples.lock();

@@ -159,8 +159,8 @@ impl<B: Buf> Connection<B> {
         Some(request)
     }
 
-    /// Copies unread data, so that a few bytes do not keep a whole input buffer in memory. Call it after the tasks that read
-    /// requests have run.
+    /// Copies unread request data out of the input buffers, so that a few bytes do not keep a whole buffer in memory.
+    /// Call it after the tasks that read requests have run.
     pub fn detach_unread_data(&mut self) {
         if self.unread == 0 {
             return self.borrowing.clear();
@@ -309,6 +309,7 @@ impl<B: Buf> Connection<B> {
             .push_frame(kind::WINDOW_UPDATE, 0, stream_id, &payload);
     }
 
+    /// Counts `bytes` as read in the connection's receive window, and sends a WINDOW_UPDATE frame if one is due.
     fn release_connection_window(&mut self, bytes: u32) {
         if let Some(increment) = self.window.release(bytes) {
             self.send_window_update(0, increment);
@@ -323,7 +324,8 @@ impl<B: Buf> Connection<B> {
         self.remove_stream(id);
     }
 
-    /// Returns whether the peer must know that a closed stream is closed. Source: RFC 9113 section 5.1.
+    /// Returns whether the peer must already know that the closed stream `id` is closed, so that a frame for it is an
+    /// error. Source: RFC 9113 section 5.1.
     fn is_closed_for_peer(&self, id: u32) -> bool {
         id > self.last_reset_id && !self.is_closing
     }

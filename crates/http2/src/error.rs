@@ -72,6 +72,7 @@ impl Error {
         }
     }
 
+    /// Returns the error for a peer that causes too much work (`ENHANCE_YOUR_CALM`).
     pub(crate) fn flood(reason: &'static str) -> Self {
         Self::Violation {
             code: ErrorCode::ENHANCE_YOUR_CALM,

@@ -124,6 +124,7 @@ fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 
+/// Returns whether a field value is valid: it has no control characters other than tabs.
 fn is_value(value: &[u8]) -> bool {
     value
         .iter()

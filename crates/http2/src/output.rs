@@ -142,7 +142,7 @@ impl<B> Output<B> {
         is_shared
     }
 
-    /// Keeps a payload until the current output is written.
+    /// Keeps `payload` alive until all frames that are in the output now are written, since they share its memory.
     pub(crate) fn keep(&mut self, payload: B) {
         if self.is_empty() {
             return;
@@ -186,6 +186,7 @@ impl<B> Output<B> {
         self.push(bytes);
     }
 
+    /// Appends bytes to the list of finished buffers. The caller counts them in `len`.
     fn push(&mut self, bytes: Bytes) {
         self.pieces.push_back(Piece {
             bytes,

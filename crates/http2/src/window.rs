@@ -126,7 +126,8 @@ impl BdpEstimator {
         }
     }
 
-    /// Counts received data. `stream_left` is the rest of its stream's window. Returns whether to send a ping.
+    /// Counts received data. `stream_left` is the number of bytes that its stream's window still allows. Returns
+    /// whether to send a ping that measures the path.
     pub(crate) fn receive(&mut self, bytes: u32, stream_left: i64) -> bool {
         if let Some(sample) = &mut self.sample {
             *sample = sample.saturating_add(bytes);
@@ -142,7 +143,8 @@ impl BdpEstimator {
         needs_ping
     }
 
-    /// Handles the ack of the ping. Returns a new window size if the current one has limited the data.
+    /// Handles the ack of the measuring ping. Returns a larger window size if at least half a window arrived during the
+    /// round trip and the window can still grow.
     pub(crate) fn finish(&mut self) -> Option<u32> {
         let sample = self.sample.take()?;
         if sample < self.window / 2 {

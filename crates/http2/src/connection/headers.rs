@@ -109,7 +109,7 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Opens a stream for a request, or rejects it.
+    /// Opens a stream for a request, or rejects it. `is_end` is true if the request has no body.
     fn open_stream(&mut self, id: u32, is_end: bool, head: Result<Arc<RequestHead>, Rejection>) {
         self.last_stream_id = id;
         if self.is_closing {
@@ -141,6 +141,7 @@ impl<B: Buf> Connection<B> {
         let _ = self.send_header(StreamId(id), fields, true);
     }
 
+    /// Handles a header block for a stream that was opened before. It must be valid trailers that end the request.
     fn receive_trailers(&mut self, id: u32, is_end: bool, fields: &[Field]) -> Result<(), Error> {
         let Some(stream) = self.streams.get_mut(&id) else {
             if self.is_closed_for_peer(id) {

@@ -44,6 +44,7 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
+    /// Consumes as much of the client's preface as `input` has. Fails if the bytes differ.
     fn receive_preface(&mut self, input: &mut BytesMut) -> Result<(), Error> {
         let count = self.preface.len().min(input.len());
         let (begin, rest) = self.preface.split_at(count);
@@ -208,7 +209,7 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Changes the send windows of all open streams.
+    /// Adds `change` bytes to the send windows of all open streams, and queues the streams that can now send.
     fn change_send_windows(&mut self, change: i64) -> Result<(), Error> {
         for stream in self.streams.values_mut() {
             stream.send_window += change;
@@ -346,7 +347,8 @@ fn count_data<B>(
     Ok(())
 }
 
-/// Stores data until it is read, and joins small pieces. Returns whether the number of pieces has grown.
+/// Queues request data until it is read. Returns true if it became a new entry of the queue, and false if it was joined
+/// with the small entry before it.
 fn push_data<B>(stream: &mut Stream<B>, data: Bytes) -> bool {
     let is_small = |data: &Bytes| data.len() <= COALESCED_BYTES_MAX;
     match stream.received.back_mut() {

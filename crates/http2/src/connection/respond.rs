@@ -171,6 +171,8 @@ impl<B: Buf> Connection<B> {
         }
     }
 
+    /// Sends one DATA frame of a stream's queued data. Queues the stream again if it has more, or else sends any
+    /// trailers.
     fn send_frame(&mut self, id: u32) {
         let Some(stream) = self.streams.get_mut(&id) else {
             return;
@@ -206,6 +208,7 @@ impl<B: Buf> Connection<B> {
     }
 }
 
+/// Converts a length to the signed type of send windows.
 fn as_window(len: usize) -> i64 {
     i64::try_from(len).unwrap_or(i64::MAX)
 }

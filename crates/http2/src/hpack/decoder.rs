@@ -38,8 +38,8 @@ impl Decoder {
         self.table.version()
     }
 
-    /// Decodes a header block. Fields beyond the first `list_max_bytes` still update the table, but are not returned. The
-    /// second value is true if there were any.
+    /// Decodes a header block. Returns its fields up to a size of `list_max_bytes`, and true if further fields were
+    /// left out. Those still update the table.
     pub(crate) fn decode(
         &mut self,
         mut block: &[u8],
@@ -74,6 +74,8 @@ impl Decoder {
         Ok((fields, is_truncated))
     }
 
+    /// Decodes the field at the start of `block`, whose first byte is `first`. Returns it with the remaining bytes, or
+    /// `None` if it is malformed.
     fn decode_field<'a>(
         &mut self,
         first: u8,
@@ -100,7 +102,8 @@ impl Decoder {
     }
 }
 
-/// Decodes a string literal. The result is a copy, so that table entries keep no socket buffer in memory.
+/// Decodes a string literal, and returns it with the remaining bytes. `max` limits only Huffman-coded strings. The
+/// result is a copy, so that table entries keep no socket buffer in memory.
 fn decode_string(block: &[u8], max: usize) -> Option<(Bytes, &[u8])> {
     let is_huffman = block.first()? & 0x80 != 0;
     let (len, rest) = integer::decode(block, 7)?;

@@ -42,6 +42,7 @@ struct Code {
 
 static CODE: Code = build();
 
+/// Builds the decoding tables of the canonical code from `LENGTHS`.
 const fn build() -> Code {
     let none = CodeRange {
         first: 0,

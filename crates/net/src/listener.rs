@@ -94,13 +94,13 @@ impl Listener {
         self
     }
 
-    /// Returns true if it accepts connections with TLS.
+    /// Returns true if the listener accepts connections with TLS.
     #[must_use]
     pub fn accepts_tls(&self) -> bool {
         !matches!(self.security, Security::Plain)
     }
 
-    /// Returns true if it accepts connections without TLS.
+    /// Returns true if the listener accepts connections without TLS.
     #[must_use]
     pub fn accepts_plain(&self) -> bool {
         !matches!(self.security, Security::Tls(_))

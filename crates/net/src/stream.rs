@@ -28,7 +28,7 @@ impl From<Socket> for Stream {
 }
 
 impl Stream {
-    /// Performs the handshake of a client. `host` is the name or the address of the server.
+    /// Performs the TLS handshake as a client. `host` is the name or the address of the server.
     ///
     /// # Errors
     ///
@@ -95,6 +95,8 @@ impl Stream {
     }
 }
 
+/// Encrypts `slices`, and writes as much as the socket takes without waiting. Returns the number of plaintext bytes
+/// that the session took; some may still wait for a flush.
 fn try_write_tls<Side>(
     mut socket: &Socket,
     session: &mut ConnectionCommon<Side>,
@@ -112,6 +114,7 @@ fn try_write_tls<Side>(
     Ok(taken)
 }
 
+/// Replaces the text of a TLS error by the text that Go has for it.
 fn in_go_words(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), go_error_text(&error))
 }

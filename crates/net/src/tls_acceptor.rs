@@ -86,7 +86,8 @@ impl TlsAcceptor {
         &self.0.tls
     }
 
-    /// Returns the established connection, or logs why there is none.
+    /// Performs the TLS handshake, or with `allows_plain` also accepts a client that does not begin one. Logs the
+    /// reason and returns `None` if the handshake fails, takes too long, or is evicted by newer ones.
     ///
     /// # Cancel safety
     ///
@@ -110,7 +111,8 @@ impl TlsAcceptor {
 }
 
 impl Shared {
-    /// Counts a new handshake. The receiver is ready when it must make room for another.
+    /// Registers an unfinished handshake until the guard is dropped, and evicts the oldest if there are too many. The
+    /// receiver becomes ready when this handshake is evicted.
     fn begin(&self) -> (UnfinishedGuard<'_>, oneshot::Receiver<()>) {
         let (sender, evicted) = oneshot::channel();
         let mut unfinished = self.unfinished.lock();
@@ -123,6 +125,8 @@ impl Shared {
         (UnfinishedGuard(self, number), evicted)
     }
 
+    /// Waits for the first byte, and runs the TLS handshake on the runtime that `number` selects. With `allows_plain`,
+    /// a connection that does not begin with TLS is returned as it is.
     async fn handshake(
         &self,
         number: usize,

@@ -53,6 +53,8 @@ enum Address {
 }
 
 impl Address {
+    /// Parses the address of a collector. The default host is `localhost`, and the default port 443.
+    ///
     /// Source: gRPC's doc/naming.md. Differs from etcd: `http://` is accepted, because collectors are often named so.
     fn parse(text: &str) -> Self {
         if let Some(path) = text
@@ -125,7 +127,8 @@ impl Collector {
         }
     }
 
-    /// Sends a request from [`frame`]. Returns the spans that the collector has rejected.
+    /// Sends a request that [`frame`] has encoded. Returns the number of spans that the collector rejected, with its
+    /// reason.
     pub(crate) async fn export(
         &mut self,
         body: Bytes,
@@ -134,6 +137,7 @@ impl Collector {
         result.map_err(|_| retryable("the collector does not respond"))?
     }
 
+    /// Makes one export call without a time limit. Connects if needed, and keeps the connection only after a success.
     async fn call(&mut self, body: Bytes) -> Result<ExportTracePartialSuccess, Failure> {
         let authority = match &self.address {
             Address::Tcp(host) => host,

@@ -39,6 +39,7 @@ impl Parent {
     }
 }
 
+/// Parses lower-case hexadecimal digits; `None` if there is any other byte.
 fn hex(digits: &[u8]) -> Option<u128> {
     digits.iter().try_fold(0, |value: u128, digit| {
         let digit = char::from(*digit)

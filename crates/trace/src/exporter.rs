@@ -70,7 +70,7 @@ impl Exporter {
         })
     }
 
-    /// Returns the starter of this exporter's spans.
+    /// Returns the tracer whose spans this exporter sends.
     pub fn tracer(&self) -> &Tracer {
         &self.tracer
     }
@@ -98,6 +98,7 @@ struct BatchSender {
 }
 
 impl BatchSender {
+    /// Sends batches until the stop, and then for at most `FLUSH_TIMEOUT`. Logs the number of spans that were lost.
     async fn run(mut self) {
         let mut is_stopped = self.is_stopped.clone();
         let flush_timeout = async {
@@ -133,7 +134,8 @@ impl BatchSender {
         }
     }
 
-    /// Sends a batch, again if that may help. After the stop there is only one more attempt.
+    /// Sends a batch, and retries with growing pauses after a retryable failure. After the stop there is only one more
+    /// attempt.
     async fn send(&mut self, batch: Vec<Finished>) {
         self.unconfirmed = batch.len() as u64;
         let body = frame(&self.request(batch));
@@ -162,6 +164,7 @@ impl BatchSender {
         }
     }
 
+    /// Builds the export request for a batch, with its spans grouped by instrumentation scope.
     fn request(&self, batch: Vec<Finished>) -> otlp::ExportTraceServiceRequest {
         let mut scopes: BTreeMap<&str, Vec<otlp::Span>> = BTreeMap::new();
         for (scope, span) in batch {
@@ -187,6 +190,7 @@ impl BatchSender {
         }
     }
 
+    /// Counts unconfirmed spans as dropped, and logs the number of dropped spans at most once in `REPORT_INTERVAL`.
     fn log_drops(&mut self) {
         let dropped = &self.queue.dropped;
         dropped.fetch_add(std::mem::take(&mut self.unconfirmed), Relaxed);
@@ -201,12 +205,13 @@ impl BatchSender {
     }
 }
 
+/// Waits until the exporter is stopped.
 async fn stopped(is_stopped: &mut watch::Receiver<bool>) {
     // An error means that the exporter is gone, which is a stop too.
     let _ = is_stopped.wait_for(|is_stopped| *is_stopped).await;
 }
 
-/// Returns true if the next log line may be written, and then records its time.
+/// Returns true if `REPORT_INTERVAL` has passed since `logged_at` or nothing was logged yet, and then sets it to now.
 fn is_due(logged_at: &mut Option<Instant>) -> bool {
     let is_due = logged_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
     if is_due {

@@ -25,6 +25,7 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
+    /// Queues a span, or counts it as dropped if the queue is full. Wakes the exporter when a batch is complete.
     pub(crate) fn push(&self, span: Finished) {
         let mut spans = self.spans.lock();
         if spans.len() >= QUEUED_SPANS_MAX {

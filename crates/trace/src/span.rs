@@ -62,7 +62,7 @@ impl Span {
         self.push_event(name, Vec::new());
     }
 
-    /// Adds the event `exception` with the message of an error. The status of the span stays.
+    /// Adds the event `exception` with the message of an error. Does not mark the span as failed.
     pub fn record_error(&mut self, message: &str) {
         let message = Value::Text(bounded_text(message.as_bytes()));
         self.push_event(
@@ -84,6 +84,7 @@ impl Span {
         self.queue = None;
     }
 
+    /// Starts a span at the current time. `message` has its trace id, parent, kind and flags.
     pub(crate) fn start(
         queue: Arc<Queue>,
         scope: &'static str,
@@ -148,7 +149,8 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Returns valid UTF-8. A collector rejects a whole batch for one invalid text.
+/// Converts bytes to valid UTF-8 of at most `TEXT_BYTES_MAX` bytes. A collector rejects a whole batch for one invalid
+/// text.
 fn bounded_text(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]);
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()

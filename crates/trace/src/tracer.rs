@@ -59,6 +59,7 @@ impl Tracer {
         Some(Span::start(self.queue.clone(), scope, name, span))
     }
 
+    /// Draws the id for a new trace. Returns `None` if the sampling rate leaves this trace out.
     fn sampled_trace_id(&self) -> Option<Vec<u8>> {
         let low = (self.sampled_below > 0).then(random_id)?;
         (low >> 1 < self.sampled_below).then(|| [random_id(), low].map(u64::to_be_bytes).concat())

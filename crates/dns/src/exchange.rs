@@ -13,7 +13,8 @@ use tokio::net::{TcpStream, UdpSocket};
 /// Largest response over UDP. It fits into a packet of IPv6 on every network.
 const DATAGRAM_BYTES_MAX: u16 = 1232;
 
-/// Asks the server over UDP, and over TCP if the response is truncated. The caller limits the time.
+/// Asks `server` for the records of `name`: over UDP, and over TCP if the response is truncated or `uses_tcp` is true.
+/// The caller limits the time.
 pub(crate) async fn exchange(
     server: SocketAddr,
     name: &Name<Vec<u8>>,
@@ -35,6 +36,7 @@ pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(0)
 }
 
+/// Builds a recursive query with a random id; `None` if it cannot be encoded.
 fn query(name: &Name<Vec<u8>>, kind: Rtype) -> Option<Message<Vec<u8>>> {
     let mut message = MessageBuilder::new_vec();
     let [high, low, ..] = random().to_be_bytes();
@@ -82,6 +84,7 @@ async fn over_tcp(server: SocketAddr, query: &Message<Vec<u8>>) -> io::Result<Me
     response_to(query, bytes).ok_or_else(|| io::Error::other("invalid DNS response"))
 }
 
+/// Parses `bytes`. Returns `None` unless they are a response to `query`.
 fn response_to(query: &Message<Vec<u8>>, bytes: Vec<u8>) -> Option<Message<Vec<u8>>> {
     Message::from_octets(bytes)
         .ok()

@@ -67,6 +67,7 @@ impl MockServer {
         Err(io::ErrorKind::AddrInUse.into())
     }
 
+    /// Answers queries until the socket fails, and then returns `None`.
     async fn serve_udp(self: Arc<Self>, socket: UdpSocket) -> Option<()> {
         let mut query = [0; DATAGRAM_BYTES_MAX];
         loop {
@@ -77,6 +78,7 @@ impl MockServer {
         }
     }
 
+    /// Answers one query. Returns `None` if it is malformed or the connection fails.
     async fn serve_tcp(&self, mut stream: TcpStream) -> Option<()> {
         let mut query = vec![0; usize::from(stream.read_u16().await.ok()?)];
         stream.read_exact(&mut query).await.ok()?;
@@ -88,6 +90,8 @@ impl MockServer {
         stream.write_all(&response).await.ok()
     }
 
+    /// Returns the response to a query, marked as truncated if it would exceed `bytes_max`; `None` for a malformed
+    /// query.
     fn respond(&self, query: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
         let query = Message::from_octets(query).ok()?;
         let question = query.first_question()?;
@@ -113,6 +117,7 @@ impl MockServer {
     }
 }
 
+/// Parses one line of a zone into the name and the data of a record.
 fn record(line: &str) -> Option<(Name<Vec<u8>>, Data)> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let data = match words.get(1..)? {

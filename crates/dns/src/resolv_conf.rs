@@ -75,6 +75,7 @@ impl ResolvConf {
         names
     }
 
+    /// Applies one word of an `options` line, such as `ndots:2`. Ignores unknown options.
     fn set(&mut self, option: &str) {
         let (name, value) = option.split_once(':').unwrap_or((option, ""));
         let number = u8::try_from(value.parse::<u64>().unwrap_or(0)).unwrap_or(u8::MAX);

@@ -163,6 +163,7 @@ impl Resolver {
         ))
     }
 
+    /// Returns the settings of `/etc/resolv.conf`, or the defaults with this resolver's own server if it has one.
     async fn conf(&self) -> ResolvConf {
         let Some(server) = self.server else {
             return ResolvConf::parse(&read("/etc/resolv.conf".into()).await);
@@ -242,6 +243,7 @@ fn records(response: &Message<Vec<u8>>, kind: Rtype) -> io::Result<Vec<Record>> 
     Ok(records)
 }
 
+/// Returns `name` if it is a valid host name.
 fn host_name(name: String) -> Option<String> {
     is_host_name(&name).then_some(name)
 }

@@ -177,8 +177,10 @@ impl<T> Admission<T> {
         self.window.adjust(self.now_us, busy_us, &self.limits);
     }
 
-    /// Handles a call that has waited long before it was read. Outside an overload few calls are admitted for a moment, so that
-    /// the processor reads the others: only those that wait here can be counted.
+    /// Handles a call that has waited long before it was read from its connection.
+    ///
+    /// Outside an overload, admits only a few calls for a moment, so that the processor reads the unread ones: only
+    /// calls in this queue can be counted.
     ///
     /// # Errors
     /// Refuses the call during an overload, which lasts while such calls arrive.
@@ -209,7 +211,8 @@ impl<T> Admission<T> {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Lets a call wait that [`Admission::check`] has accepted. `timeout_us` is the time that its caller allows for it.
+    /// Queues a call that [`Admission::check`] has accepted, and returns the ticket that cancels it. `timeout_us` is
+    /// the time that its caller allows for it.
     pub fn push(&mut self, flow: Flow, cost: u64, timeout_us: Option<u64>, item: T) -> Ticket {
         let (timeout_us, limit_us) = (timeout_us.unwrap_or(u64::MAX), self.limits.timeout_us);
         let needed_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
@@ -260,7 +263,7 @@ impl<T> Admission<T> {
         Some((call.item, verdict.map(|()| self.admit(call.cost))))
     }
 
-    /// Removes a waiting call whose caller is gone.
+    /// Removes a waiting call whose caller is gone. Returns its item, or `None` if it no longer waits.
     pub fn cancel(&mut self, ticket: Ticket) -> Option<T> {
         let calls = &mut self.backlog(ticket.flow)?.calls;
         let at = calls.binary_search_by_key(&ticket.sequence, |call| call.sequence);
@@ -278,7 +281,8 @@ impl<T> Admission<T> {
         }
     }
 
-    /// Handles a call that was applied.
+    /// Handles a call that was applied: it and all earlier calls no longer count as in progress, and the window gets
+    /// its latency.
     fn finish(&mut self, call: Admitted) {
         self.expected -= 1;
         self.finished = self.finished.max(call.end);
@@ -289,7 +293,8 @@ impl<T> Admission<T> {
         self.window.record(self.now_us, call.at_us, bytes);
     }
 
-    /// Handles an admitted call that was cancelled, or has failed outside the log. It counts until a later call is applied.
+    /// Handles an admitted call that was cancelled, or has failed outside the log. Its cost counts as in progress until
+    /// a later call is applied.
     pub fn abandon(&mut self, _call: Admitted) {
         self.expected -= 1;
     }
@@ -324,9 +329,11 @@ impl<T> Admission<T> {
         expired
     }
 
-    /// Takes the flow of the oldest waiting call if that call is overdue. See [`OVERDUE_WAITS`]. A flow with more than
-    /// [`AdmissionLimits::burst`] waiting gets only its turns. So does every flow while few connections wait: their turns
-    /// come soon enough.
+    /// Returns the flow of the oldest call that is overdue (see [`OVERDUE_WAITS`]), and removes that call from
+    /// `arrivals`.
+    ///
+    /// Such a flow goes before the fair order. That does not apply to a flow with more than [`AdmissionLimits::burst`]
+    /// waiting, nor to any flow while few connections wait: they are served soon enough.
     fn overdue_flow(&mut self) -> Option<Flow> {
         let overdue_us = OVERDUE_WAITS * self.limits.wait_us;
         let since_max_us = self.service_us.checked_sub(overdue_us)?;
@@ -343,6 +350,7 @@ impl<T> Admission<T> {
         None
     }
 
+    /// Counts a call of this cost as in progress.
     fn admit(&mut self, cost: u64) -> Admitted {
         self.admitted += cost;
         self.expected += 1;
@@ -354,6 +362,7 @@ impl<T> Admission<T> {
         }
     }
 
+    /// Returns the cost of the admitted calls that are not known to be finished.
     fn in_progress(&self) -> u64 {
         self.admitted - self.finished
     }
@@ -373,11 +382,13 @@ impl<T> Admission<T> {
         self.now_us < self.overloaded_until_us
     }
 
+    /// Returns the waiting calls of a flow, or `None` if the flow is not known.
     fn backlog(&mut self, flow: Flow) -> Option<&mut Backlog<T>> {
         let groups = self.connections.value_mut(flow.connection)?;
         groups.value_mut(flow.group)
     }
 
+    /// Returns the reason to refuse a new call of this flow at once, or `None` if the call may wait.
     fn refusal_on_arrival(&mut self, flow: Flow) -> Option<AdmissionError> {
         let (waiting_cost, backlog_max) = (self.waiting_cost, self.limits.backlog_max);
         if waiting_cost / 2 >= backlog_max {
@@ -394,7 +405,8 @@ impl<T> Admission<T> {
         (waiting_cost >= backlog_max).then_some(AdmissionError::Full)
     }
 
-    /// Decides on a call that has its turn. Its wait may start an overload.
+    /// Decides whether a call that leaves the queue is admitted (`Ok`) or refused because it has waited too long. A
+    /// long wait may also start an overload.
     fn judge(&mut self, call: &Waiting<T>) -> Result<(), AdmissionError> {
         let waited_us = self.service_us - call.since_us;
         let is_long = waited_us > self.limits.wait_us;
@@ -414,7 +426,8 @@ impl<T> Admission<T> {
         }
     }
 
-    /// Accounts for a call that was taken from its flow. A cancelled call has no verdict.
+    /// Removes a call that has left the queue from the counts of waiting calls, and charges its flow if it was
+    /// admitted. `verdict` is `None` for a cancelled call.
     fn settle(&mut self, flow: Flow, cost: u64, verdict: Option<Result<(), AdmissionError>>) {
         self.waiting_calls -= 1;
         self.waiting_cost -= cost;

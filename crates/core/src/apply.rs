@@ -127,6 +127,7 @@ impl Stores {
         (self.kv.reader().keys_total(), self.lessor.key_count())
     }
 
+    /// Rejects a request that an active CORRUPT or NOSPACE alarm forbids.
     fn check_alarms(&self, request: &Request) -> Result<(), Error> {
         let writes = matches!(
             request,
@@ -153,6 +154,7 @@ impl Stores {
             .authorize(identity, Stage::Apply, &request.operation(), keys_of)?)
     }
 
+    /// Executes a request that has passed the checks of alarms and permissions.
     fn apply_to_backend(
         &mut self,
         txn: &mut ApplyTxn,
@@ -211,6 +213,7 @@ impl Stores {
         })
     }
 
+    /// Revokes a lease and deletes its keys.
     fn revoke(
         &mut self,
         txn: &mut ApplyTxn,

@@ -51,7 +51,8 @@ impl AutoCompactor {
         compactor
     }
 
-    /// Advances the clock. Returns the revision to compact at, if a compaction is due and this member leads.
+    /// Advances the clock. Returns the revision to compact at, if a compaction is due and this member leads. `current`
+    /// is the store's current revision.
     pub(crate) fn tick(&mut self, now_ms: u64, current: i64, is_leader: bool) -> Option<i64> {
         if now_ms < self.next_ms {
             return None;
@@ -86,6 +87,8 @@ impl AutoCompactor {
         self.has_compacted = true;
     }
 
+    /// Records the `current` revision for the periodic mode. Returns the revision of one period ago if a compaction is
+    /// due and this member leads.
     fn sample(
         &mut self,
         now_ms: u64,

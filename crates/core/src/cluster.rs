@@ -164,6 +164,7 @@ impl Cluster {
         self.downgrade.map(|target| target.to_string())
     }
 
+    /// Returns the target version of the current downgrade, or `None` if there is no downgrade.
     pub(crate) fn downgrade(&self) -> Option<Version> {
         self.downgrade
     }
@@ -254,6 +255,7 @@ impl Cluster {
         }
     }
 
+    /// Checks that no member other than `id` uses one of these peer URLs.
     fn check_urls(&self, id: u64, urls: &[String]) -> Result<(), ChangeError> {
         let used = |url: &String| {
             let users = (url.clone(), 0)..=(url.clone(), u64::MAX);
@@ -357,7 +359,8 @@ impl Cluster {
         );
     }
 
-    /// Returns the next storage version, empty for none, or `None` if it is up to date.
+    /// Returns the storage version that the cluster version calls for, or `None` if it needs no change. An empty string
+    /// means that the stored version must be removed.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/version/monitor.go UpdateStorageVersionIfNeeded.
     pub(crate) fn next_storage_version(&self) -> Option<&str> {
@@ -414,6 +417,7 @@ pub(crate) fn check_conf_change_data(data: &[u8]) -> Result<(), ChangeError> {
     }
 }
 
+/// Parses the JSON context of a configuration change, and checks that it is about the same member as the change.
 fn parse_context(change: &ConfChange) -> Result<ChangeContext, ChangeError> {
     let bytes = change.context.as_deref().unwrap_or_default();
     let context: ChangeContext =

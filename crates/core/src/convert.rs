@@ -134,7 +134,8 @@ pub(crate) fn conf_change_type(change: &raftpb::ConfChange) -> Option<raftpb::Co
     raftpb::ConfChangeType::try_from(change.r#type.unwrap_or(0)).ok()
 }
 
-/// Converts etcd's configuration change for raft. Returns `None` if raft has nothing to do.
+/// Converts etcd's configuration change for raft. Returns `None` if raft has nothing to do. A rejected change gets
+/// member id 0, so that it has no effect.
 pub(crate) fn conf_change_to_raft(
     change: &raftpb::ConfChange,
     is_rejected: bool,

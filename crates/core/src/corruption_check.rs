@@ -51,7 +51,8 @@ impl DigestComparison {
         }
     }
 
-    /// Adds the digests of this member and of another one, at the index that the other one has applied.
+    /// Compares the digests of this member (`own`) and of another one (`theirs`) at `index`, which the other one has
+    /// applied. Remembers the lowest index with a difference.
     pub fn add_digest(&mut self, index: u64, own: u64, theirs: u64) {
         self.compared += 1;
         if own != theirs {
@@ -65,7 +66,8 @@ impl DigestComparison {
         self.first_mismatch
     }
 
-    /// Returns the result for the digests at [`Self::compare_index`]: that of this member, and the known ones of the others.
+    /// Decides which members have diverged. `own` and `others` are the digests at [`Self::compare_index`] of this
+    /// member and of the members that responded.
     pub fn verdict(&self, own: u64, others: impl IntoIterator<Item = (MemberId, u64)>) -> Verdict {
         let mut digests = vec![(self.own, own)];
         digests.extend(others);
@@ -105,7 +107,7 @@ impl CorruptionMonitor {
 }
 
 /// Evaluates the digests of members at one index. A majority of the cluster with equal digests is right. Without one,
-/// it is unknown which members are right.
+/// it is unknown which members are right. `members` is the size of the cluster.
 fn majority_verdict(own: MemberId, digests: &[(MemberId, u64)], members: usize) -> Verdict {
     let mut by_digest: BTreeMap<u64, Vec<MemberId>> = BTreeMap::new();
     for (id, digest) in digests {

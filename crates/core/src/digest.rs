@@ -107,6 +107,7 @@ impl RecentDigests {
         recent
     }
 
+    /// Records the digest after the entry at `index`, in place of the oldest one if all slots are used.
     pub(crate) fn push(&mut self, index: u64, digest: u64) {
         self.by_index[slot(index)] = digest;
         self.next = index + 1;

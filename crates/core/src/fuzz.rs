@@ -128,6 +128,7 @@ fn draw_snapshot(random: &mut SplitMix64, disk: &Arc<dyn Disk>, index_max: u64) 
 
 type DecodeResult = Result<(Vec<TableRow>, RowSnapshotInfo), ImageError>;
 
+/// Decodes a row snapshot in chunks of random size. Returns the full batches, and the decoder's final result.
 fn decode_rows(random: &mut SplitMix64, state: &[u8]) -> (Vec<Vec<TableRow>>, DecodeResult) {
     let rows_max = 1 + random.index(20);
     let mut reader = RowDecoder::with_batch_rows_max(rows_max);

@@ -236,6 +236,8 @@ impl Member {
         Ok(member)
     }
 
+    /// Finishes the start: sets the status, adds the peers, and applies the committed entries. A sole voter may
+    /// campaign at once.
     fn start(&mut self) {
         self.record_required_versions();
         self.resume_compaction();
@@ -388,7 +390,7 @@ impl Member {
         self.snapshot_when_due();
     }
 
-    /// Handles a completed log sync: everything up to the token's ticket is on stable storage.
+    /// Handles a completed log sync: all batches up to the ticket in `synced` are on stable storage.
     pub fn handle_synced(&mut self, synced: &Synced) {
         self.finish_syncs(synced.ticket());
         self.process_ready();

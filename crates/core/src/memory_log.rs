@@ -148,6 +148,7 @@ impl MemoryLog {
         self.entry_bytes
     }
 
+    /// Returns the index and term of the last entry, or those of the base if no entry is kept.
     pub(crate) fn last(&self) -> EntryId {
         self.entries.back().map_or(self.base, |e| EntryId {
             index: e.index,

@@ -126,6 +126,7 @@ fn check_term(is_valid: bool) -> Result<(), RejectReason> {
     }
 }
 
+/// Checks that a proposal has entries, and that every member could apply its configuration changes.
 fn check_proposed(entries: &[Entry]) -> Result<(), RejectReason> {
     if entries.is_empty() {
         return Err(RejectReason::BadEntries);
@@ -164,6 +165,7 @@ fn entry_type(entry: &Entry) -> Result<EntryType, RejectReason> {
     EntryType::try_from(entry.r#type.unwrap_or(0)).map_err(|_| RejectReason::UnknownType)
 }
 
+/// Checks that a snapshot message has an index, a term no higher than the message's, and a valid configuration.
 fn check_snapshot(message: &Message) -> Result<(), RejectReason> {
     let metadata = message
         .snapshot_metadata()

@@ -57,6 +57,7 @@ pub struct ExponentialHistogram<const BOUNDS: usize> {
 }
 
 impl<const BOUNDS: usize> ExponentialHistogram<BOUNDS> {
+    /// Creates an empty histogram whose first bucket has the upper bound `first`.
     fn new(first: u64) -> Self {
         Self {
             first_bound: first,

@@ -97,13 +97,15 @@ impl Quota {
         self.backend.sizes().in_use_bytes
     }
 
+    /// Returns true if this size is 90 % of the quota or more.
     pub(crate) fn is_near_limit(&self, in_use_bytes: u64) -> bool {
         self.limit_bytes.is_some_and(|limit| {
             u128::from(in_use_bytes) * 100 >= u128::from(limit.unsigned_abs()) * NEARLY_FULL_PERCENT
         })
     }
 
-    /// Returns the size in use at which a request did not fit since the last call, in bytes; 0 if all did.
+    /// Returns the size in use, in bytes, at which a request last exceeded the quota, and resets it. Returns 0 if none
+    /// did since the last call.
     pub(crate) fn take_full_bytes(&self) -> u64 {
         self.full_bytes.swap(0, Ordering::Relaxed)
     }

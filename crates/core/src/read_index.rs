@@ -98,7 +98,9 @@ impl ReadIndexQueue {
         waiting
     }
 
-    /// Starts a batch, or retries the current one, if it is time for that. Returns the id of the new ReadIndex request.
+    /// Starts the next batch if it is due, or retries the current one after its timeout or if `at_once` is true.
+    ///
+    /// Returns the id, taken from `id`, of the ReadIndex request to send; `None` if there is nothing to send.
     pub(crate) fn begin_or_retry(
         &mut self,
         now_ms: u64,

@@ -105,6 +105,7 @@ impl ReconfigState<'_> {
         }
     }
 
+    /// Checks that enough voters have started and are connected to keep a quorum after a member is added.
     fn may_add(&self, is_learner: bool) -> Result<(), Error> {
         let (voters, started) = self.voters_without(None);
         // A cluster that is rebuilt after a loss has one started voter.
@@ -119,6 +120,7 @@ impl ReconfigState<'_> {
         }
     }
 
+    /// Checks that enough voters have started and are connected to keep a quorum without this member.
     fn may_remove(&self, id: MemberId) -> Result<(), Error> {
         if self.cluster.member(id.0).is_some_and(|m| m.is_learner) {
             return Ok(());
@@ -137,6 +139,7 @@ impl ReconfigState<'_> {
         }
     }
 
+    /// Returns the number of voters, including this member, that have been connected for `HEALTH_INTERVAL_MS`.
     fn connected_voters(&self) -> usize {
         let since_ms = self.now_ms.saturating_sub(HEALTH_INTERVAL_MS);
         self.active_peers
@@ -157,6 +160,7 @@ impl ReconfigState<'_> {
     }
 }
 
+/// Checks that the `started` voters are a majority of all `voters`.
 fn check_enough_started(voters: usize, started: usize) -> Result<(), Error> {
     if started > voters / 2 {
         Ok(())

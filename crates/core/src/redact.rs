@@ -118,12 +118,14 @@ pub fn txn_text(request: &pb::TxnRequest) -> String {
     truncate(text)
 }
 
+/// Formats a key in quotes, escaped, and shortened if it is long.
 fn key(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(KEY_BYTES_MAX)];
     let dots = if shown.len() < bytes.len() { "..." } else { "" };
     format!("\"{}{dots}\"", shown.escape_ascii())
 }
 
+/// Appends `name:true` to the text for each flag that is set.
 fn flags(text: &mut String, flags: &[(&str, bool)]) {
     for (name, _) in flags.iter().filter(|(_, is_set)| *is_set) {
         let _ = write!(text, " {name}:true");

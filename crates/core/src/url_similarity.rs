@@ -72,6 +72,7 @@ fn parse_host_port(url: &str) -> HostPort {
     }
 }
 
+/// Parses an IPv6 address without brackets. An IPv4-mapped address is returned as IPv4.
 fn ipv6(host: &str) -> Option<IpAddr> {
     // The zone id is ignored: it only names a network interface of one machine.
     let host = host.split('%').next()?;

@@ -141,6 +141,7 @@ impl Store {
         node
     }
 
+    /// Creates a file with this value, and records the write in the history under `action`.
     fn write(&mut self, action: &str, path: &str, value: &str) {
         let index = self.events.len() + 1;
         let node = self.node(path, index);

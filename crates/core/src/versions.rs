@@ -36,6 +36,7 @@ pub(crate) fn versions_match_target(
     members.iter().all(|(_, version)| *version == Some(target))
 }
 
+/// Returns the lowest version of the members, or `None` if the version of any of them is unknown.
 fn lowest(members: &[(MemberId, Option<Version>)]) -> Option<Version> {
     let mut lowest = None;
     for (_, version) in members {

@@ -113,6 +113,7 @@ impl Waiters {
         self.by_id.len()
     }
 
+    /// Adds a waiter under the request id in `deadline`. It expires at that deadline.
     pub(crate) fn register(&mut self, deadline: Deadline, waiter: Waiter) {
         self.register_without_deadline(deadline.id, waiter);
         // A caller that has already waited for something else has an earlier deadline than new ones.
@@ -149,8 +150,10 @@ impl Waiters {
         if is_match { self.take(id) } else { None }
     }
 
-    /// Removes the waiter for a member change. Returns its token and the id of the changed member. Other members may
-    /// use the same request id, as above.
+    /// Removes the waiter for the member change with this request id.
+    ///
+    /// Returns its token and the id of the changed member. Leaves a waiter of another kind alone, because two members
+    /// may use the same request id.
     pub(crate) fn take_change(&mut self, id: u64) -> Option<(Token, MemberId)> {
         let Waiter::Change {
             token, id: about, ..

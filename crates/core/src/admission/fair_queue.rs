@@ -40,7 +40,7 @@ struct Position {
 }
 
 impl<V: Default> FairQueue<V> {
-    /// Creates a queue in which a flow gets up to `turn_cost_max` in a row.
+    /// Creates a queue in which a flow is served up to a cost of `turn_cost_max` before the next flow is.
     pub fn new(turn_cost_max: u64) -> Self {
         Self {
             flows: BTreeMap::new(),
@@ -93,18 +93,19 @@ impl<V: Default> FairQueue<V> {
         Some((key, self.value_mut(key)?))
     }
 
-    /// Returns true if the flow that has its turn has used little.
+    /// Returns true if the flow to serve next has used so little that it goes before the heavy flows.
     pub fn is_first_light(&self) -> bool {
         let first = self.order.first_key_value();
         first.is_some_and(|(position, _)| position.start.is_none())
     }
 
-    /// Returns true if so many flows wait that their turns are shortened.
+    /// Returns true if so many flows wait that each gets less than `turn_cost_max` in a row.
     pub(super) fn is_crowded(&self) -> bool {
         self.turn_cost() < self.turn_cost_max
     }
 
-    /// Counts a cost for a known flow. If this ends its turn, the flow goes behind those that have got less.
+    /// Adds `cost` to what a known flow has used. If the flow has used up its share of this round, it goes behind the
+    /// flows that have got less.
     pub fn charge(&mut self, key: u64, cost: u64) {
         let turn_cost = self.turn_cost();
         let first = self.order.first_key_value();
@@ -128,8 +129,8 @@ impl<V: Default> FairQueue<V> {
         }
     }
 
-    /// Calls `visit` with the value of each flow, and marks the flow as idle if that returns false. Forgets the idle flows
-    /// that are not ahead of the others.
+    /// Calls `visit` with the value of each flow, and marks the flow as idle if that returns false. Forgets the idle
+    /// flows that have used no more than their share.
     pub fn sweep(&mut self, mut visit: impl FnMut(&mut V) -> bool) {
         self.flows.retain(|_, flow| {
             if !visit(&mut flow.value)
@@ -141,6 +142,7 @@ impl<V: Default> FairQueue<V> {
         });
     }
 
+    /// Returns the cost that a flow gets in a row. It falls as more flows wait.
     fn turn_cost(&self) -> u64 {
         let share = ROUND_COST / (self.order.len() as u64 + 1);
         share.min(self.turn_cost_max).max(1)

@@ -48,11 +48,12 @@ impl Window {
         }
     }
 
+    /// Records that a call had to wait for room. Only then may the window grow at the end of this round.
     pub(super) fn mark_full(&mut self) {
         self.round.was_full = true;
     }
 
-    /// Records the result of a call.
+    /// Records the latency and the size of a call that was admitted at `admitted_us` and has its result now.
     pub(super) fn record(&mut self, now_us: u64, admitted_us: u64, bytes: u64) {
         let round = &mut self.round;
         round.calls += 1;
@@ -61,7 +62,8 @@ impl Window {
         round.is_complete |= admitted_us >= round.started_us;
     }
 
-    /// Changes the size if the round is over.
+    /// Resizes the window if the current round of measuring is over. `busy_us` is the time that the raft loop has
+    /// worked since its start.
     pub(super) fn adjust(&mut self, now_us: u64, busy_us: u64, limits: &AdmissionLimits) {
         let length_us = now_us - self.round.started_us;
         if !self.round.is_complete || length_us < ROUND_MIN_US {

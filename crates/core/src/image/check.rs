@@ -98,6 +98,7 @@ impl SnapshotInfo {
         }
     }
 
+    /// Checks a row of the `meta` table. Puts the consistent index and the term into the summary.
     fn check_meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImageError> {
         let damaged = |what| ImageError::Row {
             bucket: Table::Meta.name().to_owned(),

@@ -32,10 +32,13 @@ pub struct BboltEncoder {
 
 /// Receiver of the rows of all tables, table by table in order.
 pub(super) trait RowSink {
+    /// Starts a table. The rows that follow belong to it.
     fn bucket(&mut self, table: Table) -> Result<(), ImageError>;
+    /// Adds a row to the current table.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImageError>;
 
-    /// Takes rows of the revision table from a revision on, for one step. Returns the last one, if there was any.
+    /// Adds a limited number of rows of the revision table, starting at `from`. Returns the revision of the last one,
+    /// or `None` if there are no more.
     fn revisions(&mut self, txn: &ReadTxn, from: Revision) -> Result<Option<Revision>, ImageError> {
         let mut step = RevisionStep::default();
         txn.visit_revisions(from, Revision::MAX, |revision, tombstone, record| {
@@ -56,7 +59,8 @@ struct RevisionStep {
 }
 
 impl RevisionStep {
-    /// Counts a row of which `bytes` were read. Breaks at the end of the step.
+    /// Counts a row of which `bytes` were read; `written` is the sink's result for it. Breaks after an error, or when
+    /// the step has reached its limit of rows or bytes.
     fn add(
         &mut self,
         revision: Revision,
@@ -74,6 +78,7 @@ impl RevisionStep {
         }
     }
 
+    /// Returns the sink's error, or else the revision of the last row; `None` if there was no row.
     fn finish(self) -> Result<Option<Revision>, ImageError> {
         self.error.map_or(Ok(self.last), Err)
     }
@@ -215,6 +220,7 @@ impl BboltEncoder {
         Self::open_measured(BboltSizer::for_member(txn))
     }
 
+    /// Runs the sizer to its end, and returns the encoder.
     fn open_measured(mut sizer: BboltSizer) -> Result<Self, ImageError> {
         while sizer.step()? {}
         sizer.finish()
@@ -243,7 +249,7 @@ impl BboltEncoder {
         Ok(String::from_utf8_lossy(&version.unwrap_or_default()).into_owned())
     }
 
-    /// Produces more of the image. `buffer` stays empty at its end.
+    /// Replaces `buffer` with the next bytes of the image. It stays empty at the end of the image.
     fn refill(&mut self) -> Result<(), ImageError> {
         self.buffer.clear();
         self.consumed = 0;
@@ -323,6 +329,7 @@ impl TableCursor {
         Ok(true)
     }
 
+    /// Passes the next rows of the revision table to the sink. Returns false if there were none.
     fn step_revisions(
         &mut self,
         txn: &ReadTxn,
@@ -339,6 +346,7 @@ impl TableCursor {
         Ok(true)
     }
 
+    /// Passes the next rows of a table other than the revision table to the sink. Returns true if it may have more.
     fn step_other_table(
         &mut self,
         table: Table,
@@ -368,6 +376,7 @@ impl TableCursor {
         Ok(more)
     }
 
+    /// Passes the row with the running digest to the sink, if it is wanted and not written yet.
     fn write_digest_row(
         &mut self,
         txn: &ReadTxn,

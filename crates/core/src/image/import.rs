@@ -80,6 +80,7 @@ pub fn import_image(
     import_image_with(image, backend, import, &mut Sequential)
 }
 
+/// Does the same as `import_image`, but moves the rows through `pipeline`.
 pub(super) fn import_image_with(
     image: &ImageReader,
     backend: &Backend,
@@ -150,6 +151,7 @@ impl BatchReader<'_> {
         Ok((!batch.is_empty()).then_some(batch))
     }
 
+    /// Returns the next row of the image, table by table, or `None` after the last one.
     fn row(&mut self) -> Result<Option<TableRow>, ImageError> {
         loop {
             if let Some((table, rows)) = &mut self.open

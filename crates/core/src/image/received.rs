@@ -216,7 +216,7 @@ struct TempFile {
 }
 
 impl TempFile {
-    /// Chooses the name for a transfer, and deletes an older file with this name.
+    /// Chooses the temporary name for transfer `number`, and deletes an older file with this name. Creates no file.
     fn new(disk: &Arc<dyn Disk>, snap_dir: &Path, number: u64, suffix: &str) -> Self {
         let file = Self {
             disk: Arc::clone(disk),

@@ -198,7 +198,8 @@ fn is_empty_dir(disk: &dyn Disk, dir: &Path) -> Result<bool, ImageError> {
     }
 }
 
-/// Returns the raised revision. Source: etcd v3.7.1 etcdutl/snapshot/v3_snapshot.go `modifyLatestRevision`.
+/// Returns the revision that is `bump` above `newest`. Source: etcd v3.7.1 etcdutl/snapshot/v3_snapshot.go
+/// `modifyLatestRevision`.
 fn raise_revision(newest: Revision, bump: u64) -> Result<Revision, ImageError> {
     let bump = i64::try_from(bump).map_err(|_| ImageError::RevisionOverflow)?;
     let main = newest.main.checked_add(bump);
@@ -208,6 +209,8 @@ fn raise_revision(newest: Revision, bump: u64) -> Result<Revision, ImageError> {
         .ok_or(ImageError::RevisionOverflow)
 }
 
+/// Creates the database from the image, with the members of the new cluster. `newest` is the raised revision, if any;
+/// all history before it is marked as compacted.
 fn write_backend(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,

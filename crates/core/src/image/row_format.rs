@@ -75,6 +75,7 @@ impl RowEncoder {
         }
     }
 
+    /// Replaces the buffered records with the next ones. The buffer stays empty at the end of the snapshot.
     fn refill(&mut self) -> Result<(), ImageError> {
         self.records.bytes.clear();
         self.consumed = 0;
@@ -282,6 +283,7 @@ impl RowDecoder {
         }
     }
 
+    /// Decodes the record that starts a table. Returns false if it is not complete yet.
     fn parse_table(&mut self) -> Result<bool, ImageError> {
         let Some(bytes) = self.buffer.get(1) else {
             return Ok(false);
@@ -304,6 +306,7 @@ impl RowDecoder {
         Ok(true)
     }
 
+    /// Decodes and checks a row record, and adds the row to the batch. Returns false if it is not complete yet.
     fn parse_row(&mut self) -> Result<bool, ImageError> {
         let Some(header) = self.buffer.get(..ROW_HEADER_BYTES) else {
             return Ok(false);
@@ -340,6 +343,7 @@ impl RowDecoder {
         Ok(true)
     }
 
+    /// Decodes the end record, and checks its number of rows. Returns false if it is not complete yet.
     fn parse_end(&mut self) -> Result<bool, ImageError> {
         let Some(record) = self.buffer.get(1..END_BYTES) else {
             return Ok(false);

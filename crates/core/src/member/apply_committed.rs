@@ -87,6 +87,7 @@ impl Member {
         }
     }
 
+    /// Applies one entry in the batch's transaction, and advances the applied index and the digest. An error is fatal.
     fn apply_entry(&mut self, batch: &mut ApplyBatch, entry: &Entry) -> Result<(), String> {
         let expected = self.applied.index + 1;
         assert_eq!(
@@ -304,8 +305,8 @@ impl Member {
                 .contains(&change.node_id)
     }
 
-    /// Stores the configuration after a batch, and logs it. As in etcd, an update of URLs is enough for that: the old
-    /// row may belong to another cluster, and hashes cover it.
+    /// Writes raft's configuration to the `meta` table, and logs it. As in etcd, this also follows a mere update of
+    /// URLs: the old row may belong to another cluster, and hashes cover it.
     fn store_conf_state(&mut self, txn: &mut ApplyTxn) {
         let conf = self.node.store().conf_state().clone();
         txn.put(Table::Meta, CONF_STATE_KEY, conf_state_json(&conf).into());
@@ -315,7 +316,7 @@ impl Member {
         });
     }
 
-    /// Logs a member change.
+    /// Logs an applied member change. `before` is the member before the change; `None` if it was added.
     fn log_member_change(&mut self, change: &raftpb::ConfChange, before: Option<ClusterMember>) {
         let id = change.node_id();
         let now = self.stores.cluster.member(id).cloned();
@@ -336,6 +337,8 @@ impl Member {
         });
     }
 
+    /// Acts on the effects of an applied batch: updates metrics and status, replies to renewals of revoked leases, and
+    /// starts a compaction. `version_before` is the cluster version before the batch.
     fn finish_effects(&mut self, effects: Effects, version_before: &str) {
         self.shared_status
             .metrics()
@@ -358,6 +361,8 @@ impl Member {
         self.start_compaction();
     }
 
+    /// Gives each waiter of an applied batch its result. If a request exceeded the quota (`out_of_space`), proposes a
+    /// NOSPACE alarm; the callers of such requests get their reply after the alarm.
     fn finish_replies(
         &mut self,
         replies: Vec<(Waiter, Result<ApplyResult, Error>)>,
@@ -414,7 +419,7 @@ impl Member {
         }
     }
 
-    /// Replies to the callers that were rejected for lack of space and wait for the alarm.
+    /// Replies `NoSpace` to the callers with these request ids, which were waiting for the NOSPACE alarm.
     pub(super) fn reply_no_space(&mut self, ids: Vec<u64>) {
         for id in ids {
             if let Some(Waiter::AwaitingNospaceAlarm(caller)) = self.waiters.take(id) {

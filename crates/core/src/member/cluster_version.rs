@@ -34,6 +34,7 @@ pub(super) struct VersionMonitor {
 }
 
 impl VersionMonitor {
+    /// Creates the monitor. `downgrade_check_ms` is the time of the first check whether a downgrade is complete.
     pub(super) fn new(downgrade_check_ms: u64) -> Self {
         Self {
             next_downgrade_check_ms: downgrade_check_ms,
@@ -82,7 +83,8 @@ impl VersionMonitor {
 }
 
 impl Member {
-    /// Starts a downgrade request. It continues when reads are linearizable.
+    /// Starts a downgrade request: parses the target version, and queues a linearizable read. `downgrade_now` continues
+    /// after that read.
     ///
     /// Source: etcd v3.7.1 v3_server.go Downgrade.
     pub(super) fn downgrade(&mut self, token: Token, action: DowngradeAction, version: &str) {
@@ -102,7 +104,8 @@ impl Member {
         self.enqueue_read(self.caller(token), AfterRead::Downgrade(action, target));
     }
 
-    /// Continues a downgrade request. The cluster version and the running downgrade are up to date now.
+    /// Validates, enables or cancels a downgrade. Runs after a linearizable read, so the cluster version and the
+    /// running downgrade are up to date.
     pub(super) fn downgrade_now(
         &mut self,
         caller: Caller,
@@ -160,7 +163,8 @@ impl Member {
         self.process_ready();
     }
 
-    /// Proposes a new cluster version, or the end of a complete downgrade, if it is due.
+    /// Adds a proposal to `entries` if the versions of `members` call for a new cluster version, or show that a
+    /// downgrade is complete.
     fn update_cluster_version(
         &mut self,
         members: &[(MemberId, Option<Version>)],

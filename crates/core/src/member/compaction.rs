@@ -46,7 +46,7 @@ impl Compactions {
         self.waiting.push_back((index, job));
     }
 
-    /// Returns true if a compaction waits for its turn or for a flush.
+    /// Returns true if a compaction is scheduled but has not started.
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -71,7 +71,7 @@ impl Compactions {
         }
     }
 
-    /// Keeps a result until all compactions scheduled so far are done.
+    /// Holds back a caller's result until all compactions scheduled so far are done.
     pub(super) fn delay_reply(&mut self, token: Token, outcome: SubmitResult) {
         self.callers.push_back((self.scheduled, token, outcome));
     }
@@ -99,7 +99,8 @@ impl Compactions {
         self.drain_callers()
     }
 
-    /// Removes and returns all results. The compactions were applied, and only their physical end is not awaited.
+    /// Removes and returns all results that were held back, without waiting for the compactions to end. Their requests
+    /// were applied, so the results are valid.
     pub(super) fn drain_callers(&mut self) -> Vec<(Token, SubmitResult)> {
         let callers = self.callers.drain(..);
         callers
@@ -167,6 +168,7 @@ impl Member {
         self.add_own_proposal(&compact, waiter, entries);
     }
 
+    /// Records and logs the result of an automatic compaction that was proposed at `began_ms`.
     pub(super) fn finish_auto_compaction(
         &mut self,
         revision: i64,

@@ -98,7 +98,8 @@ struct MessageSeries {
 }
 
 impl MessageSeries {
-    /// Returns the series with one more message. A new one begins after a gap of more than `gap_ms`.
+    /// Returns `previous` with one more message, counting at most one per tick. Starts a new series after a gap of more
+    /// than `gap_ms`.
     fn extended(previous: Option<Self>, now_ms: u64, tick_ms: u64, gap_ms: u64) -> Self {
         match previous.filter(|series| now_ms <= series.last_ms + gap_ms) {
             None => Self {
@@ -123,7 +124,7 @@ impl MessageSeries {
 }
 
 impl DataLossDetector {
-    /// `term` is the member's term at its start.
+    /// Creates the detector. `term` is the member's term at its start.
     pub(super) fn new(term: u64) -> Self {
         Self {
             is_unpublished: term <= INITIAL_TERM,
@@ -143,7 +144,8 @@ impl DataLossDetector {
         self.is_unpublished = false;
     }
 
-    /// Returns true if this member exchanges messages with another one: not if that one has, or may have, another history.
+    /// Returns true if this member may exchange messages with member `id`; false if that one has, or may have, another
+    /// cluster history.
     pub(super) fn may_communicate_with(&self, id: u64, now_ms: u64) -> bool {
         let is_confirmed =
             now_ms >= self.confirmed_only_until_ms || self.confirmed_members.contains(&id);
@@ -160,7 +162,8 @@ impl DataLossDetector {
         self.evidence.take_if(|(known, _)| *known == kind);
     }
 
-    /// Counts a rejected message, at most once per tick. Returns true if the loss is certain now.
+    /// Counts a rejected message that suggests lost data, at most once per tick. The count restarts after `forget_ms`
+    /// without such a message. Returns true if the loss is certain now.
     fn add_evidence(
         &mut self,
         kind: RejectReason,
@@ -180,7 +183,8 @@ impl DataLossDetector {
         series.has_lasted(now_ms, wait_ms)
     }
 
-    /// Records the state of a sender, if lists are expected and there is room. Known members always have room.
+    /// Records whether messages of member `id` are accepted, if this member waits for member lists. Only a limited
+    /// number of senders is recorded, except for members of raft's configuration (`is_known`).
     fn set_sender(&mut self, id: u64, sender: Sender, is_known: bool) {
         if let Some(senders) = &mut self.senders
             && (is_known || senders.len() < IGNORED_MEMBERS_MAX || senders.contains_key(&id))
@@ -270,6 +274,7 @@ impl Member {
         is_accepted
     }
 
+    /// Records whether messages of member `id` are accepted, or dropped until its member list is checked.
     fn record_sender(&mut self, id: u64, sender: Sender) {
         let is_known = self.node.raft.prs().get(id).is_some();
         self.data_loss.set_sender(id, sender, is_known);
@@ -379,7 +384,8 @@ impl Member {
         }
     }
 
-    /// Stops this member: at once if it is the only voter or has never led or followed, otherwise a little later.
+    /// Stops this member because it has lost data: at once if it is the only voter or has never led or followed,
+    /// otherwise after half an election timeout. `what` describes the evidence.
     fn schedule_failure(&mut self, what: &str) {
         let why = format!("{what}: {ADVICE}");
         if self.is_sole_voter() || self.data_loss.is_unpublished {
@@ -389,7 +395,7 @@ impl Member {
         self.data_loss.scheduled_failure.get_or_insert((at_ms, why));
     }
 
-    /// Stops this member if the scheduled time has come.
+    /// Stops this member if a stop for lost data was scheduled and is due.
     pub(super) fn run_scheduled_failure(&mut self) {
         let now_ms = self.now_ms;
         let failure = self

@@ -55,8 +55,9 @@ impl Member {
         self.actions.notices.extend(notices);
     }
 
-    /// Returns the given URL that is most similar to a URL of another member, with the id and name of that member.
-    /// Skips the member `excluded_id`.
+    /// Finds the one of `urls` that is most similar to a URL (`urls_of`) of a member other than `excluded_id`.
+    ///
+    /// Returns the similarity, that URL, and the member's id and name; `None` if no URL is similar.
     fn most_similar_url(
         &self,
         excluded_id: Option<u64>,

@@ -24,7 +24,8 @@ impl Member {
         }
     }
 
-    /// Advances the first election if at least two other members are connected: a leader would soon send a heartbeat.
+    /// Makes the first election start earlier, by extra ticks, once at least two other members are connected: a leader
+    /// would soon send a heartbeat.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/server.go adjustTicks.
     pub(super) fn advance_first_election(&mut self) {

@@ -47,6 +47,8 @@ impl LeaderTransfers {
 }
 
 impl Member {
+    /// Starts a leader transfer to `target` for a caller, which gets its reply when the transfer ends. Fails at once if
+    /// this member does not lead or `target` is not a voter.
     pub(super) fn move_leader(&mut self, token: Token, target: MemberId) {
         if !self.is_leader() {
             let error = self.not_leader();

@@ -29,7 +29,8 @@ impl Leadership {
         }
     }
 
-    /// Records the current leader, or 0 for none. Returns true if it is not the last known one.
+    /// Records the current leader, or 0 for none. Returns true if there is a leader and it differs from the last known
+    /// one.
     fn set_leader(&mut self, leader: u64, now_ms: u64) -> bool {
         let is_new = leader != 0 && leader != self.last_leader;
         if is_new {
@@ -39,8 +40,8 @@ impl Leadership {
         is_new
     }
 
-    /// Records that this leader has applied an entry of its term, and with it all entries of earlier terms. Returns
-    /// true if it is the first one.
+    /// Records that this leader has applied an entry of its `term`, and with it all entries of earlier terms. Returns
+    /// true on the first call for this term.
     pub(super) fn catch_up(&mut self, term: u64) -> bool {
         std::mem::replace(&mut self.caught_up_term, term) != term
     }
@@ -77,6 +78,7 @@ impl Member {
         self.is_sole_voter() && self.node.store().conf_state().learners.is_empty()
     }
 
+    /// Returns the error for a request that only the leader can answer, with the id of the known leader.
     pub(super) fn not_leader(&self) -> Error {
         Error::NotLeader {
             leader: MemberId(self.node.raft.leader_id),

@@ -91,7 +91,7 @@ impl Member {
         });
     }
 
-    /// Replies with a result that contains the keys of the snapshot, or none.
+    /// Replies with the result that `to_result` builds from the keys of `snapshot`. `None` stands for no keys.
     pub(super) fn reply_with_keys(
         &mut self,
         token: Token,
@@ -103,6 +103,8 @@ impl Member {
         self.reply_with_list(token, count, build);
     }
 
+    /// Replies with the list of `count` items that `build` returns: at once if it is short, otherwise by a job for
+    /// another thread. Rejects the request if too many jobs wait.
     fn reply_with_list(
         &mut self,
         token: Token,

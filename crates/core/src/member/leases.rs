@@ -63,6 +63,7 @@ impl LeaseRenewals {
         self.take(|_, _| true)
     }
 
+    /// Removes the waiting renewals for which `is_taken` returns true, and returns the tokens of their callers.
     fn take(&mut self, is_taken: impl Fn(LeaseId, Caller) -> bool) -> Vec<Token> {
         let taken = self
             .of_expired
@@ -70,7 +71,8 @@ impl LeaseRenewals {
         taken.map(|(_, caller)| caller.token).collect()
     }
 
-    /// Records checkpoints in the log at `index`, and drops those that are applied.
+    /// Records that the entry at `index` has checkpoints of these leases. Forgets the checkpoints up to index
+    /// `applied`.
     fn add_checkpoints(&mut self, ids: Vec<LeaseId>, index: u64, applied: u64) {
         self.checkpoints.retain(|_, index| *index > applied);
         let added = ids.into_iter().map(|id| (id, index));
@@ -106,6 +108,8 @@ impl Member {
         self.renew_now(caller, id);
     }
 
+    /// Renews a lease without confirming leadership first. The reply is delayed if a checkpoint must be cleared first,
+    /// or if the lease has expired and waits for its revocation.
     pub(super) fn renew_now(&mut self, caller: Caller, id: LeaseId) {
         if self
             .lease_renewals
@@ -153,6 +157,8 @@ impl Member {
         self.propose(entries);
     }
 
+    /// Replies with a lease's remaining TTL, and with its keys if `keys` is true, once all committed entries are
+    /// applied. Fails if this member does not lead.
     pub(super) fn time_to_live(&mut self, token: Token, id: LeaseId, keys: bool) {
         if !self.is_leader() {
             let error = self.not_leader();
@@ -164,6 +170,7 @@ impl Member {
         }
     }
 
+    /// Replies with a lease's remaining TTL from the current state, and with its keys if `keys` is true.
     pub(super) fn time_to_live_now(&mut self, token: Token, id: LeaseId, keys: bool) {
         let lessor = &self.stores.lessor;
         let time = lessor.time_to_live(id, self.now_ms);
@@ -176,8 +183,8 @@ impl Member {
         });
     }
 
-    /// Proposes the next batch of revocations if the last one is applied and has left some. So writes take turns with small
-    /// batches, and no batch waits for a tick.
+    /// Proposes the next batch of revocations if the previous batch is applied and expired leases remain. So small
+    /// batches alternate with writes of clients, and no batch waits for a tick.
     ///
     /// Differs from etcd, which revokes at most 1,000 leases per second.
     pub(super) fn continue_revoking(&mut self) {
@@ -192,7 +199,7 @@ impl Member {
         }
     }
 
-    /// Proposes the revocation of a batch of expired leases.
+    /// Adds the revocations of a batch of expired leases to `entries`, unless this leader may have been replaced.
     pub(super) fn revoke_expired_leases(&mut self, entries: &mut Vec<Entry>) {
         if !self.has_recent_quorum() {
             return;
@@ -254,7 +261,8 @@ impl Member {
     }
 }
 
-/// Returns the number of leases to revoke at once when the revocations are this late.
+/// Returns the number of leases to revoke in one batch. It grows with `delay_ms`, the time by which the revocations are
+/// late.
 fn revoke_batch_len(delay_ms: u64) -> usize {
     const DOUBLINGS_MAX: u64 = 16;
     REVOKES_MIN << (delay_ms / REVOKES_DOUBLE_MS).min(DOUBLINGS_MAX)

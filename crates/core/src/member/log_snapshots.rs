@@ -35,7 +35,8 @@ pub(super) struct LogSnapshots {
 }
 
 impl LogSnapshots {
-    /// `last_index` is the index of the last snapshot, and `log_bytes` the size of the entries after it.
+    /// Creates the state. `last_index` is the index of the last snapshot, and `log_bytes` the size of the entries after
+    /// it.
     pub(super) fn new(last_index: u64, log_bytes: u64) -> Self {
         Self {
             last_index,
@@ -53,7 +54,7 @@ impl LogSnapshots {
         self.log_bytes += bytes;
     }
 
-    /// Records the mark of a received snapshot.
+    /// Records the index of a received snapshot whose record is handed to the write-ahead log.
     pub(super) fn set_last_mark(&mut self, index: u64) {
         self.last_mark = index;
     }
@@ -63,7 +64,7 @@ impl LogSnapshots {
         self.conf_index = index;
     }
 
-    /// Continues after an installed snapshot.
+    /// Makes an installed snapshot at `index` the last snapshot and the last compaction of the log.
     pub(super) fn skip_to(&mut self, index: u64) {
         self.conf_index = index;
         self.last_index = index;
@@ -119,7 +120,8 @@ impl Member {
         });
     }
 
-    /// Handles a saved snapshot file, which is durable under its name.
+    /// Handles a snapshot file that is durable under its name: records the snapshot in the write-ahead log, so that
+    /// older segments can be released.
     pub fn handle_snapshot_saved(&mut self, index: u64, term: u64) {
         if self.finish_saving_snapshot(index, term) {
             return;
@@ -150,7 +152,7 @@ impl Member {
         });
     }
 
-    /// Handles a snapshot of the log that is on disk now.
+    /// Records and logs that the snapshot of the log at `index` is on disk.
     fn note_saved_snapshot(&mut self, index: u64) {
         self.log_snapshots.last_index = index;
         self.log_snapshots.last_mark = index;

@@ -45,6 +45,7 @@ impl RequestTimer {
         self.last_ns = (self.stopwatch.now_ns)();
     }
 
+    /// Returns the nanoseconds since the last reading of the stopwatch, and starts the next measurement.
     fn take_elapsed_ns(&mut self) -> u64 {
         let before_ns = self.last_ns;
         self.start();
@@ -139,7 +140,7 @@ impl Member {
         }
     }
 
-    /// Drops own requests whose callers cancelled them. They are not recorded.
+    /// Drops the start times of this member's own requests that were cancelled. Their durations are not recorded.
     pub(super) fn drop_cancelled_timers(&mut self) {
         let waiters = &self.waiters;
         self.request_timer
@@ -147,7 +148,8 @@ impl Member {
             .retain(|id, _| waiters.contains(*id));
     }
 
-    /// Logs that a ReadIndex request had no response in time and was sent again.
+    /// Logs that a ReadIndex request had no response in time and was sent again. Logs nothing for a first request, or
+    /// for a retry that was forced (`at_once`).
     pub(super) fn log_read_index_retry(&mut self, at_once: bool) {
         if let Some(request_id) = self.read_index_queue.previous_request_id()
             && !at_once

@@ -13,7 +13,8 @@ use crate::waiters::Waiter;
 use crate::{Error, MemberChange, SubmitResult, Token};
 
 impl Member {
-    /// Proposes a member change if it passes etcd's checks.
+    /// Adds the entry for a member change to `entries` if the change passes etcd's checks. Otherwise replies with the
+    /// error.
     pub(super) fn change_members(
         &mut self,
         token: Token,
@@ -50,6 +51,8 @@ impl Member {
         entries.push(conf_change_entry(data));
     }
 
+    /// Runs the strict reconfiguration check if it is enabled, and logs a rejection. `unix_s` is the time from which
+    /// the id of a new member is computed.
     fn check_change(&mut self, change: &MemberChange, unix_s: u64) -> Result<(), Error> {
         if !self.config.strict_reconfig_check {
             return Ok(());

@@ -55,7 +55,8 @@ impl OutgoingSnapshots {
         std::mem::take(&mut self.unsent)
     }
 
-    /// Handles the end of sending. After a success, the log is kept for a short time.
+    /// Handles the end of sending a snapshot to follower `to`. After a success (`ok`), the entries after the snapshot
+    /// are kept for a short time.
     fn finish(&mut self, to: u64, ok: bool, now_ms: u64) {
         if !ok {
             self.sending.remove(&to);
@@ -82,7 +83,7 @@ impl OutgoingSnapshots {
 }
 
 impl Member {
-    /// Handles the end of sending a snapshot to a member.
+    /// Handles the end of sending a snapshot to a member. `ok` is true if the snapshot has arrived.
     pub fn handle_snapshot_sent(&mut self, id: MemberId, ok: bool) {
         self.outgoing_snapshots.finish(id.0, ok, self.now_ms);
         let status = if ok {

@@ -55,16 +55,18 @@ impl Member {
         }
     }
 
+    /// Returns true if the last tick is so long ago that the process must have been paused.
     fn was_paused(&self) -> bool {
         self.now_ms > self.pause_detector.last_tick_ms + PAUSE_TICKS * self.config.tick_ms
     }
 
-    /// Returns true if another member may lead by now.
+    /// Returns true if this leader was paused, and no quorum has confirmed since then that it still leads.
     pub(super) fn is_leadership_unconfirmed(&self) -> bool {
         self.pause_detector.leadership_check.is_some()
     }
 
-    /// Requests a confirmation of the leadership from the other members, as soon as raft can do that.
+    /// Sends the ReadIndex request that checks this member's leadership after a pause, if a check is pending and raft
+    /// can accept the request.
     pub(super) fn request_leadership_confirmation(&mut self) {
         if !self.is_leader() {
             self.pause_detector.leadership_check = None;
@@ -79,7 +81,7 @@ impl Member {
         }
     }
 
-    /// Handles a ReadIndex request that a quorum has confirmed.
+    /// Ends the leadership check after a pause if `id`, a ReadIndex request that a quorum has confirmed, belongs to it.
     pub(super) fn confirm_leadership(&mut self, id: u64) {
         let PauseDetector {
             leadership_check: doubt,

@@ -51,6 +51,8 @@ impl Member {
         }
     }
 
+    /// Validates one message and passes it to raft, or keeps it until raft can handle it. Some messages are dropped
+    /// without an error.
     fn handle_message(&mut self, message: raftpb::Message) -> Result<(), RejectReason> {
         let cluster = &self.stores.cluster;
         let own = self.config.member_id;
@@ -170,6 +172,7 @@ impl Member {
         }
     }
 
+    /// Counts and logs a rejected message, and checks whether it shows that this member has lost data.
     fn reject(&mut self, from: u64, why: RejectReason) {
         self.shared_status.count_rejected_message();
         if self.last_rejection.last != Some((from, why)) {

@@ -63,7 +63,8 @@ impl PendingProposals {
         std::mem::take(&mut self.own)
     }
 
-    /// Adds proposals of another member, unless they exceed the limit for all of them.
+    /// Adds proposals of another member, with their deadline. Drops them if all forwarded proposals together would
+    /// exceed `bytes_max`.
     pub(super) fn add_forwarded(&mut self, entries: Vec<Entry>, ends_ms: u64, bytes_max: u64) {
         let sizes = entries
             .iter()

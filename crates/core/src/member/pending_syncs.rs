@@ -47,7 +47,7 @@ pub(super) struct PendingSyncs {
 }
 
 impl PendingSyncs {
-    /// `voted` is the durable term and vote.
+    /// Creates an empty queue. `voted` is the durable term and vote.
     pub(super) fn new(voted: (u64, u64)) -> Self {
         Self {
             writes: VecDeque::new(),
@@ -92,7 +92,8 @@ impl PendingSyncs {
         self.writes.push_back(write);
     }
 
-    /// Removes the writes up to `ticket`, and those directly after it that need no sync.
+    /// Removes the writes up to `ticket`, and those directly after it that need no sync. Returns the work that waited
+    /// for them.
     pub(super) fn finish(&mut self, ticket: u64, now_ms: u64) -> SyncedWrites {
         let mut synced = SyncedWrites::default();
         let is_synced = |write: &mut PendingSync| write.ticket <= ticket || !write.on_disk;
@@ -109,14 +110,15 @@ impl PendingSyncs {
         synced
     }
 
-    /// Restarts the time of the oldest write: the log begins with it only now, or was paused with this member.
+    /// Restarts the stall timer of the oldest write, because the log begins that write only now, or was paused with
+    /// this member.
     pub(super) fn restart_timer(&mut self, now_ms: u64) {
         if let Some(write) = self.writes.front_mut() {
             write.started_ms = now_ms;
         }
     }
 
-    /// Returns true if the log has completed no write for this time.
+    /// Returns true if the oldest write has waited for its sync for `limit_ms` or longer.
     pub(super) fn is_stalled(&self, now_ms: u64, limit_ms: u64) -> bool {
         let oldest = self.writes.front();
         oldest.is_some_and(|write| now_ms >= write.started_ms + limit_ms)

@@ -116,7 +116,8 @@ impl Member {
         }
     }
 
-    /// Adds a proposal of this member itself.
+    /// Adds the entry for a request of this member itself to `entries`, and registers its waiter. The request runs as
+    /// root if authentication is on.
     pub(super) fn add_own_proposal(
         &mut self,
         request: &Request,
@@ -163,6 +164,8 @@ impl Member {
         self.shared_status.set_pending(self.waiters.len() as u64);
     }
 
+    /// Passes entries of this member to raft, or keeps them while there is no settled leader. Fails their waiters if
+    /// raft drops them.
     pub(super) fn propose(&mut self, mut entries: Vec<Entry>) {
         if self.node.raft.leader_id == 0 {
             return self.pending_proposals.add(entries);
@@ -217,8 +220,10 @@ impl Member {
         is_accepted
     }
 
-    /// Passes entries to raft's own proposal code, which forwards them to the leader. The message names this member as
-    /// its sender, whoever proposed them: the proposer may lead now, and would ignore a message from itself.
+    /// Passes entries to raft's own proposal code, which forwards them to the leader.
+    ///
+    /// The message names this member as its sender, whoever proposed them: the proposer may lead now, and would ignore
+    /// a message from itself. Returns false if raft drops them.
     pub(super) fn forward(&mut self, entries: Vec<Entry>) -> bool {
         let mut message = Message {
             from: self.config.member_id.0,

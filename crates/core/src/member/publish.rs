@@ -54,8 +54,8 @@ impl Member {
         member.is_some_and(|m| m.name == config.name && m.client_urls == config.client_urls)
     }
 
-    /// Completes the publishing of this member if the snapshot contains its name and URLs. Their entry may be covered
-    /// by the snapshot, and is then never applied here.
+    /// Completes the publishing of this member if an installed snapshot contains its name and URLs. The entry that
+    /// published them may be covered by the snapshot, and is then never applied here.
     pub(super) fn finish_publishing_by_snapshot(&mut self) {
         if self.is_published() {
             self.finish_publishing();

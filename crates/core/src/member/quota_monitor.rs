@@ -148,7 +148,8 @@ impl Member {
         self.quota_monitor.proposed_index = self.node.raft.raft_log.last_index();
     }
 
-    /// Returns true if a NOSPACE alarm is active. Forgets all observations of one that has ended.
+    /// Updates the monitor's state of the NOSPACE alarm, and forgets all observations of one that has ended. Returns
+    /// true if an alarm is active.
     fn track_alarm(&mut self) -> bool {
         let is_active = self.stores.alarms.is_active(AlarmType::Nospace);
         let monitor = &mut self.quota_monitor;
@@ -222,7 +223,8 @@ impl Member {
         requests
     }
 
-    /// Returns the next compaction that frees the space of deleted keys, if one is allowed and due.
+    /// Returns the next compaction request that frees the space of deleted keys, if one is allowed and due.
+    /// `compact_revision` is the revision of the last compaction.
     fn compact_deletions(&mut self, compact_revision: i64) -> Option<Request> {
         let alarm = &mut self.quota_monitor.alarm;
         alarm.deletion.take_if(|(at, _)| *at <= compact_revision);

@@ -8,6 +8,8 @@ use crate::waiters::Caller;
 use crate::{DowngradeAction, Error, SubmitResult};
 
 impl Member {
+    /// Queues a linearizable read; `then` runs once its read index is applied. Rejects the caller if too many reads
+    /// wait.
     pub(super) fn enqueue_read(&mut self, caller: Caller, then: AfterRead) {
         if self.read_index_queue.len() >= self.config.bounds.reads {
             return self.reply(caller.token, SubmitResult::Failed(Error::TooManyRequests));

@@ -49,6 +49,8 @@ impl Member {
         self.finish_apply_waits();
     }
 
+    /// Processes one raft Ready: sends its messages, hands its entries to the log, and applies its committed entries or
+    /// adds them to the backlog.
     fn process_next_ready(&mut self) {
         let mut ready = self.node.ready();
         if let Some(state) = ready.ss() {
@@ -104,7 +106,8 @@ impl Member {
         }
     }
 
-    /// Clears the log in memory and continues it after a received snapshot. Returns the position of the snapshot.
+    /// Clears the log in memory and continues it after a received snapshot. Returns the position of the snapshot, or
+    /// `None` and does nothing if the snapshot is empty.
     fn reset_log(&mut self, snapshot: &Snapshot) -> Option<EntryId> {
         let metadata = snapshot.get_metadata();
         let position = EntryId {
@@ -119,7 +122,8 @@ impl Member {
         Some(position)
     }
 
-    /// Sends the messages that may go now. Returns those that must wait for the log.
+    /// Sends the messages that may go now. Returns those that must wait for the log. `after_log` is true for raft's
+    /// persisted messages.
     ///
     /// While a change of term or vote is not durable, all messages wait: a member that forgot it could lead the same
     /// term twice. Otherwise, only members that do not lead wait, with acknowledgements of entries, vote requests and
@@ -157,7 +161,8 @@ impl Member {
         delayed
     }
 
-    /// Sends a snapshot with its data source, which is the current state.
+    /// Sends a snapshot message with a read transaction of the current state. Reports it as failed instead if it would
+    /// have to wait for the log (`waits`), or if the state at its index cannot be read.
     fn send_snapshot(&mut self, mut message: Message, waits: bool) {
         let (to, index) = (message.to, message.get_snapshot().get_metadata().index);
         let is_now = index == self.stores.backend.applied().index;
@@ -179,6 +184,8 @@ impl Member {
         }
     }
 
+    /// Hands the data of a Ready to the write-ahead log, if there is any. Queues the Ready and its delayed messages
+    /// until the write is synced.
     fn persist(&mut self, write: ReadyWrite) {
         let ticket = self.pending_syncs.allocate_ticket();
         if let Some(position) = write.snapshot {
@@ -224,7 +231,8 @@ impl Member {
         self.finish_syncs(0);
     }
 
-    /// Reports durable Readies to raft: those up to `ticket`, and those directly after it that need no write.
+    /// Completes the log writes up to `ticket`, and those directly after them that need no sync: reports them to raft,
+    /// and releases the messages and other work that waited for them.
     pub(super) fn finish_syncs(&mut self, ticket: u64) {
         let synced = self.pending_syncs.finish(ticket, self.now_ms);
         for message in synced.messages {
@@ -245,6 +253,7 @@ impl Member {
         }
     }
 
+    /// Copies term, leader and log indexes from raft to the status that other threads read.
     fn update_raft_status(&self) {
         let raft = &self.node.raft;
         let log = &raft.raft_log;
@@ -263,6 +272,7 @@ impl Member {
         self.shared_status.set_long_log(is_long);
     }
 
+    /// Copies the members and versions to the status that other threads read.
     pub(super) fn update_cluster_status(&self) {
         self.shared_status.set_cluster(&self.stores.cluster);
     }
@@ -280,7 +290,8 @@ fn must_follow_sync(kind: MessageType) -> bool {
     )
 }
 
-/// Adds a message. If it acknowledges more entries than the message before it, it replaces that one.
+/// Appends a message to `to`. An acknowledgement of entries replaces the last message if that one acknowledges no more
+/// entries to the same leader.
 fn push_message(to: &mut Vec<raftpb::Message>, message: raftpb::Message) {
     let kind = Some(raftpb::MessageType::MsgAppResp.into());
     let is_acknowledgement = |m: &raftpb::Message| m.r#type == kind && m.reject != Some(true);

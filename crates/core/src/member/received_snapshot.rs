@@ -45,7 +45,8 @@ impl ReceivedSnapshot {
         self.unsynced = Some(position);
     }
 
-    /// Keeps a batch while the file of a snapshot is being saved. Otherwise returns it.
+    /// Keeps a log batch and returns `None` while the file of a received snapshot is being saved. Otherwise returns the
+    /// batch, which may be written.
     pub(super) fn hold_back(&mut self, batch: Batch) -> Option<Batch> {
         let Some((_, batches)) = &mut self.saving else {
             return Some(batch);
@@ -54,18 +55,19 @@ impl ReceivedSnapshot {
         None
     }
 
-    /// Returns the batches that waited for this file, or `None` if it does not belong to the snapshot.
+    /// Ends the saving of the snapshot file at `position`. Returns the log batches that waited for it, or `None` if it
+    /// is not the file of the received snapshot.
     fn finish_saving(&mut self, position: EntryId) -> Option<Vec<Batch>> {
         let saved = self.saving.take_if(|(saving, _)| *saving == position);
         saved.map(|(_, batches)| batches)
     }
 
-    /// Returns true if the stores do not contain the snapshot yet.
+    /// Returns true if raft has accepted a snapshot that is not installed yet.
     fn is_pending(&self) -> bool {
         self.unsynced.is_some() || self.installing.is_some()
     }
 
-    /// Returns true if the stores do not contain a snapshot with this index yet.
+    /// Returns true if raft has accepted a snapshot with this index that is not installed yet.
     fn has_index(&self, index: u64) -> bool {
         let pending = [self.unsynced, self.installing];
         pending.into_iter().flatten().any(|p| p.index == index)
@@ -84,7 +86,8 @@ impl Member {
         unstable == Some(index) || self.received_snapshot.has_index(index)
     }
 
-    /// Saves the file of a received snapshot. After that, its mark can go into the log, with this batch.
+    /// Asks the driver to save the snapshot file of a received snapshot. `batch` records the snapshot in the log, and
+    /// is held back until the file is durable.
     pub(super) fn save_received_snapshot(&mut self, position: EntryId, batch: Batch) {
         let EntryId { index, term } = position;
         let conf_state = conf_state_from_raft(self.node.store().conf_state());
@@ -96,7 +99,8 @@ impl Member {
             .push(SnapshotToSave { index, term, body });
     }
 
-    /// Handles a saved snapshot file. Returns true if it belongs to the received snapshot.
+    /// Releases the log batches that waited for a saved snapshot file. Returns false, and does nothing, if the file
+    /// does not belong to the received snapshot.
     pub(super) fn finish_saving_snapshot(&mut self, index: u64, term: u64) -> bool {
         let position = EntryId { index, term };
         let Some(batches) = self.received_snapshot.finish_saving(position) else {
@@ -107,7 +111,7 @@ impl Member {
         true
     }
 
-    /// Requests the installation of a received snapshot, whose mark in the log is durable now.
+    /// Asks the driver to install a received snapshot, now that it is durably recorded in the log.
     pub(super) fn start_install(&mut self, position: EntryId) {
         let EntryId { index, term } = position;
         // Raft treats the snapshot as applied from now on, so that it can vote and lead. Later entries wait in the backlog.

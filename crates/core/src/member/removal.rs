@@ -47,7 +47,7 @@ struct SelfRemoval {
 }
 
 impl PendingRemovals {
-    /// `durable_commit` is the highest commit index that is known to be durable.
+    /// Creates the state. `durable_commit` is the highest commit index that is known to be durable.
     pub(super) fn new(durable_commit: u64) -> Self {
         Self {
             scanned_index: durable_commit,
@@ -55,9 +55,10 @@ impl PendingRemovals {
         }
     }
 
-    /// Scans the entries committed since the last call. Returns true if the next write, with this ticket, must make
-    /// their commit durable, because they remove another member. This member's own removal does not need that: it
-    /// makes this member reject nobody.
+    /// Scans the entries committed since the last call for the removal of another member.
+    ///
+    /// Returns true if there is one: the next log write, with `ticket`, must then make the commit index durable. The
+    /// removal of this member (`own`) does not need that: it makes this member reject nobody.
     pub(super) fn scan_committed(
         &mut self,
         log: &MemoryLog,
@@ -77,7 +78,8 @@ impl PendingRemovals {
         removal.is_some()
     }
 
-    /// Hides a commit that is not durable yet from the receiver of a message. Returns true if the message must wait instead.
+    /// Lowers the commit index in a message to below a removal whose commit is not durable yet. Returns true if the
+    /// message cannot be changed that way, and must wait for the sync instead.
     pub(super) fn withhold_commit(&self, message: &mut Message) -> bool {
         let Some((_, first)) = self.unsynced else {
             return false;
@@ -115,7 +117,8 @@ impl Member {
         }
     }
 
-    /// Applies the committed entries that had to wait, unless they still must.
+    /// Applies the committed entries in the backlog, unless a snapshot installation or an unsynced removal still blocks
+    /// them.
     pub(super) fn apply_backlog(&mut self) {
         if self.is_apply_blocked() {
             return;
@@ -128,7 +131,8 @@ impl Member {
         }
     }
 
-    /// Takes the removal of this member out of the proposals if another member can lead. Returns it with the id of that member.
+    /// Takes the entries that remove this member out of `entries`, and returns them with the id of the best next
+    /// leader. Returns `None` if there are none, or if no other member can lead.
     pub(super) fn take_self_removal(&self, entries: &mut Vec<Entry>) -> Option<(Vec<Entry>, u64)> {
         let own = self.config.member_id.0;
         let next_leader = self.best_transferee()?;
@@ -137,7 +141,7 @@ impl Member {
         (!removals.is_empty()).then_some((removals, next_leader))
     }
 
-    /// Transfers leadership, and keeps the removal of this member for the next leader.
+    /// Transfers leadership to member `to`, and keeps `entries`, which remove this member, for the next leader.
     pub(super) fn transfer_before_removal(&mut self, entries: Vec<Entry>, to: u64) {
         if let Some(removal) = &mut self.pending_removals.own {
             // One transfer is enough, even if it failed.

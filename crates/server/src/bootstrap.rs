@@ -264,6 +264,8 @@ fn exists(disk: &Arc<dyn Disk>, path: &Path) -> Result<bool, Error> {
     disk.exists(path).map_err(disk_error("look for", path))
 }
 
+/// Locks the file at `path`, creating it if needed, and returns the handle that holds the lock. Fails with
+/// `Error::InUse` if another process holds it.
 fn lock(disk: &Arc<dyn Disk>, path: &Path, data_dir: &Path) -> Result<Box<dyn File>, Error> {
     let file = disk
         .open(path, OpenMode::CreateOrOpen)
@@ -358,7 +360,7 @@ fn write_initial_members(
     Ok(())
 }
 
-/// Checks that the log and the backend belong together. The result has no configuration yet.
+/// Checks that the backend's applied index lies within the log, and returns the log. Its `conf_state` is still empty.
 fn check_log_matches_backend(
     backend: &Backend,
     recovered: Recovered,

@@ -29,7 +29,8 @@ pub(crate) struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// Raises the limit of open files to its maximum, and divides the descriptors that are not reserved.
+    /// Raises the limit of open files to its maximum, and divides the descriptors that are not reserved among clients,
+    /// peers and metrics.
     pub(crate) fn allocate() -> Self {
         let limit = getrlimit(Resource::Nofile);
         let raised = Rlimit {
@@ -42,6 +43,7 @@ impl ConnectionLimits {
         Self::from_descriptor_limit(files, connection_threads() as u64)
     }
 
+    /// Computes the limits for a process that may open `files` descriptors and has `threads` connection threads.
     fn from_descriptor_limit(files: u64, threads: u64) -> Self {
         let reserved = RESERVED_DESCRIPTORS + DESCRIPTORS_PER_THREAD * threads;
         // Differs from etcd, which does not start with a limit of 150 or less.

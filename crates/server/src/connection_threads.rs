@@ -94,7 +94,8 @@ pub(crate) struct RunningServer {
 }
 
 impl RunningServer {
-    /// Lets running calls finish, and waits for the connection threads. Calls the given function if that takes long.
+    /// Stops the API server: lets running calls finish, and waits for the connection threads. Calls `on_late` if they
+    /// are still running after `DRAIN_BEFORE_TRANSFER`.
     pub(crate) fn close(self, on_late: impl FnOnce()) {
         self.stop.stop();
         let late_at = Instant::now() + DRAIN_BEFORE_TRANSFER;
@@ -111,7 +112,7 @@ impl RunningServer {
     }
 }
 
-/// Serves clients: starts a thread for each share of the connections.
+/// Starts the connection threads, which serve the clients, and logs the addresses that are served.
 pub(crate) fn start_connection_threads(
     config: &Config,
     bound_server: BoundServer,

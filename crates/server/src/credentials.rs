@@ -33,7 +33,8 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the files that the acceptors do not have, and warns about certificates that are not valid.
+    /// Loads the TLS files for connections to other members and the JWT keys, and takes the server certificates from
+    /// `acceptors`. Warns about certificates that are not valid.
     ///
     /// # Errors
     /// Returns an error with file, reason and remedy if a file cannot be used.
@@ -69,7 +70,8 @@ impl Credentials {
         }
     }
 
-    /// Gives the auth store its keys, and follows the files for as long as the process runs. Without files there is no thread.
+    /// Gives the auth store its JWT keys, and starts a thread that reloads changed keys and certificates for as long as
+    /// the process runs. Without such files there is no thread.
     ///
     /// # Errors
     /// Returns an error if the thread cannot be started.
@@ -98,6 +100,8 @@ impl Credentials {
             .map_err(|e| format!("cannot start a thread: {e}"))
     }
 
+    /// Reloads changed certificates, records their validity for the metric, and warns about expiry, once a day for
+    /// each.
     fn check_certificates(&mut self) {
         let of_servers = self.servers.iter().flat_map(ServerTls::refresh);
         let current: BTreeSet<Validity> = of_servers.chain(self.peer_client.refresh()).collect();

@@ -17,7 +17,7 @@ const PERMISSION_BITS: u32 = 0o777;
 /// Largest number of names that are logged.
 const NAMES_MAX: usize = 20;
 
-/// Logs the contents of the data directory.
+/// Checks the names in the data directory, and logs its kind, unknown files and loose permissions.
 ///
 /// # Errors
 ///

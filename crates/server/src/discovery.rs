@@ -28,6 +28,7 @@ pub(crate) fn find_initial_cluster(config: &mut Config) -> Result<(), String> {
     }
 }
 
+/// Sets the initial cluster and the TLS name of its members from the DNS SRV records of `domain`.
 fn look_up(config: &mut Config, domain: String, service_name: String) -> Result<(), String> {
     let mut options = SrvOptions::default();
     (options.domain, options.service_name) = (domain, service_name);
@@ -44,6 +45,7 @@ fn look_up(config: &mut Config, domain: String, service_name: String) -> Result<
     Ok(())
 }
 
+/// Registers this member at the discovery service, waits for the other members, and sets the initial cluster to them.
 fn register(config: &mut Config, service: DiscoveryService) -> Result<(), String> {
     if config.joins_existing_cluster {
         return Err("discovery URL should not be set when joining existing initial cluster".into());

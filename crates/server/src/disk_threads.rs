@@ -236,6 +236,7 @@ fn run_background_jobs(
     }
 }
 
+/// Saves a snapshot file, reports that to the raft loop, and removes all but the newest `keep_snapshots` files.
 fn save(
     snapshotter: &Snapshotter,
     snapshot: SnapshotToSave,

@@ -24,7 +24,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Oldest cluster version that this member can join. Source: etcd v3.7.1 api/version/version.go MinClusterVersion.
 const MIN_CLUSTER_VERSION: (u32, u32) = (3, 0);
 
-/// Returns the start of a member of a new cluster.
+/// Returns the `Start` with which this member founds a new cluster of the initial members.
 pub(crate) fn new_cluster(config: &Config, initial: &InitialClusterConfig) -> Start {
     let members = initial.members.iter();
     let texts = |(name, urls): (&'_ String, &Vec<Url>)| (name.clone(), url_texts(urls));
@@ -100,8 +100,9 @@ impl RunningCluster {
         own.ok_or_else(|| reject(format!("no member of the cluster has the URLs of {name:?}")))
     }
 
-    /// Returns the end of an error message if a member with this name has run already. The initial cluster then has the
-    /// name twice, which counts as one member with more URLs.
+    /// Returns a suffix for an error message if a member with this name has run already, and otherwise an empty string.
+    ///
+    /// The initial cluster then has the name twice, which counts as one member with more URLs.
     fn describe_duplicate_name(&self, name: &str) -> String {
         let has_run_with_name = |m: &&pb::Member| m.name == name && !m.client_ur_ls.is_empty();
         let message = |m: &pb::Member| format!("; member {:x} is named {name:?} already", m.id);
@@ -111,7 +112,7 @@ impl RunningCluster {
             .map_or_else(String::new, message)
     }
 
-    /// Returns true if one of its members has the id of an initial member with this token.
+    /// Returns true if the cluster was founded with this cluster token, as far as the id of one of its members shows.
     fn has_initial_member_of(&self, token: &str) -> bool {
         let id_of = |member: &pb::Member| quorate_core::member_id(&member.peer_ur_ls, token, None);
         self.members
@@ -119,8 +120,10 @@ impl RunningCluster {
             .any(|member| id_of(member).0 == member.id)
     }
 
-    /// Rejects a member without data that has run before, which is known by its id or by its peer URLs. The cluster knows client
-    /// URLs only of members that have run.
+    /// Fails if the cluster shows that this member, which has no data, has run before.
+    ///
+    /// The member is recognized by its id `own` or by `own_urls`; the cluster knows client URLs only of members that
+    /// have run.
     ///
     /// Differs from etcd, which lets such a member join again under its old id, or create a second cluster.
     fn check_not_bootstrapped(&self, own: u64, own_urls: &[String]) -> Result<(), String> {
@@ -197,7 +200,8 @@ fn other_peer_urls(config: &Config, initial: &InitialClusterConfig) -> Vec<Strin
     urls
 }
 
-/// Requests the member list at a URL. Returns `None` if there is none.
+/// Requests the cluster id and the member list from a peer URL. Returns `None` if the request fails or the list is
+/// empty.
 async fn fetch_cluster(
     client: &PeerClient,
     url: &str,
@@ -249,7 +253,8 @@ async fn bootstrap_new_cluster(
     Ok(start)
 }
 
-/// Finds this member in the member lists of the others.
+/// Asks the other members in turn for their member lists. Returns the first cluster that matches the initial cluster,
+/// with the id of this member in it.
 ///
 /// Differs from etcd, which trusts the first response. A member that has not applied the addition yet does not know
 /// this one.
@@ -279,6 +284,8 @@ async fn find_own_member(
     }))
 }
 
+/// Returns the `Start` for joining a running cluster. Fails if this member is not listed there, has run before, or does
+/// not fit the cluster's version or number of learners.
 async fn join_existing_cluster(
     config: &Config,
     tls: &ClientTls,
@@ -334,6 +341,8 @@ async fn is_compatible(
     are_versions_compatible(&versions, downgrades)
 }
 
+/// Returns true if at least one of the reported cluster versions is valid, and this member can join all valid ones.
+/// During a downgrade (`downgrades`) they must be one minor version above its own.
 fn are_versions_compatible(cluster_versions: &[String], downgrades: bool) -> bool {
     let (major, minor) = version::MAJOR_MINOR;
     let (min, max) = if downgrades {

@@ -52,7 +52,8 @@ impl JwtKeyFiles {
         })
     }
 
-    /// Gives the auth store the time of the system, and the keys if they have changed.
+    /// Gives the auth store the system time, and the keys if their files have changed. New keys verify tokens at once,
+    /// but sign them only after `SIGN_DELAY_MS`.
     pub(crate) fn update(&mut self, auth: &AuthReader, now_ms: u64) {
         let unix = SystemTime::now().duration_since(UNIX_EPOCH);
         auth.set_unix_time(now_ms, ms(unix.unwrap_or_default()));
@@ -81,6 +82,7 @@ impl JwtKeyFiles {
     }
 }
 
+/// Builds the JWT options from the configuration and the contents of the key files. An empty file is an error.
 fn options(config: &JwtConfig, files: &Files) -> Result<JwtOptions, quorate_tls::Error> {
     let bytes = |file: &Option<PathBuf>| match file.as_ref().map(|file| (file, files.bytes(file))) {
         // An empty file would count as no key, and the member would stop to issue tokens while the file is being written.

@@ -120,7 +120,7 @@ fn warn_about_plain_client_urls<'a>(urls: impl Iterator<Item = &'a Url>, tls: &T
     }
 }
 
-/// Opens a listener for each address. URLs with and without TLS may have the same one.
+/// Opens one listener for each distinct address in `urls`. An address that occurs with and without TLS accepts both.
 fn listen(
     urls: &[Url],
     acceptor: Option<&TlsAcceptor>,
@@ -143,6 +143,7 @@ fn listen(
     by_address.into_values().map(open).collect()
 }
 
+/// Binds the TCP or Unix socket of a URL. Adds the path of a Unix socket to `files`, for its later removal.
 fn bind(url: &Url, options: SocketOptions, files: &mut SocketFiles) -> Result<Listener, String> {
     if url.is_unix() {
         let listener = Listener::bind_unix(Path::new(url.host()))

@@ -70,6 +70,7 @@ impl LocalClient {
             .unwrap_or(SubmitResult::Failed(Error::Stopped))
     }
 
+    /// Passes a result to the task that waits for this token, if it still does.
     fn complete(&self, token: Token, result: SubmitResult) {
         // The caller has dropped a request that is not in the map.
         if let Some(reply_sender) = self.pending.lock().reply_senders.remove(&token.0) {

@@ -61,7 +61,8 @@ pub(crate) fn lock_process(config: &Config) -> Result<(), String> {
     })
 }
 
-/// Reserves more addresses than the limit allows, which succeeds only with `CAP_IPC_LOCK`.
+/// Checks that the process may lock more than `limit_bytes`, by reserving more addresses than that. This succeeds only
+/// with `CAP_IPC_LOCK`.
 fn check_limit_is_ignored(limit_bytes: u64) -> io::Result<()> {
     let len = usize::try_from(limit_bytes)
         .unwrap_or(usize::MAX)
@@ -113,6 +114,7 @@ struct LockedFile {
 }
 
 impl LockedFile {
+    /// Maps and locks the whole file at `path` in RAM, unless it is the same file with the same length as last time.
     fn update(&mut self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
@@ -186,6 +188,7 @@ impl Drop for Mapping {
     }
 }
 
+/// Converts the return value of a C function to a result: anything but 0 is the error in `errno`.
 fn check(result: c_int) -> io::Result<()> {
     match result {
         0 => Ok(()),

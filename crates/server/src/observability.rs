@@ -72,7 +72,7 @@ impl Instrumentation {
         }
     }
 
-    /// Adds the enabled features to a service.
+    /// Wraps a service so that it traces calls and serves profiles, as far as these are enabled.
     pub(crate) fn wrap(self, service: impl Service) -> impl Service {
         let traced = TracedService::new(service, self.tracer, &self.address);
         ProfiledService::new(traced, self.command_line)

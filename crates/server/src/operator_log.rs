@@ -75,6 +75,7 @@ impl OperatorLog {
         }
     }
 
+    /// Returns the log line for an event that needs only one, or `None` if the event is not logged here.
     fn to_record(&self, event: &LogEvent) -> Option<Record> {
         Some(match event {
             LogEvent::ElectionAdvanced { ticks, links } => self.election_advanced_record(*ticks, *links),
@@ -145,7 +146,8 @@ impl OperatorLog {
         })
     }
 
-    /// Returns the line for an event about something slow.
+    /// Returns the log line for a slow apply, heartbeat, read or disk, or for a leader transfer before a removal;
+    /// `None` for any other event.
     fn slow_record(&self, event: &LogEvent) -> Option<Record> {
         Some(match event {
             LogEvent::SlowApply {
@@ -208,7 +210,8 @@ impl OperatorLog {
         })
     }
 
-    /// Returns the line for an unusual event.
+    /// Returns the log line for a failure, a conflict between members, expired leases or the quota; `None` for any
+    /// other event.
     fn unusual_record(&self, event: &LogEvent) -> Option<Record> {
         Some(match event {
             LogEvent::QuotaExceeded => {
@@ -271,6 +274,7 @@ impl OperatorLog {
         Record::new(level, message).text("local-member-id", self.member_id.to_string())
     }
 
+    /// Starts a line of level `info` with the ids of the cluster and of this member.
     #[track_caller]
     fn cluster_record(&self, message: &'static str) -> Record {
         Record::new(Level::Info, message)
@@ -437,14 +441,17 @@ pub(crate) fn without_patch_version(version: &str) -> &str {
     version.strip_suffix(".0").unwrap_or(version)
 }
 
+/// Formats nanoseconds as a Go duration.
 fn duration(ns: u64) -> String {
     GoDuration::from(Duration::from_nanos(ns)).to_string()
 }
 
+/// Formats milliseconds as a Go duration.
 fn millis(ms: u64) -> String {
     GoDuration::from(Duration::from_millis(ms)).to_string()
 }
 
+/// Formats member ids in hexadecimal, separated by spaces.
 fn hex(ids: &[u64]) -> String {
     let texts: Vec<String> = ids.iter().map(|id| MemberId(*id).to_string()).collect();
     texts.join(" ")

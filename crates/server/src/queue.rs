@@ -150,6 +150,7 @@ impl Inbox {
             && self.message_bytes <= MAX_INLINE_BYTES
     }
 
+    /// Moves all input into the empty `batch`.
     fn take(&mut self, batch: &mut InboxBatch) {
         self.message_bytes = 0;
         self.needs_raft_thread = false;
@@ -206,7 +207,8 @@ impl Queue {
         self.dispatch(inbox, 0);
     }
 
-    /// Adds a completed sync of the log. The calling WAL thread may process it, if it has time.
+    /// Adds a completed sync of the log. If `may_run_inline` is true, the calling WAL thread may run the raft loop to
+    /// process it.
     pub(crate) fn push_synced(&self, synced: Synced, may_run_inline: bool) {
         let mut inbox = self.shared.inbox.lock();
         inbox.events.push(Event::Synced(synced));
@@ -218,8 +220,10 @@ impl Queue {
         self.dispatch(inbox, iterations_max);
     }
 
-    /// Makes sure that a thread processes the queue. If there is no owner, this is the caller if it may run iterations,
-    /// and otherwise the raft thread.
+    /// Makes sure that a thread processes the queue.
+    ///
+    /// Unless one already does, runs up to `iterations_max` iterations of the raft loop on the calling thread if that
+    /// is allowed, and otherwise wakes the raft thread.
     fn dispatch(&self, mut inbox: MutexGuard<'_, Inbox>, iterations_max: u32) {
         if inbox.owner != Owner::Nobody {
             return;
@@ -236,8 +240,8 @@ impl Queue {
         }
     }
 
-    /// Takes all input for a thread that runs an iteration inline and owns the queue. Takes nothing if there is now too
-    /// much for an inline iteration.
+    /// Moves all input into `batch`, for a submitting thread that runs the raft loop itself. Moves nothing if the input
+    /// now needs the raft thread.
     pub(crate) fn try_take(&self, batch: &mut InboxBatch) {
         debug_assert!(batch.is_empty());
         let mut inbox = self.shared.inbox.lock();
@@ -246,8 +250,11 @@ impl Queue {
         }
     }
 
-    /// Ends an inline run. Returns false if the thread should first process more input, which it can decline. The raft
-    /// thread processes the input that is left, and the end of the loop.
+    /// Ends a run of the raft loop on a submitting thread, and returns true.
+    ///
+    /// The raft thread then handles the remaining input, and the end of the loop (`has_exited`). If `wants_more` is
+    /// true and the caller may process further input, returns false instead: the caller keeps the queue.
+    /// `allows_inline` says whether submitting threads may run the loop from now on.
     pub(crate) fn release(&self, wants_more: bool, allows_inline: bool, has_exited: bool) -> bool {
         let mut inbox = self.shared.inbox.lock();
         inbox.allows_inline = allows_inline;
@@ -305,8 +312,10 @@ impl Queue {
         dropped
     }
 
-    /// Takes all input, and waits until `until` if there is none. Only the raft thread calls this. It owns the queue
-    /// until its next call. The given vectors are swapped in, so that their memory is used again.
+    /// Moves all input into `batch`, and waits until `until` if there is none.
+    ///
+    /// Only the raft thread calls this, and no other thread runs the raft loop until its next call. `allows_inline`
+    /// says whether they may while it waits. The vectors of `batch` are swapped in, so that their memory is used again.
     ///
     /// With a `pause` this also returns after the pause if no input has arrived and no thread runs an iteration.
     pub(crate) fn wait_and_take(

@@ -159,6 +159,7 @@ fn translate(own: MemberId, message: &str, values: &Values) -> Vec<String> {
     vec![format!("{own} {text}")]
 }
 
+/// Formats a decimal member id in hexadecimal. Returns any other text unchanged.
 fn hex(number: &str) -> String {
     number
         .parse()

@@ -198,7 +198,8 @@ impl<O: ReplySink> LoopState<O> {
         !appends_inline && !is_busy && !self.had_slow_inline_run && !is_stopping
     }
 
-    /// Runs one iteration with this input. Only the raft thread passes the time of the next tick.
+    /// Runs one iteration: passes the input to the member, executes its actions, and sets `exit_reason` if the loop
+    /// must end. Only the raft thread passes `next_tick`, and processes ticks.
     fn run_once(&mut self, batch: &mut InboxBatch, next_tick: Option<&mut Instant>) {
         let Self {
             raft_loop,
@@ -248,6 +249,7 @@ impl<O: ReplySink> LoopState<O> {
 }
 
 impl<O: ReplySink> RaftLoop<O> {
+    /// Passes one event to the member, or to the part that it concerns. Returns the reason if the loop must end.
     fn handle(&mut self, event: Event, stopping: &mut Stopping) -> Option<ExitReason> {
         match event {
             Event::Synced(synced) => {
@@ -300,6 +302,7 @@ impl<O: ReplySink> RaftLoop<O> {
         None
     }
 
+    /// Returns true if this member was removed from the cluster and should stop now, because its grace period is over.
     fn is_removed(&self) -> bool {
         let now_ms = self.clock.now_ms();
         let is_over =
@@ -331,7 +334,8 @@ impl<O: ReplySink> RaftLoop<O> {
         ticks > 0
     }
 
-    /// Executes the member's actions, until there are none that lead to new ones at once.
+    /// Executes the member's actions, until there are none that lead to new ones at once. Returns the reason if the
+    /// loop must end. `is_own_thread` is true on the raft thread.
     fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
         loop {
             if let Some(job) = self.member.take_list_job() {
@@ -352,8 +356,11 @@ impl<O: ReplySink> RaftLoop<O> {
         }
     }
 
-    /// Executes the actions. Appends to the log on this thread only if nothing else waits: neither clients, nor other members of
-    /// a cluster, which must hear from this one even if its disk is slow.
+    /// Executes the actions.
+    ///
+    /// Returns the sync if it has appended to the log on this thread, and `None` if any append went to the WAL thread.
+    /// It appends here only if nothing else waits: neither clients, nor other members of a cluster, which must hear
+    /// from this one even if its disk is slow.
     fn perform_and_append(
         &mut self,
         mut actions: Actions,
@@ -379,6 +386,7 @@ impl<O: ReplySink> RaftLoop<O> {
         }
     }
 
+    /// Executes the actions: sends messages, delivers replies, logs events, and hands disk work to the other threads.
     fn perform(&mut self, mut actions: Actions) {
         // Without entries, messages to other members can wait for the replies to clients, which have waited longest.
         if !actions.send.iter().any(|m| !m.entries.is_empty()) {
@@ -436,6 +444,8 @@ impl<O: ReplySink> RaftLoop<O> {
         }
     }
 
+    /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns
+    /// `exit_reason`, or a fatal one if that flush fails.
     fn shut_down(mut self, exit_reason: ExitReason) -> ExitReason {
         self.member.stop();
         self.perform_all(true);

@@ -93,6 +93,8 @@ fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, St
     })
 }
 
+/// Starts all parts of the member, runs it until it ends, and returns the exit code. An error means that it did not
+/// start.
 fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     let exporter = prepare_process(config)?;
     let (events, event_receiver) = channel();
@@ -324,6 +326,8 @@ struct StartedRaftLoop {
     thread: JoinHandle<()>,
 }
 
+/// Creates the member from the opened data directory, and starts the disk threads, the peer connections and the thread
+/// of the raft loop.
 #[expect(
     clippy::too_many_arguments,
     clippy::too_many_lines,

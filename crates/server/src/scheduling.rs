@@ -79,7 +79,8 @@ impl Scheduling {
         }
     }
 
-    /// Returns the least time between two requests to the leader in milliseconds, if it has changed.
+    /// Recomputes the least time between two ReadIndex requests, from the time that threads wait for a processor.
+    /// Returns it in milliseconds if it has changed.
     pub(crate) fn update_read_interval(&mut self) -> Option<u64> {
         let delay = self.is_batch.then(total_run_queue_delay);
         let before = std::mem::replace(&mut self.run_queue_delay, delay);
@@ -102,7 +103,7 @@ impl Scheduling {
     }
 }
 
-/// Returns the time between two requests to the leader, from the waiting times of two samples.
+/// Returns the least time between two ReadIndex requests, from the average wait for a processor between two samples.
 fn read_interval_ms(before: RunQueueDelay, now: RunQueueDelay) -> u64 {
     // The waiting times of threads that have ended are missing from the new sample.
     let count = now.count.saturating_sub(before.count);

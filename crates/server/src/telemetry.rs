@@ -249,7 +249,7 @@ pub(crate) struct MetricsServer {
 }
 
 impl MetricsServer {
-    /// Serves metrics and health on the listeners, on a separate thread.
+    /// Serves metrics and health on the listeners, on a separate thread. Returns `None` if there are no listeners.
     ///
     /// # Errors
     ///

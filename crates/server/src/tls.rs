@@ -34,6 +34,8 @@ pub(crate) fn add_self_signed(config: &mut Config) -> Result<(), String> {
     add_self_signed_for("client", &mut config.client_tls, &urls, &config.data_dir)
 }
 
+/// Creates a self-signed certificate for the hosts in `urls` and puts it into `tls`, if auto TLS is on and no
+/// certificate is given. `kind` is "peer" or "client".
 fn add_self_signed_for(
     kind: &str,
     tls: &mut TlsConfig,
@@ -118,6 +120,7 @@ impl Acceptors {
     }
 }
 
+/// Starts `threads` threads for TLS handshakes, and returns their runtimes. `endpoint` goes into their names.
 fn handshake_runtimes(endpoint: &str, threads: usize) -> Result<Vec<Handle>, String> {
     let runtimes = (0..threads).map(|index| spawn_runtime(format!("tls-{endpoint}-{index}")));
     let runtimes: std::io::Result<_> = runtimes.collect();

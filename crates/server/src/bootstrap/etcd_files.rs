@@ -63,8 +63,10 @@ pub(crate) fn take_over(options: &Options, drop_v2_keys: bool) -> Result<(), Err
     Ok(())
 }
 
-/// Returns the cluster for a database without a log. With other initial members, each would need the same database, which
-/// only `snapshot restore` makes sure of.
+/// Returns the new single-member cluster to create if etcd's database has no log.
+///
+/// Returns `None` if this start founds no cluster, or if it has other initial members and no `--force-new-cluster`:
+/// each would need the same database, which only `snapshot restore` makes sure of.
 fn new_cluster(options: &Options) -> Option<NewCluster> {
     let Start::Found { member_id, members } = &options.start else {
         return None;
@@ -126,6 +128,7 @@ pub(crate) fn handle_kept_files(options: &Options, drops: bool) {
     }
 }
 
+/// Removes the kept files of etcd if `drops` is true, and logs the files that are still kept from conversions.
 fn drop_and_log(dirs: &Directories, drops: bool) -> Result<(), quorate_etcd_data::Error> {
     if drops {
         for files in drop_etcd_files(&RealDisk, dirs)? {

@@ -72,7 +72,8 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
     }
 }
 
-/// Waits, at most for a duration. Breaks if the thread must end.
+/// Sleeps for `duration`, or until a compaction ends. Breaks if the channel is closed, which means that the thread must
+/// end.
 fn pause(compacted: &Receiver<()>, duration: Duration) -> ControlFlow<()> {
     match compacted.recv_timeout(duration) {
         Err(RecvTimeoutError::Disconnected) => ControlFlow::Break(()),
@@ -146,6 +147,8 @@ impl Defragmenter {
         )
     }
 
+    /// Copies the database step by step, and calls `between_steps` after each step. Gives up if that breaks, or if the
+    /// disk has too little space.
     fn run(
         &mut self,
         backend: &Backend,
@@ -189,7 +192,7 @@ impl Defragmenter {
         }
     }
 
-    /// Returns a failure if the disk is known to have less free space than this.
+    /// Returns `Outcome::Failed` if the disk is known to have less than `needed_bytes` free, and `None` otherwise.
     fn check_space(&self, needed_bytes: u64) -> Option<Outcome> {
         let free_bytes = self.disk.free_space(&self.path).ok()??.bytes;
         (free_bytes < needed_bytes).then(|| {

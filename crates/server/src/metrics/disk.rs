@@ -37,6 +37,8 @@ impl MeteredDisk {
         }
     }
 
+    /// Wraps a newly opened file so that it is measured, if it belongs to the log or is a snapshot being written.
+    /// Returns other files unchanged.
     fn metered(&self, path: &Path, file: Box<dyn File>) -> Box<dyn File> {
         let is_log = path.parent() == Some(&self.wal_dir);
         let is_snapshot = is_temporary_snapshot(path);

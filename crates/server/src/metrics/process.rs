@@ -78,6 +78,7 @@ impl ProcessSource {
     }
 }
 
+/// Writes the metrics of open file descriptors and their limit.
 fn write_files(out: &mut TextEncoder) {
     let limit = open_file_limit();
     for name in ["process_max_fds", "os_fd_limit"] {
@@ -92,6 +93,7 @@ fn write_files(out: &mut TextEncoder) {
     }
 }
 
+/// Writes the metrics that have the names of Go's runtime, with their counterparts in this process.
 fn write_go(out: &mut TextEncoder) {
     out.etcd_metric("go_info")
         .sample(&[("version", GO_VERSION)], 1);
@@ -164,10 +166,12 @@ fn stat_field(number: usize) -> Option<f64> {
     rest.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
+/// Returns the processor time of this process, user and system, in clock ticks.
 fn cpu_ticks() -> Option<f64> {
     Some(stat_field(14)? + stat_field(15)?)
 }
 
+/// Returns the start time of this process, in seconds since 1970.
 fn started_unix_s() -> Option<f64> {
     let system = fs::read_to_string("/proc/stat").ok()?;
     let boot = system

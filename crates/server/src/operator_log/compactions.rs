@@ -8,6 +8,7 @@ use crate::config::{AutoCompaction, GoDuration};
 use crate::log::{Level, Record};
 
 impl OperatorLog {
+    /// Returns the log line for an event of automatic compaction, or `None` for any other event.
     pub(super) fn auto_compaction_record(&self, event: &LogEvent) -> Option<Record> {
         match event {
             LogEvent::AutoCompactionStarted { revision } => {
@@ -31,6 +32,8 @@ impl OperatorLog {
         }
     }
 
+    /// Starts the line about a `stage` of an automatic compaction, such as "starting". Returns `None` if automatic
+    /// compaction is off.
     #[track_caller]
     fn compaction_record(&self, level: Level, stage: &str, revision: i64) -> Option<Record> {
         match self.auto_compaction {

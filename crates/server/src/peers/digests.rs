@@ -55,7 +55,7 @@ impl DigestAt {
     }
 }
 
-/// Returns this member's digest at an index; 0 means the newest.
+/// Returns this member's digest at an index; 0 means the newest. Returns `None` if the digest is not known.
 async fn own_digest_at(client: &LocalClient, index: u64) -> Option<DigestAt> {
     match client
         .request(|token| Submission::Digest { token, index })
@@ -125,7 +125,8 @@ async fn digests_of(
     digests
 }
 
-/// Requests the digest of a Quorate member at an index; 0 means the newest.
+/// Requests the digest of a Quorate member at an index; 0 means the newest. Returns `None` if it is not a connected
+/// Quorate member, does not respond, or has no such digest.
 async fn digest_of(
     transport: &Transport,
     id: MemberId,
@@ -181,6 +182,7 @@ impl Monitor {
         });
     }
 
+    /// Compares this member's digests with those of the others if it leads. Otherwise returns `Verdict::Agreed`.
     async fn compare_if_leading(&self) -> Verdict {
         if self.leads() {
             self.compare_now().await
@@ -189,7 +191,8 @@ impl Monitor {
         }
     }
 
-    /// Compares this member with the others. [`DigestComparison`] has the rules.
+    /// Compares this member's digests with those of the other members, and returns which have diverged.
+    /// [`DigestComparison`] has the rules.
     async fn compare_now(&self) -> Verdict {
         let (own, members) = (self.view.member_id(), self.view.members());
         // A member that is not published here may hold entries that a majority has lost. It must not stop because of
@@ -215,6 +218,8 @@ impl Monitor {
         comparison.verdict(own_digest.digest, digests_at_index(theirs, compare_index))
     }
 
+    /// Acts on a confirmed comparison: stops this member or tells others to stop if they diverged, or raises a CORRUPT
+    /// alarm if no majority agrees.
     async fn handle_verdict(&self, verdict: &Verdict) {
         match verdict {
             Verdict::Agreed => {}

@@ -121,7 +121,8 @@ impl MemberListProbe {
         messages
     }
 
-    /// Returns whether proposals of a member need not wait. Those of an unknown member are left to the raft loop.
+    /// Returns true if proposals of this member need not wait for a check of its member list. Those of an unknown
+    /// member are left to the raft loop.
     fn is_checked(&self, id: MemberId) -> bool {
         if self.state.lock().checked.contains(&id) {
             return true;
@@ -136,6 +137,7 @@ impl MemberListProbe {
         is_known
     }
 
+    /// Marks a member as checked, and passes its held proposals to the raft loop.
     fn release_proposals(&self, id: MemberId) {
         let held = {
             let mut state = self.state.lock();
@@ -151,6 +153,7 @@ impl MemberListProbe {
         member.map_or_else(Vec::new, |m| m.peer_ur_ls.clone())
     }
 
+    /// Returns true if the member is in the local member list and has published its client URLs.
     fn is_known(&self, id: MemberId) -> bool {
         let members = self.view.members();
         let known = members.iter().find(|m| m.id == id.0);

@@ -44,8 +44,10 @@ impl Receiver for PeerMessageHandler {
     }
 }
 
-/// Removes snapshot messages that have no image, and counts them. If such a snapshot got into the log, this member
-/// could not start again, because it would have no state.
+/// Removes all snapshot messages, which come without an image on this path.
+///
+/// Returns the other messages, and the number removed. If such a snapshot got into the log, this member could not start
+/// again, because it would have no state.
 fn without_snapshots(mut messages: Vec<Message>) -> (Vec<Message>, usize) {
     let count = messages.len();
     messages.retain(|message| message.r#type() != MessageType::MsgSnap);

@@ -44,6 +44,7 @@ const HISTOGRAMS: [PeerHistogram; 3] = [
     PeerHistogram { name: "etcd_network_snapshot_receive_total_duration_seconds", help: "Total latency distributions of v3 snapshot receives", label: "From", of: |p| &p.snapshot_receive_time },
 ];
 
+/// Describes a metric with one number per peer. `label` names the label with the peer's id, and `of` reads the value.
 const fn number(
     name: &'static str,
     kind: MetricKind,
@@ -117,6 +118,7 @@ fn render(peers: &[PeerMetrics], own: MemberId, text: &mut TextEncoder) {
     }
 }
 
+/// Converts a histogram of the transport to the form that the metrics encoder takes.
 fn snapshot(histogram: &Histogram) -> HistogramSnapshot {
     let (bounds, counts) = histogram.buckets.iter().copied().unzip();
     HistogramSnapshot {

@@ -77,6 +77,7 @@ struct HashComparison {
 }
 
 impl Monitor {
+    /// Returns the id and the peer URLs of each member but this one.
     pub(super) fn other_members(&self) -> Vec<(MemberId, Vec<String>)> {
         let own = self.view.member_id().0;
         let members = self.view.members();
@@ -112,6 +113,7 @@ impl Monitor {
         });
     }
 
+    /// Records whether a member has responded to a request of this kind. Returns true if a warning is due.
     fn record_answer(&self, request_kind: &'static str, id: MemberId, answered: bool) -> bool {
         let now = Instant::now();
         self.unanswered
@@ -135,6 +137,7 @@ impl Monitor {
         self.view.leader() == self.view.member_id()
     }
 
+    /// Requests the key-value hash at `revision` from each other member. The hash is `None` if the request failed.
     async fn hashes_of_others(&self, revision: i64) -> Vec<PeerHash> {
         let mut hashes = Vec::new();
         for (id, urls) in self.other_members() {
@@ -149,6 +152,8 @@ impl Monitor {
         hashes
     }
 
+    /// Computes this member's key-value hash at its newest revision, on the blocking pool. Returns `None` if that
+    /// fails.
     async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
         let reader = self.live.reader();
         tokio::task::spawn_blocking(move || reader.hash_kv(0))
@@ -173,6 +178,7 @@ impl Monitor {
         });
     }
 
+    /// Compares this member's key-value hash with those of the others once, and raises a CORRUPT alarm on a mismatch.
     async fn check_now(&self) {
         let Some(before) = self.own_hash().await else {
             return;
@@ -213,6 +219,8 @@ impl Monitor {
         });
     }
 
+    /// Compares the hashes of compactions after revision `checked` with the other members, newest first, and raises
+    /// CORRUPT alarms on a mismatch. Sets `checked` to a revision on which all members agree.
     async fn check_compactions_now(&self, checked: &mut i64) {
         let own = self.view.member_id();
         let timeout = GoDuration::from(self.timeout);
@@ -281,7 +289,8 @@ impl Monitor {
     }
 }
 
-/// Returns the first member whose hash contradicts the leader's. This may be the leader itself.
+/// Returns the first member whose hash contradicts the leader's. This may be the leader itself (`own`). `before` and
+/// `after` are the leader's hashes from before and after it asked the others.
 fn find_corrupt_member(
     own: MemberId,
     before: &quorate_mvcc::HashKv,

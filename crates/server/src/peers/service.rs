@@ -156,7 +156,7 @@ impl PeerService {
         }
     }
 
-    /// Returns true if this member knows the lease. It need not lead.
+    /// Returns true if this member knows the lease, or cannot list its leases. It need not lead.
     async fn knows_lease(&self, id: LeaseId) -> bool {
         match self
             .local_client
@@ -168,6 +168,7 @@ impl PeerService {
         }
     }
 
+    /// Checks that the auth token allows member changes, which need the root role if authentication is on.
     fn check_root(&self, token: Option<&str>) -> Result<(), quorate_auth::Error> {
         let identity = self.auth.identity_of_token(token, self.clock.now_ms())?;
         let none = |_| Vec::new();
@@ -195,8 +196,8 @@ fn reject_reason(result: SubmitResult) -> RejectReason {
 }
 
 impl Service for PeerService {
-    /// Returns the list from the time of joining while this member is not in its own list. Its own list is empty or
-    /// outdated then, because the log is still arriving.
+    /// Returns the current members. While this member is not among them because the log is still arriving, returns the
+    /// list that it received when it joined.
     fn members(&self) -> Vec<Member> {
         let (own, members) = (self.view.member_id(), self.view.members());
         if members.iter().any(|m| m.id == own.0) || self.view.is_removed(own) {

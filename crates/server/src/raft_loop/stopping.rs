@@ -39,7 +39,8 @@ impl Stopping {
         }
     }
 
-    /// Stops this member after it has transferred leadership, or at once if it is called again.
+    /// Handles a request to stop, and starts a leader transfer if possible. Returns `Stopped` if there is no transfer
+    /// to wait for or this is the second request, and `None` if the loop must continue.
     pub(super) fn stop(
         &mut self,
         member: &mut Member,
@@ -55,7 +56,7 @@ impl Stopping {
         (is_second_request || self.transfer.is_none()).then_some(ExitReason::Stopped)
     }
 
-    /// Checks whether the transfer has finished or takes too long.
+    /// Checks whether the transfer has finished or takes too long. Returns `Stopped` if the member may stop now.
     pub(super) fn poll_transfer(
         &mut self,
         member: &Member,

@@ -62,7 +62,10 @@ impl SnapshotInstaller {
         }
     }
 
-    /// Sets the metadata of a message to those of its image or database. Removes a database that is rejected.
+    /// Sets index, term and configuration of a snapshot message to those of the received file `image`.
+    ///
+    /// Returns the reason if the snapshot must be rejected, and then removes the file if it is a database built from
+    /// rows.
     pub(crate) fn accept(&self, message: &mut Message, image: &Path) -> Result<(), String> {
         let result = self.snapshot_dir.match_metadata(message, image);
         if result.is_err() && SnapshotDir::is_database(image) {
@@ -100,6 +103,7 @@ impl SnapshotInstaller {
         });
     }
 
+    /// Replaces the database with the received snapshot at `index`, and restores all stores from it.
     fn restore(&self, index: u64) -> Result<Stores, String> {
         let mut parallel_load = ParallelLoad::new(&self.recovery.kv);
         let backend = self.snapshot_dir.install_with(index, &mut parallel_load);
@@ -114,6 +118,7 @@ impl SnapshotInstaller {
         *self.key_index.lock() = Some((index, key_index));
     }
 
+    /// Removes and returns the stored key index, if it belongs to the snapshot at log index `index`.
     pub(crate) fn take_index(&self, index: u64) -> Option<KeyIndexBuilder> {
         let passed = self.key_index.lock().take_if(|(of, _)| *of == index);
         passed.map(|(_, passed)| passed)

@@ -34,6 +34,7 @@ impl<'a> ParallelLoad<'a> {
     }
 }
 
+/// Builds the key index from all batches, until the channel closes. Returns `None` if the index rejects a row.
 fn build_index(
     options: &Options,
     batches: &Receiver<Arc<Vec<TableRow>>>,
@@ -154,7 +155,7 @@ impl BatchPipeline for ParallelLoad<'_> {
     }
 }
 
-/// Passes on all batches, until there are no more or the receiver is gone.
+/// Sends each batch from `read` to `to_writer`, until there are no more or the receiver is gone.
 fn read_all(
     read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
     to_writer: &SyncSender<Vec<TableRow>>,

@@ -69,6 +69,7 @@ enum Payload {
 }
 
 impl IncomingSnapshot {
+    /// Decides from the first bytes whether rows or an image arrive, and prepares to store that format.
     fn detect_format(&mut self, first_bytes: &[u8]) -> io::Result<()> {
         self.payload = if RowDecoder::is_row_format(first_bytes) {
             let rows = IncomingRows::start(&self.installer, &self.newest)?;
@@ -142,6 +143,8 @@ struct IncomingRows {
 type LoadResult = Result<(BulkLoad, KeyIndexBuilder), ImageError>;
 
 impl IncomingRows {
+    /// Starts the thread that loads the rows into a new database. Makes this the `newest` transfer, so that older ones
+    /// abort.
     fn start(installer: &SnapshotInstaller, newest: &Arc<AtomicU64>) -> io::Result<Self> {
         let number = newest.fetch_add(1, Ordering::Relaxed) + 1;
         let (row_sender, batches) = sync_channel(QUEUED_BATCHES_MAX);
@@ -159,6 +162,8 @@ impl IncomingRows {
         })
     }
 
+    /// Decodes received bytes, and passes full batches of rows to the loading thread. Fails if a newer snapshot has
+    /// begun to arrive.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.newest.load(Ordering::Relaxed) != self.number {
             return Err(io::Error::other("another snapshot has begun to arrive"));
@@ -170,6 +175,7 @@ impl IncomingRows {
         Ok(())
     }
 
+    /// Passes rows to the loading thread, and waits if its queue is full. Returns the thread's error if it has ended.
     fn send_rows(&mut self, rows: Vec<TableRow>) -> io::Result<()> {
         let sent = self.row_sender.as_ref().map(|filler| filler.send(rows));
         if matches!(sent, Some(Ok(()))) {
@@ -187,7 +193,8 @@ impl IncomingRows {
         load_result.map_err(|_| gone())?.map_err(io::Error::other)
     }
 
-    /// Makes the database durable. Stores its key index only after that, so that it belongs to no other database.
+    /// Loads the last rows, makes the database durable, and returns its path. Fails if its state is older than `index`.
+    /// Stores the key index only after that, so that it belongs to no other database.
     fn persist(mut self: Box<Self>, index: u64) -> io::Result<PathBuf> {
         let (rows, state) = std::mem::take(&mut self.reader)
             .finish()
@@ -214,6 +221,8 @@ impl Drop for IncomingRows {
     }
 }
 
+/// Creates the temporary database of transfer `number`, and loads all batches into it at low priority. Returns it with
+/// its key index.
 fn load_rows(
     installer: &SnapshotInstaller,
     number: u64,

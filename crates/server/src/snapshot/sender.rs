@@ -65,6 +65,8 @@ impl PendingSnapshots {
         Ok(source.state)
     }
 
+    /// Measures the state of the snapshot at `index` with the sizer that `measure` creates, and returns a throttled
+    /// reader of its image.
     fn open_image(
         &self,
         index: u64,
@@ -120,6 +122,7 @@ impl ImageSource for PendingSnapshots {
     }
 }
 
+/// Stops this member if the error says that its database cannot be read.
 fn stop_if_unreadable(queue: &Queue, error: &ImageError) {
     if error.is_backend_error() {
         let why = format!("cannot read the state of a snapshot: {error}");
@@ -146,6 +149,7 @@ struct SnapshotThrottle {
 }
 
 impl SnapshotThrottle {
+    /// Runs `work`, then sleeps if the throttle asks for a pause and the log is not long.
     fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let started = Instant::now();
         let result = work();

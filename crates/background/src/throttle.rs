@@ -40,7 +40,7 @@ impl Throttle {
         }
     }
 
-    /// Returns the pause after work that took `worked`.
+    /// Returns how long the caller should pause after a step of work that took `worked`; zero for no pause.
     pub fn delay_after(&mut self, worked: Duration) -> Duration {
         self.share.delay_after(&WRITES, worked)
     }
@@ -80,6 +80,8 @@ impl TimeShare {
         }
     }
 
+    /// Counts a step of work that took `worked`, and returns the pause that keeps the work within its share of the
+    /// time. Short pauses are added up, and returned later as one.
     fn delay_after(&mut self, writes: &WriteLatency, worked: Duration) -> Duration {
         // At the smallest share the work cannot give way any further. The latency that remains becomes the usual one,
         // so a heavier load or a slower disk does not hold the work back for good.
@@ -99,6 +101,8 @@ impl TimeShare {
         std::mem::take(&mut self.owed).min(DELAY_MAX)
     }
 
+    /// Lowers the share if too many writes were slow since the last adjustment, and raises it otherwise. `now` has the
+    /// current counts of writes.
     fn end_window(&mut self, now: WriteCounts) {
         let before = std::mem::replace(&mut self.writes_before, now);
         let (all, slow) = (now.all - before.all, now.slow - before.slow);

@@ -51,6 +51,7 @@ impl WriteLatency {
         }
     }
 
+    /// Counts a write, as slow if it took much longer than usual, and updates the estimate of the usual latency.
     pub(crate) fn record(&self, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let number = self.writes.fetch_add(1, Relaxed) + 1;
@@ -70,7 +71,7 @@ impl WriteLatency {
         self.usual_nanos.store(estimate, Relaxed);
     }
 
-    /// Keeps the next writes out of the estimate, because background work may delay them.
+    /// Keeps the next writes out of the estimate of the usual latency, because background work may delay them.
     pub(crate) fn mark_disturbed(&self) {
         let until = self.writes.load(Relaxed) + DISTURBED_WRITES;
         self.disturbed_until.store(until, Relaxed);

@@ -42,7 +42,7 @@ impl Backups {
         self.directory().join(format!("{before}{time}{after}"))
     }
 
-    /// Removes the files that are too many or too old.
+    /// Removes the rotated files that exceed the limits of number or age.
     pub(crate) fn prune(&self) -> io::Result<()> {
         let kept = match self.rotation.max_backups {
             0 => usize::MAX,
@@ -62,8 +62,10 @@ impl Backups {
         Ok(())
     }
 
-    /// Starts a thread that prunes and compresses the files: once now, and again after each message. The log's own thread
-    /// would drop lines in the seconds that a file takes.
+    /// Starts a thread that prunes and compresses the rotated files: once now, and again after each message to the
+    /// returned sender.
+    ///
+    /// The log's own thread would drop lines in the seconds that a file takes.
     pub(crate) fn start_compressor(self) -> io::Result<SyncSender<()>> {
         let (sender, rotations) = sync_channel(1);
         thread::Builder::new().name("log-gzip".to_owned()).spawn(move || {
@@ -90,7 +92,7 @@ impl Backups {
         results.into_iter().collect()
     }
 
-    /// Returns the files by their time. A time has two files if their compression was interrupted.
+    /// Returns the rotated files by the time in their names. A time has two files if their compression was interrupted.
     fn list(&self) -> io::Result<BTreeMap<String, Vec<PathBuf>>> {
         let mut files: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         let directory = self.directory();

@@ -46,6 +46,7 @@ impl Fields {
         self.text
     }
 
+    /// Starts a field: writes the separator if needed, the key and the colon.
     fn key(&mut self, key: &str) {
         if !self.text.is_empty() {
             self.text.push_str(if self.has_spaces { ", " } else { "," });

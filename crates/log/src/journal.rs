@@ -35,7 +35,8 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Checks that the journal listens.
+    /// Creates the writer, and fails if no journal listens on the socket at `path`. `fallback` gets the lines that
+    /// cannot be sent.
     pub(crate) fn open(path: &Path, fallback: Vec<Box<dyn Write + Send>>) -> io::Result<Self> {
         UnixDatagram::unbound()?.connect(path).map_err(|error| {
             let path = path.display();
@@ -75,6 +76,7 @@ impl Journal {
         }
     }
 
+    /// Sends an entry that is too large for a datagram, as the descriptor of a sealed file in memory.
     fn send_as_file(&self, entry: &str) -> io::Result<()> {
         let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
         let mut file = File::from(memfd_create("journal-entry", flags)?);
@@ -134,7 +136,7 @@ fn level_and_caller(line: &str) -> Option<(Level, &str)> {
     Some((level, columns.take(2).find(is_caller).unwrap_or("")))
 }
 
-/// Returns the priority of syslog.
+/// Returns the syslog priority of a level.
 fn priority(level: Level) -> u8 {
     match level {
         Level::Debug => 7,

@@ -165,10 +165,12 @@ impl Logger {
         self.shared.level
     }
 
+    /// Returns an empty list of fields in this log's format.
     pub(crate) fn fields(&self) -> Fields {
         Fields::new(self.shared.format)
     }
 
+    /// Encodes a line with these fields and queues it, unless sampling drops it. Does not check the level.
     pub(crate) fn write_fields(
         &self,
         level: Level,
@@ -190,6 +192,7 @@ impl Logger {
         }
     }
 
+    /// Queues an encoded line for the writer, or counts it as dropped if the queue is full.
     fn enqueue(&self, line: String) {
         let (backlog, len) = (&self.shared.backlog, line.len());
         if backlog.bytes.fetch_add(len, Relaxed) + len > QUEUE_BYTES_MAX
@@ -270,6 +273,7 @@ impl Writer {
         }
     }
 
+    /// Appends a warning with the number of dropped lines to `batch`, if any were dropped since the last call.
     fn report_dropped(&self, batch: &mut String) {
         let dropped = self.backlog.dropped.swap(0, Relaxed);
         if dropped == 0 {

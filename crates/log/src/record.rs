@@ -48,7 +48,7 @@ impl Record {
         }
     }
 
-    /// Sets the name of the part of the program that logs.
+    /// Sets the logger name of the line: the part of the program that logs, such as `raft`.
     pub fn named(mut self, logger: &'static str) -> Record {
         self.logger = Some(logger);
         self

@@ -57,6 +57,8 @@ impl RotatingFile {
         Ok(file)
     }
 
+    /// Opens the file for appending, without compression. `now_micros` is the clock for the names and ages of rotated
+    /// files.
     fn with_clock(path: &Path, rotation: &Rotation, now_micros: fn() -> u64) -> io::Result<Self> {
         let file = open_for_append(path)?;
         let metadata = file.metadata()?;

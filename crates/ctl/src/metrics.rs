@@ -78,6 +78,7 @@ impl Metrics {
             .find(|bound| up_to(*bound) >= 0.99 * total)
     }
 
+    /// Returns the count of the histogram bucket with the upper bound `bound`, summed over all other labels.
     fn bucket(&self, name: &str, bound: f64) -> f64 {
         self.named(name)
             .filter(|sample| sample.bound == Some(bound))

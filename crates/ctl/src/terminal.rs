@@ -75,12 +75,14 @@ pub(crate) fn escape_name_text(name: &str) -> Cow<'_, str> {
     }
 }
 
+/// Writes and flushes `bytes`. For a terminal, escapes control characters except those in `kept`.
 fn write(mut stream: impl io::Write + IsTerminal, bytes: &[u8], kept: &[char]) {
     let bytes = escape_for_stream(&stream, bytes, kept);
     // A write error cannot be reported anywhere.
     let _ = stream.write_all(&bytes).and_then(|()| stream.flush());
 }
 
+/// Returns `bytes` unchanged, or if `stream` is a terminal, with control characters escaped except those in `kept`.
 fn escape_for_stream<'a>(
     stream: &impl IsTerminal,
     bytes: &'a [u8],

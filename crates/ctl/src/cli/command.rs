@@ -95,6 +95,7 @@ impl Command {
         self.usage.split(' ').next().unwrap_or(self.usage)
     }
 
+    /// Returns the subcommand named `word`, or else the only one whose name begins with `word`.
     fn child(&self, word: &[u8]) -> Option<&'static Command> {
         let mut matches = self
             .children

@@ -44,6 +44,7 @@ pub(super) const fn subcommand(
     }
 }
 
+/// Returns a command that help lists under the heading with index `group` in `GROUPS`.
 pub(super) const fn top_level_command(
     group: Option<usize>,
     usage: &'static str,
@@ -57,6 +58,7 @@ pub(super) const fn top_level_command(
     }
 }
 
+/// Returns a command that only contains subcommands. `group` is its heading in help, as an index into `GROUPS`.
 pub(super) const fn command_group(
     group: Option<usize>,
     usage: &'static str,

@@ -26,7 +26,8 @@ pub(crate) fn script(program: &str, shell: &[u8]) -> Option<String> {
     Some(script.replace("PROGRAM", program))
 }
 
-/// Returns the response if `command` is one of the hidden commands. The last word is the one to complete.
+/// Returns the completions for the last of `words`, as the text that the shell's script reads. Returns `None` unless
+/// `command` is `__complete` or `__completeNoDesc`.
 pub(crate) fn respond(program: &str, command: &[u8], words: &[Vec<u8>]) -> Option<String> {
     let has_texts = match command {
         b"__complete" => true,
@@ -55,7 +56,8 @@ pub(crate) fn respond(program: &str, command: &[u8], words: &[Vec<u8>]) -> Optio
     Some(lines.concat() + ":4\n")
 }
 
-/// Returns the part of `word` that is completed, and all words that may stand there. Returns `None` if that may be a file.
+/// Returns the part of `word` to complete, and all words that may stand there after the arguments in `before`. Returns
+/// `None` if the shell should complete file names instead.
 fn candidates(program: &str, before: &[Vec<u8>], word: &str) -> Option<(String, Vec<Candidate>)> {
     let chosen = choose(root(program), program, before).ok()?;
     if before.iter().any(|word| word == b"--") {
@@ -103,7 +105,7 @@ fn flag(chosen: &Chosen, word: &str) -> Option<&'static Flag> {
         })
 }
 
-/// Returns the values of a flag that has only a few.
+/// Returns the possible values of a flag, or `None` if they are not a fixed list.
 fn values(flag: &Flag) -> Option<Vec<Candidate>> {
     let values: &[&str] = match flag.name {
         _ if flag.kind == Kind::Bool => &["false", "true"],

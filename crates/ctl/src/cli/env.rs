@@ -21,7 +21,8 @@ pub(crate) fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// Sets the flags in `inherited` from `environment` unless they were given. Returns the names of unknown variables.
+/// Sets the flags in `inherited` from `environment` unless they were given. Returns the names of unknown variables. If
+/// `is_watch`, the variables that `watch` reads count as known.
 ///
 /// # Errors
 /// If both a flag and its variable are set.

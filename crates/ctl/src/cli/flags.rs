@@ -58,6 +58,7 @@ impl Flag {
         Flag::new(name, Kind::Text, "", usage)
     }
 
+    /// Returns the flag with `-LETTER` as its short form.
     pub(crate) const fn short(self, letter: u8) -> Flag {
         Flag {
             name: self.name,
@@ -76,6 +77,7 @@ impl Flag {
         }
     }
 
+    /// Parses `text` as a value of this flag's type.
     fn parse(&self, text: &[u8]) -> Result<Value, String> {
         Ok(match self.kind {
             Kind::Bool => Value::Bool(number::parse_bool(text)?),
@@ -87,6 +89,7 @@ impl Flag {
     }
 }
 
+/// Splits a text at its commas. An empty text gives an empty list.
 fn list(text: &[u8]) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();
@@ -148,6 +151,7 @@ impl Flags {
         Ok(left)
     }
 
+    /// Parses `name` or `name=value`, the text after `--`. Takes the value from the arguments in `rest` if necessary.
     fn parse_long(
         &mut self,
         text: &[u8],
@@ -178,6 +182,7 @@ impl Flags {
         self.assign(flag, value)
     }
 
+    /// Parses the short flags in `word`, the text after `-`. Takes a value from the arguments in `rest` if necessary.
     fn parse_short(
         &mut self,
         mut word: &[u8],
@@ -210,6 +215,7 @@ impl Flags {
         Ok(())
     }
 
+    /// Parses `text` and stores it as the value of `flag`. A list is extended, any other value is replaced.
     fn assign(&mut self, flag: &'static Flag, text: &[u8]) -> Result<(), ParseError> {
         let value = flag.parse(text).map_err(|why| {
             let shown = quote(text);
@@ -245,6 +251,7 @@ impl Flags {
         self.known.iter().find(|f| f.name == name).map(|f| f.kind)
     }
 
+    /// Returns the given value of a flag or else its default, or `None` if the command does not have the flag.
     fn value(&self, name: &str) -> Option<Value> {
         let default = || {
             let flag = self.known.iter().find(|f| f.name == name)?;

@@ -74,6 +74,7 @@ pub(crate) fn options() -> String {
     format!("The following options can be passed to any command:\n\n{rows}")
 }
 
+/// Returns the section of the usage that lists the subcommands, under their headings.
 fn children(command: &Command) -> String {
     /// Minimum width of the column of names.
     const NAME_WIDTH: usize = 11;
@@ -113,6 +114,7 @@ struct Row {
 }
 
 impl Row {
+    /// Returns the line that describes `flag`, with its type and default.
     fn of(flag: &'static Flag) -> Row {
         let kind = match flag.kind {
             Kind::Bool => "",
@@ -139,6 +141,7 @@ impl Row {
     }
 }
 
+/// Formats the rows in two columns, sorted by the names of their flags.
 fn table(mut rows: Vec<Row>) -> String {
     rows.sort_by_key(|row| row.name);
     let width = rows.iter().map(|row| row.head.len()).max().unwrap_or(0) + 3;

@@ -72,6 +72,7 @@ pub(super) const MAKE_MIRROR: Command = top_level_command(
     Action::MakeMirror,
 );
 
+/// Returns the flags of a `check` command, with `prefix` as the default of `--prefix`.
 const fn check_flags(prefix: &'static str) -> [Flag; 4] {
     [
         Flag::boolean("auto-compact", "compact the history at the end"),

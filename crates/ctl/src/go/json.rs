@@ -28,7 +28,7 @@ impl<'a> Object<'a> {
         Object { out, first: true }
     }
 
-    /// Writes a field in any case.
+    /// Writes a field, even if its value is empty.
     pub(crate) fn field(&mut self, name: &str, value: &(impl Json + ?Sized)) -> &mut Self {
         if !self.first {
             self.out.push(b',');

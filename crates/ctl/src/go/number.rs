@@ -39,6 +39,7 @@ pub(crate) fn parse_bool(text: &[u8]) -> Result<bool, String> {
 const INVALID: &str = "invalid syntax";
 const OUT_OF_RANGE: &str = "value out of range";
 
+/// Returns Go's error text for a call of `strconv.FUNCTION` that cannot parse `text`.
 fn error(function: &str, text: &[u8], why: &str) -> String {
     format!("strconv.{function}: parsing {}: {why}", quote(text))
 }

@@ -27,6 +27,8 @@ pub(crate) fn scan(text: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
     }
 }
 
+/// Reads a double-quoted string after its opening quote. Returns the decoded string and the text after its closing
+/// quote.
 fn scan_double(mut text: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
     let mut out = Vec::new();
     loop {

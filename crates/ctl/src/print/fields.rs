@@ -16,6 +16,7 @@ use super::{Backup, EndpointResult, Health, Printer, WatchOutput};
 use crate::go::quote::quote;
 use crate::terminal::escape_name_text;
 
+/// Writes the fields of `kv`, with `prefix` before each field name.
 fn key_value(printer: &Printer, prefix: &str, kv: &KeyValue, out: &mut Vec<u8>) {
     line!(out, "\"{prefix}Key\" : {}", quote(&kv.key));
     line!(out, "\"{prefix}CreateRevision\" : {}", kv.create_revision);
@@ -48,6 +49,7 @@ pub(super) fn backup_status(backup: &Backup, out: &mut Vec<u8>) {
     line!(out, "\"Version\" : {}", escape_name_text(&backup.version));
 }
 
+/// Writes a member or cluster ID as the field `name`.
 fn member_id(printer: &Printer, name: &str, id: u64, out: &mut Vec<u8>) {
     if printer.hex {
         line!(out, "\"{name}\" : {id:x}");

@@ -116,6 +116,7 @@ impl Printer {
         })
     }
 
+    /// Returns the failure for a response that cannot be printed in the selected format.
     fn unsupported(&self) -> Failure {
         let name = match self.format {
             Format::Fields => "fields",
@@ -127,7 +128,8 @@ impl Printer {
         Failure::bad_feature(format!("{name} not supported as output format"))
     }
 
-    /// Formats `message` with the function for the simple or the fields format, or as JSON or Protobuf.
+    /// Formats `message` in the selected format. `simple` and `fields` write the formats of those names. Fails for the
+    /// table format, and for the fields format if `fields` is `None`.
     fn format_message<M: Message + Json>(
         &self,
         message: &M,
@@ -137,6 +139,7 @@ impl Printer {
         self.format_as(message, &message.encode_to_vec(), simple, fields)
     }
 
+    /// Works like `format_message`, but prints `value` in the JSON format and `encoded` in the Protobuf format.
     fn format_as(
         &self,
         value: &impl Json,
@@ -214,6 +217,7 @@ impl Printer {
         )
     }
 
+    /// Formats the TTL of a lease. If `keys` is true, the simple format also lists the attached keys.
     pub(crate) fn lease_time_to_live(
         &self,
         answer: &LeaseTimeToLiveResponse,
@@ -290,6 +294,7 @@ impl Printer {
         self.format_message(answer, |out| simple::auth_status(answer, out), None)
     }
 
+    /// Formats the response to a downgrade request. `what` is the subcommand: `validate`, `enable` or `cancel`.
     pub(crate) fn downgrade(&self, what: &str, answer: &DowngradeResponse) -> Printed {
         let simple = |out: &mut Vec<u8>| {
             let line = format!(
@@ -410,7 +415,7 @@ impl Printer {
         Ok(out)
     }
 
-    /// Formats the hash of a file.
+    /// Formats the hash of the key history in a backup or a database, as `hashkv` prints it.
     pub(crate) fn file_hash(&self, hash: &HashKv) -> Printed {
         let row = vec![
             hash.hash.to_string(),

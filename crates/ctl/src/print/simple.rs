@@ -23,6 +23,7 @@ macro_rules! line {
 }
 pub(super) use line;
 
+/// Writes `bytes` and a line end. If `hex` is true, each byte is written as `\xNN`.
 fn bytes_line(bytes: &[u8], hex: bool, out: &mut Vec<u8>) {
     if hex {
         for byte in bytes {
@@ -123,6 +124,7 @@ pub(super) fn lease_keep_alive(answer: &LeaseKeepAliveResponse, out: &mut Vec<u8
     );
 }
 
+/// Writes the granted and the remaining TTL of a lease, and its attached keys if `keys` is true.
 pub(super) fn lease_time_to_live(answer: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8>) {
     if answer.granted_ttl == 0 && answer.ttl == -1 {
         line!(out, "lease {:016x} already expired", answer.id);
@@ -225,6 +227,7 @@ pub(super) fn auth_status(answer: &AuthStatusResponse, out: &mut Vec<u8>) {
     line!(out, "AuthRevision: {}", answer.auth_revision);
 }
 
+/// Writes each row as a line, with commas between its cells.
 pub(super) fn rows(rows: &[Vec<String>], out: &mut Vec<u8>) {
     for row in rows {
         let cells: Vec<_> = row.iter().map(|cell| escape_name_text(cell)).collect();

@@ -38,6 +38,7 @@ pub(super) const STATUS_HEADS: [&str; 16] = [
 pub(super) const BACKUP_HEADS: [&str; 5] =
     ["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"];
 
+/// Returns one table row for each member.
 pub(super) fn members(answer: &MemberListResponse) -> Vec<Vec<String>> {
     let row = |m: &quorate_proto::etcdserverpb::Member| {
         let status = if m.name.is_empty() {
@@ -57,6 +58,7 @@ pub(super) fn members(answer: &MemberListResponse) -> Vec<Vec<String>> {
     answer.members.iter().map(row).collect()
 }
 
+/// Returns one row of `endpoint health` for each endpoint.
 pub(super) fn health(answers: &[EndpointResult<Health>]) -> Vec<Vec<String>> {
     let row = |at: &EndpointResult<Health>| {
         let Health {
@@ -69,6 +71,7 @@ pub(super) fn health(answers: &[EndpointResult<Health>]) -> Vec<Vec<String>> {
     answers.iter().map(row).collect()
 }
 
+/// Returns one row of `endpoint status` for each endpoint.
 pub(super) fn status(answers: &[EndpointResult<StatusResponse>]) -> Vec<Vec<String>> {
     let row = |at: &EndpointResult<StatusResponse>| {
         let a = &at.response;
@@ -101,6 +104,7 @@ pub(super) fn status(answers: &[EndpointResult<StatusResponse>]) -> Vec<Vec<Stri
     answers.iter().map(row).collect()
 }
 
+/// Returns one row of `endpoint hashkv` for each endpoint.
 pub(super) fn hash_kv(answers: &[EndpointResult<HashKvResponse>]) -> Vec<Vec<String>> {
     let row = |at: &EndpointResult<HashKvResponse>| {
         vec![
@@ -112,6 +116,7 @@ pub(super) fn hash_kv(answers: &[EndpointResult<HashKvResponse>]) -> Vec<Vec<Str
     answers.iter().map(row).collect()
 }
 
+/// Returns the row of `snapshot status`.
 pub(super) fn backup(backup: &Backup) -> Vec<String> {
     vec![
         format!("{:x}", backup.hash),

@@ -57,8 +57,8 @@ pub(super) struct Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
-    /// Adds a key with a new lease to a queue, and waits until it is the oldest one. If the lease ends before, the
-    /// command fails with the message `expired`.
+    /// Adds a key with `value` and a new lease of `ttl` seconds to the lock or election `name`, and waits until that
+    /// key is the oldest one. Fails with the message `expired` if the lease ends first.
     pub(super) async fn acquire(
         s: &'a Connected,
         (name, value): (&[u8], Bytes),
@@ -125,7 +125,8 @@ async fn txn(
     s.call("KV/Txn", request, deadline, retry).await
 }
 
-/// Waits until a key is the oldest one of its queue, and returns the header of the last read.
+/// Waits until a key is the oldest one of its queue, and returns the header of the last read. Fails with the message
+/// `expired` if the key was deleted.
 async fn wait_until_first(
     s: &Connected,
     queue: &KeyQueue,

@@ -104,6 +104,7 @@ fn check_owner(dir: &Path) -> Outcome {
     }
 }
 
+/// Returns the path and the size of kept files, as text.
 fn show_files(files: &KeptFiles) -> String {
     format!("{} ({})", files.path.display(), humanized(files.bytes))
 }
@@ -130,7 +131,7 @@ fn format_name(format: Option<Format>) -> &'static str {
     }
 }
 
-/// Returns the action of a start as a word for scripts, and as a sentence.
+/// Returns what a server would do if it started on the directory: as a word for scripts, and as a sentence.
 fn start_action(start: &Result<StartAction, Error>) -> (&'static str, String) {
     let (word, text) = match start {
         Ok(StartAction::TakeOver {
@@ -162,6 +163,7 @@ fn start_action(start: &Result<StartAction, Error>) -> (&'static str, String) {
     (word, text.to_owned())
 }
 
+/// Returns the output of `data inspect` in the simple format.
 fn describe(inspection: &Inspection) -> String {
     let mut lines = vec![("format", format_name(inspection.format).to_owned())];
     if let Some(state) = &inspection.state {

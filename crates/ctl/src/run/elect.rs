@@ -45,7 +45,8 @@ pub(super) async fn elect(session: Session) -> Outcome {
     }
 }
 
-/// Waits until it leads, and leads until a signal comes.
+/// Joins the election given by `entry` (its name and the proposal), waits until elected, and stays leader until a
+/// signal arrives.
 async fn campaign(s: &Connected, entry: (&[u8], Bytes), mut interrupt: Interrupt) -> Outcome {
     let expired = "elect: session expired";
     let mut held = Holder::acquire(s, entry, TTL_DEFAULT_S, expired, &mut interrupt).await?;
@@ -62,7 +63,7 @@ async fn campaign(s: &Connected, entry: (&[u8], Bytes), mut interrupt: Interrupt
     }
 }
 
-/// Prints each leader, and each new value of it.
+/// Prints each leader of the election, and each new value that a leader sets. Only an error ends it.
 async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
     let mut shown = KeyValue::default();
     loop {
@@ -104,7 +105,8 @@ async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
     }
 }
 
-/// Waits for the first put in an empty queue. Returns `None` if the queue must be read again.
+/// Waits for the first put after `revision` in an empty election queue, and returns its key with a header at its
+/// revision. Returns `None` if the queue must be read again.
 async fn first_put(
     s: &Connected,
     queue: &KeyQueue,
@@ -129,6 +131,7 @@ async fn first_put(
     .await
 }
 
+/// Prints the leader's key and value like the response to a `get`.
 fn show(s: &Connected, header: ResponseHeader, leader: KeyValue) -> Outcome {
     let answer = RangeResponse {
         header: Some(header),

@@ -130,6 +130,8 @@ fn sorting(flags: &Flags) -> Outcome<(SortTarget, SortOrder)> {
     Ok((target, order))
 }
 
+/// Fails if the flag named `min` is above the flag named `max`, unless `max` is not positive. `min_name` and `max_name`
+/// stand for them in the error text.
 fn check_revisions(flags: &Flags, min_name: &str, max_name: &str, min: &str, max: &str) -> Outcome {
     let (min, max) = (flags.int(min), flags.int(max));
     if max > 0 && min > max {

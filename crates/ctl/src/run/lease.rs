@@ -21,6 +21,7 @@ const NOT_FOUND: &str = "etcdserver: requested lease not found";
 /// Pause before a broken keep-alive stream is opened again.
 const REOPEN_PAUSE: Duration = Duration::from_millis(500);
 
+/// Parses the only argument as a hexadecimal lease ID. `missing` is the error text for another number of arguments.
 fn lease_id(args: &[Vec<u8>], missing: &str) -> Outcome<i64> {
     let [id] = args else {
         return Err(Failure::bad_args(missing));
@@ -206,7 +207,8 @@ enum StopReason {
     Broken,
 }
 
-/// Renews a lease on one stream, each time after a third of its TTL.
+/// Renews a lease on one stream, each time after a third of its TTL, until the lease ends or the stream breaks. Keeps
+/// the time of expiry in `expires`, and calls `show` with each renewal.
 async fn renew(
     s: &Connected,
     id: i64,

@@ -76,8 +76,8 @@ pub(super) async fn lock(session: Session) -> Outcome {
     }
 }
 
-/// Runs a command to its end, also if the lease ends before. The environment of this program takes precedence over the
-/// variables of the lock.
+/// Runs `command` to its end while renewing the lock's lease, and goes on if the lease ends. Sets `ETCD_LOCK_KEY` and
+/// `ETCD_LOCK_REV` for it, unless this program's environment has them.
 async fn run_while_locked(held: &mut Holder<'_>, command: &[Vec<u8>]) -> Outcome {
     let words = command.iter().cloned().map(OsString::from_vec);
     let words: Vec<OsString> = words.collect();
@@ -100,7 +100,7 @@ async fn run_while_locked(held: &mut Holder<'_>, command: &[Vec<u8>]) -> Outcome
     to_outcome(&command[0], status.map_err(io::Error::other).flatten())
 }
 
-/// Converts the result of the command to that of this program, with the texts of Go.
+/// Converts the exit status of the child process `program` to the result of `lock`, with Go's error texts.
 fn to_outcome(program: &[u8], status: io::Result<ExitStatus>) -> Outcome {
     match status {
         Ok(status) if status.success() => Ok(()),

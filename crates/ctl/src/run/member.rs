@@ -36,6 +36,7 @@ pub(super) async fn list(session: Session) -> Outcome {
     Ok(())
 }
 
+/// Parses the only argument as a hexadecimal member ID.
 fn member_id(session: &Session) -> Outcome<u64> {
     let [id] = session.args.as_slice() else {
         return Err(Failure::bad_args("member ID is not provided"));

@@ -77,6 +77,7 @@ pub(super) async fn make_mirror(session: Session) -> Outcome {
     Err(failure)
 }
 
+/// Creates the client for the destination cluster, from the argument and the `--dest-*` flags.
 async fn destination(s: &Connected) -> Outcome<Client> {
     let mut security = Security::default();
     security.cert = file_flag(&s.flags, "dest-cert");
@@ -109,6 +110,7 @@ struct Mirror {
 }
 
 impl Mirror {
+    /// Copies the existing keys, unless `--rev` is above 1, and then all changes. Only an error ends it.
     async fn run(&self) -> Outcome<Infallible> {
         let mut next = match self.source.flags.int("rev") {
             ..=1 => self.copy_keys().await? + 1,
@@ -158,7 +160,8 @@ impl Mirror {
         }
     }
 
-    /// Copies the changes from the revision `next` on, and advances it. Returns when the connection to the source breaks.
+    /// Copies the changes from revision `next` on, and keeps `next` at the first revision not yet copied. Returns when
+    /// the connection to the source breaks.
     async fn follow(&self, next: &mut i64) -> Outcome {
         let (key, range_end) = prefix_range(&self.prefix);
         let create = WatchCreateRequest {
@@ -211,7 +214,7 @@ impl Mirror {
         }
     }
 
-    /// Applies the events of one revision: in one transaction, unless they are too many.
+    /// Writes the events of one revision to the destination, in transactions of at most `--max-txn-ops` operations.
     async fn apply(&self, events: &[Event]) -> Outcome {
         for events in events.chunks(self.txn_ops_max) {
             let txn = TxnRequest {
@@ -233,6 +236,7 @@ impl Mirror {
         Ok(())
     }
 
+    /// Returns the put or delete that repeats `event` in the destination, or `None` if the event has no key.
     fn operation(&self, event: &Event) -> Option<RequestOp> {
         let kv = event.kv.as_ref()?;
         let request = match event.r#type() {
@@ -247,6 +251,7 @@ impl Mirror {
         })
     }
 
+    /// Returns the request that writes `kv` to the destination, without its lease.
     fn put(&self, kv: &KeyValue) -> PutRequest {
         PutRequest {
             key: self.dest_key(&kv.key),

@@ -86,7 +86,8 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
     Ok(())
 }
 
-/// Checks the arguments and flags for whose lack etcd's programs print the usage. Returns the arguments.
+/// Checks required flags and arguments, in the cases where etcd's programs print the usage after an error. Returns
+/// `args` unchanged, or the error text.
 fn check_usage(
     chosen: &Chosen,
     program: &str,
@@ -129,6 +130,7 @@ fn usage_failure(program: &str, text: &str) -> Failure {
     Failure::silent(exit_status::ERROR)
 }
 
+/// Runs a command: directly if it only works on files, otherwise on a new tokio runtime.
 fn run_session(action: Action, session: Session) -> Outcome {
     match action {
         Action::DataDropEtcd => data::drop_etcd(&session),
@@ -174,6 +176,7 @@ fn help_on(program: &str, words: &[Vec<u8>]) -> Outcome {
     }
 }
 
+/// Runs a command on a new single-threaded tokio runtime, and waits for its end.
 fn with_runtime(action: Action, session: Session) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -186,6 +189,7 @@ fn with_runtime(action: Action, session: Session) -> Outcome {
     outcome
 }
 
+/// Runs a command that connects to a cluster. Does nothing for other commands.
 async fn run(action: Action, session: Session) -> Outcome {
     let s = session;
     match action {

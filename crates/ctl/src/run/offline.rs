@@ -78,7 +78,7 @@ pub(super) fn migrate(flags: &Flags) -> Outcome {
     set_storage_version(flags, target).map_err(|error| Failure::error(error.to_string()))
 }
 
-/// Returns the directory and the duration, as texts.
+/// Defragments the database in `--data-dir`. Returns the directory and the time taken, as texts.
 fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     let (dir, begun) = (flags.string("data-dir"), Instant::now());
     let run = || -> AnyResult<()> {
@@ -118,7 +118,8 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
         })
 }
 
-/// Returns Quorate's database for a data directory, and for the place where etcd has its database.
+/// Returns the database file that `path` means: Quorate's database if `path` is a data directory, or a missing `db`
+/// file of etcd next to that database; otherwise `path` itself.
 fn database_path(path: &Path) -> PathBuf {
     let sibling = path.with_file_name(BACKEND_FILE);
     if path.is_dir() {
@@ -211,6 +212,8 @@ fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
     Ok(())
 }
 
+/// Returns the reason why the storage version cannot change from `current` to `target`, or `None` if it can.
+///
 /// Source: etcd v3.7.1 `server/storage/schema/migration.go` `newPlan`.
 fn migration_error(current: Version, target: Version) -> Option<String> {
     if current.0 != target.0 {

@@ -16,6 +16,7 @@ use crate::failure::{Failure, Outcome};
 use crate::range::{FROM_KEY, prefix_end};
 use crate::terminal::print;
 
+/// Fails unless there is exactly one argument. `what` names the subcommand in the error text.
 fn check_one_name(session: &Session, what: &str) -> Outcome {
     if session.args.len() == 1 {
         return Ok(());
@@ -170,7 +171,8 @@ fn revoked_line(role: &[u8], key: &[u8], end: &[u8]) -> Vec<u8> {
     [&parts.concat()[..], b" is revoked from role ", role].concat()
 }
 
-/// Returns the key and range end for the server. An empty key is replaced by the zero byte.
+/// Returns the key and range end of a permission, from `args` (key and optional end), `--prefix` and `--from-key`. An
+/// empty key is replaced by the zero byte.
 fn permission_range(flags: &Flags, args: &[Vec<u8>]) -> Outcome<(Vec<u8>, Vec<u8>)> {
     let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
     let key = &args[0];

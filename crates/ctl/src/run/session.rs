@@ -62,6 +62,7 @@ impl Session {
         })
     }
 
+    /// Sets flags from `ETCDCTL_*` variables and warns of unknown ones. With `--debug`, prints the inherited flags.
     fn read_environment(&mut self) -> Outcome {
         let environment: Vec<(Vec<u8>, Vec<u8>)> = std::env::vars_os()
             .map(|(name, value)| (OsString::into_vec(name), OsString::into_vec(value)))
@@ -143,6 +144,8 @@ impl Session {
         Ok(found)
     }
 
+    /// Returns the TLS options that the flags select.
+    ///
     /// Source: etcd v3.7.1 etcdctl/ctlv3/command/global.go `secureCfgFromCmd`.
     fn security(&self) -> Outcome<Security> {
         let file = |flag: &str| match file_flag(&self.flags, flag) {
@@ -208,7 +211,8 @@ impl Connected {
     }
 }
 
-/// Returns the credentials from `name[:password]` and a password that may be empty. Prompts if neither has a password.
+/// Returns the credentials for `user`, which is `name[:password]`, or `None` if it is empty. `given` is the value of
+/// the password flag. Asks with `prompt` if neither has a password.
 pub(crate) fn password_credentials(
     user: String,
     given: String,

@@ -74,6 +74,7 @@ impl Environment {
         Ok(environment)
     }
 
+    /// Returns the key and the range end as arguments of `watch`, without empty ones.
     fn words(&self) -> Vec<Vec<u8>> {
         let words = [self.key.clone(), self.range_end.clone()];
         words.into_iter().filter(|word| !word.is_empty()).collect()
@@ -261,6 +262,7 @@ impl<'a> Watches<'a> {
         }
     }
 
+    /// Returns true if there is a stream, or a watch that needs one.
     fn is_open(&self) -> bool {
         self.stream.is_some() || !self.params.is_empty()
     }
@@ -319,7 +321,7 @@ impl<'a> Watches<'a> {
         Ok(())
     }
 
-    /// Waits for one response and prints it.
+    /// Opens the stream if necessary, then waits for one response and prints it.
     ///
     /// # Cancel safety
     /// Safe: a response is either still in the stream or printed.
@@ -419,6 +421,7 @@ impl<'a> Watches<'a> {
         self.show(&ended, Some(reason), &params.exec)
     }
 
+    /// Prints a response, with `reason` if it cancels the watch. Runs the command `exec`, if any, for each event.
     fn show(&self, output: &WatchOutput, reason: Option<&str>, exec: &[Vec<u8>]) -> Outcome {
         let revision = output.header.as_ref().map_or(0, |h| h.revision);
         let events = output.events.as_deref().unwrap_or_default();
@@ -469,6 +472,7 @@ fn cancel_text(answer: &WatchResponse) -> Option<String> {
     })
 }
 
+/// Runs the command `exec` to its end, with one event in its `ETCD_WATCH_*` variables.
 fn execute(exec: &[Vec<u8>], revision: i64, kind: &str, key: &str, value: &str) -> Outcome {
     let mut words = exec
         .iter()

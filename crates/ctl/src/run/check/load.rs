@@ -46,7 +46,8 @@ pub(super) enum Limit {
 }
 
 impl Load {
-    /// Sends the puts. After a signal, it only waits for those that were sent, so that none arrives after the keys are deleted.
+    /// Sends the puts and returns their statistics. After a signal, it sends no more but waits for those in flight, so
+    /// that none arrives after the keys are deleted.
     pub(super) async fn run(self, s: &Connected, interrupt: &mut Interrupt) -> Outcome<Report> {
         let clients = tokio::select! {
             clients = self.clients(s) => clients?,
@@ -122,6 +123,7 @@ struct Run {
 }
 
 impl Run {
+    /// Sends puts through `client`, one at a time, until the load ends. Records each result in the report.
     async fn work(self: Rc<Self>, client: Client) {
         while let Some(number) = self.next_put().await {
             let mut key = [
@@ -167,6 +169,7 @@ impl Run {
         (!self.report.borrow().is_interrupted).then(|| self.started.replace(self.started.get() + 1))
     }
 
+    /// Returns the text of the progress bar.
     fn progress(&self) -> String {
         let (done, all, unit) = match self.load.limit {
             Limit::Count(count) => (self.started.get().into(), count.into(), "keys"),
@@ -203,6 +206,7 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Counts one put, given its latency or its error text.
     pub(super) fn record(&mut self, result: Result<Duration, String>) {
         match result.map(|latency| latency.as_secs_f64()) {
             Ok(seconds) => {

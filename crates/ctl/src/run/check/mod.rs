@@ -42,6 +42,7 @@ struct Size {
 }
 
 impl Size {
+    /// Returns the size that `--load` selects.
     fn of(session: &Session) -> Outcome<Size> {
         let (clients, puts_per_second, keys) = match session.flags.string("load").as_str() {
             "s" | "small" => (50, 150, 10_000),
@@ -167,6 +168,7 @@ fn error_lines(report: &Report) -> Vec<String> {
     head.into_iter().chain(errors).collect()
 }
 
+/// Prints the result lines of a check, and fails the command unless `has_passed`.
 fn conclude(lines: &[String], has_passed: bool) -> Outcome {
     line(&lines.join("\n"));
     if has_passed {
@@ -176,7 +178,8 @@ fn conclude(lines: &[String], has_passed: bool) -> Outcome {
     }
 }
 
-/// Fails if there are keys that the check would delete. `mark` surrounds the command in the message, as in etcd.
+/// Fails if there are keys under `--prefix`, which the check would delete. `mark` is the quotation mark, if any, around
+/// the command that the message suggests, as in etcd.
 async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
     let prefix = s.flags.bytes("prefix");
     let (key, range_end) = prefix_range(&prefix);
@@ -200,6 +203,7 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
     )))
 }
 
+/// Returns the resident memory of the first endpoint. `when` is "before" or "after", for the error message.
 async fn memory_bytes(s: &Connected, when: &str) -> Outcome<f64> {
     let metrics = Metrics::fetch(&s.settings, &s.settings.endpoints[0], REQUEST_TIMEOUT).await;
     let reason = match metrics.map(|metrics| metrics.value(MEMORY_METRIC)) {
@@ -232,6 +236,7 @@ async fn delete_keys(s: &Connected) -> Outcome<i64> {
     Ok(deleted.header.map_or(0, |header| header.revision))
 }
 
+/// Compacts the history up to `revision` if `--auto-compact` is set.
 async fn compact(s: &Connected, revision: i64) -> Outcome {
     if s.flags.bool("auto-compact") {
         line(&format!("Compacting with revision {revision}"));
@@ -251,6 +256,7 @@ async fn compact(s: &Connected, revision: i64) -> Outcome {
     Ok(())
 }
 
+/// Defragments all endpoints if `--auto-defrag` is set.
 async fn defragment(s: &Connected) -> Outcome {
     for endpoint in s
         .settings
@@ -278,6 +284,7 @@ fn deadline() -> Deadline {
     Instant::now().checked_add(REQUEST_TIMEOUT)
 }
 
+/// Prints `text` as a line on standard output.
 fn line(text: &str) {
     print(format!("{text}\n").as_bytes());
 }

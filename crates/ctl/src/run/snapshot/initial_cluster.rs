@@ -49,6 +49,8 @@ pub(super) fn members(
     Ok(members)
 }
 
+/// Fails unless member `name` has the same URLs in `--initial-cluster` (`listed`) and in
+/// `--initial-advertise-peer-urls` (`own`).
 fn same_urls(name: &str, listed: &[String], own: &[String]) -> Result<(), String> {
     let named = |urls: Vec<&String>| {
         let urls: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();

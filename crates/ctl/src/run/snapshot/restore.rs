@@ -85,6 +85,7 @@ struct DirContents<'a> {
 }
 
 impl DirContents<'_> {
+    /// Records the names that `dir` contains now, or the error of listing it.
     fn read(dir: &PathBuf) -> DirContents<'_> {
         let names = RealDisk.read_dir(dir);
         DirContents { dir, names }

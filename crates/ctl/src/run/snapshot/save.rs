@@ -127,6 +127,7 @@ impl Download {
         }
     }
 
+    /// Requests the backup from the server, and writes it to the target while hashing it.
     async fn receive(&mut self, s: &Connected, deadline: Deadline) -> Result<(), String> {
         let stream = s
             .client

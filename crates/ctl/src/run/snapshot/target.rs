@@ -75,6 +75,7 @@ impl Target {
         }
     }
 
+    /// Creates a target that writes directly to `file`, such as a pipe or a device. Rejects a terminal.
     fn for_stream(name: &Path, file: File) -> Result<Target, String> {
         if file.is_terminal() {
             return Err(format!(
@@ -96,6 +97,7 @@ impl Target {
         })
     }
 
+    /// Creates a target that writes to `PATH.part`, which `finish` renames to `path`.
     fn for_file(path: PathBuf) -> Result<Target, String> {
         let mut temp_path = path.clone().into_os_string();
         temp_path.push(".part");
@@ -114,6 +116,7 @@ impl Target {
         })
     }
 
+    /// Returns the standard streams that lead to the target. Messages on them would end up in the backup.
     pub(super) fn used_std_streams(&self) -> StdStreams {
         self.used_std_streams
     }

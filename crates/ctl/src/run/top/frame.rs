@@ -85,6 +85,7 @@ pub(super) fn render(members: &[Member], rows: &[&Row]) -> Vec<u8> {
     out
 }
 
+/// Returns the line about the cluster. `newest` is the status with the highest term and index, if any member responded.
 fn summary(members: &[Member], newest: Option<&StatusResponse>) -> String {
     let Some(status) = newest else {
         return "no member responds\n".to_owned();
@@ -126,7 +127,8 @@ fn row_name(members: &[Member], row: &Row) -> String {
         .clone()
 }
 
-/// Returns the cells after the name. `committed` is the highest index that any member reports.
+/// Returns the cells of a member's row after its name, with rates between the samples `before` and `now`. `committed`
+/// is the commit index against which the lag is measured.
 fn values(before: Option<&Sample>, now: &Sample, committed: u64) -> [String; HEADS.len() - 1] {
     let status = &now.status;
     let role = match status.header {

@@ -82,6 +82,7 @@ async fn member_list(client: &Client, timeout: Duration) -> Result<Vec<Member>, 
     Ok(list.members)
 }
 
+/// Returns the endpoints to sample: with `--cluster` the first client URL of each member, otherwise the given ones.
 fn endpoints(s: &Connected, members: &[Member]) -> Vec<String> {
     let advertised: Vec<String> = members
         .iter()
@@ -136,6 +137,8 @@ struct Probe {
     row: Row,
 }
 
+/// Fetches the status and the metrics of an endpoint. Connects first if `client` is `None`, and stores the new client
+/// there.
 async fn sample(
     client: &mut Option<Client>,
     settings: &Settings,

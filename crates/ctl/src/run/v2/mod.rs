@@ -67,6 +67,7 @@ pub(super) async fn import(session: Session) -> Outcome {
     Ok(())
 }
 
+/// Sends a transaction. Returns true if its comparisons succeeded.
 async fn commit(s: &Connected, txn: TxnRequest) -> Outcome<bool> {
     let response: TxnResponse = s
         .call("KV/Txn", txn, s.deadline(), RetryPolicy::NonRepeatable)

@@ -27,7 +27,7 @@ struct Source<'a> {
     authorization: Option<String>,
 }
 
-/// Reads all nodes that are listed, and the hidden ones that the flags name.
+/// Reads the v2 tree of the cluster at `url`: all nodes that it lists, and the hidden ones that `--hidden` names.
 pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
     let source = Source::new(url, flags)?;
     let mut paths = flags.list("hidden");
@@ -81,7 +81,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Returns the subtrees, or `None` if the tree has changed between two of them.
+    /// Reads the subtrees at `paths` into one dump. Returns `None` if the tree changed between two of the reads.
     async fn read_at_one_index(&self, paths: &[String]) -> Result<Option<Dump>, String> {
         let (mut dump, mut first_index) = (Dump::default(), None);
         for path in paths {

@@ -90,6 +90,7 @@ pub(super) fn read(dir: &Path) -> Result<Dump, String> {
     Dump::from_store(&store).map_err(|error| error.to_string())
 }
 
+/// Loads the nodes and the index of a v2 snapshot, which is JSON, into `store`.
 fn restore(store: &mut MemoryTree, json: &[u8]) -> Applied {
     let json: StoreJson = serde_json::from_slice(json)?;
     store.index = json.current_index;
@@ -118,6 +119,7 @@ fn restore(store: &mut MemoryTree, json: &[u8]) -> Applied {
     Ok(())
 }
 
+/// Applies a log entry to the v2 store as etcd does. Most v3 requests have no effect on it.
 fn apply(store: &mut MemoryTree, entry: Entry) -> Applied {
     let data = entry.data;
     if i32::from(entry.kind) == i32::from(EntryType::EntryConfChange) {
@@ -167,7 +169,8 @@ fn apply_request(store: &mut MemoryTree, request: Request) -> Applied {
     Ok(())
 }
 
-/// Applies a change of members. The store has them below `/0`, so each change takes indexes from the keys of clients.
+/// Applies a change of members. The v2 store keeps members below `/0`, so such a change advances the same index as
+/// writes of clients.
 fn change_members(store: &mut MemoryTree, change: &ConfChange) -> Applied {
     let id = change.node_id.unwrap_or(0);
     let member = KeyPath::parse(format!("/0/members/{id:x}").as_bytes())?;
@@ -201,6 +204,7 @@ fn change_members(store: &mut MemoryTree, change: &ConfChange) -> Applied {
     Ok(())
 }
 
+/// Returns true if another member has a peer URL of `new`. `own` is the path of the changed member's attributes.
 fn is_url_in_use(store: &MemoryTree, own: &KeyPath, new: &MemberJson) -> bool {
     let members = store
         .nodes()

@@ -105,7 +105,8 @@ impl fmt::Display for Canary {
     }
 }
 
-/// Runs a short seed without faults, except for the planted bug, if any.
+/// Runs a short simulation of `seed` whose only fault is the planted bug `canary`, if any. `narrow` may reduce the
+/// plan.
 pub fn run_canary_seed(seed: u64, canary: Option<Canary>, narrow: &ShrinkOptions) -> Report {
     let narrow = ShrinkOptions {
         length_ms: Some(narrow.length_ms.unwrap_or(LENGTH_MS)),
@@ -138,7 +139,7 @@ struct CanaryWorkload {
 }
 
 impl CanaryWorkload {
-    /// Changes an event before the workload receives it, if the planted bug needs that.
+    /// Plants a bug that acts on events: changes a put's revision, drops watch responses, or makes disks lose writes.
     fn corrupt_event(&mut self, world: &mut World, event: &mut WorkloadEvent) {
         let Some(canary) = self.canary.filter(|_| self.events_left > 0) else {
             return;

@@ -36,7 +36,7 @@ impl Clock {
         self.reading_ms + u64::try_from(gone).unwrap_or(0)
     }
 
-    /// Returns the true time until the clock has advanced by `ms`. The result is at least 1.
+    /// Returns the true milliseconds that the clock needs to advance by `ms` at its rate; at least 1.
     pub fn true_ms(&self, ms: u64) -> u64 {
         let rate = (MILLION + i128::from(self.rate_ppm)).max(1);
         let true_ms = i128::from(ms) * MILLION / rate;

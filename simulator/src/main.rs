@@ -154,6 +154,7 @@ fn catch_panics(seed: u64, run: impl FnOnce() -> Report) -> Report {
     })
 }
 
+/// Runs one seed, and prints its plan, trace and result. Returns true if it passed.
 fn trace_one(seed: u64, arguments: &Arguments) -> bool {
     let trace = match (arguments.quiet, arguments.all) {
         (true, _) => Trace::Off,
@@ -189,6 +190,7 @@ fn print_result(report: &Report, options: &ShrinkOptions) -> bool {
     false
 }
 
+/// Returns the command line flags that reproduce `options`, each after a space.
 fn flags(options: &ShrinkOptions) -> String {
     let mut text = String::new();
     let mut add = |name: &str, value: Option<u64>| {
@@ -208,6 +210,8 @@ fn flags(options: &ShrinkOptions) -> String {
     text
 }
 
+/// Prints the command for the smallest run of `seed` that fails in the same way. Returns true if the seed does not
+/// fail.
 fn shrink_one(seed: u64, narrow: &ShrinkOptions) -> bool {
     let run = |narrow: &ShrinkOptions| match run_catching_panics(seed, narrow, Trace::Off).ended {
         RunResult::Clean => None,
@@ -302,6 +306,8 @@ struct Totals {
     coverage: Coverage,
 }
 
+/// Runs many seeds on `--jobs` threads and prints the totals. Returns true if all passed and, with `--covered`, every
+/// coverage counter was hit.
 fn run_many(arguments: &Arguments) -> bool {
     let begun = Instant::now();
     let ends = arguments
@@ -363,6 +369,8 @@ fn report_missing_coverage(coverage: &Coverage) -> bool {
     missing.is_empty()
 }
 
+/// Runs one seed after another until all threads together have begun `seeds`, the time `ends` has come, or a failure
+/// stops the run.
 fn run_worker(arguments: &Arguments, shared: &Shared, seeds: u64, ends: Option<Instant>) {
     let thread = thread_proc_dir();
     while !shared.stop.load(Ordering::Relaxed) && ends.is_none_or(|ends| Instant::now() < ends) {

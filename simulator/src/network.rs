@@ -50,6 +50,7 @@ impl Network {
         self.cuts.clear();
     }
 
+    /// Makes the link from `from` to `to` lose all messages until `until_ms`. The opposite direction is not affected.
     pub(crate) fn cut(&mut self, from: u64, to: u64, until_ms: u64) {
         let until = self.cuts.entry((from, to)).or_insert(0);
         *until = until_ms.max(*until);

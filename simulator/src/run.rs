@@ -135,6 +135,8 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    /// Runs the faults, the recovery, a disaster recovery drill and a restart of all members, with their checks. If
+    /// `is_beyond` (a majority may be damaged), runs `run_beyond_atlas` after the faults instead.
     fn run_phases(&mut self, is_beyond: bool) -> CheckResult {
         self.workload.start(self.world);
         let length_ms = self.world.plan().length_ms;
@@ -224,7 +226,7 @@ impl Run<'_> {
         }
     }
 
-    /// Reports a violation, if there is one, to the world.
+    /// Reports the violation in `checked`, if any, to the world. Returns `checked` unchanged.
     fn record_violation<T>(&mut self, checked: CheckResult<T>) -> CheckResult<T> {
         if let Err(violation) = &checked {
             self.world.fail(violation.clone());
@@ -232,6 +234,8 @@ impl Run<'_> {
         checked
     }
 
+    /// Advances the simulation until `holds` returns true. After `limit_ms`, fails with a violation of the check named
+    /// `check`; `what` describes the condition in its text.
     fn run_until(
         &mut self,
         check: &'static str,
@@ -259,7 +263,8 @@ impl Run<'_> {
         4 * quorate_core::request_timeout_ms(election_ms) + SERVE_ELECTIONS_MAX * election_ms
     }
 
-    /// Waits until all members run, serve writes and have applied the same entries.
+    /// Waits until all members run, serve writes and have applied the same entries. `when` names the phase in the text
+    /// of a violation.
     fn converge(&mut self, when: &str) -> CheckResult {
         let limit_ms = self.timeout_ms();
         let stop = format!("{when}, members without their data stop");
@@ -341,6 +346,7 @@ impl Run<'_> {
         })
     }
 
+    /// Waits until all requests are answered, all leases have expired, and no member has work left.
     fn wait_idle(&mut self) -> CheckResult {
         let limit_ms = self.timeout_ms();
         self.run_until("liveness", "everybody is answered", limit_ms, |run| {
@@ -396,6 +402,8 @@ impl Run<'_> {
         })
     }
 
+    /// Waits until all members are idle, then checks that they hold the same data and leak nothing. Returns the
+    /// summaries of their data, by machine.
     fn wait_agreement(&mut self) -> CheckResult<BTreeMap<u64, KvSummary>> {
         self.run_until("liveness", "all members hold still", 60_000, |run| {
             Ok(run.world.has_equal_applied() && run.world.is_idle())
@@ -406,7 +414,7 @@ impl Run<'_> {
         Ok(states)
     }
 
-    /// Waits until several successive checks find nothing left over.
+    /// Waits until several successive checks find no leaked requests, watchers or files. Fails after a time limit.
     fn wait_no_leaks(&mut self) -> CheckResult {
         let end_ms = self.world.now_ms() + CLEANUP_MS_MAX;
         let mut clean_checks = 0;

@@ -74,6 +74,7 @@ fn with_plain_ids(text: &str) -> String {
     unwrap_ids(&text, "Token(", str::to_owned)
 }
 
+/// Replaces each `name` in `text`, such as `Token(`, and the id up to the next `)` by `show(id)`.
 fn unwrap_ids(text: &str, name: &str, show: impl Fn(&str) -> String) -> String {
     let mut parts = text.split(name);
     let mut plain = parts.next().unwrap_or_default().to_owned();

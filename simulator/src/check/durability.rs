@@ -62,7 +62,8 @@ impl DurableLog {
         None
     }
 
-    /// Records that the process ended while the log wrote these batches.
+    /// Records that the process ended while `writing` was being appended. Entries that these or other unsynced batches
+    /// may have replaced are no longer required at the next start.
     pub(crate) fn record_crash(&mut self, writing: &[Batch]) {
         let open = self.unsynced.iter().chain(writing);
         let first = |b: &Batch| {

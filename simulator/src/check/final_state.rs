@@ -88,7 +88,8 @@ pub(crate) fn check_log_growth(world: &World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks that all running members hold the same data and that no revision is missing.
+/// Checks that all running members hold the same data and that no revision is missing. Returns the summary of each
+/// readable member, by machine.
 pub(crate) fn check_agreement(world: &World) -> Result<BTreeMap<u64, KvSummary>, Violation> {
     let mut states: BTreeMap<u64, KvSummary> = BTreeMap::new();
     let mut leases = None;
@@ -115,7 +116,8 @@ pub(crate) fn check_agreement(world: &World) -> Result<BTreeMap<u64, KvSummary>,
     Ok(states)
 }
 
-/// Checks that all members have the same leases, and that their counters match their lists.
+/// Checks that a member's lease counters match its list of leases, and that this list equals `first`: the lease ids of
+/// the first member checked. Sets `first` if it is `None`.
 fn check_leases(machine: &Machine, first: &mut Option<Vec<i64>>) -> Result<(), Violation> {
     let Some(member) = machine.member() else {
         return Ok(());
@@ -138,8 +140,8 @@ fn check_leases(machine: &Machine, first: &mut Option<Vec<i64>>) -> Result<(), V
     Ok(())
 }
 
-/// Checks the length of an idle member's log. Snapshots must be saved in time, and the segments before the last snapshot since
-/// the start must be gone. Returns an error text otherwise.
+/// Returns an error text if an idle member has not saved a snapshot in time, or keeps log segments from before its last
+/// snapshot since the start. `names` are the files in its log directory.
 fn log_length_error(
     machine: &Machine,
     running: &RunningMember,
@@ -187,7 +189,8 @@ fn log_length_error(
     })
 }
 
-/// Checks that a member knows its digest. Without it, the member cannot be compared with others.
+/// Checks that a member knows the digest of its state at its applied index. Without it, the member cannot be compared
+/// with others.
 fn check_digest(machine: &Machine) -> Result<(), Violation> {
     let unknown = machine.member().and_then(|member| {
         let applied = member.status().applied();

@@ -14,7 +14,8 @@ pub(crate) struct Invariants {
 }
 
 impl Invariants {
-    /// Checks a member after a step. Skips the digests of a member whose state was corrupted on purpose.
+    /// Checks the member on machine `number` after an event: one leader per term, a valid applied index, and the same
+    /// digests as other members. `differs` skips the digests, for a state that was corrupted on purpose.
     pub(crate) fn check_step(
         &mut self,
         number: u64,
@@ -62,7 +63,7 @@ impl Invariants {
         newest.is_none_or(|(newest, _)| term >= *newest)
     }
 
-    /// Returns true if no leader of the previous term is known.
+    /// Returns true if no leader of `term - 1` is known, although some earlier term had one.
     pub(crate) fn is_previous_term_leaderless(&self, term: u64) -> bool {
         let before = self.leaders.range(..term).next_back();
         before.is_some_and(|(before, _)| before + 1 < term)
@@ -75,6 +76,7 @@ impl Invariants {
             .any(|(_, leader)| *leader == number)
     }
 
+    /// Records a member's digest after entry `index`. Returns a violation if another digest was recorded there before.
     fn check_digest(&mut self, number: u64, index: u64, digest: u64) -> Option<Violation> {
         let at = usize::try_from(index).ok()?;
         if self.digests.len() <= at {

@@ -114,7 +114,8 @@ impl LeaseTimes {
         self
     }
 
-    /// Checks an entry that was just committed. `machine` is the machine of the member that proposed it.
+    /// Records and checks the grant, revocation or checkpoint in a newly committed entry. `clocks` are the current
+    /// readings, `machine` proposed the entry, and `origin` says which leader appended it and when.
     ///
     /// # Errors
     /// The entry revokes a lease too early, or will lead to that.
@@ -181,6 +182,8 @@ impl LeaseTimes {
         Ok(())
     }
 
+    /// Checks that the lease `running` had used up its TTL, or the time left by a checkpoint, on the clock of
+    /// `machine`, which revoked it in the entry `step`.
     fn check_expiry(
         &self,
         id: i64,
@@ -216,7 +219,8 @@ impl LeaseTimes {
         Err(Violation::new("leases last as long as granted", text))
     }
 
-    /// Checks that a checkpoint leaves at least the time that its proposer itself still waits.
+    /// Checks that the remaining TTL in a checkpoint is not shorter than the time until its proposer would revoke the
+    /// lease, and not longer than the lease can have.
     fn check_checkpoint(
         &self,
         (id, remaining_s): (i64, i64),
@@ -257,8 +261,8 @@ impl LeaseTimes {
         Err(Violation::new("checkpoints leave what is left", text))
     }
 
-    /// Checks that a checkpoint leaves no more time than the leader itself gives the lease. That is the granted TTL, or the
-    /// remaining TTL from an earlier leader, plus the extension at a promotion.
+    /// Checks that the remaining TTL `said_s` in a checkpoint is at most the granted TTL, or the remaining TTL from an
+    /// earlier leader, plus the extension that a new leader gives.
     fn check_checkpoint_max(
         &self,
         (id, said_s): (i64, u64),
@@ -278,13 +282,13 @@ impl LeaseTimes {
         Err(Violation::new("checkpoints leave what is left", text))
     }
 
-    /// Returns the additional seconds that a promotion may give a lease, so that not all leases expire at once.
+    /// Returns the additional seconds that a new leader may give a lease, so that not all leases expire at once.
     pub fn expiry_spread_s(&self) -> u64 {
         let spread_s = |rate: u64| (self.leases_peak.div_ceil(rate) + 1).min(EXPIRY_SPREAD_S_MAX);
         self.expiries_per_s.map_or(0, spread_s)
     }
 
-    /// Returns true if a member that had applied entries up to `known` can refer to the lease that has this id now.
+    /// Returns true if the lease that has this id now was granted by the entry with index `known` or an earlier one.
     pub fn is_for_current_lease(&self, id: i64, known: u64) -> bool {
         self.active.get(&id).is_some_and(|r| r.grant_index <= known)
     }

@@ -27,8 +27,8 @@ impl LinearizabilityChecker {
         self.newest_answered = self.newest_answered.max(index);
     }
 
-    /// Checks a linearizable read, with the index of the state that it used. `since` was the highest index of all responses when it
-    /// began.
+    /// Checks that a linearizable read, served at the applied index `index`, is not older than `since`: the highest log
+    /// index that any response had shown when the read began. Records `index`.
     ///
     /// # Errors
     /// The read is stale.

@@ -31,7 +31,8 @@ impl Mismatch {
         }
     }
 
-    /// Returns true if a member may differ like this. `may_fail` is true if its disk may fail.
+    /// Returns true if the mismatch is no violation: the data is only unreadable, and `may_fail` says that the member's
+    /// disk has a fault.
     pub fn is_forgiven(&self, may_fail: bool) -> bool {
         may_fail && matches!(self, Self::Unreadable(_))
     }
@@ -50,8 +51,8 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// Checks that a member holds exactly the state of the model at its applied index. A member that may fail may report that it
-/// cannot read.
+/// Checks that a member holds exactly the state of the model at its applied index. If `may_fail` is true, its disk has
+/// a fault, and read errors are tolerated.
 ///
 /// # Errors
 /// The first difference.

@@ -23,7 +23,7 @@ pub enum ReplyMeaning {
     Nothing(String),
 }
 
-/// Interprets the response of a member.
+/// Classifies a member's response to a proposal: applied, never to be applied, or unknown.
 ///
 /// # Errors
 /// The response is wrong, whatever the log contains.
@@ -56,7 +56,8 @@ fn interpret_error(error: &Error) -> Option<ReplyMeaning> {
     }
 }
 
-/// Converts an error that the log determines. Returns `None` for other errors.
+/// Converts an error that applying an entry can produce to the model's `Refusal`. Returns `None` for other errors, such
+/// as timeouts and disk errors.
 pub fn refusal(error: &Error) -> Option<Refusal> {
     use quorate_auth::Error as A;
     use quorate_lease::Error as L;
@@ -99,6 +100,7 @@ pub fn refusal(error: &Error) -> Option<Refusal> {
     })
 }
 
+/// Converts a member's result of applying an entry to the model's type. Fails if a key-value pair cannot be decoded.
 fn answer(applied: &ApplyResult) -> Result<Answer, String> {
     Ok(match applied {
         ApplyResult::Put(result) => Answer::Put {
@@ -220,7 +222,7 @@ impl ProposalTracker {
         }
     }
 
-    /// Registers a proposal and returns its tag.
+    /// Registers a proposal and returns its tag: a unique number by which its entry is found in the log.
     pub fn begin_proposal(&mut self, model: &Model, request: Request) -> u64 {
         self.next_tag += 1;
         let after = model.index();
@@ -249,7 +251,8 @@ impl ProposalTracker {
         asked.is_some_and(|asked| matches!(&asked.request, Request::Compaction(r) if r.physical))
     }
 
-    /// Checks an entry that was committed.
+    /// Checks that a committed entry with a client's tag was proposed, was not rejected, and is no unexpected
+    /// duplicate.
     ///
     /// # Errors
     /// Nobody proposed the entry, or it was rejected, or it is a duplicate.

@@ -86,7 +86,8 @@ impl ClientWatcher {
         self.request.clone()
     }
 
-    /// Checks a response.
+    /// Checks a watch response against the model, advances the watcher past its events, and returns the kind of the
+    /// response.
     ///
     /// # Errors
     /// The response breaks a guarantee of the watch API.
@@ -230,7 +231,7 @@ impl ClientWatcher {
         Ok(WatchResponseKind::Events(response.events.len()))
     }
 
-    /// Moves to a revision that has events.
+    /// Sets `next_revision` to the revision of a received event. Fails if that skips an expected event or goes back.
     fn begin_revision(&mut self, model: &Model, revision: i64) -> Result<(), String> {
         let is_early = |due: &i64| *due < revision;
         if let Some(due) = self.next_expected(model).filter(is_early) {
@@ -268,7 +269,7 @@ impl ClientWatcher {
         Ok(())
     }
 
-    /// Checks that `next_revision` is complete, if any of its events were delivered.
+    /// If events of `next_revision` were delivered, checks that none is missing and advances to the following revision.
     fn end_revision(&mut self, model: &Model) -> Result<(), String> {
         let changes = self.changes(model);
         let is_whole = |part: &usize| changes[*part..].iter().all(|c| is_superseded(model, c));
@@ -307,6 +308,8 @@ impl ClientWatcher {
         self.is_created && self.next_expected(model).is_none()
     }
 
+    /// Checks that `event` reports `change`, with the right previous value. That value may be missing if it is below
+    /// the compact revision `compact`.
     fn check_event(
         &self,
         model: &Model,

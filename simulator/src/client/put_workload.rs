@@ -65,6 +65,7 @@ impl PutWorkload {
         (self.acknowledged.len(), self.reads)
     }
 
+    /// Returns the highest revision of an acknowledged put, or 1 if there is none.
     fn newest(&self) -> i64 {
         self.acknowledged.last_key_value().map_or(1, |(r, _)| *r)
     }

@@ -188,7 +188,7 @@ impl Auth {
             .try_for_each(|key| self.may(caller, kind, &KeyRange::single(key)))
     }
 
-    /// Checks the permissions for a put.
+    /// Checks the permissions for a put. `keys_of` returns the keys that are attached to a lease.
     pub(super) fn may_put(
         &self,
         caller: &Caller,
@@ -218,7 +218,8 @@ impl Auth {
         Ok(())
     }
 
-    /// Checks the permissions for a transaction: for all compares and for both branches.
+    /// Checks the permissions for a transaction: for all compares and for both branches. `keys_of` returns the keys
+    /// that are attached to a lease.
     ///
     /// # Errors
     /// The reason for the rejection.

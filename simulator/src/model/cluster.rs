@@ -142,6 +142,7 @@ impl Cluster {
         Ok(())
     }
 
+    /// Fails if a member other than `id` has one of these peer URLs.
     fn check_urls(&self, id: u64, urls: &[String]) -> Result<(), Refusal> {
         let others = self.members.values().filter(|m| m.id != id);
         if others.flat_map(|m| &m.peer_urls).any(|u| urls.contains(u)) {

@@ -142,6 +142,7 @@ impl KeyWrite<'_> {
         there
     }
 
+    /// Records a new version of `key` in this write: `pair`, or a deletion for `None`.
     fn change(&mut self, key: &Bytes, pair: Option<KeyValue>) {
         let change = Change {
             key: key.clone(),

@@ -94,6 +94,7 @@ impl Leases {
         Ok(ttl_s)
     }
 
+    /// Records that the entry at `index` revoked the lease `id`, if it exists.
     pub(super) fn end(&mut self, id: i64, index: u64) {
         if let Some(lease) = self.last_mut(id) {
             lease.ended = Some(index);

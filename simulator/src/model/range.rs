@@ -98,6 +98,7 @@ fn is_filtered(request: &RangeRequest) -> bool {
     .any(|bound| *bound != 0)
 }
 
+/// Returns true if `kv` is within the request's bounds for create and modification revisions.
 fn passes(request: &RangeRequest, kv: &KeyValue) -> bool {
     let at_most = |max: i64, is: i64| max == 0 || is <= max;
     let at_least = |min: i64, is: i64| min == 0 || is >= min;
@@ -107,6 +108,7 @@ fn passes(request: &RangeRequest, kv: &KeyValue) -> bool {
         && at_least(request.min_create_revision, kv.create_revision)
 }
 
+/// Orders two pairs by the field that the `SortTarget` value `target` names.
 fn compare(target: i32, a: &KeyValue, b: &KeyValue) -> Ordering {
     match target {
         VERSION => a.version.cmp(&b.version),

@@ -125,6 +125,7 @@ impl Model {
         Ok(self.applied.last().expect("one was pushed"))
     }
 
+    /// Stores users, alarms and members as the state after entry `index`, unless they are still those stored last.
     fn save_state(&mut self, index: u64) {
         let is_same = self.states.last_key_value().is_some_and(|(_, s)| {
             Rc::ptr_eq(&s.auth, &self.auth)
@@ -141,7 +142,8 @@ impl Model {
         }
     }
 
-    /// Applies a request. The checks have the same order as in etcd's appliers.
+    /// Applies a request. The checks have the same order as in etcd's appliers. A compaction updates `compact`. Fails
+    /// if the kind of request is unknown.
     fn apply_request(
         &mut self,
         content: &Content,
@@ -213,6 +215,8 @@ impl Model {
         Ok(())
     }
 
+    /// Applies a put, deletion, transaction or compaction; a compaction updates `compact`. Returns `None` for other
+    /// requests.
     fn apply_kv(
         &mut self,
         caller: &Caller,
@@ -271,6 +275,7 @@ impl Model {
         }
     }
 
+    /// Applies a grant, revocation or checkpoint of leases. Returns `None` for other requests.
     fn apply_lease(
         &mut self,
         caller: &Caller,
@@ -311,6 +316,7 @@ impl Model {
         Some(Ok(Answer::Done))
     }
 
+    /// Applies an alarm request. Returns the listed, raised or cleared alarms, as member id and alarm type.
     fn apply_alarm(&mut self, request: &pb::AlarmRequest) -> Vec<(u64, i32)> {
         let one = (request.member_id, request.alarm);
         match AlarmAction::try_from(request.action) {
@@ -354,7 +360,7 @@ impl Model {
         self.applied_entry(index).map_or(-1, |step| step.compact)
     }
 
-    /// Returns the first entry after which the store has a revision, if it has reached it.
+    /// Returns the index of the entry with which the store reached `revision`, or `None` if it has not reached it yet.
     pub fn first_index_of(&self, revision: i64) -> Option<u64> {
         let position = self
             .applied

@@ -108,6 +108,7 @@ fn holds(keys: &Keys, revision: i64, compare: &Compare) -> bool {
     found.iter().all(|kv| holds_for(compare, kv))
 }
 
+/// Returns true if `compare` is true for one key-value pair.
 fn holds_for(compare: &Compare, kv: &KeyValue) -> bool {
     let given = compare.target_union.as_ref();
     let number = |wanted: fn(&TargetUnion) -> Option<i64>| given.and_then(wanted).unwrap_or(0);

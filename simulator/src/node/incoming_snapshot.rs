@@ -42,7 +42,8 @@ impl IncomingSnapshots {
         self.loading.is_empty()
     }
 
-    /// Begins to load a snapshot and returns its number. Older ones are aborted at their next chunk.
+    /// Begins to load the encoded rows in `state` into a new database, and returns the number of this transfer. Older
+    /// transfers are aborted at their next chunk.
     ///
     /// # Errors
     /// The reason why no database can be created for it.
@@ -129,6 +130,8 @@ impl IncomingSnapshots {
 }
 
 impl IncomingSnapshot {
+    /// Loads the next chunk, and writes the database back to the disk if `writes_back`. Returns true after the last
+    /// chunk.
     fn receive_chunk(&mut self, writes_back: bool) -> Result<bool, String> {
         let piece = self
             .remaining

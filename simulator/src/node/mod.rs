@@ -169,7 +169,8 @@ impl Machine {
         self.running.as_ref().map(|r| &r.member)
     }
 
-    /// Returns the member, if it runs and its state counts for the cluster: not after a start without its data.
+    /// Returns the member if it runs, unless it was restarted on an empty disk. The state of such a member does not
+    /// count for the cluster.
     pub(crate) fn counted_member(&self) -> Option<&Member> {
         self.member().filter(|_| self.damage != Some(EMPTY_DISK))
     }
@@ -212,7 +213,8 @@ impl Machine {
         self.disk.is_powered()
     }
 
-    /// Ends the process immediately. After a power loss, the seed decides which unsynced writes are lost.
+    /// Ends the process immediately. `lost_power` is `None` for a kill; for a power loss it is the seed that decides
+    /// which unsynced writes are lost.
     pub(crate) fn end_process(&mut self, lost_power: Option<u64>) {
         self.epoch += 1;
         self.status = Status::Down;

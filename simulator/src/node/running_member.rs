@@ -84,7 +84,8 @@ pub(crate) struct RunningMember {
 const WATCH_STEPS_MAX: usize = 16;
 
 impl RunningMember {
-    /// Appends the batches of the current write and then releases segments, like the server's WAL thread.
+    /// Appends the batches of the current write and then releases segments, like the server's WAL thread. Returns the
+    /// `Synced` of the append, or `None` if there were no batches.
     ///
     /// # Errors
     /// The reason why the member must stop.

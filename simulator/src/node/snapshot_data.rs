@@ -71,6 +71,7 @@ pub(crate) fn with_older_voters(image: &Bytes) -> Bytes {
     bytes.into()
 }
 
+/// Reads a snapshot to its end. The error is a text, and true if the member must stop.
 fn read_all(mut stream: impl Read) -> Result<Bytes, (String, bool)> {
     let mut bytes = Vec::new();
     let read = stream.read_to_end(&mut bytes);
@@ -80,6 +81,7 @@ fn read_all(mut stream: impl Read) -> Result<Bytes, (String, bool)> {
     Ok(bytes.into())
 }
 
+/// Returns the text of an error, and true if it is an error of the backend, which stops the member.
 fn describe_error(e: &ImageError) -> (String, bool) {
     (e.to_string(), e.is_backend_error())
 }
@@ -102,7 +104,8 @@ impl Machine {
         incoming.persist(index)
     }
 
-    /// Matches a received snapshot with the metadata in its message, like the server's snapshot installer.
+    /// Aligns the metadata in a snapshot message with the received file at `path`, like the server's snapshot
+    /// installer.
     ///
     /// # Errors
     /// The reason why the snapshot is rejected. A received database is removed then.

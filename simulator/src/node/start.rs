@@ -109,6 +109,8 @@ impl Machine {
         }
     }
 
+    /// Creates the running member from its opened data directory. `remotes` are the members of the cluster that it
+    /// joins, if it does.
     fn run_opened(
         &mut self,
         opened: Opened,
@@ -269,7 +271,8 @@ impl Machine {
     }
 }
 
-/// Changes the running digest and nothing else. Returns false if there is no digest, because no entry was applied yet.
+/// Makes the stored digest of the applied entries wrong, and changes no data. Returns false if there is no digest,
+/// because no entry was applied yet.
 fn corrupt_digest(stores: &Stores) -> bool {
     let applied = stores.backend.applied();
     if applied.index == 0 {

@@ -157,7 +157,8 @@ impl Faults {
         Self::default()
     }
 
-    /// Draws the kinds of faults of a run. There are few or many, so that each kind occurs alone and together with every other.
+    /// Draws the kinds of faults of a run, with their rates. There are few or many, so that each kind occurs alone and
+    /// with every other. `is_beyond` (a majority may be damaged) always adds bit rot, power loss and lost writes.
     pub(crate) fn draw(random: &mut Random, is_beyond: bool) -> Self {
         let of_ten = random.choose(&[0, 1, 2, 3, 4, 6]);
         let mut rates = BTreeMap::new();
@@ -175,7 +176,7 @@ impl Faults {
         Self { rates }
     }
 
-    /// Draws additional kinds that damage disks, for a run with faults beyond the atlas.
+    /// Draws additional kinds that damage disks, for a run in which a majority of the members may be damaged.
     pub(crate) fn draw_damage(&mut self, random: &mut Random) {
         for kind in FaultKind::ALL.iter().filter(|kind| kind.is_damage()) {
             let rate = random.choose(kind.rates());

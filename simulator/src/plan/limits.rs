@@ -231,7 +231,8 @@ impl Limits {
         self.draw_added_limits(&mut Random::for_purpose(seed, "later"));
     }
 
-    /// Draws the newer limits.
+    /// Draws the member limits that have their own generator: mostly sizes for watches and scans, queue bounds,
+    /// election options and automatic compaction.
     fn draw_added_limits(&mut self, random: &mut Random) {
         let usual = Self::default();
         let or = |usual: usize, small: &[u64], random: &mut Random| match random.one_in(2) {

@@ -61,6 +61,8 @@ impl World {
         }
     }
 
+    /// Executes one batch of a member's actions: messages, log writes, responses and disk work. If `appends_inline`,
+    /// the caller writes the log itself, so no write is scheduled.
     fn run_actions_once(&mut self, number: u64, mut actions: Actions, appends_inline: bool) {
         let counts = !self.has_empty_disk(number);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
@@ -116,7 +118,8 @@ impl World {
         self.handle_status_changes(number, actions);
     }
 
-    /// Passes batches to the log and starts its next write.
+    /// Queues the batches in `actions` for the log. Schedules a write unless one is in progress or the caller writes
+    /// them itself (`appends_inline`).
     fn queue_log_write(&mut self, number: u64, actions: &mut Actions, appends_inline: bool) {
         let Some(running) = self.running(number) else {
             return;
@@ -139,7 +142,7 @@ impl World {
         self.after(ms, number, Event::WriteLog);
     }
 
-    /// Draws the duration of a disk operation, including all delays.
+    /// Draws the duration of disk work on a machine: up to `times` its longest sync, plus the delays of current faults.
     pub(super) fn draw_disk_ms(&mut self, number: u64, times: u64) -> u64 {
         let Some(machine) = self.machines.get_mut(&number) else {
             return 1;
@@ -181,6 +184,8 @@ impl World {
         }
     }
 
+    /// Handles the actions that report a member's status: log events, requests for versions, unused snapshots, its own
+    /// removal, and readiness for clients.
     fn handle_status_changes(&mut self, number: u64, actions: Actions) {
         for notice in &actions.notices {
             self.handle_log_event(number, notice);
@@ -235,6 +240,8 @@ impl World {
         }
     }
 
+    /// Passes a member's response to whoever waits for `token`: the workload, the operator or a check of a member list.
+    /// A response that nobody requested is a violation.
     pub(super) fn deliver_reply(&mut self, number: u64, token: Token, outcome: SubmitResult) {
         self.finish_admitted(number, token, &outcome);
         self.add_to_digest(&(token, number, &outcome));

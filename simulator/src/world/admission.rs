@@ -37,6 +37,7 @@ struct Verdicts {
     refused: Vec<(Token, AdmissionError)>,
 }
 
+/// Returns the simulated connection and group that a proposal belongs to, derived from its token.
 fn flow(token: Token) -> Flow {
     Flow {
         connection: token.0 % CONNECTIONS,
@@ -58,6 +59,7 @@ pub(super) fn draw_limits(seed: u64) -> Option<AdmissionLimits> {
 }
 
 impl MemberAdmission {
+    /// Admits, queues or refuses a proposal, and passes all other submissions on. Adds what is decided to `verdicts`.
     fn handle_submission(&mut self, submission: Submission, verdicts: &mut Verdicts) {
         match submission {
             Submission::Propose(proposal) => {
@@ -85,7 +87,8 @@ impl MemberAdmission {
         }
     }
 
-    /// Takes the proposals that no longer wait. Returns false if a connection was overtaken too often.
+    /// Moves the queued proposals that are now admitted, refused or expired to `verdicts`. Returns false if a waiting
+    /// connection was overtaken too often by another one.
     fn take_due(&mut self, verdicts: &mut Verdicts) -> bool {
         for Proposal { token, .. } in self.admission.sweep() {
             self.queued.remove(&token);
@@ -108,6 +111,7 @@ impl MemberAdmission {
         self.overtakes.values().all(|count| *count <= OVERTAKES_MAX)
     }
 
+    /// Counts one admitted proposal of connection `by` against each connection that has queued proposals.
     fn count_overtakes(&mut self, by: u64) {
         for waiting in 0..CONNECTIONS {
             if self.queued.keys().any(|t| flow(*t).connection == waiting) {
@@ -143,7 +147,8 @@ impl World {
         Some(queue)
     }
 
-    /// Passes the new submissions of a member to it, and the waiting proposals that have their turn.
+    /// Passes a member's new submissions to it, through admission control if the run has that, together with the queued
+    /// proposals that are admitted now. Responds to refused ones.
     pub(super) fn handle_inbox(&mut self, number: u64) {
         let Some(running) = self.running(number) else {
             return;
@@ -169,7 +174,7 @@ impl World {
         }
     }
 
-    /// Tells the admission queue of a member about a result.
+    /// Reports the result of an admitted proposal to the member's admission control, so that it can admit more.
     pub(super) fn finish_admitted(&mut self, number: u64, token: Token, outcome: &SubmitResult) {
         if let Some(queue) = self.admission(number)
             && let Some(call) = queue.admitted.remove(&token)
@@ -180,7 +185,7 @@ impl World {
         }
     }
 
-    /// Schedules a look at the waiting proposals of a member, if it has any.
+    /// Schedules an `Inbox` event if proposals wait for admission at a member, so that they are checked again.
     pub(super) fn schedule_admission(&mut self, number: u64) {
         if self.admission(number).is_some_and(|q| !q.queued.is_empty()) {
             self.after(0, number, Event::Inbox);

@@ -49,8 +49,8 @@ impl Configuration {
 }
 
 impl World {
-    /// Returns true if the cluster can lose this many voters in addition to those already lost. If `leaver` is set, this voter is
-    /// also removed in an orderly way.
+    /// Returns true if the cluster keeps its quorum when it loses `more` voters in addition to those already lost, and
+    /// the voter with id `leaver`, if any, is removed.
     pub(super) fn can_spare(&self, more: usize, leaver: Option<u64>) -> bool {
         let voters = self.configuration.voters();
         let left: Vec<u64> = voters.filter(|id| Some(*id) != leaver).collect();
@@ -62,7 +62,8 @@ impl World {
             && lost + more + usize::from(leaver.is_some()) <= minority(all)
     }
 
-    /// Returns true if a member can no longer take part, or is not reliable.
+    /// Returns true if the member with this id cannot be relied on: it is damaged, failed, removed or has not joined
+    /// yet.
     pub(super) fn is_lost(&self, id: u64) -> bool {
         let machine = self.machines.values().find(|m| m.member_id.0 == id);
         machine.is_none_or(|m| {
@@ -72,7 +73,8 @@ impl World {
         })
     }
 
-    /// Returns true if at most a minority of the initial members is lost. Beyond the atlas, these are the only voters.
+    /// Returns true if more than half of the machines have a member that is not lost. Meant for runs that may damage a
+    /// majority, in which the members never change.
     pub(crate) fn has_sound_majority(&self) -> bool {
         let founders = self.machines.values();
         let lost = founders.filter(|m| self.is_lost(m.member_id.0)).count();

@@ -48,7 +48,8 @@ impl World {
         self.after(ms, number, Event::Compare(ComparisonStep::Start));
     }
 
-    /// Continues a comparison.
+    /// Runs a step of a leader's corruption check: requests the digests of the other members, or compares their
+    /// responses with its own.
     pub(super) fn continue_comparison(&mut self, number: u64, step: ComparisonStep) {
         match step {
             ComparisonStep::Start => {
@@ -70,7 +71,7 @@ impl World {
         }
     }
 
-    /// Returns the other members if this one leads.
+    /// Returns the ids of all other members if the member on machine `number` leads, otherwise `None`.
     fn peers_of_leader(&self, number: u64) -> Option<Vec<MemberId>> {
         let member = self.machines.get(&number)?.member()?;
         let own = member.status().member_id();
@@ -80,7 +81,8 @@ impl World {
         member.leads().then_some(others)
     }
 
-    /// Compares a member's digests with the responses of others. If one differs, requests the digests of all at the same index.
+    /// Compares a member's digests with the responses in `points` (index and digest). If one differs, fetches the
+    /// digests of all `others` at one index and returns the verdict. Returns `None` if there is nothing to decide.
     fn compare_digests(
         &self,
         number: u64,
@@ -104,8 +106,8 @@ impl World {
         Some(comparison.verdict(own, theirs))
     }
 
-    /// Requests the digest of another member, at an index or at its applied index. Returns `None` if the member does not respond
-    /// or does not know it.
+    /// Returns an index and the digest of member `id` there, as machine `number` would fetch them: at `at`, or else at
+    /// the applied index. Returns `None` if `id` does not respond or does not know that digest.
     fn peer_digest(&self, number: u64, id: MemberId, at: Option<u64>) -> Option<(u64, u64)> {
         let to = self.reachable_machine(number, id)?;
         let member = self.machines.get(&to)?.member()?;
@@ -113,7 +115,7 @@ impl World {
         Some((index, member.digest_at(index)?))
     }
 
-    /// Returns the machine of a member if another member can reach it.
+    /// Returns the machine of member `id` if it would respond now to a request from machine `number`.
     fn reachable_machine(&self, number: u64, id: MemberId) -> Option<u64> {
         let running = self.machines.get(&number)?.running.as_ref()?;
         let to = running.machine_of(id)?;
@@ -162,8 +164,8 @@ impl World {
         }
     }
 
-    /// Returns true if the state of a machine may differ from the others. Within the atlas, only the fault for this purpose can
-    /// cause that.
+    /// Returns true if a member's state may differ from that of the others: it was corrupted on purpose, or its disk is
+    /// damaged in a run that may damage a majority.
     pub(super) fn may_diverge(&self, machine: &Machine) -> bool {
         machine.damage == Some(STATE_DIVERGED) || self.plan.is_beyond && machine.damage.is_some()
     }

@@ -18,7 +18,7 @@ impl World {
         }
     }
 
-    /// Counts the findings of a start.
+    /// Increments the coverage counters for what a member's start has found, such as a torn log or leftover snapshots.
     pub(super) fn count_start(&mut self, number: u64, found: &StartReport, has_other_limits: bool) {
         let received = found.received;
         let machine = self.machines.get(&number);
@@ -109,6 +109,8 @@ impl World {
         self.hit(name);
     }
 
+    /// Increments the coverage counters for a new leader: an older leader that still runs, or a previous term without
+    /// one.
     fn count_leader(&mut self, number: u64, term: u64) {
         let others = self.machines.values().filter(|m| m.number != number);
         let mut members = others.filter_map(|m| m.member());

@@ -48,7 +48,7 @@ impl World {
         let _ = write!(self.digest, "{what:?}");
     }
 
-    /// Adds an event with its time, machine, kind and content.
+    /// Adds an event to the digest of the run, with its time, machine, kind and content.
     pub(super) fn fold_event(&mut self, item: &QueuedEvent) {
         self.digest.add_number(item.at_ms ^ item.sequence << 24);
         self.digest.add_number(item.machine ^ item.epoch << 32);
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// Adds a message without the data of its entries, which are added when they are committed.
+    /// Adds a raft message to the digest of the run. The data of its entries is added only when they are committed.
     pub(super) fn fold_message(&mut self, message: &Message) {
         let kind = u64::try_from(message.r#type.unwrap_or(0)).unwrap_or(0);
         let entries = message.entries.len() as u64;
@@ -78,7 +78,7 @@ impl World {
         }
     }
 
-    /// Adds the state of a machine after an event.
+    /// Adds a machine's number of disk operations, and its member's term, leader and indexes, to the digest of the run.
     pub(super) fn fold_machine(&mut self, number: u64) {
         let Some(machine) = self.machines.get(&number) else {
             return;
@@ -94,6 +94,7 @@ impl World {
             .add_number(status.applied() ^ status.committed().rotate_left(32));
     }
 
+    /// Adds a committed entry to the digest of the run.
     pub(super) fn fold_entry(&mut self, entry: &CommittedEntry) {
         self.digest
             .add_number(entry.index ^ entry.term << 40 ^ u64::from(entry.kind) << 32);

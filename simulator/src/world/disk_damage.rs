@@ -41,7 +41,8 @@ impl World {
             || self.nemesis.is_disk_full(number)
     }
 
-    /// Returns true if a machine may be damaged now: the others have all its data, and the cluster can continue without it.
+    /// Returns true if a machine may be damaged now: the cluster keeps its quorum without it, and no membership change
+    /// is in progress. In a run that may damage a majority, any undamaged machine that is still in use may be.
     ///
     /// Beyond the atlas, any machine with data may be damaged.
     pub(super) fn may_be_damaged(&self, number: u64) -> bool {
@@ -75,8 +76,8 @@ impl World {
         self.write_trace(|| format!("the next {kind:?} of m{number}'s disk will fail"));
     }
 
-    /// Damages a machine. Beyond the atlas, it may damage many or all machines at once, each in its own way or all in the same
-    /// file.
+    /// Injects disk damage of `kind` into `victim`. In a run that may damage a majority, often hits many or all
+    /// machines instead, each in its own way or all alike.
     pub(super) fn damage_some_machines(
         &mut self,
         victim: u64,
@@ -201,8 +202,8 @@ impl World {
         self.write_trace(|| format!("the next {reads} reads of m{number}'s disk come short"));
     }
 
-    /// Makes a read return a wrong bit. For a running member it is the next read, otherwise the next one in the snapshot
-    /// directory.
+    /// Makes a read return a wrong bit. For a running member it is the next read, otherwise the next one in the
+    /// snapshot directory. Returns the name of the damage, or `None` for an unknown machine.
     fn corrupt_next_read(&mut self, number: u64) -> Option<&'static str> {
         let machine = self.machines.get_mut(&number)?;
         let (kind, fault) = (OperationKind::Read, Fault::FlipBit);
@@ -217,7 +218,8 @@ impl World {
         Some("read was damaged")
     }
 
-    /// Damages the next write of a running member, either any write or one in the snapshot directory.
+    /// Damages the next write of a running member, either any write or one in the snapshot directory. Returns the name
+    /// of the damage, or `None` if the member is down.
     fn corrupt_next_write(
         &mut self,
         number: u64,
@@ -242,7 +244,7 @@ impl World {
         })
     }
 
-    /// Flips bits in a file.
+    /// Flips bits in a random file of a machine. Returns the name of the damage, or `None` if nothing was changed.
     fn flip_bits(&mut self, number: u64, random: &mut Random) -> Option<&'static str> {
         let machine = self.machines.get_mut(&number)?;
         let (path, what) = pick_file(machine, random)?;
@@ -272,7 +274,7 @@ impl World {
         Some(what)
     }
 
-    /// Makes a sector unreadable, so that every later read of it fails.
+    /// Makes a random sector of a file unreadable. Returns the name of the damage, or `None` if nothing was changed.
     fn corrupt_sector(&mut self, number: u64, random: &mut Random) -> Option<&'static str> {
         let machine = self.machines.get_mut(&number)?;
         let (path, _) = pick_file(machine, random)?;
@@ -284,7 +286,7 @@ impl World {
         Some("sector became unreadable")
     }
 
-    /// Fills a disk, or frees its space again.
+    /// Leaves only a little free space on a machine's disk if `is_full`, otherwise removes that limit.
     pub(super) fn fill_disk(&mut self, number: u64, is_full: bool, random: &mut Random) {
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
@@ -309,7 +311,8 @@ impl World {
     }
 }
 
-/// Draws a file of a machine: a log segment, a snapshot, the database, or any other file, such as a received or incomplete one.
+/// Draws a file of a machine: a log segment, a snapshot, the database, or any other file, such as a received or
+/// incomplete one. Also returns the name of the coverage counter for bit rot in that file.
 fn pick_file(machine: &Machine, random: &mut Random) -> Option<(PathBuf, &'static str)> {
     let (snap, wal) = machine.files();
     let in_snap = snap.into_iter().map(|name| Machine::snap_dir().join(name));

@@ -37,12 +37,15 @@ impl PartialEq for QueuedEvent {
 impl Eq for QueuedEvent {}
 
 impl World {
-    /// Adds an event to the queue.
+    /// Schedules `event` in `ms` milliseconds for the member that `machine` has now, or for the world if `machine` is
+    /// 0.
     pub(super) fn after(&mut self, ms: u64, machine: u64, event: Event) {
         let epoch = self.machines.get(&machine).map_or(0, |m| m.epoch);
         self.after_in_epoch(ms, machine, epoch, event);
     }
 
+    /// Works like `after`, but for the member of the given `epoch`. The event is dropped if the machine's member has
+    /// started or stopped since, unless it is a message.
     pub(super) fn after_in_epoch(&mut self, ms: u64, machine: u64, epoch: u64, event: Event) {
         self.enqueue(ms, machine, epoch, event, false);
     }
@@ -52,6 +55,7 @@ impl World {
         self.enqueue(ms, machine, epoch, event, true);
     }
 
+    /// Adds an event that is due in `ms` milliseconds to the queue. `is_put_off` marks it as postponed by a pause.
     fn enqueue(&mut self, ms: u64, machine: u64, epoch: u64, event: Event, is_put_off: bool) {
         self.sequence += 1;
         self.queue.push(QueuedEvent {

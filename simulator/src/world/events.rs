@@ -26,6 +26,8 @@ const STEPS_AT_ONCE: usize = 64;
 type EventResult = Result<(), String>;
 
 impl World {
+    /// Handles a due event. An event for a member is postponed while the member is paused, and dropped if it is down or
+    /// the event is from an earlier epoch.
     pub(super) fn dispatch(&mut self, item: QueuedEvent) {
         let QueuedEvent {
             machine: number,
@@ -104,7 +106,8 @@ impl World {
         });
     }
 
-    /// Continues after an event that may have used the disk.
+    /// Completes an event of a member: handles a power loss or the fatal error in `result`, otherwise executes the
+    /// member's new actions.
     pub(super) fn finish_event(&mut self, number: u64, result: EventResult) {
         let Some(machine) = self.machines.get(&number) else {
             return;
@@ -174,6 +177,8 @@ impl World {
         Ok(())
     }
 
+    /// Gives a member the raft ticks that are due on its clock, and schedules the next one. Ends the member instead if
+    /// its removal or orderly stop is complete.
     fn tick(&mut self, number: u64) {
         let now_ms = self.now_ms;
         let links = self.update_links(number);
@@ -230,6 +235,8 @@ impl World {
         self.after(next_ms, number, Event::Tick);
     }
 
+    /// Passes an arrived message or snapshot to the member on machine `number`. Rejects it if it is for another member
+    /// or from a removed one.
     fn deliver(&mut self, number: u64, delivery: Delivery) -> EventResult {
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return Ok(());
@@ -350,6 +357,7 @@ impl World {
         }
     }
 
+    /// Installs the received snapshot that waits on a member, and gives the member its new stores.
     fn install(&mut self, number: u64) -> EventResult {
         self.plan_power_loss_in_install(number);
         let Some(running) = self.running(number) else {
@@ -416,6 +424,7 @@ impl World {
         Ok(())
     }
 
+    /// Returns the member on machine `number`, or `None` if it is down.
     pub(super) fn running(&mut self, number: u64) -> Option<&mut RunningMember> {
         self.machines.get_mut(&number)?.running.as_mut()
     }

@@ -16,7 +16,7 @@ const TRANSFER_MS: u64 = 2_000;
 const RESTART_MS: u64 = 100;
 
 impl World {
-    /// Starts the member on a machine, unless it runs or must never start again.
+    /// Starts the member on machine `number` if it is down, may start again, and the machine is still in `epoch`.
     pub(super) fn start(&mut self, number: u64, epoch: u64) {
         let now_ms = self.now_ms;
         let is_due = self
@@ -61,6 +61,7 @@ impl World {
         self.finish_event(number, Ok(()));
     }
 
+    /// Sometimes draws new limits for a member that restarts. Returns true if it did.
     fn draw_limits_again(&mut self, number: u64) -> bool {
         let one_in = self.plan.faults.rate(FaultKind::Limits);
         let Some(machine) = self.machines.get_mut(&number) else {
@@ -73,7 +74,8 @@ impl World {
         draws
     }
 
-    /// Handles a failed start.
+    /// Handles a start that failed with the error `why`: a violation without a disk fault, a permanent failure with
+    /// damaged data, and otherwise a later retry.
     fn handle_failed_start(&mut self, number: u64, why: String) {
         let may_fail = self.may_fail(number);
         let damage = self.machines.get(&number).and_then(|m| m.damage);
@@ -228,7 +230,8 @@ impl World {
         1 + self.random.below(election_ms)
     }
 
-    /// Ends the process on a machine and reports its lost requests.
+    /// Ends the process on a machine and reports its pending requests as lost. `lost_power` is `None` for a kill; for a
+    /// power loss it is the seed that decides which unsynced writes are lost.
     pub(super) fn end_process(&mut self, number: u64, lost_power: Option<u64>) {
         self.count_disk_faults(number);
         let hidden = self

@@ -85,14 +85,16 @@ impl World {
         is_minority && others.iter().all(knows) && self.may_lose_disk(number)
     }
 
-    /// Returns true if the atlas allows that the member on a machine loses its disk, and the member is a voter.
+    /// Returns true if the member on a machine is a voter that the cluster can lose now. Always false in a run that may
+    /// damage a majority.
     fn may_lose_disk(&self, number: u64) -> bool {
         let id = self.machine(number).map(|m| m.member_id.0);
         let is_voter = self.configuration.voters().any(|voter| Some(voter) == id);
         is_voter && !self.plan.is_beyond && self.may_be_damaged(number)
     }
 
-    /// Replaces a disk by its copy, if the cluster must survive that. Copies the disk of `victim` if there is no usable copy.
+    /// Puts the stored disk copy back into its machine, if the cluster must survive that. If there is no usable copy,
+    /// copies the disk of `victim` for later.
     pub(super) fn copy_or_restore_disk(&mut self, victim: u64) {
         let since = self.configuration.since;
         let copy = self.disk_copy.take().filter(|c| c.voters_since == since);
@@ -120,7 +122,7 @@ impl World {
         });
     }
 
-    /// Returns true if a member knows nothing that another one may lack: all have applied its last entry, which is of its term.
+    /// Returns true if a member's last entry is of its current term, and all other members have applied that entry.
     fn is_log_on_all_others(&self, number: u64) -> bool {
         let Some(status) = self.member_status(number) else {
             return false;
@@ -186,7 +188,8 @@ impl World {
 }
 
 impl Machine {
-    /// Returns true if the member runs without its data, and could no longer see that after a restart.
+    /// Returns true if the member was started on an empty disk and has since reached a higher term. After a restart it
+    /// could no longer detect that it has lost its data.
     pub(super) fn would_forget_loss(&self) -> bool {
         let term = self.member().map_or(0, |member| member.status().term());
         self.damage == Some(EMPTY_DISK) && term > INITIAL_TERM

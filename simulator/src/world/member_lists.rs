@@ -35,7 +35,8 @@ impl World {
         }
     }
 
-    /// Lets a member request the list of another one, unless it knows that this one has run, or has asked it recently.
+    /// Lets the member on machine `number` request the member list of machine `asked`, unless it knows that `asked` has
+    /// run before or has asked it recently.
     pub(super) fn request_member_list(&mut self, number: u64, asked: u64) {
         let now_ms = self.now_ms;
         let Some((from, members)) = self.machines.get(&asked).and_then(|machine| {
@@ -76,7 +77,8 @@ impl World {
         self.member_lists.insert(token, list);
     }
 
-    /// Handles the response to such a read. Returns true if the token belongs to one.
+    /// Handles the result of the linearizable read that `handle_member_list` started: on success, passes the list to
+    /// the member again. Returns false if `token` belongs to no such read.
     pub(super) fn finish_member_list_read(
         &mut self,
         number: u64,

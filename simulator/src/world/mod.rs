@@ -63,6 +63,7 @@ pub struct CommittedEntry {
 }
 
 impl CommittedEntry {
+    /// Converts an entry of the WAL, and returns it with its index.
     pub(crate) fn of(entry: &Entry) -> (u64, Self) {
         let committed = Self {
             index: entry.index,

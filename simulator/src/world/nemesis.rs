@@ -47,10 +47,12 @@ impl Nemesis {
         }
     }
 
+    /// Returns true if the phase with faults has ended.
     pub(super) fn is_over(&self) -> bool {
         self.is_over
     }
 
+    /// Returns the number of faults injected so far.
     pub(super) fn done(&self) -> u64 {
         self.injected_count
     }
@@ -117,8 +119,8 @@ impl World {
         self.nemesis.randoms.insert(kind, random);
     }
 
-    /// Injects a fault into one message of a client in `one_in`. Returns a random number below the rate of the fault, or `None`
-    /// without a fault.
+    /// Decides whether a client's request or response gets a fault of `kind`, with a probability of 1 in `one_in`. If
+    /// so, returns a random number below the fault's rate, which serves as the length of a delay.
     pub(super) fn inject_client_fault(&mut self, kind: FaultKind, one_in: u64) -> Option<u64> {
         let rate = self.plan.faults.rate(kind);
         if rate == 0 || self.nemesis.is_over || self.nemesis.injected_count >= self.plan.faults_max
@@ -272,6 +274,7 @@ impl World {
         self.write_trace(|| format!("m{victim}'s clock jumps by {ms} ms"));
     }
 
+    /// Slows a machine for a while: all its actions for `FaultKind::Slow`, otherwise only its disk.
     fn slow_down(&mut self, kind: FaultKind, victim: u64, random: &mut Random) {
         let election_ms = self.plan.limits.election_ms();
         let until_ms = self.now_ms + random.between(election_ms, 8 * election_ms);
@@ -288,6 +291,8 @@ impl World {
         self.write_trace(|| format!("m{victim}'s disk takes {ms} ms longer until {until_ms} ms"));
     }
 
+    /// Makes a machine lose power at one of its next disk operations. If `only_dies`, its process is killed there
+    /// instead.
     fn plan_power_loss(&mut self, victim: u64, only_dies: bool, random: &mut Random) {
         let operations = random.below(TORN_OPERATIONS);
         let Some(machine) = self.machines.get_mut(&victim) else {

@@ -102,11 +102,12 @@ impl Operator {
         self.own_tokens.remove(&token)
     }
 
-    /// Handles a token that nobody waits for any more.
+    /// Stops counting `token` as a pending membership change of a client.
     pub(super) fn forget(&mut self, token: Token) {
         self.client_tokens.remove(&token);
     }
 
+    /// Draws a membership change that the operator will try at one of its next checks.
     pub(super) fn draw_random_change(&mut self, random: &mut Random) {
         let kinds = [
             RandomChange::AddLearner,
@@ -204,7 +205,7 @@ impl World {
         self.submit_as_operator(machine, |token| Submission::MoveLeader { token, target });
     }
 
-    /// Activates the operator.
+    /// Schedules the operator's first check of the cluster in `ms` milliseconds, unless it is already active.
     pub(super) fn start_operator(&mut self, ms: u64) {
         if !std::mem::replace(&mut self.operator.is_on, true) {
             self.after(ms, 0, Event::Operator);
@@ -372,7 +373,7 @@ impl World {
         }
     }
 
-    /// Returns true if a member was added with the address of another one that had moved to another port. It never starts.
+    /// Returns true if a new member can never start, because its address is on a machine that another member uses.
     fn has_stale_address(&self, member: &pb::Member) -> bool {
         let number = member.peer_ur_ls.iter().find_map(|url| machine_at(url));
         let machine = number.and_then(|number| self.machines.get(&number));
@@ -440,6 +441,7 @@ impl World {
         }
     }
 
+    /// Creates a change that adds a member: a voter if `as_voter`, otherwise a voter or a learner at random.
     fn add_member(&mut self, as_voter: bool) -> MemberChange {
         let is_learner = !as_voter && self.random.one_in(2);
         self.new_member(is_learner)
@@ -462,7 +464,7 @@ impl World {
         }
     }
 
-    /// Continues the clock and the epochs of the machine's previous member.
+    /// Gives a new machine the clock and the next epoch of `before`, the machine with the same number that it replaces.
     fn inherit_machine(&mut self, before: Machine) {
         if let Some(machine) = self.machines.get_mut(&before.number) {
             machine.epoch = before.epoch + 1;

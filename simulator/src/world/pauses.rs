@@ -68,7 +68,8 @@ impl World {
         }
     }
 
-    /// Pauses a member for `ms` milliseconds. After `full_ms` the buffers are full, and messages to it are lost.
+    /// Pauses a member for `ms` milliseconds. After `full_ms` the buffers are full, and messages to it are lost. After
+    /// a long pause, the other members need `dialed_ms` to connect to it again.
     fn pause_for(&mut self, victim: u64, ms: u64, full_ms: Option<u64>, dialed_ms: u64) {
         let now_ms = self.now_ms;
         let until_ms = now_ms + ms;
@@ -85,7 +86,8 @@ impl World {
         self.write_trace(|| format!("m{victim} stands still until {until_ms} ms, as others do"));
     }
 
-    /// Drops a message to a paused member if the buffers are full. Returns all other events.
+    /// Returns `None` if `event` is a message that the full buffers of a paused member drop; otherwise returns the
+    /// event.
     pub(super) fn drop_if_full(&mut self, number: u64, event: Event) -> Option<Event> {
         let now_ms = self.now_ms;
         let is_full = self
@@ -108,7 +110,8 @@ impl World {
         machine.is_some_and(|m| self.now_ms < m.disconnected_until_ms)
     }
 
-    /// Returns true if a member has an unread message from the time of a pause that commits an entry of its log.
+    /// Returns true if a member has the entry `index` in its log, and a heartbeat that commits it is still postponed
+    /// because of a pause.
     pub(crate) fn has_unread_commit(&self, number: u64, index: u64) -> bool {
         let Some(machine) = self.machines.get(&number) else {
             return false;

@@ -24,6 +24,7 @@ const TRAILER_BYTES: u64 = 40;
 const SERVER_VERSION: &str = "3.7.1";
 
 impl World {
+    /// Checks and sends a member's raft messages. `images` has the data for each snapshot message, in the same order.
     pub(super) fn send_all(
         &mut self,
         from: u64,
@@ -272,7 +273,7 @@ impl World {
         }
     }
 
-    /// Returns a message that no member received.
+    /// Tells the sender that its message reached no member: as a failed snapshot, or as an unreachable peer.
     pub(super) fn return_to_sender(&mut self, delivery: &Delivery) {
         self.write_trace(|| {
             let message = format_message(&delivery.message);
@@ -287,7 +288,8 @@ impl World {
         self.after_in_epoch(UNREACHABLE_AFTER_MS, delivery.from, delivery.epoch, event);
     }
 
-    /// Returns the times since which a member's links to others are up, on its own clock.
+    /// Updates which other members a member can reach, and returns for each the time on its own clock since which it
+    /// can.
     pub(super) fn update_links(&mut self, number: u64) -> BTreeMap<MemberId, u64> {
         let now_ms = self.now_ms;
         let mut up = Vec::new();
@@ -369,6 +371,8 @@ impl World {
         self.after(1, number, Event::ReplaceWithOlder);
     }
 
+    /// Gives a member the versions and quota usage of the other members, as far as it reaches them. For a leader, also
+    /// continues a downgrade.
     pub(super) fn report_versions(&mut self, number: u64) {
         let now_ms = self.now_ms;
         let Some(running) = self.running(number) else {

@@ -73,7 +73,8 @@ impl World {
         self.after(ms, machine, Event::SnapshotChunk { number, delivery });
     }
 
-    /// Receives the next chunk of a snapshot, unless its sender stopped or cannot be reached any more.
+    /// Loads the next chunk of the snapshot transfer `arrival` on machine `number`, and passes the snapshot to the
+    /// member after the last one. Aborts if the sender has stopped or is cut off.
     pub(super) fn receive_chunk(&mut self, number: u64, arrival: u64, delivery: Delivery) {
         let is_heard = self.epoch(delivery.from) == delivery.epoch
             && self.is_up(delivery.from)
@@ -146,8 +147,8 @@ impl World {
         machine.map_or_else(Vec::new, Machine::snap_names)
     }
 
-    /// Returns the name of a new file in the snapshot directory, if the machine has power. The incomplete database was there
-    /// before.
+    /// Returns a file of the snapshot directory that is not in `before`, or `None` if there is none or the machine has
+    /// no power. `before` already includes the incomplete database.
     fn leftover_file(&self, number: u64, before: &[OsString]) -> Option<OsString> {
         if !self.machines.get(&number).is_some_and(Machine::has_power) {
             return None;
@@ -168,6 +169,7 @@ impl World {
         self.notify_sender(delivery, false, RESULT_DELAY_MS);
     }
 
+    /// Tells the sender of a snapshot after `ms` milliseconds whether it has arrived (`ok`).
     fn notify_sender(&mut self, delivery: &Delivery, ok: bool, ms: u64) {
         let to = MemberId(delivery.message.to.unwrap_or(0));
         let event = Event::SnapshotSent { to, ok };

@@ -175,7 +175,7 @@ pub(super) fn format_log_event(event: &LogEvent) -> String {
     }
 }
 
-/// Describes a log event about members and versions. Passes others on.
+/// Describes a log event about members and versions, and leaves all others to `format_maintenance_event`.
 fn format_membership_event(event: &LogEvent) -> String {
     match event {
         LogEvent::Published => "has told the cluster about itself".to_owned(),

@@ -136,7 +136,8 @@ impl MixedWorkload {
         })
     }
 
-    /// Checks that a response was correct at some time between the request and now.
+    /// Checks that the response to an administrative request was correct at some time between the request and now.
+    /// `is_heard` is false if the response is lost on its way to the client.
     pub(super) fn check_admin_reply(
         &mut self,
         world: &mut World,
@@ -192,8 +193,8 @@ impl MixedWorkload {
         Err(Violation::new("answers are the model's", text))
     }
 
-    /// Compares the response to a membership change with the log. `since` is the number of entries that were committed at the
-    /// time of the request.
+    /// Compares the response to a membership change with the log. `since` is the number of entries that were committed
+    /// at the time of the request. `is_heard` is false if the response is lost on its way to the client.
     pub(super) fn check_member_change_reply(
         &mut self,
         world: &mut World,
@@ -251,7 +252,7 @@ impl MixedWorkload {
         })
     }
 
-    /// Returns true if a condition on the cluster was true after this entry or a later one.
+    /// Returns true if `holds` is true for the model's cluster after the entry `applied_index` or any later one.
     fn was_ever_true(&self, applied_index: u64, holds: impl FnMut(&Cluster) -> bool) -> bool {
         let mut clusters = (applied_index..=self.model.index()).map(|i| self.model.cluster_at(i));
         let mut holds = holds;
@@ -310,7 +311,8 @@ fn is_change_applied(change: &MemberChange, id: MemberId, members: &[Peer]) -> b
     }
 }
 
-/// Returns true if the log decides the rejection of a change. Promotions may be rejected before they are in the log.
+/// Returns true if `error` can only come from applying the change, so that the log must have its entry. Promotions may
+/// be rejected before they are in the log.
 fn is_decided_by_log(change: &MemberChange, error: &Error) -> bool {
     let is_promotion = matches!(change, MemberChange::Promote { .. });
     matches!(error, Error::Membership(_)) && !is_promotion

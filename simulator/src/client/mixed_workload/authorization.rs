@@ -111,7 +111,8 @@ impl MixedWorkload {
     }
 }
 
-/// Returns the decision of the model.
+/// Returns the model's decision on `operation` by `caller`: `Ok` if it is permitted. `keys` are the keys of the lease
+/// that the operation is about.
 fn expected_permission(
     auth: &Auth,
     caller: &Caller,

@@ -256,7 +256,8 @@ impl Backup {
         }
     }
 
-    /// Reads a chunk. Returns true if there may be more.
+    /// Runs the next step of a backup: measures more of it, or reads up to `bytes` of it. Returns the backup, and true
+    /// if it is not finished yet.
     fn read_chunk(mut self, bytes: usize) -> Result<(Self, bool), String> {
         let why = |e: ImageError| e.to_string();
         let (phase, more) = match self.phase {
@@ -280,7 +281,7 @@ impl Backup {
     }
 }
 
-/// Handles a backup that failed. Only a member with a damaged disk may fail.
+/// Returns a violation for a failed backup, unless the member's disk has a fault.
 fn report_failed_backup(world: &mut World, machine: u64, why: &str) -> CheckResult {
     let text = format!("m{machine} gives no backup {why}");
     if !world.may_fail(machine) {

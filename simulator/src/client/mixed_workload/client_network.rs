@@ -90,7 +90,8 @@ impl ClientNetwork {
         self.scheduled.clear();
     }
 
-    /// Assigns a token to the current attempt. Returns the time that its client waits, which may be shorter than the default.
+    /// Records that the attempt being handled, if any, waits for the response to `token`. Returns its client's timeout
+    /// in milliseconds, which is at most `timeout_ms`.
     pub(super) fn register(&mut self, token: Token, what: &PendingOp, timeout_ms: u64) -> u64 {
         let Some(attempt) = &self.current else {
             return timeout_ms;
@@ -133,6 +134,8 @@ impl MixedWorkload {
         self.send_request(world, attempt)
     }
 
+    /// Sends an attempt over the simulated network: it arrives now, late or never. Schedules a retry if the client
+    /// times out first.
     fn send_request(&mut self, world: &mut World, attempt: Attempt) -> CheckResult {
         match world.draw_request_delivery() {
             RequestDelivery::Arrives => self.deliver_request(world, attempt),
@@ -184,7 +187,8 @@ impl MixedWorkload {
         }
     }
 
-    /// Continues a scheduled attempt.
+    /// Runs the scheduled step with this number: delivers a delayed request, or retries one, if possible on another
+    /// member.
     pub(super) fn run_scheduled(&mut self, world: &mut World, number: u64) -> CheckResult {
         let Some((next, mut attempt)) = self.network.scheduled.remove(&number) else {
             return Ok(());
@@ -258,7 +262,8 @@ impl MixedWorkload {
         }
     }
 
-    /// Checks a response that does not reach its client. It must be correct, but nobody can rely on it.
+    /// Checks a response that is lost on its way to the client, without recording it as seen. Schedules a retry unless
+    /// the client has already gone to another member.
     fn handle_lost_reply(
         &mut self,
         world: &mut World,

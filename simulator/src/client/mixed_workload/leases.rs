@@ -58,6 +58,7 @@ enum LeaseOp {
 }
 
 impl MixedWorkload {
+    /// Sends a client's keep-alive request for lease `id` to a member.
     pub(super) fn renew(
         &mut self,
         world: &mut World,
@@ -68,6 +69,7 @@ impl MixedWorkload {
         self.start_lease_op(world, machine, client, id, LeaseOp::Renew)
     }
 
+    /// Sends a client's request for the remaining TTL of lease `id`, and for its keys if `keys` is true.
     pub(super) fn time_to_live(
         &mut self,
         world: &mut World,
@@ -147,7 +149,8 @@ impl MixedWorkload {
         Ok(())
     }
 
-    /// Renews leases at paused leaders. They must not do that alone after they wake up.
+    /// Sends a renewal of a random lease to each paused leader. After its pause, such a leader must not confirm the
+    /// renewal without contacting the other members.
     pub(super) fn renew_at_paused_leaders(&mut self, world: &mut World) -> CheckResult {
         let now_ms = world.now_ms();
         let is_paused_leader = |m: &&crate::Machine| {
@@ -178,7 +181,7 @@ impl MixedWorkload {
         Ok(())
     }
 
-    /// Records that an entry of a term is committed, so its leader is active.
+    /// Records `now_ms` as the time at which `term` committed its first entry, unless a time is already recorded.
     pub(super) fn confirm_leader(&mut self, term: u64, now_ms: u64) {
         self.term_starts.entry(term).or_insert(now_ms);
     }
@@ -210,9 +213,8 @@ impl MixedWorkload {
         Err(Violation::new("who renews leases leads", text))
     }
 
-    /// Returns true if a member may still consider itself the leader long after another was elected. This is possible if its
-    /// clock stopped, which no clock can detect, as in etcd. After that, it contacts the other members within an election
-    /// timeout.
+    /// Returns true if the member's clock was stopped less than two election timeouts before the request. It may then
+    /// still consider itself the leader, since it cannot detect such a stop, as in etcd.
     fn may_be_stale_leader(world: &World, machine: u64, pending: &PendingLeaseRequest) -> bool {
         let doubt_ms = 2 * world.plan().limits.election_ms();
         let stood_until_ms = world.machine(machine).map(|m| m.clock().stopped_until_ms());
@@ -342,6 +344,8 @@ impl MixedWorkload {
         self.add_pending(world, machine, token, PendingOp::Lease(pending));
     }
 
+    /// Checks the response to a renewal or a TTL request. If the member is not the leader, forwards the request
+    /// instead.
     pub(super) fn check_lease_reply(
         &mut self,
         world: &mut World,

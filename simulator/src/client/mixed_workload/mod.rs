@@ -177,6 +177,7 @@ impl MixedWorkload {
         &self.model
     }
 
+    /// Records that `what` waits for the response to `token`. Does nothing for `None`, which means it was not sent.
     fn add_pending(&mut self, world: &World, machine: u64, token: Option<Token>, what: PendingOp) {
         if let Some(token) = token {
             let timeout_ms = self.network.register(token, &what, self.timeout_ms);
@@ -190,7 +191,7 @@ impl MixedWorkload {
         }
     }
 
-    /// Returns the applied index of a member. Returns `None` if the simulator does not know that entry yet.
+    /// Returns a member's applied index, or `None` if it is down or the simulator does not know that entry yet.
     fn applied_index(world: &World, machine: u64) -> Option<u64> {
         let index = world.member_status(machine)?.applied();
         let is_known = index <= world.committed().len() as u64;
@@ -330,9 +331,9 @@ impl MixedWorkload {
         }
     }
 
-    /// Checks that a member which is not paused responds in time, even if other members do not respond to it. Membership changes,
-    /// and compactions that wait for the disk, have no time limit. The check skips clients that waited for a shorter time than
-    /// usual.
+    /// Reports a request that its client gave up as a violation: a member must respond in time, even without its peers.
+    /// Exceptions are paused members, clients with a shortened timeout, and requests without a time limit: membership
+    /// changes and compactions that wait for the disk.
     fn check_timeout(&self, world: &World, pending: &PendingRequest) -> CheckResult {
         let PendingRequest {
             machine,

@@ -381,6 +381,7 @@ impl MixedWorkload {
         }
     }
 
+    /// Draws a transaction with at most `depth` levels of nested transactions.
     fn draw_txn(&mut self, depth: u64) -> pb::TxnRequest {
         let compares = self.random.below(3);
         let compare = (0..compares).map(|_| self.draw_compare()).collect();
@@ -398,6 +399,8 @@ impl MixedWorkload {
         }
     }
 
+    /// Draws one operation of a transaction: a range if `only_reads`, and a nested transaction only if `depth` is above
+    /// 0.
     fn draw_op(&mut self, depth: u64, only_reads: bool) -> pb::RequestOp {
         let request = match self.random.below(8) {
             _ if only_reads => request_op::Request::RequestRange(self.draw_range()),
@@ -439,6 +442,7 @@ impl MixedWorkload {
     }
 }
 
+/// Converts a number to `i64`, saturating at the maximum.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -79,7 +79,8 @@ impl MixedWorkload {
         Ok(())
     }
 
-    /// Compares the response to such a grant with the log.
+    /// Checks that the lease in the response to `grant_with_auto_id` was granted by an entry after index `after`.
+    /// `is_heard` is false if the response is lost on its way to the client.
     pub(super) fn check_grant_reply(
         &mut self,
         after: u64,
@@ -103,9 +104,9 @@ impl MixedWorkload {
         Err(Violation::new("answers rest on committed entries", text))
     }
 
-    /// Returns true if there is a matching entry after `after` for a response without a tag. If the client receives the response,
-    /// the entry is reserved for it, because each entry has only one response. The first matching entry is chosen, which leaves
-    /// the most entries for later responses.
+    /// Returns true if an entry after index `after` satisfies `fits` and belongs to no other response. If `is_heard`
+    /// (the client gets the response), reserves the first such entry, which leaves the most for later responses. It
+    /// serves requests that have no tag by which to find their entry.
     pub(super) fn claim_entry(
         &mut self,
         after: u64,
@@ -123,8 +124,8 @@ impl MixedWorkload {
         found.is_some()
     }
 
-    /// Compares the response to a proposal with the log, even if the client does not receive it. Returns the index of its entry,
-    /// if there is one.
+    /// Compares the response to a proposal with the log, even if the client does not receive it. Returns the index of
+    /// its entry and the meaning of the response, or `None` if the response does not say that it was applied.
     pub(super) fn check_proposal_reply(
         &mut self,
         world: &World,
@@ -236,7 +237,8 @@ fn is_invalid(request: &Request) -> bool {
     checked.is_err()
 }
 
-/// Encodes a request with a tag. Returns `None` for requests that clients do not propose.
+/// Encodes a request with `tag` in an extra field, by which its entry is found in the log. Returns `None` for requests
+/// that clients do not propose.
 fn encode_with_tag(request: &Request, tag: u64) -> Option<bytes::Bytes> {
     Some(match request {
         Request::Put(r) => tagged(r, tag),

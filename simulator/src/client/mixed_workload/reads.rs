@@ -38,6 +38,7 @@ enum ReadError {
 const CHUNK_BYTES: usize = 100;
 
 impl MixedWorkload {
+    /// Starts a client's read. It runs at once if it needs no read index, otherwise when the member has confirmed one.
     pub(super) fn read(
         &mut self,
         world: &mut World,
@@ -264,6 +265,7 @@ fn read_error(error: quorate_mvcc::Error) -> ReadError {
     }
 }
 
+/// Compares the result of a member's read, after `convert`, with the model's result `expected`.
 fn compare_results<G, A: PartialEq + std::fmt::Debug>(
     got: Result<G, ReadError>,
     convert: impl FnOnce(G) -> Result<A, String>,

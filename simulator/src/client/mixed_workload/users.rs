@@ -155,7 +155,8 @@ impl MixedWorkload {
         self.propose(world, machine, client, request, AfterApply::Nothing)
     }
 
-    /// Replaces the password in a request by its hash, as the member does.
+    /// Replaces the password in a request by its hash, as the member does. Returns `None` if the client has no
+    /// permission or hashing fails.
     fn with_hashed_password(
         &mut self,
         world: &mut World,
@@ -217,7 +218,8 @@ impl MixedWorkload {
         }
     }
 
-    /// Draws a request for the next missing part, until each user has a role and each role has a permission.
+    /// Draws a request that adds the next missing user, role, role grant or permission of the usual setup. Returns
+    /// `None` if nothing is missing.
     fn draw_missing(&mut self, newest: &crate::model::Auth) -> Option<Request> {
         for (name, role) in USERS.into_iter().zip(ROLES) {
             let Some(roles) = newest.roles_of(name) else {
@@ -256,6 +258,7 @@ impl MixedWorkload {
         })
     }
 
+    /// Draws any request that changes or reads users, roles or the state of authentication.
     fn draw_management(&mut self) -> Request {
         let user = self.draw_name(&USERS);
         let role = self.draw_name(&ROLES);
@@ -299,6 +302,7 @@ impl MixedWorkload {
         (key.into(), end.into())
     }
 
+    /// Draws a request that grants a random permission to the role `name`.
     fn draw_grant(&mut self, name: String) -> Request {
         let (key, range_end) = self.draw_permission_range();
         let perm_type = i32::try_from(self.random.below(3)).unwrap_or(0);
@@ -314,7 +318,7 @@ impl MixedWorkload {
     }
 }
 
-/// Returns true if the service layer hashes passwords for a caller.
+/// Returns true if the caller has administrator rights. The service layer hashes passwords only for such callers.
 fn may_manage(auth: &quorate_auth::AuthReader, identity: &Identity) -> bool {
     let accesses = [quorate_auth::Access::Admin];
     auth.authorize_accesses(identity, &accesses, |_| Vec::new())

@@ -48,6 +48,7 @@ impl WatchStreams {
         self.streams.is_empty() && self.detached.is_empty() && self.abandoned.is_empty()
     }
 
+    /// Returns the workload's number for the stream that has `id` in the watch hub of `machine`.
     fn find_stream(&self, machine: u64, id: StreamId) -> Option<u64> {
         let mut streams = self.streams.iter();
         let found = streams.find(|(_, s)| s.machine == machine && s.id == id);
@@ -102,6 +103,7 @@ impl MixedWorkload {
         }
     }
 
+    /// Opens a watch stream on a member and returns its number, or `None` if clients cannot reach the member.
     fn open_stream(&mut self, world: &mut World, machine: u64) -> Option<u64> {
         let now_ms = world.member_now_ms(machine);
         if !world.is_ready(machine) {
@@ -259,6 +261,7 @@ impl MixedWorkload {
         }
     }
 
+    /// Forgets the streams of a member that has stopped. Their watchers wait to be resumed on a new stream.
     pub(super) fn detach_watchers(&mut self, machine: u64) {
         self.watch_streams
             .abandoned
@@ -290,6 +293,7 @@ impl MixedWorkload {
         Ok(())
     }
 
+    /// Makes the client of the stalled stream `number` read again, and checks the responses that are waiting.
     pub(super) fn end_stall(&mut self, world: &mut World, number: u64) -> CheckResult {
         let Some(stream) = self.watch_streams.streams.get_mut(&number) else {
             return Ok(());

@@ -101,7 +101,8 @@ fn to_text(result: &Result<Event, Error>) -> String {
     String::from_utf8_lossy(&json).into_owned()
 }
 
-/// Returns the reader and the time of a member, unless it is damaged and may read wrongly.
+/// Returns a member's reader and the time on its clock in nanoseconds. Returns `None` if clients cannot reach the
+/// member or its disk has a fault.
 fn member(world: &World, machine: u64) -> Option<(Reader, i64)> {
     let now_ns = i64::try_from(world.member_now_ms(machine))
         .ok()?
@@ -176,7 +177,8 @@ impl V2Workload {
         })
     }
 
-    /// Takes the next step of a request. `is_current` is true if the member's tree has all earlier writes.
+    /// Serves a v2 request on a member: checks a read against the reference, proposes a write, or first requests a read
+    /// index. `is_current` is true if the member is known to have applied all earlier writes.
     fn serve(
         &mut self,
         world: &mut World,
@@ -282,7 +284,7 @@ impl V2Workload {
         }
     }
 
-    /// Lets a member propose the removal of its due nodes.
+    /// Lets a member propose the removal of the v2 nodes whose TTL has run out.
     fn expire(&mut self, world: &mut World, machine: u64) {
         let (Some((reader, now_ns)), Some(status)) =
             (member(world, machine), world.member_status(machine))
@@ -312,7 +314,8 @@ impl V2Workload {
         self.expiry.insert(machine, (epoch, queue));
     }
 
-    /// Checks the new events of the stream. If it has ended, continues it at this machine.
+    /// Compares the new events of the workload's only watch with the reference. If that watch has ended, first resumes
+    /// it on `machine`.
     fn watch(&mut self, world: &World, machine: u64) -> CheckResult {
         let stream = self
             .stream

@@ -39,7 +39,8 @@ impl Reference {
         }
     }
 
-    /// Remembers the intent of a transaction. Its tag is a read in the branch for failures, which the v2 API leaves empty.
+    /// Records which change of the tree `txn` stands for. To recognize `txn` in the log, adds a read of a numbered key
+    /// to its failure branch, which the v2 API leaves empty.
     pub(super) fn tag(&mut self, txn: &mut TxnRequest, intent: Intent, now_ns: i64) {
         let read = RangeRequest {
             key: self.intents.len().to_string().into(),
@@ -120,7 +121,8 @@ impl Reference {
     }
 }
 
-/// Returns the creation of the node that a write in order has chosen; any other write stays as it is.
+/// Turns an in-order creation (`POST`) into the creation of the child named by `number`. Returns any other write
+/// unchanged.
 pub(super) fn with_chosen_name(write: &Write, number: u64) -> Write {
     let name = format!("/{number:020}");
     match KeyPath::parse(&[write.path.as_bytes(), name.as_bytes()].concat()) {
@@ -133,6 +135,7 @@ pub(super) fn with_chosen_name(write: &Write, number: u64) -> Write {
     }
 }
 
+/// Returns the number that `Reference::tag` has added to a transaction, if any.
 fn tag_of(txn: &TxnRequest) -> Option<usize> {
     match txn.failure.first()?.request.as_ref()? {
         Request::RequestRange(read) => str::from_utf8(&read.key).ok()?.parse().ok(),

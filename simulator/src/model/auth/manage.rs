@@ -88,7 +88,8 @@ impl Auth {
         Ok(AuthReply::Token(token))
     }
 
-    /// Applies a change to a copy. Returns `None` if the request is no change.
+    /// Applies a request that changes users, roles or the state of authentication, and returns the new state. Returns
+    /// `None` for other requests.
     fn change(
         mut self,
         caller: &Caller,
@@ -127,6 +128,7 @@ impl Auth {
         }))
     }
 
+    /// Enables authentication. Returns false on success, since this does not advance the auth revision.
     fn enable(&mut self) -> Result<bool, Refusal> {
         if !self.enabled {
             let root = self.users.get(ROOT).ok_or(Refusal::RootUserNotExist)?;
@@ -138,6 +140,8 @@ impl Auth {
         Ok(false)
     }
 
+    /// Disables authentication and drops all tokens. Returns true if it was enabled, so that the auth revision
+    /// advances.
     fn disable(&mut self) -> bool {
         let was_enabled = std::mem::replace(&mut self.enabled, false);
         if was_enabled {
@@ -146,6 +150,7 @@ impl Auth {
         was_enabled
     }
 
+    /// Adds a user. Returns true on success, since the auth revision advances.
     fn add_user(&mut self, request: &pb::AuthUserAddRequest) -> Result<bool, Refusal> {
         if request.name.is_empty() {
             return Err(Refusal::UserEmpty);
@@ -162,6 +167,7 @@ impl Auth {
         Ok(true)
     }
 
+    /// Deletes a user and its tokens. Returns true on success, since the auth revision advances.
     fn delete_user(&mut self, name: &str) -> Result<bool, Refusal> {
         if self.enabled && name == ROOT {
             return Err(Refusal::InvalidAuthMgmt);
@@ -171,6 +177,7 @@ impl Auth {
         Ok(true)
     }
 
+    /// Changes a user's password and drops its tokens. Returns true on success, since the auth revision advances.
     fn change_password(
         &mut self,
         request: &pb::AuthUserChangePasswordRequest,
@@ -184,6 +191,7 @@ impl Auth {
         Ok(true)
     }
 
+    /// Grants a role to a user. Returns true if the user did not have it, so that the auth revision advances.
     fn grant_role(&mut self, request: &pb::AuthUserGrantRoleRequest) -> Result<bool, Refusal> {
         let has_role = request.role == ROOT || self.roles.contains_key(&request.role);
         let user = self
@@ -196,6 +204,7 @@ impl Auth {
         Ok(user.roles.insert(request.role.clone()))
     }
 
+    /// Takes a role from a user. Returns true on success, since the auth revision advances.
     fn revoke_role(&mut self, request: &pb::AuthUserRevokeRoleRequest) -> Result<bool, Refusal> {
         if self.enabled && request.name == ROOT && request.role == ROOT {
             return Err(Refusal::InvalidAuthMgmt);
@@ -212,6 +221,7 @@ impl Auth {
         }
     }
 
+    /// Adds a role. Returns true on success, since the auth revision advances.
     fn add_role(&mut self, name: &str) -> Result<bool, Refusal> {
         if name.is_empty() {
             return Err(Refusal::RoleEmpty);
@@ -223,6 +233,7 @@ impl Auth {
         Ok(true)
     }
 
+    /// Deletes a role and takes it from all users. Returns true on success, since the auth revision advances.
     fn delete_role(&mut self, name: &str) -> Result<bool, Refusal> {
         if self.enabled && name == ROOT {
             return Err(Refusal::InvalidAuthMgmt);
@@ -234,6 +245,7 @@ impl Auth {
         Ok(true)
     }
 
+    /// Adds or updates a permission of a role. Returns true on success, since the auth revision advances.
     fn grant_permission(
         &mut self,
         request: &pb::AuthRoleGrantPermissionRequest,
@@ -263,6 +275,7 @@ impl Auth {
         Ok(true)
     }
 
+    /// Removes a permission from a role. Returns true on success, since the auth revision advances.
     fn revoke_permission(
         &mut self,
         request: &pb::AuthRoleRevokePermissionRequest,

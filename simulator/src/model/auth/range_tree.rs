@@ -85,7 +85,8 @@ impl Node {
         None
     }
 
-    /// Splits a node with four ranges at the range that was the middle one before `new` was inserted.
+    /// Splits a node that has grown to four ranges by an insertion at index `new`. Returns the range that was in the
+    /// middle before, and a new node with everything to its right.
     fn split(&mut self, new: usize) -> (Range, Node) {
         let middle = if new < 2 { 2 } else { 1 };
         let mut right = Node {

@@ -25,6 +25,7 @@ impl Budget {
         }
     }
 
+    /// Returns a permit for one request, with no bytes reserved yet.
     pub(crate) fn new_permit(&self) -> BudgetPermit<'_> {
         BudgetPermit {
             budget: self,

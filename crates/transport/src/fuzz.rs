@@ -112,6 +112,7 @@ pub(crate) fn flatten(mut chunks: Chunks) -> Vec<u8> {
     flat
 }
 
+/// Returns a decoder for a stream from member 1 to member 2.
 pub(crate) fn decoder(kind: StreamKind) -> Decoder {
     Decoder::new(kind, MemberId(2), MemberId(1))
 }

@@ -69,7 +69,7 @@ impl Identity {
         })
     }
 
-    /// Returns the headers that every request to a peer has.
+    /// Returns the headers of every request to a peer: ids, versions and peer URLs of this member.
     pub(crate) fn request_headers(&self) -> HeaderMap {
         self.headers.clone()
     }

@@ -25,7 +25,7 @@ pub(crate) struct TimeoutStream {
 }
 
 impl TimeoutStream {
-    /// Wraps an established connection.
+    /// Wraps an established connection. `stall_max` is the longest time for which a write may be blocked.
     pub(crate) fn new(stream: Stream, stall_max: Duration) -> Self {
         Self {
             deferred_eof: Arc::default(),
@@ -99,7 +99,8 @@ impl WriteTimeout {
         }
     }
 
-    /// Returns the result of a write, or a timeout error if writes have been blocked for too long.
+    /// Passes on `written`, the result of polling a write, or returns a timeout error if writes have been blocked for
+    /// too long.
     pub(crate) fn check_timeout<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -195,7 +196,8 @@ struct SharedWriterState {
 }
 
 impl SharedWriter {
-    /// Prepares for data from the HTTP library. Returns false if a direct write must be finished first.
+    /// Stops direct writes until the HTTP library has flushed its next data. Returns false, and changes nothing, if a
+    /// direct write must be finished first.
     pub(crate) fn begin_http_write(&self) -> bool {
         let mut writing = self.0.lock();
         let is_free = !writing.unwritten.has_remaining();

@@ -76,6 +76,7 @@ fn parse_member(value: Value) -> Option<Member> {
     })
 }
 
+/// Parses the field `name` as a list of strings. A missing or null field is an empty list; any other type gives `None`.
 fn parse_list(fields: &Map<String, Value>, name: &str) -> Option<Vec<String>> {
     match fields.get(name) {
         None | Some(Value::Null) => Some(Vec::new()),

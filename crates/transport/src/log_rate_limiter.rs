@@ -15,7 +15,7 @@ const ENTRIES_MAX: usize = 256;
 pub(crate) struct LogRateLimiter(Mutex<BTreeMap<(&'static str, u64), Instant>>);
 
 impl LogRateLimiter {
-    /// Returns true if a message about a member may be logged now.
+    /// Returns true if the message `line` about the member `id` may be logged now, and then records it as logged.
     pub(crate) fn allow(&self, line: &'static str, id: u64) -> bool {
         self.allow_at(line, id, Instant::now())
     }
@@ -33,7 +33,7 @@ impl LogRateLimiter {
         true
     }
 
-    /// Allows the next message immediately, because its cause has ended.
+    /// Lets the message `line` about the member `id` be logged again at once, because its cause has ended.
     pub(crate) fn reset(&self, line: &'static str, id: u64) {
         self.0.lock().remove(&(line, id));
     }

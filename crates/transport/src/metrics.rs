@@ -34,6 +34,8 @@ pub struct Histogram {
 }
 
 impl Histogram {
+    /// Creates an empty histogram with `count` buckets. The first ends at `first` seconds, and each further bound
+    /// doubles.
     fn new((first, count): (f64, usize)) -> Self {
         let bounds = std::iter::successors(Some(first), |bound| Some(bound * 2.0));
         Self {
@@ -154,7 +156,7 @@ impl Counter {
 pub(crate) struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// Increments the gauge until the guard is dropped.
+    /// Increments the gauge that `which` selects from `counters`, until the guard is dropped.
     pub(crate) fn increment(
         counters: &Arc<Counters>,
         which: fn(&Counters) -> &Gauge,
@@ -225,6 +227,7 @@ impl Counters {
         times.clock_difference_ns = Some(clock_difference_ns);
     }
 
+    /// Returns a copy of the current values, combined with the peer's id and status.
     pub(crate) fn read(&self, id: MemberId, status: PeerStatus) -> PeerMetrics {
         let times = self.times.lock();
         PeerMetrics {
@@ -269,6 +272,9 @@ impl Registry {
     }
 
     /// Returns the counters of a peer and creates them if needed.
+    ///
+    /// At the limit of tracked peers, unused counters of a former peer are dropped. If there are none, it returns the
+    /// counters that unknown senders share.
     pub(crate) fn of_peer(&self, id: MemberId) -> Arc<Counters> {
         let mut by_id = self.by_id.write();
         if by_id.len() >= TRACKED_PEERS_MAX && !by_id.contains_key(&id) {

@@ -175,6 +175,7 @@ struct OutgoingSnapshot {
     task: AbortHandle,
 }
 
+/// Spawns the tasks that send the pipeline's messages as POST requests.
 fn start_pipeline(
     shared: &Arc<Shared>,
     peer: &Arc<PeerState>,
@@ -213,6 +214,7 @@ impl Remote {
         })
     }
 
+    /// Queues messages as POST requests. Snapshots are not sent, and are reported as failed.
     pub(crate) fn send(&self, messages: Vec<Message>) {
         if self.state.is_paused() {
             return;

@@ -65,14 +65,17 @@ impl PeerState {
         self.paused.load(Ordering::Relaxed)
     }
 
+    /// Records that the peer is a Quorate member, which also means that it accepts checksums.
     pub(crate) fn set_quorate(&self) {
         self.plain_streams.store(0, Ordering::Relaxed);
         self.quorate.store(true, Ordering::Relaxed);
         self.set_takes_checksums();
     }
 
-    /// Records a response for a stream without checksums. Returns true if the peer is a member of etcd. An operator may
-    /// have restarted a Quorate member as one.
+    /// Records that the peer responded with a stream without checksums. Returns true if it now counts as a member of
+    /// etcd.
+    ///
+    /// A Quorate peer does so only after several such streams in a row: an operator may have restarted it as etcd.
     pub(crate) fn record_plain_stream(&self) -> bool {
         if self.is_quorate()
             && self.plain_streams.fetch_add(1, Ordering::Relaxed) + 1 < PLAIN_STREAMS_MIN
@@ -112,6 +115,7 @@ impl PeerState {
         *self.active_since.lock()
     }
 
+    /// Records that a connection to the peer works, and logs it if none did before.
     pub(crate) fn activate(&self) {
         let mut since = self.active_since.lock();
         if since.is_none() {
@@ -120,7 +124,8 @@ impl PeerState {
         }
     }
 
-    /// Records that a connection failed or could not be opened.
+    /// Marks the peer as inactive because a connection failed or could not be opened. `action` (such as "dial") and
+    /// `source` (the kind of connection) are for the log.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/peer_status.go `deactivate`.
     pub(crate) fn deactivate(&self, action: &str, source: &str, reason: &dyn std::fmt::Display) {
@@ -142,7 +147,7 @@ impl PeerState {
         }
     }
 
-    /// Reports lost messages to raft.
+    /// Counts `count` messages as lost, and reports the peer to raft as unreachable.
     pub(crate) fn report_lost(&self, count: usize) {
         self.counters.sent_failures.add(count);
         self.receiver.unreachable(self.id);

@@ -166,8 +166,10 @@ impl StreamWriter {
         self.state.lock().attached
     }
 
-    /// Creates the body of a stream that the peer opened. A stream that was attached before ends. If the body is chunked, the
-    /// caller may pass the writer of the connection. Messages can then bypass the body.
+    /// Creates the response body for a stream that the peer opened. The previous stream ends, and its queued messages
+    /// are dropped.
+    ///
+    /// If the body is chunked, the caller may pass the writer of the connection. Messages can then bypass the body.
     pub(crate) fn attach(
         self: &Arc<Self>,
         config: &Config,
@@ -223,7 +225,8 @@ impl StreamWriter {
         }
     }
 
-    /// Returns the next action of the stream's task.
+    /// Returns the next action for the task of the stream with the number `generation`, and registers its waker if the
+    /// queue is empty. `door` is the connection's writer for direct writes, if they are possible.
     fn next_write(
         &self,
         generation: u64,
@@ -271,7 +274,7 @@ impl StreamWriter {
         NextWrite::Batch(batch)
     }
 
-    /// Returns the action when a heartbeat is due.
+    /// Decides whether the stream with the number `generation` sends the link heartbeat that is due.
     fn on_heartbeat_due(&self, generation: u64) -> HeartbeatAction {
         let mut state = self.state.lock();
         if state.generation != generation {
@@ -289,7 +292,8 @@ impl StreamWriter {
         }
     }
 
-    /// Records that a stream has ended for any reason.
+    /// Records that the stream with the number `generation` has ended, unless a newer one has replaced it. If the
+    /// writer was not closed, drops the queued messages and reports the loss to raft.
     fn detach(&self, generation: u64) {
         let lost = {
             let mut state = self.state.lock();
@@ -319,7 +323,8 @@ impl StreamWriter {
 }
 
 impl State {
-    /// Announces data from the stream's task to the shared writer. Returns false if a direct write must be finished first.
+    /// Stops direct writes, so that the stream's task can write. Returns false if a direct write must be finished
+    /// first.
     fn begin_http_write(&self) -> bool {
         self.direct_writer
             .as_ref()

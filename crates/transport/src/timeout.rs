@@ -30,7 +30,8 @@ impl Steps {
         }
     }
 
-    /// Ends a step, which was late by the given time. Returns true if the timeout has expired.
+    /// Counts one step of the timeout as elapsed, unless its timer fired too `late`. Returns true if the timeout has
+    /// expired.
     fn end_step(&mut self, late: Duration) -> bool {
         if late < STEP_DELAY_MAX {
             self.left = self.left.saturating_sub(1);

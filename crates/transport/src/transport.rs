@@ -109,6 +109,7 @@ impl Transport {
         }
     }
 
+    /// Sends messages to one member, which is a peer or a remote. Drops them if the member is unknown.
     fn send_to(&self, to: MemberId, messages: Vec<Message>) {
         if to == MemberId(0) {
             return;

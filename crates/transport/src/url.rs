@@ -123,6 +123,7 @@ impl Picker {
         }))
     }
 
+    /// Returns the selected URL. The selection changes only after a failure or an update.
     pub(crate) fn pick(&self) -> PeerUrl {
         let urls = self.0.lock();
         urls.all[urls.picked].clone()

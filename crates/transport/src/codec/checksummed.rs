@@ -76,6 +76,7 @@ impl ChecksummedDecoder {
         Ok(Some(batch))
     }
 
+    /// Consumes a header, which must be in the buffer, and returns the length and the checksum of its batch.
     fn read_header(&mut self) -> Result<(usize, u32), Error> {
         let length_checksum = crc32fast::hash(&self.buffer[..8]);
         let bytes = self.buffer.get_u64();

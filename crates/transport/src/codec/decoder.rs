@@ -116,6 +116,7 @@ impl Decoder {
         }
     }
 
+    /// Runs the state machine until a message is complete. Returns `None` if more bytes are needed.
     fn step(&mut self) -> Result<Option<Message>, Error> {
         loop {
             match std::mem::replace(&mut self.state, State::Broken) {
@@ -157,11 +158,14 @@ impl Decoder {
         }
     }
 
+    /// Stores the state in which decoding resumes, and returns `Ok(None)`: more bytes are needed.
     fn wait_in_state(&mut self, state: State) -> Result<Option<Message>, Error> {
         self.state = state;
         Ok(None)
     }
 
+    /// Begins a message: reads its type byte, which only a `MsgApp` stream has. Returns `None` if more bytes are
+    /// needed.
     fn read_start(&mut self) -> Result<Option<StartResult>, Error> {
         if self.kind == StreamKind::Message {
             self.state = State::MessageLength;
@@ -190,6 +194,8 @@ impl Decoder {
         (self.buffer.len() >= 8).then(|| self.buffer.get_u64())
     }
 
+    /// Reads the length of a message or an entry and checks it against the limit. Returns `None` if more bytes are
+    /// needed.
     fn read_length(&mut self) -> Result<Option<usize>, Error> {
         let Some(bytes) = self.read_u64() else {
             return Ok(None);
@@ -203,6 +209,7 @@ impl Decoder {
         }
     }
 
+    /// Decodes a message of `bytes` bytes, which must be in the buffer.
     fn read_message(&mut self, bytes: usize) -> Result<Message, Error> {
         let message = decode_message(&self.buffer[..bytes], self.bytes_max)?;
         self.buffer.advance(bytes);
@@ -217,6 +224,7 @@ impl Decoder {
         Ok(message)
     }
 
+    /// Begins a message that continues the previous one and has `left` entries. Fails if they are too many.
     fn begin_entries(&mut self, left: u64) -> Result<(), Error> {
         let most = (self.bytes_max / ENTRY_OVERHEAD_BYTES) as u64;
         if left > most {
@@ -232,6 +240,7 @@ impl Decoder {
         Ok(())
     }
 
+    /// Sets the next state: the length of an entry, or the commit index after the last entry.
     fn expect_next_entry(&mut self, so_far: PartialAppend) {
         self.state = if so_far.entries_left == 0 {
             State::Commit(so_far)
@@ -240,6 +249,7 @@ impl Decoder {
         };
     }
 
+    /// Decodes an entry of `bytes` bytes, which must be in the buffer, and adds it to the incomplete message.
     fn read_entry(&mut self, bytes: usize, mut so_far: PartialAppend) -> Result<(), Error> {
         so_far.bytes += bytes + ENTRY_OVERHEAD_BYTES;
         if so_far.bytes > self.bytes_max {
@@ -257,6 +267,7 @@ impl Decoder {
         Ok(())
     }
 
+    /// Builds the `MsgApp` for entries that continue the previous message, which gives the term and the index.
     fn finish_append(&mut self, so_far: PartialAppend, commit: u64) -> Message {
         self.state = State::Start;
         let before = self.index;

@@ -28,6 +28,7 @@ struct Writer {
 }
 
 impl Writer {
+    /// Appends bytes by reference, without copying them.
     fn append_shared(&mut self, bytes: Bytes) {
         let before = self.buffer.split().freeze();
         self.chunks.push(before);
@@ -83,6 +84,7 @@ pub(crate) fn encode_message(message: Message) -> Chunks {
     writer.finish()
 }
 
+/// Writes the length of a message and then the message. The data of large entries is not copied.
 fn write_framed(writer: &mut Writer, mut message: Message) {
     let is_large = |entry: &Entry| {
         entry

@@ -105,7 +105,7 @@ impl ConnectionSlots {
 }
 
 impl State {
-    /// Evicts at most one connection at a time.
+    /// Tells the connection that has been idle longest to close, unless an evicted connection is still open.
     fn evict_idle(&mut self) {
         if self.connections.values().any(|visitor| visitor.is_evicted) {
             return;

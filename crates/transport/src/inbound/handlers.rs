@@ -198,6 +198,8 @@ pub(super) async fn time_to_live(shared: &Arc<Shared>, request: Request<Incoming
     }
 }
 
+/// Reads the body of a lease request. The error is the response for a wrong method, or a body that is too large or
+/// unreadable.
 async fn read_lease_body(
     shared: &Arc<Shared>,
     request: Request<Incoming>,
@@ -220,6 +222,7 @@ async fn read_lease_body(
         })
 }
 
+/// Creates the error response to a lease request. `otherwise` is the status for reasons without one of their own.
 fn reject_lease(refusal: &RejectReason, otherwise: StatusCode) -> HttpResponse {
     let status = match refusal {
         RejectReason::LeaseNotFound => StatusCode::NOT_FOUND,

@@ -41,6 +41,7 @@ pub(super) async fn pipeline(shared: &Arc<Shared>, request: Request<Incoming>) -
     answer
 }
 
+/// Reads, checks and decodes a posted raft message, passes it to the receiver, and returns the HTTP response.
 async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpResponse {
     add_remote_from_request(shared, &request);
     let urls = peer_urls(&request);
@@ -118,11 +119,11 @@ pub(super) fn is_paused(shared: &Shared, from: MemberId) -> bool {
     peers.get(&from).is_some_and(|peer| peer.state.is_paused())
 }
 
-/// Returns true if messages from this sender must have a checksum. A message without one was then changed on the way.
+/// Returns true if messages from this sender must have a checksum, so that one without it counts as damaged.
 ///
-/// This holds for every known Quorate peer. It also holds for an unknown sender if all known peers are Quorate members, because
-/// the sender's id itself may have changed. The exception is a sender whose id is also in the request headers: this can be an
-/// etcd member that was just added and is already the leader.
+/// This holds for every known Quorate peer. It also holds for an unknown sender if all known peers are Quorate members,
+/// because the sender's id itself may have changed. The exception is a sender whose id is also in the request headers:
+/// this can be an etcd member that was just added and is already the leader.
 pub(super) fn requires_checksum(
     shared: &Shared,
     from: MemberId,
@@ -157,6 +158,8 @@ pub(super) fn stream(
     answer
 }
 
+/// Checks the path, sender and recipient of a request for a stream, and attaches the response body to the peer's
+/// writer.
 fn begin_stream(
     shared: &Arc<Shared>,
     path: &str,

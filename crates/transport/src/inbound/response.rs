@@ -88,7 +88,7 @@ pub(super) fn not_found() -> HttpResponse {
     error(StatusCode::NOT_FOUND, "404 page not found")
 }
 
-/// Creates the response for an unsupported method.
+/// Creates the response for an unsupported method. `allowed` is the value of the `Allow` header, if any.
 pub(super) fn method_not_allowed(allowed: Option<&'static str>) -> HttpResponse {
     let mut answer = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     if let Some(allowed) = allowed {

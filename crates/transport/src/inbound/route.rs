@@ -47,6 +47,7 @@ pub(super) async fn handle(shared: &Arc<Shared>, request: Request<Incoming>) -> 
     answer
 }
 
+/// Calls the handler for a decoded path.
 async fn dispatch(shared: &Arc<Shared>, path: &str, request: Request<Incoming>) -> HttpResponse {
     match path {
         "/raft" => raft::pipeline(shared, request).await,
@@ -73,6 +74,7 @@ pub(super) fn set_connection_close(answer: &mut HttpResponse) {
     answer.headers_mut().insert(CONNECTION, close);
 }
 
+/// Returns true if the announced body is too long to be skipped unread.
 fn has_long_body(request: &Request<Incoming>) -> bool {
     let length = request.headers().get(CONTENT_LENGTH);
     let length = length.and_then(|length| length.to_str().ok()?.parse().ok());

@@ -53,6 +53,7 @@ pub(super) async fn receive(shared: &Arc<Shared>, request: Request<Incoming>) ->
     answer
 }
 
+/// Reads and checks the raft message of a snapshot, stores the image that follows it, and returns the HTTP response.
 async fn receive_snapshot(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpResponse {
     let began = Instant::now();
     add_remote_from_request(shared, &request);
@@ -146,7 +147,7 @@ fn check(shared: &Shared, message: &Message) -> Result<(), ErrorResponse> {
     Ok(())
 }
 
-/// Reads the message. Also returns the bytes of the image that were read with it.
+/// Reads the raft message at the start of a snapshot's body. Also returns the image bytes that were read with it.
 async fn read_message(
     shared: &Shared,
     body: &mut Incoming,
@@ -209,6 +210,7 @@ impl ChecksumReader {
         payload
     }
 
+    /// Fails if the body had to end with a checksum and its last bytes do not match. Call it at the end of the body.
     fn verify(self) -> Result<(), Error> {
         let expected = self.hasher.map(|hasher| hasher.finalize().to_be_bytes());
         if expected.is_some_and(|expected| self.tail[..] != expected) {
@@ -235,6 +237,8 @@ enum WriteCommand {
 }
 
 /// Stores an image, passes it to the receiver with its message, and returns its format. An incomplete image is removed.
+///
+/// `rest` is the start of the image, which was already read from `body` together with the message.
 async fn store(
     shared: &Shared,
     mut body: Incoming,
@@ -280,6 +284,8 @@ async fn store(
     Ok(written?)
 }
 
+/// Writes the queued chunks to a new image and makes it durable for the raft index `index`. Returns its path and
+/// format. Blocks the thread.
 fn write(
     images: &dyn ImageStore,
     mut queue: mpsc::Receiver<WriteCommand>,

@@ -58,6 +58,8 @@ pub(crate) struct SnapshotBody {
 }
 
 impl SnapshotBody {
+    /// Creates a body from the encoded raft message `head` and the chunks of the image. If `checksummed`, a crc32 ends
+    /// it.
     pub(crate) fn new(
         head: Bytes,
         pieces: mpsc::Receiver<io::Result<Bytes>>,
@@ -70,6 +72,8 @@ impl SnapshotBody {
         }
     }
 
+    /// Polls the next part of the body: the raft message, then each chunk of the image, then the checksum if there is
+    /// one.
     fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let piece = match self.head.take() {
             Some(head) => Some(Ok(head)),

@@ -290,7 +290,8 @@ impl PeerClient {
         .await
     }
 
-    /// Tries the URLs one after another until one gives a valid response or rejects the request.
+    /// Sends a request to one URL after another until one gives a valid response or rejects it. `read` parses a
+    /// response.
     async fn try_each_url<T>(
         &self,
         urls: &[String],
@@ -347,6 +348,7 @@ fn expect_ok(reply: &PeerResponse) -> Result<(), Error> {
     Err(reply.unexpected_status())
 }
 
+/// Converts the status of a response to a lease request into an error, unless it is 200.
 fn expect_lease_ok(reply: &PeerResponse) -> Result<(), Error> {
     let text = reply.text();
     match reply.status {

@@ -45,6 +45,7 @@ pub(crate) async fn connect(
     }
 }
 
+/// Connects to `host:port`, from the local address `from` if given, and enables keepalive and `TCP_NODELAY`.
 async fn connect_tcp(authority: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = dial(authority, from).await?;
     // If no process listens on a local port, the system may give this port to the new socket. The socket is then connected to

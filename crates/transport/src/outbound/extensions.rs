@@ -196,6 +196,7 @@ pub(crate) fn encode_responses(answers: &[Result<LeaseTtl, RejectReason>]) -> By
     out.freeze()
 }
 
+/// Decodes the responses to a batch of `count` lease requests. The outer error means that the length is wrong.
 fn decode_responses(mut bytes: Bytes, count: usize) -> Result<Vec<Result<LeaseTtl, Error>>, Error> {
     if bytes.len() != count * RESPONSE_BYTES {
         return Err(Error::Malformed("answers about leases"));

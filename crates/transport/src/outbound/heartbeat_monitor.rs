@@ -33,7 +33,8 @@ impl HeartbeatMonitor {
         }
     }
 
-    /// Returns the maximum time for which the stream may be silent.
+    /// Returns the maximum time for which the stream may be silent, at least `read_timeout`. `is_quorate` is true if
+    /// the peer is a Quorate member.
     pub(super) fn silence_max(&self, read_timeout: Duration, is_quorate: bool) -> Duration {
         let peer_timeout = if is_quorate {
             CONNECTION_TIMEOUT_DEFAULT

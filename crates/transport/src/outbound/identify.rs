@@ -51,6 +51,8 @@ pub(crate) async fn member_at(
     None
 }
 
+/// Returns the member that listens at `url`: the only one of `members` that is not a peer there. Returns `None` if that
+/// is not certain.
 async fn identify(
     shared: &Shared,
     url: &PeerUrl,

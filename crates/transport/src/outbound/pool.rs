@@ -115,6 +115,7 @@ impl Pool {
             .unwrap_or(Err(Error::TimedOut("no answer")))
     }
 
+    /// Sends a request on an idle connection or a new one, without a time limit for the response.
     async fn call_untimed(&self, url: &PeerUrl, call: &PeerRequest) -> Result<PeerResponse, Error> {
         if let Some(mut sender) = self.take_idle(url)
             && sender.ready().await.is_ok()
@@ -156,6 +157,7 @@ impl Pool {
         dial(url, &options).await
     }
 
+    /// Sends a request on the connection `sender`, reads the whole response, and returns the connection to the pool.
     async fn call_on(
         &self,
         url: &PeerUrl,
@@ -182,6 +184,7 @@ impl Pool {
         })
     }
 
+    /// Removes the most recently used idle connection to a URL from the pool, if one is still usable.
     fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<RequestBody>> {
         let mut idle = self.idle.lock();
         let kept = idle.get_mut(url.as_str())?;
@@ -193,6 +196,7 @@ impl Pool {
         newest.map(|one| one.sender)
     }
 
+    /// Keeps a connection for reuse unless the URL has enough idle ones. Also closes all that were idle for too long.
     fn put_idle(&self, url: &PeerUrl, sender: SendRequest<RequestBody>) {
         let mut idle = self.idle.lock();
         idle.retain(|_, kept| {

@@ -75,7 +75,7 @@ fn has_clock_drift(round_trip: Duration, difference_ns: i64) -> bool {
     u128::from(difference_ns.unsigned_abs()) > u128::from(CLOCK_DIFFERENCE_NS_MAX) + unknown_ns
 }
 
-/// Returns the round-trip time, and the nanoseconds by which the peer's clock is ahead.
+/// Sends one probe. Returns the round-trip time, and the nanoseconds by which the peer's clock is ahead.
 pub(super) async fn probe(
     shared: &Shared,
     url: &PeerUrl,

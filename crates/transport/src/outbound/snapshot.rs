@@ -37,8 +37,10 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Factor by which the time for storing a received image exceeds the snapshot timeout.
 const STORE_TIMEOUT_FACTOR: u32 = 10;
 
-/// Sends one snapshot and reports the result to raft. It drops `under_way` before the report, because raft may then send the next
-/// snapshot immediately.
+/// Sends one snapshot and reports the result to raft.
+///
+/// `under_way` is the caller's guard against a second transfer to this peer. It is dropped before the report, because
+/// raft may then send the next snapshot immediately.
 ///
 /// # Cancel safety
 ///
@@ -95,6 +97,7 @@ struct SentSnapshot {
     bytes: u64,
 }
 
+/// Chooses the format of a snapshot, posts it on a new connection, and waits until the peer has stored it.
 async fn post(
     shared: &Shared,
     peer: &PeerState,
@@ -222,8 +225,11 @@ async fn wait_for_store_timeout(ended: oneshot::Receiver<()>, store_timeout: Dur
     TimeLimit::new(store_timeout).await;
 }
 
-/// Reads an image and sends it in chunks. If the length was announced and the image is shorter or longer, the result is an error.
-/// The error aborts the request, so that the receiver does not accept the image as complete.
+/// Reads an image and sends it in chunks to `pieces`. `bytes` is its announced length, and `count` counts the bytes
+/// read.
+///
+/// If the image is shorter or longer than announced, an error is sent. The error aborts the request, so that the
+/// receiver does not accept the image as complete.
 fn read_image(
     bytes: Option<u64>,
     mut image: Box<dyn Read + Send>,
@@ -250,6 +256,8 @@ fn read_image(
     }
 }
 
+/// Reads the next chunk of an image; it is empty at the end. Fails if the image does not end after exactly `left` more
+/// bytes, where that is known.
 fn read_piece(image: &mut dyn Read, left: Option<u64>) -> io::Result<Bytes> {
     // One more byte than announced is requested, to check that the image ends there.
     let wanted = left.and_then(|left| usize::try_from(left + 1).ok());

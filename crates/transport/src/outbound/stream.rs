@@ -126,6 +126,7 @@ async fn open_stream(
     opened
 }
 
+/// Connects to `url`, requests a stream, and checks the response. Records whether the peer is a Quorate member.
 async fn request_stream(
     shared: &Shared,
     peer: &PeerState,
@@ -188,7 +189,7 @@ async fn request_stream(
     }
 }
 
-/// Parses a rejection that applies to streams and to POST requests.
+/// Converts the response that rejects a stream or a POST request into an error.
 pub(crate) fn parse_rejection(reply: &PeerResponse) -> Error {
     if reply.status != StatusCode::PRECONDITION_FAILED {
         return reply.unexpected_status();
@@ -200,7 +201,7 @@ pub(crate) fn parse_rejection(reply: &PeerResponse) -> Error {
     }
 }
 
-/// Passes received messages on until the stream fails. Returns the error.
+/// Decodes a stream and passes its messages to the receiver until the stream fails or ends. Returns the reason.
 async fn read_stream(
     shared: &Shared,
     peer: &PeerState,
@@ -262,7 +263,8 @@ impl StallDetector {
         }
     }
 
-    /// Records received bytes. Returns true if a message is incomplete and the stream is stalled.
+    /// Records a read of `bytes` bytes, and returns true if the stream is stalled. `is_under_way` is true if a message
+    /// is still incomplete after this read.
     fn detect_stall(&mut self, bytes: usize, is_under_way: bool) -> bool {
         let now = Instant::now();
         // Heartbeats alone arrive more often than this. So one of the two members was paused, and more data will follow.
@@ -299,6 +301,7 @@ fn mark_active(shared: &Shared, peer_state: &PeerState) {
     }
 }
 
+/// Moves all complete batches with a correct checksum from `batch_decoder` to the message decoder.
 fn decode_batches(
     batch_decoder: &mut ChecksummedDecoder,
     decoder: &mut Decoder,

@@ -158,6 +158,7 @@ impl Transport {
         self.run_with_timeout(timeout, request).await
     }
 
+    /// Runs a lease request on the transport's runtime, with a time limit.
     async fn run_with_timeout<T: Send + 'static>(
         &self,
         timeout: Duration,

@@ -101,19 +101,20 @@ impl AuthoritySource {
         file.map(watch).transpose().map(Self)
     }
 
+    /// Returns the authorities in the file as it is now, or those of the system if there is no file.
     pub(crate) fn current(&self) -> Arc<Authorities> {
         let system = || Arc::clone(&SYSTEM);
         self.0.as_ref().map_or_else(system, Watched::current)
     }
 
-    /// Returns the validity of the file as it is now.
+    /// Returns the period in which the file's current certificates are valid; `None` for the authorities of the system.
     pub(crate) fn validity(&self) -> Option<Validity> {
         self.0.as_ref()?.current().validity.clone()
     }
 }
 
 impl Authorities {
-    /// Takes the authorities from their file.
+    /// Parses the trusted authorities in the file `path` of `files`. Fails if no certificate can be used as one.
     pub(crate) fn new(files: &Files, path: &Path) -> Result<Self, Error> {
         let certificates = files.certificates(path)?;
         let validity = Validity::of(path, &certificates);
@@ -176,7 +177,8 @@ impl Authorities {
         }
     }
 
-    /// Returns the time until which a verified chain stays valid at least, whichever of the certificates its path has.
+    /// Returns the earliest expiry, since the Unix epoch, of the leaf and of all unexpired intermediate and trusted
+    /// certificates. A verified chain stays valid at least until then.
     pub(crate) fn next_expiry(&self, chain: &Chain<'_>) -> Duration {
         let issuers = chain.intermediates.iter().chain(&self.certificates);
         let ends = issuers.map(|issuer| issuer.validity().1);
@@ -231,7 +233,8 @@ struct PathSearch<'a> {
 }
 
 impl PathSearch<'_> {
-    /// Looks for the rest of a path that ends with `child` and has `intermediates` certificates after its leaf.
+    /// Searches recursively for valid issuers from `child` up to a trusted authority. `intermediates` is the number of
+    /// intermediate certificates in the path so far.
     fn extend(&mut self, child: &Certificate, intermediates: usize) -> Result<(), ChainError> {
         let chain = self.chain;
         let trusted = self.trusted.iter().map(|issuer| (issuer, true));
@@ -258,7 +261,8 @@ impl PathSearch<'_> {
     }
 }
 
-/// Checks an issuer with this many intermediate authorities between it and the leaf.
+/// Checks that a certificate is valid and may be an issuer in the chain. `intermediates` is the number of authorities
+/// between it and the leaf; `is_trusted` is true for a trusted authority.
 fn check_issuer(
     issuer: &Certificate,
     is_trusted: bool,
@@ -275,7 +279,7 @@ fn check_issuer(
     Ok(())
 }
 
-/// Makes the checks that apply to every certificate of a path.
+/// Checks the critical extensions, the dates and the extended key usage, as for every certificate of a path.
 fn check_certificate(certificate: &Certificate, chain: &Chain<'_>) -> Result<(), ChainError> {
     if certificate.has_unknown_critical_extension() {
         return Err(ChainError::Invalid("unhandled critical extension"));

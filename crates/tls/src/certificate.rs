@@ -46,7 +46,7 @@ impl Usage {
         })
     }
 
-    /// Returns true if a certificate with these extended key usages can be used so. Without any, all uses are allowed.
+    /// Returns true if a certificate with these extended key usages allows this usage. An empty list allows all.
     pub(crate) fn is_among(self, usages: &[ObjectIdentifier]) -> bool {
         usages.is_empty() || usages.contains(&ANY_USAGE) || usages.contains(&self.oid())
     }
@@ -133,7 +133,7 @@ impl Certificate {
         info.subject_public_key.raw_bytes()
     }
 
-    /// Returns true if the names say that `issuer` has issued this certificate.
+    /// Returns true if this certificate's issuer name equals the subject of `issuer`. The signature is not checked.
     pub(crate) fn names_issuer(&self, issuer: &Self) -> bool {
         self.inner.tbs_certificate().issuer() == issuer.inner.tbs_certificate().subject()
     }
@@ -177,7 +177,8 @@ impl Certificate {
         verify().unwrap_or(false)
     }
 
-    /// Returns true if it may issue certificates. Version 1 cannot say so, and only a trusted one may.
+    /// Returns true if this certificate may issue others. One before version 3 has no extension that says so, and may
+    /// only if it is a trusted authority (`is_trusted`).
     pub(crate) fn may_issue(&self, is_trusted: bool) -> bool {
         let is_old = self.inner.tbs_certificate().version() != Version::V3;
         let constraints = self.constraints.as_ref();
@@ -185,7 +186,7 @@ impl Certificate {
             && constraints.map_or(is_trusted && is_old, |constraints| constraints.is_authority)
     }
 
-    /// Returns true if this many intermediate authorities may be between it and a leaf.
+    /// Returns true if this authority's path length constraint allows `count` intermediate authorities below it.
     pub(crate) fn allows_intermediates(&self, count: usize) -> bool {
         let constraints = self.constraints.as_ref();
         let limit = constraints.and_then(|constraints| constraints.intermediates_max);
@@ -227,8 +228,8 @@ impl Constraints {
     }
 }
 
-/// Returns a copy whose validity begins in 1970 at the earliest, since `x509_cert` rejects earlier dates. Go writes the year 1 if a
-/// program sets none.
+/// Returns a copy of a DER certificate whose validity begins in 1970 at the earliest, since `x509_cert` rejects earlier
+/// dates. Go writes the year 1 if a program sets none.
 fn with_begin_from_1970(der: &[u8]) -> der::Result<Vec<u8>> {
     let parts = elements(AnyRef::from_der(der)?)?;
     let body = parts
@@ -263,6 +264,7 @@ pub(crate) fn elements(sequence: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
     Ok(elements)
 }
 
+/// Converts 4 or 16 bytes into an IP address. An IPv4-mapped address becomes IPv4.
 fn address_of(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(bytes)
         .map(IpAddr::from)

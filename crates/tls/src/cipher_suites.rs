@@ -62,8 +62,8 @@ pub fn check_cipher_suites(names: &[String]) -> Result<(), Error> {
     provider(names).map(drop)
 }
 
-/// Returns the cryptography with these cipher suites of TLS 1.2, or with all if there are no names. As in Go, the suites of
-/// TLS 1.3 are always there.
+/// Returns a provider with the named cipher suites of TLS 1.2, or with all if there are no names. As in Go, the suites
+/// of TLS 1.3 are always enabled.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>, Error> {
     let mut provider = default_provider();
     // As in Go, AES-128 comes first. Its handshakes use SHA-256, for which processors have instructions.
@@ -82,6 +82,7 @@ pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>, Error> {
     Ok(Arc::new(provider))
 }
 
+/// Returns the TLS numbers of the named cipher suites. Fails for an unknown name.
 fn numbers(names: &[String]) -> Result<Vec<u16>, Error> {
     let number = |name: &String| {
         let known = NAMES.iter().find(|(known, _)| known == name);
@@ -92,6 +93,7 @@ fn numbers(names: &[String]) -> Result<Vec<u16>, Error> {
     names.iter().map(number).collect()
 }
 
+/// Returns true if `rustls` supports the cipher suite with this TLS number.
 fn has_suite(number: u16) -> bool {
     let suites = rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES;
     suites.iter().any(|suite| number_of(suite) == number)

@@ -42,7 +42,7 @@ impl ClientTls {
         Ok(Self(Arc::new(cache)))
     }
 
-    /// Reads changed files, and returns the validity of those with certificates.
+    /// Reloads changed files, and returns the validity period of each certificate file.
     #[must_use]
     pub fn refresh(&self) -> Vec<Validity> {
         self.0.refresh()

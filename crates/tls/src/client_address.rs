@@ -11,7 +11,8 @@ use crate::options::go_list;
 /// Largest number of names of one certificate that are resolved at once.
 const LOOKUPS_MAX: usize = 16;
 
-/// Returns etcd's text unless the certificate has no names at all, has the address, or has a name that belongs to the address.
+/// Checks that a client's certificate fits its IP address: it lists the address, has a DNS name that belongs to the
+/// address, or lists neither addresses nor names. The error is etcd's text.
 ///
 /// Source: etcd v3.7.1 client/pkg/transport/listener_tls.go `checkCertSAN`, `isHostInDNS`. Differs from etcd, where a slow look-up
 /// delays those after it.
@@ -54,6 +55,7 @@ pub(crate) async fn verify_address(
     ))
 }
 
+/// Returns true if a reverse DNS look-up of the address gives a name that matches one of the patterns.
 async fn has_reverse_name(patterns: Vec<String>, address: IpAddr) -> io::Result<bool> {
     let names = quorate_dns::lookup_addr(address).await?;
     let is_named = |name: &String| patterns.iter().any(|pattern| covers(pattern, name));
@@ -66,7 +68,8 @@ async fn resolves_to(name: String, address: IpAddr) -> io::Result<bool> {
     Ok(found.any(|one| one.ip().to_canonical() == address))
 }
 
-/// Returns true if the name of a certificate stands for the name of an address. Here a `*` stands for any number of labels.
+/// Returns true if `name` matches `pattern`, a DNS name of a certificate. Here a leading `*` matches any number of
+/// labels.
 fn covers(pattern: &str, name: &str) -> bool {
     match pattern.strip_prefix('*') {
         Some(suffix) if suffix.starts_with('.') => name.ends_with(suffix),

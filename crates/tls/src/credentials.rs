@@ -24,6 +24,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
+    /// Returns true if both share the same allocations, which means that no file was reloaded in between.
     fn is_same(&self, other: &Self) -> bool {
         fn same<T>(a: Option<&Arc<T>>, b: Option<&Arc<T>>) -> bool {
             a.map(Arc::as_ptr) == b.map(Arc::as_ptr)
@@ -51,7 +52,8 @@ pub(crate) struct ConfigCache<C> {
 }
 
 impl<C> ConfigCache<C> {
-    /// Checks the options. The caller adds the files that its side needs.
+    /// Checks the options and creates a cache that watches no files yet; the caller sets those that it needs. `build`
+    /// creates the configuration from their contents.
     pub(crate) fn new(
         options: &TlsOptions,
         alpn: &[&[u8]],
@@ -88,7 +90,7 @@ impl<C> ConfigCache<C> {
         Ok(config)
     }
 
-    /// Reads changed files, and returns the validity of those with certificates.
+    /// Reloads changed files, and returns the validity period of each certificate file.
     pub(crate) fn refresh(&self) -> Vec<Validity> {
         drop(self.revocations.as_ref().map(Watched::current));
         let own = self.identity.as_ref();

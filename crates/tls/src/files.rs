@@ -25,7 +25,7 @@ impl Files {
         Ok(Self(files))
     }
 
-    /// Returns files with these contents, without reading any.
+    /// Returns a set of one file with the given contents, without reading the disk.
     pub(crate) fn with_contents(path: &Path, bytes: Vec<u8>) -> Self {
         Self(BTreeMap::from([(path.to_owned(), bytes)]))
     }

@@ -6,7 +6,7 @@ use crate::certificate::Certificate;
 /// Largest number of names that an error lists.
 const LISTED_NAMES_MAX: usize = 100;
 
-/// Returns Go's text if the certificate is not valid for the host, which is a name or an address.
+/// Checks that the certificate is valid for the host, which is a name or an address. The error is Go's text.
 ///
 /// Source: Go 1.26 crypto/x509/verify.go `VerifyHostname`, `HostnameError`.
 pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), String> {
@@ -43,7 +43,7 @@ pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), S
     })
 }
 
-/// Returns true if the name of a certificate stands for the host. A `*` as its first label stands for one label.
+/// Returns true if `host` matches `pattern`, a DNS name of a certificate. A `*` as its first label matches one label.
 fn matches(pattern: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     match (pattern.strip_prefix("*."), host.split_once('.')) {

@@ -23,7 +23,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Takes certificate and key from their files, which can be the same.
+    /// Parses the certificate chain and the private key from their files, which can be the same. Fails if no
+    /// certificate belongs to the key.
     pub(crate) fn new(files: &Files, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
         let key = private_key(files, key_file)?;
         let rest = files.certificates(cert_file)?;
@@ -50,7 +51,7 @@ impl Identity {
         })
     }
 
-    /// Reads the files, and again whenever they change.
+    /// Loads the certificate and the key, and returns a value that reloads them whenever their files change.
     pub(crate) fn watch(cert_file: &Path, key_file: &Path) -> Result<Watched<Self>, Error> {
         let (cert_file, key_file) = (cert_file.to_owned(), key_file.to_owned());
         let paths = vec![cert_file.clone(), key_file.clone()];
@@ -58,7 +59,7 @@ impl Identity {
     }
 }
 
-/// Returns the certificate at the position `leaf`, then its issuer, then the issuer of that, and at the end the others.
+/// Orders certificates as a chain: the one at the index `leaf`, then each issuer in turn, then the unrelated ones.
 fn sorted_chain(mut rest: Vec<Certificate>, leaf: usize) -> Vec<Certificate> {
     let mut chain = vec![rest.remove(leaf)];
     while let Some(last) = chain.last() {
@@ -71,6 +72,7 @@ fn sorted_chain(mut rest: Vec<Certificate>, leaf: usize) -> Vec<Certificate> {
     chain
 }
 
+/// Parses the first private key in a PEM file. An encrypted key is an error.
 fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error> {
     let fail = |reason: &str| Err(Error::of_file(path, reason));
     let blocks = files.blocks(path)?;

@@ -133,6 +133,7 @@ impl fmt::Display for TlsOptions {
     }
 }
 
+/// Returns the path for display; empty for `None`.
 fn text(file: &Option<PathBuf>) -> std::path::Display<'_> {
     file.as_deref().unwrap_or("".as_ref()).display()
 }

@@ -55,7 +55,7 @@ pub(crate) fn read_blocks(text: &[u8]) -> Result<Vec<Block>, &'static str> {
     }
 }
 
-/// Returns the type of the block that this line begins or ends.
+/// Returns the label of a `BEGIN` or `END` line, such as `CERTIFICATE`, if the line starts with `prefix`.
 fn marker(line: &[u8], prefix: &[u8]) -> Option<String> {
     let label = line.strip_prefix(prefix)?.strip_suffix(b"-----")?;
     Some(String::from_utf8_lossy(label).into_owned())

@@ -19,7 +19,7 @@ use crate::watched::Watched;
 pub(crate) struct Revocations(BTreeSet<Vec<u8>>);
 
 impl Revocations {
-    /// Takes one list in DER, or several in PEM, from their file.
+    /// Parses the file `path` of `files`: one revocation list in DER, or several in PEM.
     pub(crate) fn new(files: &Files, path: &Path) -> Result<Self, Error> {
         let mut serials = BTreeSet::new();
         if read_serials(files.bytes(path), &mut serials).is_ok() {
@@ -34,13 +34,13 @@ impl Revocations {
         Err(Error::of_file(path, reason))
     }
 
-    /// Reads the file, and again whenever it changes.
+    /// Loads the revocation lists, and returns a value that reloads them whenever the file changes.
     pub(crate) fn watch(file: &Path) -> Result<Watched<Self>, Error> {
         let file = file.to_owned();
         Watched::new(vec![file.clone()], move |files| Self::new(files, &file))
     }
 
-    /// Returns etcd's text if the certificate is revoked.
+    /// Fails with etcd's text if the certificate is revoked.
     pub(crate) fn check(&self, certificate: &Certificate) -> Result<(), String> {
         let serial = without_leading_zeros(certificate.serial_number());
         if !self.0.contains(serial) {
@@ -54,7 +54,8 @@ impl Revocations {
     }
 }
 
-/// Adds the serial numbers of a `CertificateList`. Its entries are the sequence after its times.
+/// Adds the revoked serial numbers of a DER `CertificateList` to `serials`. Its entries are the sequence that follows
+/// its update times.
 ///
 /// Source: RFC 5280, section 5.1.
 fn read_serials(list: &[u8], serials: &mut BTreeSet<Vec<u8>>) -> der::Result<()> {

@@ -68,7 +68,7 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u64) -> Result<(PathBuf,
     Ok((cert_file, key_file))
 }
 
-/// Returns a certificate and its key in PEM.
+/// Generates a self-signed certificate and its key, both in PEM. The times count from the Unix epoch.
 fn generate(
     hosts: &[String],
     not_before: Duration,

@@ -94,7 +94,7 @@ impl ServerTls {
         Ok(Self(Arc::new(cache)))
     }
 
-    /// Reads changed files, and returns the validity of those with certificates.
+    /// Reloads changed files, and returns the validity period of each certificate file.
     #[must_use]
     pub fn refresh(&self) -> Vec<Validity> {
         self.0.refresh()
@@ -218,6 +218,8 @@ impl ServerConfigs {
         })
     }
 
+    /// Returns the configuration with P-384 if the client prefers that group to X25519 and P-256, otherwise the one
+    /// without.
     fn for_client(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
         use NamedGroup::{X25519, secp256r1, secp384r1};
         let mut groups = hello.named_groups().unwrap_or_default().iter();
@@ -230,6 +232,7 @@ impl ServerConfigs {
     }
 }
 
+/// Returns the client's own certificate; `None` if it sent none or it cannot be parsed.
 fn leaf(connection: &ServerConnection) -> Option<Certificate> {
     Certificate::parse(connection.peer_certificates()?.first()?).ok()
 }

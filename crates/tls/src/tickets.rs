@@ -13,7 +13,7 @@ tokio::task_local! {
     static EXPIRY_S: Cell<u64>;
 }
 
-/// Runs the handshake of a server, which may issue and accept tickets.
+/// Runs a server's handshake with the task-local expiry that is needed to issue session tickets.
 ///
 /// # Cancel safety
 ///
@@ -22,7 +22,7 @@ pub(crate) async fn with_tickets<T>(handshake: impl Future<Output = T>) -> T {
     EXPIRY_S.scope(Cell::new(u64::MAX), handshake).await
 }
 
-/// Lets the tickets of the running handshake end at this time since the Unix epoch.
+/// Sets the expiry, since the Unix epoch, of the session tickets that the current handshake issues.
 pub(crate) fn end_tickets_at(expiry: Duration) {
     // The handshake of a client has no tickets.
     let _ = EXPIRY_S.try_with(|known| known.set(expiry.as_secs()));

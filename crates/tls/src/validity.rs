@@ -17,6 +17,7 @@ pub struct Validity {
 }
 
 impl Validity {
+    /// Returns the period in which all `certificates` of a file are valid.
     pub(crate) fn of(file: &Path, certificates: &[Certificate]) -> Self {
         let periods = || certificates.iter().map(Certificate::validity);
         Self {
@@ -52,6 +53,7 @@ impl Validity {
         );
     }
 
+    /// Returns a warning and its remedy if a certificate is not valid at `now` (since the Unix epoch) or expires soon.
     fn problem(&self, now: Duration) -> Option<(&'static str, &'static str)> {
         const RENEW: &str = "write a renewed certificate to this file; no restart is needed";
         if now < self.not_before {

@@ -94,8 +94,10 @@ impl Verifier {
         Err(error.into())
     }
 
-    /// Returns the time until which the chain stays valid, or `None` if there are no authorities. On failure, returns the error
-    /// that causes Go's alert, and Go's text.
+    /// Checks a chain against the authorities, the allowed names and the revocations.
+    ///
+    /// Returns the time until which the chain stays valid, or `None` if there are no authorities. On failure, returns
+    /// the error that causes Go's alert, and Go's text.
     ///
     /// Source: Go 1.26 crypto/tls `processCertsFromClient`, `verifyServerCertificate`.
     fn check(

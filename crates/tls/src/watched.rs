@@ -86,6 +86,7 @@ impl<T> Watched<T> {
         Arc::clone(&self.state.lock().value)
     }
 
+    /// Parses changed contents and replaces the value. On an error it keeps the previous value and logs a warning.
     fn reload(&self, state: &mut State<T>, contents: Result<Files, Error>) {
         let names: Vec<_> = self
             .paths
@@ -117,6 +118,7 @@ impl<T> fmt::Debug for Watched<T> {
 }
 
 impl Metadata {
+    /// Returns true if the file changed so recently that another change could leave the same timestamp.
     fn is_recent(&self) -> bool {
         let changed = Duration::from_secs(self.changed.0.try_into().unwrap_or(0));
         since_epoch(SystemTime::now()).abs_diff(changed) <= TIME_RESOLUTION

@@ -83,6 +83,7 @@ impl Flags {
         Some(self.text(name).to_owned()).filter(|text| !text.is_empty())
     }
 
+    /// Returns the value of a flag as a path; `None` if it is empty.
     pub(crate) fn path(&self, name: &str) -> Option<PathBuf> {
         self.optional(name).map(PathBuf::from)
     }
@@ -104,6 +105,7 @@ impl Flags {
             .collect()
     }
 
+    /// Parses the value of a boolean flag, in the spellings that Go accepts.
     pub(crate) fn switch(&self, name: &str) -> Result<bool, String> {
         match self.text(name) {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -127,6 +129,7 @@ impl Flags {
         Ok(Duration::from_nanos(nanos.try_into().unwrap_or(0)))
     }
 
+    /// Returns the error text for an invalid value of the flag `name`.
     fn invalid(&self, name: &str, reason: &str) -> String {
         format!(
             "invalid argument {:?} for \"--{name}\" flag: {reason}",

@@ -54,8 +54,8 @@ impl EndpointOptions {
         })
     }
 
-    /// Returns the accepted endpoints in DNS, or else the fixed ones; at least one. With an authority, an endpoint in DNS must
-    /// show a certificate that it has issued.
+    /// Returns the accepted endpoints from DNS, or else those of `--endpoints`; at least one. `authority` is a CA file:
+    /// if given, a discovered endpoint must show a certificate issued by it.
     pub(crate) async fn resolve(
         &self,
         resolver: &Resolver,
@@ -93,6 +93,7 @@ impl EndpointOptions {
         Ok(endpoints)
     }
 
+    /// Returns the endpoints in the domain's SRV records, with and without TLS. Fails if there are none.
     async fn lookup(&self, resolver: &Resolver, domain: &str) -> Result<Vec<Endpoint>, String> {
         let dash = if self.service_name.is_empty() {
             ""
@@ -118,7 +119,7 @@ impl EndpointOptions {
     }
 }
 
-/// Returns the endpoints that use TLS.
+/// Returns the endpoints that use TLS and, if the CA file `authority` is given, show a certificate issued by it.
 ///
 /// Differs from etcd, which opens a TCP connection to each endpoint but verifies no certificate.
 async fn keep_secure(

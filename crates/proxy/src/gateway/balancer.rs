@@ -27,7 +27,8 @@ impl Balancer {
         }
     }
 
-    /// Returns the index of an endpoint that is not in `tried`.
+    /// Chooses an endpoint by priority and weight, and returns its index. Skips the indexes in `tried`; `None` if none
+    /// is left.
     ///
     /// Differs from etcd: inactive endpoints are tried last. etcd closes all connections until its next check.
     pub(super) fn pick(&mut self, tried: &[usize]) -> Option<usize> {

@@ -69,6 +69,8 @@ impl Options {
     }
 }
 
+/// Resolves the endpoints, listens, calls `on_ready`, and forwards connections forever. Returns only if the start
+/// fails.
 pub(crate) fn run(
     options: &Options,
     logger: &Logger,
@@ -133,6 +135,7 @@ struct Gateway {
 }
 
 impl Gateway {
+    /// Accepts clients forever, up to the limit of open connections, and forwards each in a task of its own.
     async fn accept(self: Arc<Self>, listener: ActiveListener) -> Infallible {
         let limit = Arc::new(Semaphore::new(
             (process::free_descriptors() / 2).clamp(1, CONNECTIONS_MAX),
@@ -155,6 +158,7 @@ impl Gateway {
         }
     }
 
+    /// Connects a client to an endpoint, and copies bytes in both directions until the connections end.
     async fn forward(&self, incoming: Incoming) {
         if let Some(mut client) = incoming.establish().await
             && let Some(mut server) = self.connect().await
@@ -170,7 +174,8 @@ impl Gateway {
         }
     }
 
-    /// Tries each endpoint at most once.
+    /// Connects to the first reachable endpoint that the balancer picks, and deactivates those that fail. Returns
+    /// `None` after each has failed once.
     async fn connect(&self) -> Option<TcpStream> {
         let mut tried = Vec::new();
         loop {
@@ -186,7 +191,7 @@ impl Gateway {
         }
     }
 
-    /// Connects to an endpoint, and activates it on success.
+    /// Connects to the endpoint with the index `at`, and marks it as active on success.
     async fn dial(&self, at: usize) -> io::Result<TcpStream> {
         let address = self.addresses[at].as_str();
         let socket = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await??;
@@ -200,7 +205,7 @@ impl Gateway {
         Ok(socket)
     }
 
-    /// Checks an endpoint at intervals while it is inactive.
+    /// Dials the endpoint with the index `at` after each retry delay while it is inactive. Runs forever.
     async fn monitor(self: Arc<Self>, at: usize) {
         loop {
             sleep(self.retry_delay).await;
@@ -215,6 +220,7 @@ impl Gateway {
         }
     }
 
+    /// Logs a failed connection to the endpoint with the index `at`.
     fn warn(&self, at: usize, error: &io::Error, message: &str) {
         let interval = GoDuration::from(self.retry_delay);
         tracing::warn!(address = self.addresses[at], %interval, %error, "{message}");

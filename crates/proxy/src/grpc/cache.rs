@@ -26,6 +26,7 @@ pub(super) struct KeyRange {
 }
 
 impl KeyRange {
+    /// Converts `key` and `range_end` of a request: an empty end means one key, and a zero byte means no upper bound.
     pub(super) fn new(key: &[u8], range_end: &[u8]) -> Self {
         let end = match range_end {
             [] => Some([key, &[0]].concat()),
@@ -78,6 +79,8 @@ impl Cache {
         self.entries.len()
     }
 
+    /// Returns a cached response that has not expired. The error is the `Miss` that `insert` needs to store the
+    /// response.
     pub(super) fn lookup(&mut self, now: Instant, key: &Key) -> Result<Bytes, Miss> {
         if let Some(entry) = self
             .entries
@@ -94,7 +97,8 @@ impl Cache {
         })
     }
 
-    /// Stores a response, unless it may be outdated already or there is no room.
+    /// Stores the response to the read of `range` at `revision` that began with `miss`, unless it may be outdated
+    /// already or the cache is full.
     pub(super) fn insert(
         &mut self,
         miss: Miss,
@@ -126,7 +130,8 @@ impl Cache {
         self.bytes -= self.entries.remove(key).map_or(0, |entry| entry.bytes);
     }
 
-    /// Removes the entries that a write has changed. `None` stands for all keys.
+    /// Removes the entries that overlap the `written` ranges, or all entries for `None`. From now on, responses older
+    /// than the write's `revision` are not stored.
     pub(super) fn invalidate(&mut self, written: Option<&[KeyRange]>, revision: i64) {
         self.written_revision = self.written_revision.max(revision);
         self.generation += u64::from(written.is_none());

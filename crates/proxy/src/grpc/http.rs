@@ -25,6 +25,7 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
+/// Handles an HTTP request for health or metrics.
 pub(super) async fn respond(proxy: Proxy, request: HttpRequest) -> HttpResponse {
     match &*request.path {
         "/health" | "/proxy/health" if &*request.method != "GET" => {
@@ -69,6 +70,7 @@ pub(super) fn write_metrics(shared: &Shared, text: &mut TextEncoder) {
     );
 }
 
+/// Checks that a member serves a linearizable read in time. The error is the reason for the health response.
 async fn check_read(proxy: &Proxy) -> Result<(), String> {
     let read = pb::RangeRequest {
         key: proxy.shared.namespace.join(b"a"),
@@ -91,6 +93,7 @@ async fn check_read(proxy: &Proxy) -> Result<(), String> {
     }
 }
 
+/// Checks that a member responds to the creation of a watch in time. The error is the reason for the health response.
 async fn check_watch(proxy: &Proxy) -> Result<(), String> {
     let create = pb::WatchCreateRequest {
         key: proxy.shared.namespace.join(b"a"),
@@ -112,6 +115,7 @@ async fn check_watch(proxy: &Proxy) -> Result<(), String> {
     }
 }
 
+/// Converts the result of a health check into etcd's JSON response, with status 200 or 503.
 fn health(result: Result<(), String>) -> HttpResponse {
     match result {
         Ok(()) => text(200, TEXT, r#"{"health":"true","reason":""}"#),

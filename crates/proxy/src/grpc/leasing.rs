@@ -27,7 +27,8 @@ const RETRY_MAX: Duration = Duration::from_millis(250);
 /// Largest number of leasing keys of one range that are revoked before the next attempt.
 const REVOKED_KEYS_MAX: i64 = 1000;
 
-/// Performs a `Put`, `DeleteRange` or `Txn` as soon as no client has its keys in a cache. Waits as long as the caller does.
+/// Performs a `Put`, `DeleteRange` or `Txn` once no leasing client caches its keys, and asks such clients to release
+/// them. `prefix` is the leasing prefix. There is no time limit.
 pub(super) async fn write(
     proxy: &Proxy,
     prefix: &Namespace,
@@ -65,6 +66,7 @@ pub(super) async fn write(
     }
 }
 
+/// Sends a transaction to a member through the proxy's namespace and cache invalidation, and decodes the response.
 async fn commit(
     proxy: &Proxy,
     metadata: &Metadata,
@@ -74,7 +76,8 @@ async fn commit(
     decode(&proxy.write(Method::KvTxn, metadata, body).await?)
 }
 
-/// Returns a transaction that performs the request if its keys have no leasing keys, and otherwise reads these.
+/// Wraps a request in a transaction that runs it only if no leasing key exists for the keys that it writes. Otherwise
+/// the transaction returns these leasing keys.
 fn guard(prefix: &Namespace, request: Request) -> pb::TxnRequest {
     let mut txn = pb::TxnRequest {
         success: vec![operation(request)],
@@ -107,7 +110,7 @@ fn guard(prefix: &Namespace, request: Request) -> pb::TxnRequest {
     txn
 }
 
-/// Returns a transaction that asks the owner of a leasing key to delete it, unless that has happened.
+/// Returns a transaction that sets a leasing key to `REVOKE`, unless its owner has deleted it since it was read.
 fn revocation(leasing_key: KeyValue) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: vec![created_at(
@@ -124,6 +127,7 @@ fn revocation(leasing_key: KeyValue) -> pb::TxnRequest {
     }
 }
 
+/// Returns a comparison that holds if the key has this create revision; 0 means that the key does not exist.
 fn created_at(key: Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal.into(),

@@ -21,7 +21,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a failed registration is repeated.
 const REGISTER_PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns the registered proxies, or else this one. Clients that follow the member list so stay with the proxies.
+/// Builds the response to `MemberList`: the registered proxies, or else only this one. So clients that follow the
+/// member list keep using the proxies.
 pub(super) async fn list(proxy: &Proxy, own_url: &str) -> pb::MemberListResponse {
     let (mut header, mut members) = (pb::ResponseHeader::default(), Vec::new());
     if let Some((prefix, _)) = &proxy.shared.options.resolver
@@ -55,7 +56,7 @@ async fn read_registrations(proxy: &Proxy, prefix: &str) -> Result<pb::RangeResp
     proxy.upstream.call(Method::KvRange, &range).await
 }
 
-/// Keeps this proxy registered.
+/// Registers this proxy's URL under `prefix` with a lease and renews the lease. Registers again after any failure.
 pub(super) async fn register(proxy: Proxy, prefix: String, url: String, ttl_seconds: i64) {
     loop {
         match within(
@@ -80,6 +81,7 @@ pub(super) async fn register(proxy: Proxy, prefix: String, url: String, ttl_seco
     }
 }
 
+/// Grants a lease of `ttl` seconds, and puts this proxy's registration key with it. Returns the lease.
 async fn put_registration(
     proxy: &Proxy,
     prefix: &str,
@@ -185,7 +187,7 @@ pub(super) async fn sync_endpoints(proxy: Proxy, interval: Duration, logger: Log
     }
 }
 
-/// Limits the time of a call.
+/// Runs a call, and fails it with "deadline exceeded" after `limit`.
 pub(super) async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,

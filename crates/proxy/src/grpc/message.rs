@@ -27,7 +27,7 @@ pub(super) fn rewrite<M: Decodable>(
     Ok(encode(&message))
 }
 
-/// Returns one response that consists of these encoded fields.
+/// Returns a response message that is the concatenation of these already encoded Protobuf fields.
 pub(super) fn response(fields: &[&[u8]]) -> Message {
     Message::encode(&Encoded(fields))
 }

@@ -48,6 +48,8 @@ struct Shared {
     hub: Mutex<watch::Hub>,
 }
 
+/// Starts the gRPC proxy's listeners and threads, calls `on_ready`, and blocks. Returns only if the start fails or a
+/// thread ends. `args` is the command line that the profiling endpoint shows.
 pub(crate) fn run(
     mut options: Options,
     args: Vec<String>,
@@ -143,6 +145,7 @@ fn api_server(
     (server, registry)
 }
 
+/// Binds the listener for clients, and the one for metrics if it is configured.
 fn listen(options: &Options) -> Result<Vec<(Listener, Traffic)>, String> {
     let tls = tls::for_clients(options)?;
     let mut clients = process::listen(process::listen_address(&options.listen_address)?)?;
@@ -177,6 +180,7 @@ fn listen(options: &Options) -> Result<Vec<(Listener, Traffic)>, String> {
     Ok(listeners)
 }
 
+/// Spawns the cache expiry and, if configured, the registration of this proxy and the sync of the endpoints.
 fn spawn_background_tasks(proxy: &Proxy, logger: Logger) {
     let (shared, options) = (proxy.shared.clone(), &proxy.shared.options);
     spawn_local(async move {

@@ -107,7 +107,8 @@ impl Namespace {
         [&self.0[..], key].concat().into()
     }
 
-    /// Returns a new buffer with the end of a range. A zero byte means the end of the namespace.
+    /// Returns a request's `range_end` inside the namespace. An empty one stays empty, and a zero byte becomes the end
+    /// of the namespace.
     pub(super) fn range_end(&self, end: &[u8]) -> Bytes {
         match end {
             [] => Bytes::new(),
@@ -127,6 +128,7 @@ impl Namespace {
         }
     }
 
+    /// Adds the prefix to the `key` and the `range_end` of a request. An empty key stays empty.
     pub(super) fn add_range(&self, key: &mut Bytes, end: &mut Bytes) {
         self.add(key);
         *end = self.range_end(end);
@@ -151,7 +153,8 @@ impl Namespace {
         }
     }
 
-    /// Adds the prefix to an empty key too, as etcd does. A member does not check every key of a transaction.
+    /// Adds the prefix to a key range of a transaction, also if the key is empty, as etcd does. A member does not check
+    /// every key of a transaction.
     fn add_to_txn(&self, key: &mut Bytes, end: &mut Bytes) {
         (*key, *end) = (self.join(key), self.range_end(end));
     }

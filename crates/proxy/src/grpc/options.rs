@@ -176,6 +176,7 @@ fn server_tls(flags: &Flags) -> Result<TlsOptions, String> {
     }
 }
 
+/// Returns the key prefix and the TTL in seconds with which the proxy registers itself; `None` if it does not.
 fn resolver(flags: &Flags) -> Result<Option<(String, i64)>, String> {
     match (
         flags.optional("resolver-prefix"),

@@ -60,10 +60,10 @@ impl Service for Proxy {
         Box::pin(http::respond(self.clone(), request))
     }
 
-    /// The proxy serves until its process ends.
+    /// Does nothing: the proxy serves until its process ends.
     fn stop(&self) {}
 
-    /// The timers of the proxy are tasks.
+    /// Does nothing: the timers of the proxy are tasks.
     fn tick(&self, _now_ms: u64) {}
 }
 
@@ -99,7 +99,8 @@ impl Proxy {
         }
     }
 
-    /// Returns a request as a member is to get it.
+    /// Rewrites a client's request for a member: adds the namespace, and makes reads linearizable if that is
+    /// configured.
     pub(super) fn prepare(&self, method: Method, body: Bytes) -> Result<Bytes, Status> {
         let body = self.shared.namespace.request(method, body)?;
         match method {
@@ -120,6 +121,7 @@ impl Proxy {
         }
     }
 
+    /// Sends a prepared unary request to a member, and removes the namespace from the response.
     pub(super) async fn forward(
         &self,
         method: Method,
@@ -130,6 +132,7 @@ impl Proxy {
         self.shared.namespace.response(method, response)
     }
 
+    /// Serves a prepared `Range` request. A serializable one uses the cache, unless the caller requires a leader.
     async fn range(&self, metadata: &Metadata, body: Bytes) -> Result<Bytes, Status> {
         let mut request: pb::RangeRequest = decode(&body)?;
         let is_serializable = std::mem::replace(&mut request.serializable, true);
@@ -157,6 +160,7 @@ impl Proxy {
         Ok(response)
     }
 
+    /// Forwards a prepared request that may change keys, and then invalidates the cache for them, whatever the result.
     pub(super) async fn write(
         &self,
         method: Method,
@@ -236,7 +240,7 @@ impl Drop for Invalidation<'_> {
 /// Largest number of ranges of a transaction that are compared with the cache. With more, the cache is cleared.
 const WRITTEN_RANGES_MAX: usize = 32;
 
-/// Returns the keys that a call may change, or `None` if the request does not tell.
+/// Returns the key ranges that a call may change, or `None` if they are unknown or too many to compare.
 fn written_ranges(method: Method, body: &Bytes) -> Result<Option<Vec<KeyRange>>, Status> {
     let mut ranges = Vec::new();
     let mut add = |request: &mut Request| match request {
@@ -266,7 +270,8 @@ pub(super) fn visit(txn: &mut pb::TxnRequest, visitor: &mut impl FnMut(&mut Requ
     }
 }
 
-/// Returns the revision in the header of any response. All have it as their first field, and this type has no other.
+/// Returns the revision in the header of any encoded response, or 0. The header is always the first field, so any
+/// response can be decoded as a `CompactionResponse`, which has no other.
 fn revision(response: &Bytes) -> i64 {
     let decoded = decode::<pb::CompactionResponse>(response).ok();
     decoded

@@ -106,7 +106,8 @@ impl Upstream {
         .await
     }
 
-    /// Opens a streaming call with its first request. Further requests go to the returned sender, which has room for one.
+    /// Opens a streaming call with its first request. If `has_more` is true, also returns a sender for further
+    /// requests, which buffers one.
     pub(super) async fn stream(
         self: &Rc<Self>,
         method: Method,
@@ -152,6 +153,8 @@ impl Upstream {
         &self.shared.options.client
     }
 
+    /// Runs `attempt` on the current connection, and repeats it a few times if it was not executed. If `is_repeatable`,
+    /// it is also repeated after the status `Unavailable`.
     async fn retry<T>(
         self: &Rc<Self>,
         is_repeatable: bool,
@@ -178,7 +181,8 @@ impl Upstream {
         }
     }
 
-    /// Returns the status for the caller, and moves on to the next endpoint if another member may do better.
+    /// Converts the error of a call into the client's status, and drops the connection if it broke. Selects the next
+    /// endpoint if this member is unavailable or a learner.
     fn handle_error(&self, connection: &Rc<Connection>, error: &RawError) -> Status {
         let endpoint = &connection.endpoint;
         let is_pooled = self
@@ -209,11 +213,13 @@ impl Upstream {
         status
     }
 
+    /// Calls `read` with the address of the selected endpoint.
     fn with_endpoint<T>(&self, read: impl FnOnce(&String) -> T) -> T {
         let endpoints = self.shared.endpoints.read();
         read(&endpoints[self.cursor.get() % endpoints.len()])
     }
 
+    /// Returns the open connection to the selected endpoint, if there is one.
     fn current(&self) -> Option<Rc<Connection>> {
         self.with_endpoint(|endpoint| self.connections.borrow().get(endpoint).cloned())
     }
@@ -227,6 +233,7 @@ impl Upstream {
         }
     }
 
+    /// Dials the endpoints in turn until one responds, and starts its health check. Only one task dials at a time.
     async fn dial(self: &Rc<Self>) -> Rc<Connection> {
         let mut unreachable = self.unreachable.lock().await;
         loop {
@@ -301,6 +308,7 @@ impl Connection {
         }
     }
 
+    /// Awaits a call, but fails it as soon as the health check finds that the member does not respond.
     async fn unless_silent<T>(
         &self,
         call: impl Future<Output = Result<T, RawError>>,
@@ -325,10 +333,12 @@ impl Responses {
     }
 }
 
+/// Returns the error for calls to a member that has not answered the health check.
 fn silence() -> RawError {
     RawError::Interrupted("the member does not respond".to_owned())
 }
 
+/// Creates the request channel of a call, with its first request already in it.
 fn queue(first: Bytes) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
     let (sender, receiver) = mpsc::channel(1);
     sender.try_send(first).expect("a new queue has room");
@@ -383,6 +393,7 @@ struct Permit {
 }
 
 impl Permit {
+    /// Adds `amount` to `used` until the permit is dropped. Returns `None` if `used` has already reached `max`.
     fn take(used: &Rc<Cell<usize>>, amount: usize, max: usize) -> Option<Self> {
         (used.get() < max).then(|| {
             used.set(used.get() + amount);

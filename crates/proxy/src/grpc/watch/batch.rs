@@ -20,6 +20,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    /// Encodes the events, and adds their size to `total_bytes` until the batch is dropped.
     pub(super) fn new(
         header: ResponseHeader,
         events: &[Event],
@@ -54,7 +55,8 @@ impl Batch {
         self.ends.last().map_or(0, |&(revision, _)| revision)
     }
 
-    /// Returns the events from a revision on, in parts. Only a part with a single event is larger than `max_bytes`.
+    /// Returns the encoded events from `from_revision` on, split into fragments of at most `max_bytes`. A single larger
+    /// event is a fragment of its own.
     pub(super) fn parts(&self, from_revision: i64, max_bytes: usize) -> Vec<&[u8]> {
         let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
         for &(revision, event_end) in &self.ends {

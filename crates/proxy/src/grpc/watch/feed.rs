@@ -31,7 +31,7 @@ pub(super) struct FeedTask {
 }
 
 impl FeedTask {
-    /// Runs until the hub has removed the feed.
+    /// Keeps a watch open on a member, and resumes it after failures, until the hub removes this feed.
     pub(super) async fn run(self) {
         while let Some(revision) = self.start_revision() {
             match self.watch(revision).await {
@@ -61,6 +61,7 @@ impl FeedTask {
         self.proxy.shared.hub.lock()
     }
 
+    /// Resets the feed for a new call to a member. Returns the revision to watch from; `None` if the feed was removed.
     fn start_revision(&self) -> Option<i64> {
         self.hub().restart(self.id)
     }
@@ -69,7 +70,8 @@ impl FeedTask {
         self.hub().has_feed(self.id)
     }
 
-    /// Serves the feed from one call.
+    /// Opens one watch call to a member at `start_revision`, and passes its responses to the hub until the call or the
+    /// feed ends.
     async fn watch(&self, start_revision: i64) -> Result<(), Status> {
         let ended = async {
             while self.exists() {
@@ -121,7 +123,7 @@ impl FeedTask {
         Ok(())
     }
 
-    /// Creates the watcher on a member.
+    /// Creates the watcher on a member and reports its response to the hub. Returns both directions of the call.
     async fn open(
         &self,
         start_revision: i64,
@@ -166,6 +168,8 @@ impl FeedTask {
         Ok((requests, responses))
     }
 
+    /// Removes the namespace from the events, encodes them once, and queues them for the feed's watchers. First waits
+    /// for a limited time if all their queues are full.
     async fn deliver(&self, mut response: pb::WatchResponse) {
         let kvs = response
             .events
@@ -186,6 +190,7 @@ impl FeedTask {
         tokio::task::yield_now().await;
     }
 
+    /// Returns true if the queues of all watchers are full, and then arranges a wake-up for when one has room.
     fn must_wait(&self) -> bool {
         self.hub().must_wait(self.id)
     }

@@ -122,7 +122,7 @@ struct Feed {
 }
 
 impl Feed {
-    /// Returns true if the feed has got all events from before its call began.
+    /// Returns true if the feed has caught up with the revision that the member had when the watch was created.
     fn is_synced(&self) -> bool {
         self.created_revision
             .is_some_and(|revision| self.next > revision)
@@ -181,7 +181,7 @@ impl Hub {
         self.queues.by_stream.remove(&stream);
     }
 
-    /// Takes the next item of a stream, with its watcher.
+    /// Takes the next queued item of a client stream, with the id of its watcher. Wakes feeds that waited for room.
     pub(super) fn pop(&mut self, stream: Id) -> Option<(Id, Item)> {
         let queue = self.queues.by_stream.get_mut(&stream)?;
         let (watcher, item) = queue.items.pop_front()?;
@@ -199,7 +199,10 @@ impl Hub {
         Some((watcher, item))
     }
 
-    /// Adds a feed for one watcher. The `Notify` signals room in a queue, a progress request, or the end of the feed.
+    /// Creates a feed (a watch on a member) for one client watcher from the revision `next`, and returns the feed's id.
+    /// `is_created` is true if the client already has its creation response.
+    ///
+    /// The `Notify` signals room in a queue, a progress request, or the end of the feed.
     pub(super) fn subscribe(
         &mut self,
         stream: Id,
@@ -248,6 +251,7 @@ impl Hub {
         }
     }
 
+    /// Notes that a watcher wants a progress notification, and wakes its feed to ask the member.
     pub(super) fn request_progress(&mut self, watcher: Id) {
         if let Some(feed) = self
             .feed_of
@@ -270,7 +274,8 @@ impl Hub {
         self.queues.total_bytes.clone()
     }
 
-    /// Marks a feed as without a call. Returns the revision from which to watch, or `None` if the feed has ended.
+    /// Resets a feed for a new watch call to a member. Returns the oldest revision that its watchers need, or `None` if
+    /// the feed has ended.
     pub(super) fn restart(&mut self, id: Id) -> Option<i64> {
         let feed = self.feeds.get_mut(&id)?;
         feed.created_revision = None;
@@ -279,7 +284,8 @@ impl Hub {
         Some(feed.next)
     }
 
-    /// Handles the response to a creation.
+    /// Handles the member's response to the watch creation of the feed `id`: queues it for new watchers, or ends all
+    /// watchers if it is a rejection.
     pub(super) fn handle_created(&mut self, id: Id, response: &WatchResponse) {
         let Some(feed) = self.feeds.get_mut(&id) else {
             return;
@@ -336,7 +342,7 @@ impl Hub {
         true
     }
 
-    /// Queues events. Watchers without room leave the feed.
+    /// Queues a batch of events for the watchers of the feed `id`. Watchers whose queue is full leave the feed.
     pub(super) fn handle_events(&mut self, id: Id, batch: &Arc<Batch>) {
         let Some(feed) = self.feeds.get_mut(&id) else {
             return;
@@ -367,7 +373,8 @@ impl Hub {
         self.merge(id);
     }
 
-    /// Returns true if the member is to be asked for progress now.
+    /// Returns true if watchers of the feed want progress, and marks them as asked for. The caller then asks the
+    /// member.
     pub(super) fn take_progress_request(&mut self, id: Id) -> bool {
         self.feeds.get_mut(&id).is_some_and(|feed| {
             let is_wanted = !feed.progress_wanted.is_empty();
@@ -376,7 +383,8 @@ impl Hub {
         })
     }
 
-    /// Handles the report that the member has sent all events up to the revision of the header.
+    /// Handles the report that the member has sent all events up to the revision of the header. `is_requested` is true
+    /// for the response to a progress request, and false for a periodic notification.
     pub(super) fn handle_progress(&mut self, id: Id, header: ResponseHeader, is_requested: bool) {
         let Some(feed) = self.feeds.get_mut(&id) else {
             return;
@@ -402,7 +410,8 @@ impl Hub {
         self.merge(id);
     }
 
-    /// Cancels the watchers that the member's cancellation concerns. After a compaction, those beyond it can resume.
+    /// Cancels the watchers of a feed that the member has cancelled. If the cause is a compaction, watchers that need
+    /// no compacted revision stay and resume.
     pub(super) fn handle_canceled(&mut self, id: Id, response: &WatchResponse) {
         let compacted = response.compact_revision;
         self.remove_watchers(id, |watcher| {
@@ -416,7 +425,7 @@ impl Hub {
         self.remove_watchers(id, |_| Some(Item::Failed(status.clone())));
     }
 
-    /// Removes the watchers for which the function returns a last item.
+    /// Removes each watcher of a feed for which `last_item` returns an item, and queues that item for it.
     fn remove_watchers(&mut self, id: Id, last_item: impl Fn(&Watcher) -> Option<Item>) {
         let watchers = self
             .feeds
@@ -440,7 +449,8 @@ impl Hub {
         Some(feed)
     }
 
-    /// Moves the watchers of a synced feed to the primary one, if that has yet to send all that they need.
+    /// Moves the watchers of a caught-up feed to the primary feed with the same selector, if they miss no event there.
+    /// Without a caught-up primary, this feed becomes it, unless it waits for a future revision.
     fn merge(&mut self, id: Id) {
         let Some(feed) = self.feeds.get(&id).filter(|feed| feed.is_synced()) else {
             return;

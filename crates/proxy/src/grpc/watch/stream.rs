@@ -130,6 +130,7 @@ impl Stream {
         Ok(())
     }
 
+    /// Registers a new watcher and starts its feed. The client gets its response after the member has answered.
     fn create(&mut self, mut request: pb::WatchCreateRequest) -> Result<(), Status> {
         if self.hub().is_full() {
             return Err(Status::REQUEST_TOO_MANY_REQUESTS);
@@ -162,6 +163,8 @@ impl Stream {
         Ok(())
     }
 
+    /// Starts a task that watches on a member for this watcher. `is_created` is true if the client already has its
+    /// creation response.
     fn start_feed(&self, watcher: Id, is_created: bool) {
         let Watcher { selector, next, .. } = &self.watchers[&watcher];
         let mut hub = self.hub();
@@ -180,6 +183,7 @@ impl Stream {
         );
     }
 
+    /// Frees the watch id of a watcher, removes the watcher, and sends `response` with that id.
     fn cancel(&mut self, id: Id, response: WatchResponse) -> Result<(), Status> {
         let watch_id = self.watchers[&id].watch_id;
         self.by_watch_id.remove(&watch_id);
@@ -200,6 +204,7 @@ impl Stream {
         self.stop_awaiting(id)
     }
 
+    /// Handles an item that the hub has queued for the watcher `id`. An error ends the stream.
     fn handle_item(&mut self, id: Id, item: Item) -> Result<(), Status> {
         // Items that were queued before a cancellation are dropped.
         let Some(watcher) = self.watchers.get_mut(&id) else {
@@ -232,7 +237,8 @@ impl Stream {
         }
     }
 
-    /// Gives a watcher its id, or rejects it.
+    /// Sends the client the response to a creation. Assigns the watch id, or rejects the watcher if the member did or
+    /// the requested id is in use.
     ///
     /// Source: etcd v3.7.1 server/storage/mvcc/watcher.go `Watch`.
     fn handle_created(&mut self, id: Id, mut response: WatchResponse) -> Result<(), Status> {
@@ -288,6 +294,8 @@ impl Stream {
         Ok(())
     }
 
+    /// Handles a client's progress request: asks the feeds of all watchers. If one is still open, the new one follows
+    /// it.
     fn request_progress(&mut self) {
         self.wants_more_progress = !self.awaited_progress.is_empty();
         if self.awaited_progress.is_empty() {
@@ -300,10 +308,10 @@ impl Stream {
             .for_each(|&id| hub.request_progress(id));
     }
 
-    /// Answers the open progress request if this watcher was the last that it needed.
+    /// Stops waiting for the progress of one watcher. If it was the last one, answers the client's progress request.
     ///
-    /// The feeds are not in step. If the client has an event that is newer than the progress of the slowest one, no revision is
-    /// right for the whole stream, and each watcher gets its own.
+    /// Feeds can be at different revisions. If the client has an event that is newer than the progress of the slowest
+    /// one, no revision is right for the whole stream, and each watcher gets its own notification.
     fn stop_awaiting(&mut self, id: Id) -> Result<(), Status> {
         if !self.awaited_progress.remove(&id) || !self.awaited_progress.is_empty() {
             return Ok(());

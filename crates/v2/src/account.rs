@@ -80,7 +80,8 @@ impl Role {
         }
     }
 
-    /// Returns true if the role may access a path, as the client has sent it.
+    /// Returns true if the role may access a path, as the client has sent it. A recursive access needs a pattern that
+    /// ends in `*`.
     pub(crate) fn allows(&self, path: &[u8], is_write: bool, is_recursive: bool) -> bool {
         let kv = &self.permissions.kv;
         let patterns = if is_write { &kv.write } else { &kv.read };
@@ -100,6 +101,7 @@ impl Permissions {
 
 /// Decodes the first JSON value as Go does: names of fields in any case, and `null` like a missing field.
 pub(crate) fn from_go_json<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
+    /// Lowercases the field names of nested objects, and drops fields that are `null`.
     fn normalize(value: Value) -> Value {
         let Value::Object(fields) = value else {
             return value;

@@ -50,6 +50,7 @@ fn auth_error(status: u16, text: impl fmt::Display) -> Error {
     Error::message(status, format!("auth: {text}"))
 }
 
+/// Encodes a value as a line of JSON.
 fn line(value: &impl Serialize) -> String {
     to_go_json(value) + "\n"
 }
@@ -192,7 +193,7 @@ impl Tree<'_> {
         })
     }
 
-    /// Returns the transaction that runs the operations if all keys that they depend on are unchanged.
+    /// Builds a transaction that runs `ops` only if the auth records that `request` depends on are unchanged.
     fn auth_txn(
         &self,
         request: &AuthRequest,
@@ -236,6 +237,7 @@ impl Tree<'_> {
             .ok_or_else(|| auth_error(404, format!("User {name} does not exist.")))
     }
 
+    /// Decodes all JSON records in a key range, and skips invalid ones.
     fn all<T: for<'de> Deserialize<'de>>(&self, range: (Bytes, Bytes)) -> Result<Vec<T>, Error> {
         let records = self.records(range, false, &mut { LIST_LIMIT })?;
         Ok(records
@@ -258,6 +260,7 @@ impl Tree<'_> {
         Ok(())
     }
 
+    /// Returns the JSON body of the response to a `GET` of `target`.
     fn describe(&self, target: &AuthTarget) -> Result<String, Error> {
         let mut bytes_left = EXPANDED_ROLES_BYTES_MAX;
         Ok(match target {
@@ -305,6 +308,7 @@ impl Tree<'_> {
         })
     }
 
+    /// Returns the operations that turn authentication on or off. Turning it on also creates a missing guest role.
     fn switch_auth(&self, is_on: bool) -> Result<Vec<RequestOp>, Error> {
         if self.is_auth_enabled()? == is_on {
             return Err(auth_error(
@@ -362,6 +366,7 @@ impl Tree<'_> {
         Ok((user, if has_roles { 200 } else { 201 }))
     }
 
+    /// Returns the stored user with the request's grants, revocations and password applied. Fails if nothing changes.
     fn merged_user(&self, body: &UserBody) -> Result<User, Error> {
         let name = &body.user.name;
         let old = self.existing_user(name)?;
@@ -433,6 +438,7 @@ impl Tree<'_> {
         Ok(Some(role))
     }
 
+    /// Returns the operations that delete a user and its password hash.
     fn delete_user(&self, name: &str) -> Result<Vec<RequestOp>, Error> {
         if name == ROOT && self.is_auth_enabled()? {
             return Err(auth_error(
@@ -465,6 +471,7 @@ fn reject_root_role(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
+/// Adds `grant` to `patterns` and removes `revoke`. `kind` ("read" or "write") is for the error of a duplicate grant.
 fn merge_patterns(
     kind: &str,
     patterns: &mut Option<Vec<String>>,

@@ -160,7 +160,8 @@ impl Dump {
         Ok(dump)
     }
 
-    /// Encodes the dump. As in a response, bytes that are not UTF-8 become replacement characters.
+    /// Encodes the dump as JSON, with the remaining TTLs at `now_ns`. As in a response, bytes that are not UTF-8 become
+    /// replacement characters.
     pub fn to_json(&self, now_ns: i64) -> Vec<u8> {
         let (users, roles) = (to_go_json(&self.users), to_go_json(&self.roles));
         let (index, is_enabled) = (self.index, self.is_auth_enabled);
@@ -176,7 +177,7 @@ impl Dump {
         out
     }
 
-    /// Checks that each node has a directory as its parent, and indexes up to that of the tree.
+    /// Checks that each node has a directory as its parent, and no index above that of the tree.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.index > u64::MAX / 4 {
             return Err(invalid("the index of the tree is too large"));
@@ -195,6 +196,7 @@ impl Dump {
         Ok(())
     }
 
+    /// Adds a node and all its descendants to the flat map of nodes. The root itself is not stored.
     fn add(&mut self, json: NodeJson) -> Result<(), Error> {
         let path = KeyPath::parse(json.key.as_bytes())?;
         let parse = |text: &String| {

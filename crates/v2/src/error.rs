@@ -101,12 +101,13 @@ impl Error {
         Self::key_at(0, code, cause)
     }
 
+    /// Creates an error of `/v2/keys` that reports `index` as the index of the tree.
     pub(crate) fn key_at(index: u64, code: ErrorCode, cause: impl AsRef<[u8]>) -> Self {
         let cause = cause.as_ref().to_vec();
         Self::Key { code, cause, index }
     }
 
-    /// Creates an error of another endpoint.
+    /// Creates an error with an HTTP status and a text, for endpoints other than `/v2/keys`.
     pub fn message(status: u16, text: impl Into<String>) -> Self {
         let text = text.into();
         Self::Message { status, text }

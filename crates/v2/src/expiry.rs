@@ -56,7 +56,8 @@ impl ExpiryQueue {
         self.is_leader
     }
 
-    /// Reads some keys or revisions. Returns true if the queue is not up to date yet.
+    /// Updates the queue by one bounded step: loads a page of `ttl` keys at first, and later applies new revisions.
+    /// Returns true if the queue is not up to date yet.
     ///
     /// # Errors
     /// The store fails. The step can be repeated.
@@ -125,6 +126,7 @@ impl ExpiryQueue {
         }
     }
 
+    /// Reads one page of `ttl` keys from `key` on into the queue, and notes where the next page begins.
     fn load(
         &mut self,
         now_ns: i64,
@@ -151,6 +153,8 @@ impl ExpiryQueue {
         Ok(())
     }
 
+    /// Schedules a node from the value of its `ttl` key, with an extra delay on a follower. An invalid value removes
+    /// it.
     fn insert(&mut self, now_ns: i64, path: &KeyPath, value: &[u8]) {
         let Some((expiration_ns, ttl_s)) = parse_ttl(value) else {
             return self.remove(path);

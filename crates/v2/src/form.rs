@@ -44,11 +44,12 @@ impl<'a> Form<'a> {
         Ok(form)
     }
 
+    /// Returns the decoded value of a parameter; `None` if it is absent.
     pub(crate) fn text(&self, name: &str) -> Option<&[u8]> {
         self.0[NAMES.iter().position(|known| *known == name)?].as_deref()
     }
 
-    /// Returns a number, or an error with this code.
+    /// Parses a parameter as a number; `None` if it is absent. An invalid value is an error with `code`.
     pub(crate) fn number(&self, name: &str, code: ErrorCode) -> Result<Option<u64>, Error> {
         let parse = |text| {
             decimal(text).ok_or_else(|| Error::key(code, format!("invalid value for \"{name}\"")))
@@ -56,12 +57,12 @@ impl<'a> Form<'a> {
         self.text(name).map(parse).transpose()
     }
 
-    /// Returns a boolean that is false by default.
+    /// Parses a boolean parameter; false if it is absent.
     pub(crate) fn switch(&self, name: &str) -> Result<bool, Error> {
         Ok(self.boolean(name, "\"")?.unwrap_or(false))
     }
 
-    /// Returns a boolean. An error has its name between two `quote`s.
+    /// Parses a boolean parameter; `None` if it is absent. The error text puts `quote` on both sides of the name.
     pub(crate) fn boolean(&self, name: &str, quote: &str) -> Result<Option<bool>, Error> {
         match self.text(name) {
             None => Ok(None),

@@ -36,13 +36,13 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Returns true if it changes the watched node, or a node below it that the watch sees.
+    /// Returns true if the changed node is `path`, or, with `is_recursive`, a descendant of it that is not hidden.
     pub(crate) fn is_at_or_below(&self, path: &KeyPath, is_recursive: bool) -> bool {
         let is_visible = || self.path.below(path).is_some() && !self.path.is_hidden_from(path);
         self.path == *path || (is_recursive && is_visible())
     }
 
-    /// Returns true if a watch from an earlier index sees it.
+    /// Returns true if this past change matches the watch, or removes a directory above the watched node.
     fn is_seen_by(&self, watch: &Watch) -> bool {
         self.is_at_or_below(&watch.path, watch.is_recursive)
             || (self.removes_directory() && watch.path.below(&self.path).is_some())
@@ -95,7 +95,7 @@ impl<'a> HistorySearch<'a> {
         Ok(has_more)
     }
 
-    /// Searches all remaining revisions before `end`.
+    /// Searches all remaining revisions before `end`, and returns the changes found.
     pub(crate) fn finish(&mut self, tree: &Tree<'_>, end: i64) -> Result<Past, Error> {
         let mut past = self.resume(tree, end)?;
         past.extend(tree, end)?;
@@ -105,7 +105,8 @@ impl<'a> HistorySearch<'a> {
         Ok(past)
     }
 
-    /// Takes the state, or begins a search of the revisions before `end`. An import makes the state invalid.
+    /// Takes the saved state of the search. If there is none, or an import has happened since, begins a new search of
+    /// the revisions before `end`.
     fn resume(&mut self, tree: &Tree<'_>, end: i64) -> Result<Past, Error> {
         if let Some(past) = self.past.take().filter(|past| past.indexes == tree.indexes) {
             return Ok(past);
@@ -130,6 +131,8 @@ impl Past {
         Ok(())
     }
 
+    /// Reads one batch of the remaining revisions, and collects the changes that the watch sees. Fails with "history
+    /// cleared" once too many bytes were searched.
     fn step(&mut self, tree: &Tree<'_>, watch: &Watch) -> Result<(), Error> {
         let Some((from, to)) = self.spans.pop_front() else {
             return Ok(());
@@ -160,7 +163,7 @@ impl Past {
     }
 }
 
-/// Returns some of the revisions from `from` to `to`, without `to`: at least the first.
+/// Reads one batch of the revisions `from..to`, at least the first: from the event log, or else from the backend.
 pub(crate) fn read_revisions(
     reader: &Reader,
     from: i64,
@@ -238,7 +241,8 @@ pub(crate) fn changes_of(layout: &Layout, revision: &RevisionEvents) -> Result<V
 }
 
 impl Tree<'_> {
-    /// Returns the event of a change, or `None` if the nodes do not show it. `now_ns` counts if the change has stored no time.
+    /// Builds the event of a change from the tree before and after it; `None` if the node is not found there. `now_ns`
+    /// is the event's time if the change has stored none.
     pub(crate) fn event(&self, now_ns: i64, change: &Change) -> Result<Option<Event>, Error> {
         let after = self.at(change.revision);
         let prev_node = self
@@ -266,7 +270,8 @@ impl Tree<'_> {
         }))
     }
 
-    /// Returns the first revision that a watch from an index needs.
+    /// Returns the first revision that a watch must search for its `wait_index`. Fails if the history no longer reaches
+    /// back that far.
     fn start_revision(&self, watch: &Watch) -> Result<i64, Error> {
         let wait_index = watch.wait_index;
         if wait_index == 0 {
@@ -308,8 +313,8 @@ impl Tree<'_> {
         Err(self.cleared(self.indexes.index(oldest), wait_index))
     }
 
-    /// Returns true if this revision, at which the store is compacted, shows a change since `from` that a watch sees: one of
-    /// the watched node, or one in the revision itself.
+    /// Returns true if the watch would miss a change because of a compaction at this tree's revision: the watched node
+    /// was modified since the revision `from`, or this revision itself has a matching change.
     fn has_compacted_change(&self, watch: &Watch, from: i64) -> Result<bool, Error> {
         if self
             .find(&watch.path)?
@@ -326,6 +331,7 @@ impl Tree<'_> {
         Ok(false)
     }
 
+    /// Returns the error for a watch from the index `asked` when the history begins at the index `oldest`.
     fn cleared(&self, oldest: u64, asked: u64) -> Error {
         let cause = format!("the requested history has been cleared [{oldest}/{asked}]");
         self.error(ErrorCode::EventIndexCleared, cause)

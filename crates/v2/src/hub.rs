@@ -66,7 +66,7 @@ impl WatchHub {
         self.watchers.is_empty()
     }
 
-    /// Adds a watcher, which has the matching changes from the history at once.
+    /// Adds a watcher, and immediately queues the past changes that match it.
     ///
     /// # Errors
     /// [`ErrorCode::EventIndexCleared`](crate::ErrorCode::EventIndexCleared), or the store fails.
@@ -119,7 +119,8 @@ impl WatchHub {
         }
     }
 
-    /// Gives the watchers the changes of some new revisions. Returns true if there are more revisions.
+    /// Reads one batch of new revisions, and queues their changes for the watchers. Returns true if more revisions
+    /// remain.
     pub fn advance(&mut self, layout: &Layout, reader: &Reader) -> bool {
         let end = reader.event_log().last_revision() + 1;
         if self.by_path.is_empty() || self.revision + 1 >= end {
@@ -165,6 +166,7 @@ impl WatchHub {
         WatchOutput::End
     }
 
+    /// Stops giving a watcher new changes. It ends after those in its queue.
     fn close(&mut self, id: WatcherId) {
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return;
@@ -178,7 +180,8 @@ impl WatchHub {
         }
     }
 
-    /// Distributes one batch of revisions. Returns false at an import, which changes the meaning of indexes.
+    /// Reads one batch of revisions before `end`, and queues their changes for the watchers. Stops and returns false at
+    /// an import, which changes the meaning of indexes.
     fn distribute(&mut self, layout: &Layout, reader: &Reader, end: i64) -> Result<bool, Error> {
         let revisions = read_revisions(reader, self.revision + 1, end)?;
         self.revision = revisions.last().map_or(end - 1, |last| last.main);
@@ -199,6 +202,7 @@ impl WatchHub {
         Ok(true)
     }
 
+    /// Returns the watchers of the changed node, and the recursive watchers of its ancestors that see it.
     fn watchers_at_or_above(&self, change: &Change) -> Vec<WatcherId> {
         let paths = [KeyPath::default(), change.path.clone()];
         let paths = paths.into_iter().chain(change.path.ancestors());
@@ -211,7 +215,7 @@ impl WatchHub {
             .collect()
     }
 
-    /// Adds the watchers of the nodes that are removed with a directory.
+    /// Adds to `ids` the watchers of the nodes that existed inside the directory that `change` removes.
     fn add_watchers_inside(
         &self,
         tree: &Tree<'_>,
@@ -231,6 +235,7 @@ impl WatchHub {
         Ok(())
     }
 
+    /// Queues a change for those of the watchers `ids` that started at or before its revision, and marks them as ready.
     fn deliver(&mut self, change: &Arc<Change>, ids: Vec<WatcherId>) {
         for id in ids {
             let watcher = self.watchers.get_mut(&id);
@@ -248,6 +253,7 @@ impl WatchHub {
         }
     }
 
+    /// Returns the event of a change as a line of JSON, from the cache if possible; `None` if the change has no event.
     fn encode(
         &mut self,
         now_ns: i64,
@@ -275,6 +281,8 @@ impl WatchHub {
 }
 
 impl Watcher {
+    /// Queues a change unless the watcher is closed. A long poll closes after one change, a stream when its queue is
+    /// full.
     fn push(&mut self, change: &Arc<Change>) {
         if !self.is_closed {
             self.queue.push_back(change.clone());

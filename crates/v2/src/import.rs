@@ -76,7 +76,8 @@ impl Import {
     }
 }
 
-/// Returns all operations in batches. Those of one node are in the same batch, since its keys must have the same revision.
+/// Returns the puts of a dump, split into batches that each fit a transaction. Those of one node are in the same batch,
+/// since its keys must have the same revision.
 fn batches(layout: &Layout, dump: &Dump) -> Vec<Vec<RequestOp>> {
     let nodes = dump.nodes.values().map(|node| put_node(layout, node));
     let users = dump.users.iter().map(|user| put_user(layout, user));
@@ -105,6 +106,7 @@ fn batches(layout: &Layout, dump: &Dump) -> Vec<Vec<RequestOp>> {
     batches
 }
 
+/// Returns the operations that store an imported node with its original indexes and its expiration.
 fn put_node(layout: &Layout, node: &Node) -> Vec<RequestOp> {
     let indexes = format!("{} {}", node.created_index, node.modified_index);
     let mut ops = vec![

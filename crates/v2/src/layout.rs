@@ -76,12 +76,12 @@ impl Layout {
         [self.all_of(""), self.all_of("-passwords")]
     }
 
-    /// Returns the key with this text after the prefix.
+    /// Returns the key that consists of the prefix and `name`.
     pub(crate) fn named(&self, name: &str) -> Bytes {
         [&self.prefix[..], name.as_bytes()].concat().into()
     }
 
-    /// Returns the range of all keys with this text and a slash after the prefix.
+    /// Returns start and end of the range of all keys that begin with the prefix, `name` and a slash.
     pub(crate) fn all_of(&self, name: &str) -> (Bytes, Bytes) {
         (
             self.named(&format!("{name}/")),
@@ -89,35 +89,41 @@ impl Layout {
         )
     }
 
+    /// Returns the key of a user's record.
     pub(crate) fn user(&self, name: &str) -> Bytes {
         self.named(&format!("/003/k//2/users/{name}"))
     }
 
+    /// Returns the key of a role's record.
     pub(crate) fn role(&self, name: &str) -> Bytes {
         self.named(&format!("/003/k//2/roles/{name}"))
     }
 
+    /// Returns the key of a user's password hash.
     pub(crate) fn password(&self, name: &str) -> Bytes {
         self.named(&format!("-passwords/{name}"))
     }
 
-    /// Returns the key with the last name in order. Directories share 256 such keys, so none is removed with its directory.
+    /// Returns the key that stores the last name given to an in-order child of `dir`. Directories share 256 such keys,
+    /// so none is removed with its directory.
     pub(crate) fn last_name(&self, dir: &KeyPath) -> Bytes {
         let bytes = dir.as_bytes().iter();
         let hash = bytes.fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(*byte));
         self.named(&format!("/last/{hash:03}"))
     }
 
+    /// Returns the key of a file or a directory.
     pub(crate) fn node(&self, path: &KeyPath, is_dir: bool) -> Bytes {
         let end: &[u8] = if is_dir { b"/" } else { b"" };
         self.key(Part::Node, path.depth(), path, end)
     }
 
+    /// Returns the `created` or `ttl` key of a node; for `Part::Node`, its key as a file.
     pub(crate) fn part(&self, part: Part, path: &KeyPath) -> Bytes {
         self.key(part, path.depth(), path, b"")
     }
 
-    /// Returns the range for the nodes at a depth below a directory.
+    /// Returns the key range of one `part` of all nodes below `dir` whose paths have `depth` names.
     pub(crate) fn level(&self, part: Part, depth: usize, dir: &KeyPath) -> (Bytes, Bytes) {
         (
             self.key(part, depth, dir, b"/"),
@@ -125,6 +131,7 @@ impl Layout {
         )
     }
 
+    /// Builds a key from the prefix, the texts of `part`, `depth + 1` in three digits, the path and the suffix `end`.
     pub(crate) fn key(&self, part: Part, depth: usize, path: &KeyPath, end: &[u8]) -> Bytes {
         let (before, after) = part.texts();
         let digits = [100, 10, 1].map(|unit| b"0123456789"[(depth + 1) / unit % 10]);
@@ -133,7 +140,8 @@ impl Layout {
             .into()
     }
 
-    /// Returns the path in a key, and true if it is the key of a directory. Returns `None` for other keys.
+    /// Returns the node path in a key of the kind `part`, and true if it is the key of a directory. Returns `None` for
+    /// other keys.
     pub(crate) fn parse(&self, part: Part, key: &Bytes) -> Option<(KeyPath, bool)> {
         let (before, after) = part.texts();
         let rest = key.strip_prefix(&self.prefix[..])?.strip_prefix(before)?;
@@ -166,7 +174,7 @@ pub(crate) struct Indexes {
 }
 
 impl Indexes {
-    /// Reads the import key.
+    /// Creates the conversion from the record of the import key, if there is one. Fails while an import runs.
     pub(crate) fn new(import: Option<&KeyValue>) -> Result<Self, Error> {
         let Some(import) = import else {
             return Ok(Self::default());
@@ -179,22 +187,26 @@ impl Indexes {
         })
     }
 
+    /// Returns the amount by which an import has moved indexes ahead of `revision - 1`.
     fn offset(self) -> u64 {
         self.import_index
             .saturating_sub(self.import_revision.unsigned_abs().saturating_sub(1))
     }
 
+    /// Converts a revision of the store into a v2 index.
     pub(crate) fn index(self, revision: i64) -> u64 {
         let index = revision.unsigned_abs().saturating_sub(1);
         index.saturating_add(self.offset())
     }
 
+    /// Converts a v2 index into a revision of the store.
     pub(crate) fn revision(self, index: u64) -> i64 {
         let revision = index.saturating_sub(self.offset()).saturating_add(1);
         i64::try_from(revision).unwrap_or(i64::MAX)
     }
 
-    /// Creates a node from its keys.
+    /// Builds a node without children from the records of its own, its `created` and its `ttl` key. Outdated `created`
+    /// and `ttl` records are ignored.
     pub(crate) fn node(
         self,
         (path, is_dir): (KeyPath, bool),
@@ -234,6 +246,7 @@ pub(crate) fn parse_ttl(value: &[u8]) -> Option<(i64, u64)> {
     Some((i64::try_from(expiration_ns).ok()?, ttl_s))
 }
 
+/// Parses two decimal numbers with a blank between them.
 fn parse_pair(value: &[u8]) -> Option<(u64, u64)> {
     let mut numbers = value.splitn(2, |byte| *byte == b' ').map(decimal);
     numbers.next()?.zip(numbers.next()?)

@@ -106,6 +106,7 @@ impl MemoryTree {
         (node.expiration_ns? <= now_ns).then(|| self.remove(now_ns, Action::Expire, node))
     }
 
+    /// Creates a node at `path` with its missing ancestors. A set may also replace a file.
     fn create(&mut self, now_ns: i64, path: KeyPath, write: &Write) -> Result<Event, Error> {
         let action = write.operation.action();
         let is_refresh = action == Action::Set && write.is_refresh;
@@ -147,6 +148,7 @@ impl MemoryTree {
         Ok(self.event(now_ns, action, node, prev))
     }
 
+    /// Removes the node `prev` with its descendants, increments the index, and returns the event.
     fn remove(&mut self, now_ns: i64, action: Action, prev: Node) -> Event {
         let descendants = self.descendants(&prev.path).map(|node| node.path.clone());
         for path in descendants.collect::<Vec<_>>() {
@@ -157,12 +159,14 @@ impl MemoryTree {
         self.event(now_ns, action, prev.removed_at(self.index), Some(prev))
     }
 
+    /// Removes one node and its expiration, but not its descendants.
     fn take(&mut self, path: &KeyPath) {
         if let Some(expiration_ns) = self.nodes.remove(path).and_then(|node| node.expiration_ns) {
             self.by_expiration.remove(&(expiration_ns, path.clone()));
         }
     }
 
+    /// Returns a node without children, or the error for the first name of the path that is missing or a file.
     fn existing(&self, path: &KeyPath) -> Result<Node, Error> {
         let root = Node {
             is_dir: true,

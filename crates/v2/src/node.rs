@@ -54,7 +54,7 @@ impl Action {
         }
     }
 
-    /// Returns the change with this name.
+    /// Returns the action with this name; `None` for `get` and for unknown names.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
         let has_name = |action: &Self| action.name().as_bytes() == name;
         Self::CHANGES.into_iter().find(has_name)
@@ -101,7 +101,7 @@ pub struct Event {
 }
 
 impl Node {
-    /// Returns the node of the event that removes this one at an index.
+    /// Returns this node as the event of its removal at `index` shows it: without value, TTL and children.
     pub(crate) fn removed_at(&self, index: u64) -> Self {
         Self {
             path: self.path.clone(),
@@ -112,7 +112,7 @@ impl Node {
         }
     }
 
-    /// Appends the node. Some clients depend on the order of the fields.
+    /// Appends the node as JSON, with its remaining TTL at `now_ns`. Some clients depend on the order of the fields.
     ///
     /// Source: etcd v3.4.16 etcdserver/api/v2store/node_extern.go `NodeExtern`.
     pub(crate) fn push_json(&self, now_ns: i64, out: &mut Vec<u8>) {

@@ -24,7 +24,7 @@ const DEPTH_TIMES_BYTES_MAX: usize = 128 * 1024;
 pub struct KeyPath(Bytes);
 
 impl KeyPath {
-    /// Cleans a path.
+    /// Parses a path: drops empty names and `.`, and resolves `..`.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidField`] above [`DEPTH_MAX`] or [`PATH_BYTES_MAX`].
@@ -52,7 +52,8 @@ impl KeyPath {
         Err(Error::key(ErrorCode::InvalidField, cause))
     }
 
-    /// Checks that each ancestor could still be removed with this node below it.
+    /// Rejects a path that is so deep and long that the recursive removal of an ancestor might not fit into one
+    /// request.
     pub(crate) fn check_removable(&self) -> Result<(), Error> {
         if self.depth() * self.0.len() > DEPTH_TIMES_BYTES_MAX {
             let cause =
@@ -62,7 +63,7 @@ impl KeyPath {
         Ok(())
     }
 
-    /// Returns a copy that does not keep the record with this path in memory.
+    /// Returns a copy with its own buffer, so that it does not keep the record that it was sliced from in memory.
     pub(crate) fn detached(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
     }
@@ -143,6 +144,7 @@ pub fn clean_path(path: &[u8]) -> Vec<u8> {
     clean
 }
 
+/// Returns the path with a slash before each name: without empty names and `.`, and with `..` resolved.
 fn join_names(text: &[u8]) -> Vec<u8> {
     let mut path = Vec::with_capacity(text.len());
     for name in text.split(|byte| *byte == b'/') {

@@ -95,6 +95,8 @@ impl Plan {
         }))
     }
 
+    /// Builds the node as it was before the write, from the first three results of the transaction; `None` if it is
+    /// new.
     fn prev_node(&self, responses: &[OpResult]) -> Result<Option<Node>, Error> {
         let record = |at: usize| -> Result<Option<KeyValue>, Error> {
             let record = match responses.get(at) {
@@ -207,6 +209,7 @@ impl Tree<'_> {
         }
     }
 
+    /// Begins the transaction and the plan for an action on `path`, with no operations yet.
     fn draft(&self, time_ns: i64, action: Action, path: &KeyPath) -> Draft {
         let mut compares = Vec::with_capacity(4);
         compares.push(self.same_indexes());
@@ -230,11 +233,12 @@ impl Tree<'_> {
         }
     }
 
-    /// Requires that no import has begun since this revision.
+    /// Returns a comparison that holds if no import has begun since this revision.
     pub(crate) fn same_indexes(&self) -> Compare {
         txn::modified_at(self.layout.import.clone(), self.indexes.import_revision)
     }
 
+    /// Adds the puts that record the action and, for a node with a TTL, the time. Returns the transaction and its plan.
     fn complete(&self, mut draft: Draft) -> (TxnRequest, Plan) {
         let plan = draft.plan;
         let action = if plan.is_refresh {
@@ -256,7 +260,8 @@ impl Tree<'_> {
         (request, plan)
     }
 
-    /// Replaces the path of a directory by that of its next child.
+    /// Chooses the number, at least `number_min`, of a node that is created in order, and appends it to the draft's
+    /// path.
     ///
     /// Differs from etcd: a transaction cannot know its own revision, so concurrent writes make the name differ from the index.
     /// The names in a directory still grow in the order of the writes, also if earlier ones were deleted.
@@ -331,7 +336,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Requires that each ancestor stays a directory or stays missing. Returns the operations that create the missing ones.
+    /// Adds comparisons that each ancestor is still a directory or still missing. Returns the puts that create the
+    /// missing ones.
     fn require_ancestors(
         &self,
         draft: &mut Draft,
@@ -369,7 +375,8 @@ impl Tree<'_> {
         });
     }
 
-    /// Requires that the node exists, keeps its type, and is a file that meets the condition if there is one.
+    /// Returns the existing node at the draft's path, which must be a file that meets `condition` if there is one. Adds
+    /// comparisons that this still holds, and that the node keeps its type.
     fn require(&self, draft: &mut Draft, condition: Option<&Condition>) -> Result<Node, Error> {
         let (node, revision) = self.existing(&draft.plan.node.path)?;
         let key = self.layout.node(&node.path, node.is_dir);
@@ -395,6 +402,7 @@ impl Tree<'_> {
         Ok(node)
     }
 
+    /// Plans the update of an existing node, or a compare-and-swap if there is a condition.
     fn update(
         &self,
         draft: &mut Draft,
@@ -417,6 +425,7 @@ impl Tree<'_> {
         Ok(())
     }
 
+    /// Plans the deletion of a node, and with `is_recursive` of all below it. Otherwise a directory must be empty.
     fn remove(&self, draft: &mut Draft, node: &Node, is_recursive: bool) -> Result<(), Error> {
         let (layout, path) = (self.layout, &node.path);
         draft.plan.was_dir = node.is_dir;

@@ -158,6 +158,7 @@ impl KeyRequest {
     }
 }
 
+/// Parses the parameter `refresh`, and checks that a refresh has a TTL and no value.
 fn parse_refresh(form: &Form<'_>, ttl_s: Option<u64>) -> Result<bool, Error> {
     let is_refresh = form.boolean("refresh", "")?.unwrap_or(false);
     if is_refresh && form.text("value").is_some_and(|value| !value.is_empty()) {
@@ -219,7 +220,7 @@ impl Write {
 }
 
 impl Condition {
-    /// Returns the cause of the error if the condition does not hold for a file.
+    /// Compares a file's value and modified index with the condition. Returns the text of the differences, if any.
     pub(crate) fn mismatch(&self, value: &[u8], index: u64) -> Option<Vec<u8>> {
         let mut parts = Vec::new();
         if !self.value.is_empty() && self.value != value {

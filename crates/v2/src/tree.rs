@@ -94,6 +94,7 @@ impl<'a> Tree<'a> {
         Error::key_at(self.index(), code, cause)
     }
 
+    /// Reads a key of the v3 store at this tree's revision.
     pub(crate) fn record(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
         match self.reader.value_before(key, self.revision + 1)? {
             Some(record) => decode(&record).map(Some),
@@ -132,7 +133,8 @@ impl<'a> Tree<'a> {
         Ok(None)
     }
 
-    /// Returns a node as [`Tree::find`] does, or the error for the first name of the path that is missing or a file.
+    /// Returns a node without children and the mod revision of its key, or the error for the first name of the path
+    /// that is missing or a file.
     pub(crate) fn existing(&self, path: &KeyPath) -> Result<(Node, i64), Error> {
         if let Some(found) = self.find(path)? {
             return Ok(found);

@@ -27,7 +27,7 @@ pub(crate) fn compare(
     }
 }
 
-/// Requires the mod revision of a key; 0 requires that it is absent.
+/// Returns a comparison that holds if the key has this mod revision; 0 means that the key is absent.
 pub(crate) fn modified_at(key: Bytes, revision: i64) -> Compare {
     let revision = TargetUnion::ModRevision(revision);
     compare((key, Bytes::new()), CompareResult::Equal, revision)
@@ -42,6 +42,7 @@ pub(crate) fn present(key: Bytes) -> Compare {
     compare((key, Bytes::new()), CompareResult::Greater, never)
 }
 
+/// Returns a comparison that holds if the range has no keys.
 pub(crate) fn empty(range: (Bytes, Bytes)) -> Compare {
     compare(range, CompareResult::Equal, TargetUnion::ModRevision(0))
 }
@@ -79,7 +80,7 @@ pub(crate) fn put(key: Bytes, value: impl Into<Bytes>) -> RequestOp {
     }))
 }
 
-/// Puts a key and returns its previous record. With `None` the value stays.
+/// Returns a put that also yields the key's previous record. With `None` the value stays.
 pub(crate) fn replace(key: Bytes, value: Option<Bytes>) -> RequestOp {
     op(Request::RequestPut(PutRequest {
         key,
@@ -90,7 +91,7 @@ pub(crate) fn replace(key: Bytes, value: Option<Bytes>) -> RequestOp {
     }))
 }
 
-/// Deletes a key and returns its previous record.
+/// Returns a deletion of one key that also yields its previous record.
 pub(crate) fn take(key: Bytes) -> RequestOp {
     op(Request::RequestDeleteRange(DeleteRangeRequest {
         key,

@@ -72,6 +72,7 @@ impl Summary {
         Ok(summary)
     }
 
+    /// Reads the summary of etcd's database.
     fn of_image(image: &ImageReader) -> Result<Self, ImageError> {
         let mut summary = Self::default();
         for table in SUMMARY_TABLES {
@@ -87,6 +88,7 @@ impl Summary {
         Ok(summary)
     }
 
+    /// Records a row in the summary if it is an index, a term, a compaction, a version or a member. Ignores other rows.
     fn add_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), ImageError> {
         let unreadable = || unreadable_row(table);
         let number = || {
@@ -186,7 +188,7 @@ impl Database {
         }
     }
 
-    /// Checks all pages and rows, and measures them.
+    /// Checks all pages and rows, and sets the row count, the estimated size and the revision.
     pub(crate) fn check(&mut self) -> Result<(), Error> {
         let Some(image) = &self.image else {
             return Ok(());
@@ -275,6 +277,7 @@ pub(crate) fn backend_options(identity: Identity, create: bool) -> quorate_backe
     }
 }
 
+/// Returns the rows that store the members, the removed ids, raft's `ConfState` and the cluster version.
 fn membership_rows(membership: &Membership) -> Vec<TableRow> {
     let key = |id: &u64| Bytes::from(format!("{id:x}"));
     let mut rows = Vec::new();

@@ -72,7 +72,7 @@ impl Directories {
         [&self.snap, &self.wal]
     }
 
-    /// Returns the subdirectories with one name.
+    /// Returns the subdirectories called `name` of the database directory and of the log directory.
     pub(crate) fn join(&self, name: &str) -> Self {
         Self {
             data: self.data.clone(),
@@ -138,9 +138,10 @@ impl Directories {
         lock(disk, &self.lock_path(), OpenMode::CreateOrOpen)
     }
 
-    /// Acquires the locks of both programs, as far as their files exist. Creates nothing.
+    /// Acquires the locks of Quorate and of etcd, where their files exist. Creates nothing.
     ///
-    /// etcd releases the lock of its database for a moment when it replaces the file, so the lock of its log is checked too.
+    /// etcd releases the lock of its database for a moment when it replaces the file, so the lock of its log is checked
+    /// too.
     pub(crate) fn lock_existing(&self, disk: &dyn Disk, mode: OpenMode) -> Result<Locks, Error> {
         let lock_if_exists = |path: PathBuf| match exists(disk, &path)? {
             true => lock(disk, &path, mode).map(Some),
@@ -167,7 +168,7 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
-    /// Acquires Quorate's lock file, unless it is held already. That file stays in place while the others move.
+    /// Acquires Quorate's lock file, unless it is held already. A conversion never moves that file.
     pub(crate) fn lock_member(&mut self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         if self.member.is_none() {
             self.member = Some(dirs.lock(disk)?);
@@ -188,6 +189,7 @@ fn lock(disk: &dyn Disk, path: &Path, mode: OpenMode) -> Result<Box<dyn File>, E
     }
 }
 
+/// Parses exactly 16 hexadecimal digits.
 fn parse_hex(text: &str) -> Option<u64> {
     let is_hex = text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     u64::from_str_radix(text, 16).ok().filter(|_| is_hex)
@@ -230,7 +232,8 @@ pub(crate) fn is_member_file(name: &str) -> bool {
     PATTERNS.iter().any(matches)
 }
 
-/// Returns the rest of a name that begins with a symbol of a pattern of [`is_member_file`].
+/// Removes from the start of `name` what one pattern symbol matches: `#` a decimal number, `%` 16 hexadecimal digits,
+/// any other character itself. Returns `None` if it does not match.
 fn strip_symbol(name: &str, symbol: char) -> Option<&str> {
     match symbol {
         '#' => {

@@ -23,6 +23,7 @@ struct Model {
 }
 
 impl Model {
+    /// Reads the state back from the log on the simulated disk.
     fn read(etcd: &SimulatedEtcd) -> Result<Self, Error> {
         let log = Log::read(&etcd.disk, &etcd.dirs)?;
         let mut entries = Vec::new();
@@ -41,7 +42,8 @@ impl Model {
         self.snapshot.index + self.entries.len() as u64
     }
 
-    /// Runs one step of a member, and writes it to the log.
+    /// Performs one random action of a member (append, commit, snapshot, new term or segment) on the model and on the
+    /// log.
     fn step(&mut self, etcd: &mut SimulatedEtcd, random: &mut SplitMix64) {
         let (commit, last) = (self.hard_state.commit, self.last_index());
         let uncommitted = commit + random.below(last - commit + 1);
@@ -88,6 +90,7 @@ impl Model {
     }
 }
 
+/// Writes a log of random steps. Returns its directory and the state that reading it must give.
 fn random_history(random: &mut SplitMix64) -> (SimulatedEtcd, Model) {
     let (mut etcd, mut model) = (SimulatedEtcd::new(), Model::default());
     model.hard_state = HardState {

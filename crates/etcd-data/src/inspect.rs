@@ -80,7 +80,8 @@ pub fn inspect(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<Inspection, E
     })
 }
 
-/// Decides the action of a start, and sets the state as soon as it is known.
+/// Determines what a start of Quorate would do with the directory. Sets `state` as soon as the member is read, so that
+/// it is there even if a later check fails.
 fn start_action(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,

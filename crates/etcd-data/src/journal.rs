@@ -55,8 +55,10 @@ pub(crate) fn remove_staging(disk: &dyn Disk, dirs: &Directories) -> Result<(), 
     Ok(())
 }
 
-/// Replaces the files of a member by those that `write` creates in the directories that it gets. Removes the new files if `write`
-/// fails. Call [`remove_staging`] first.
+/// Replaces the files of a member, which have the format `from`, by those that `write` creates in the staging
+/// directories.
+///
+/// Removes the new files if `write` fails. Call [`remove_staging`] first.
 ///
 /// # Durability
 /// `write` must sync the content of its files. The conversion is durable when this returns.
@@ -110,7 +112,8 @@ impl Journal {
         journal.ok_or_else(damaged).map(Some)
     }
 
-    /// Runs the remaining steps. Each can be repeated.
+    /// Finishes a committed conversion: moves the old files aside and the new ones into place, and removes the journal.
+    /// Each step can be repeated after a crash.
     pub(crate) fn complete(mut self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         // A process that was killed may have left the journal unsynced.
         sync_dir(disk, &dirs.wal)?;
@@ -158,6 +161,7 @@ impl Journal {
     }
 }
 
+/// Moves the member's old files from `dir` into the subdirectory `kept`, durably.
 fn keep_files(disk: &dyn Disk, dir: &Path, kept: &Path) -> Result<(), Error> {
     create_dir(disk, kept)?;
     for name in list(disk, dir)? {
@@ -176,6 +180,7 @@ fn keep_files(disk: &dyn Disk, dir: &Path, kept: &Path) -> Result<(), Error> {
     sync_dir(disk, dir)
 }
 
+/// Moves the new files from `staging` into `dir` and removes `staging`, durably.
 fn install_files(disk: &dyn Disk, staging: &Path, dir: &Path) -> Result<(), Error> {
     for name in list(disk, staging)? {
         let from = staging.join(&name);

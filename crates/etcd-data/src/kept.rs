@@ -30,7 +30,7 @@ pub(crate) struct KeptName {
 }
 
 impl KeptName {
-    /// Returns a name that neither directory has yet.
+    /// Returns the name for the next directory of old files, numbered above all existing ones.
     pub(crate) fn next(disk: &dyn Disk, dirs: &Directories, format: Format) -> Result<Self, Error> {
         let names = [list(disk, &dirs.snap)?, list(disk, &dirs.wal)?].concat();
         let numbers = names.iter().filter_map(|name| Self::parse(name));

@@ -103,6 +103,7 @@ impl Log {
         Self::scan(disk, dirs, scan)
     }
 
+    /// Reads all segments in order into the initial state `scan`, and checks that no segment or entry is missing.
     fn scan(disk: &dyn Disk, dirs: &Directories, mut scan: Scan) -> Result<Self, Error> {
         let segments = dirs.segments(disk)?;
         let mut torn_write = None;
@@ -168,7 +169,8 @@ impl Log {
         self.entries.split_at(count)
     }
 
-    /// Reads entries, checks them again, and passes them to a function.
+    /// Reads the entries at these locations from the disk, checks them again, and passes each to `visit`. The locations
+    /// must be in log order.
     pub(crate) fn visit<'a>(
         &self,
         disk: &dyn Disk,
@@ -195,6 +197,8 @@ impl Log {
 }
 
 impl Scan {
+    /// Adds all records of the segment at the position `segment` in the log. Returns the torn write at its end, which
+    /// only the last segment may have.
     fn read_segment(
         &mut self,
         segment: usize,
@@ -227,6 +231,7 @@ impl Scan {
         Ok(is_torn.then_some(TornWrite { path, offset }))
     }
 
+    /// Applies one record to the state of the scan. The error describes the damage.
     fn add(&mut self, record: walpb::Record) -> Result<(), String> {
         let (kind, crc) = (record.r#type(), record.crc());
         let data = record.data.unwrap_or_default();
@@ -264,6 +269,7 @@ impl Scan {
         Ok(())
     }
 
+    /// Records the ids of member and cluster from a segment's metadata. Fails if they differ from earlier ones.
     fn set_identity(&mut self, metadata: &Metadata) -> Result<(), String> {
         let found = Identity {
             cluster_id: metadata.cluster_id(),
@@ -301,6 +307,7 @@ impl Scan {
         Ok(())
     }
 
+    /// Returns true if a snapshot record may be used: always, unless this scan requires its snapshot file to exist.
     fn counts(&self, snapshot: &walpb::Snapshot) -> bool {
         let (index, term) = (snapshot.index(), snapshot.term());
         let files = self.snapshot_files.as_ref();
@@ -328,6 +335,7 @@ impl Scan {
     }
 }
 
+/// Returns an index or a term unchanged, or an error if it is too large to be real.
 fn check_number(number: u64) -> Result<u64, String> {
     match number {
         0..=NUMBER_MAX => Ok(number),
@@ -355,6 +363,7 @@ fn decode_entry(data: Bytes) -> Result<Entry, String> {
     })
 }
 
+/// Maps a whole file into memory for reading.
 pub(crate) fn map(disk: &dyn Disk, path: &Path) -> Result<Mapped, Error> {
     let file = disk.open(path, OpenMode::Read);
     file.and_then(|file| file.map())

@@ -78,6 +78,7 @@ impl LogWriter {
         self.record(kind, message.encode_to_vec().into());
     }
 
+    /// Appends a record of the type `kind` to the output, and continues the checksum.
     pub(crate) fn record(&mut self, kind: i64, data: Bytes) {
         record::encode(&mut self.output, &mut self.crc, kind, Some(data));
     }

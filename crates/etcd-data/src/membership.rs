@@ -43,7 +43,8 @@ struct ClusterRequest {
 }
 
 impl Change {
-    /// Returns `None` for any other entry.
+    /// Decodes an entry that changes the members or the cluster version, or writes a v2 key; `None` for any other
+    /// entry.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
         if i32::from(entry.kind) == EntryType::EntryConfChange as i32 {
             return ConfChange::decode(entry.data.clone())
@@ -189,6 +190,8 @@ impl Membership {
         }
     }
 
+    /// Adds, removes, updates or promotes a member, and ignores changes that etcd would have rejected. `stored`, the
+    /// membership in the database, shows whether a further learner was accepted.
     fn apply_conf_change(&mut self, change: &ConfChange, stored: &Self) {
         let id = change.node_id();
         if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
@@ -226,8 +229,8 @@ impl Membership {
         }
     }
 
-    /// Takes from the database what the v2 store does not record: the name of an initial member that has never run, and the
-    /// version of a restored cluster.
+    /// Copies from `stored`, the membership in the database, what the v2 store does not record: the name of an initial
+    /// member that has never run, and the version of a restored cluster.
     pub(crate) fn complete_from(&mut self, stored: &Self) {
         for (id, member) in &mut self.members {
             let known = stored.members.get(id);

@@ -80,6 +80,7 @@ impl Plan {
         Ok(!has_snapshot_files(disk, dirs)? && database.is_backup()?)
     }
 
+    /// Plans the take-over of a member that has a log. Checks that its log and its database fit together.
     fn for_member(disk: &dyn Disk, dirs: &Directories, database: Database) -> Result<Self, Error> {
         let mut log = Log::read(disk, dirs)?;
         let mut database = choose_database(disk, dirs, database, &log)?;
@@ -243,7 +244,7 @@ fn choose_database(
     Ok(received)
 }
 
-/// Rejects a database that knows none of the members in the log. It has no ids of its own.
+/// Rejects a database that knows none of the members in the log. A database stores no cluster id to compare instead.
 fn check_same_cluster(disk: &dyn Disk, database: &Database, log: &Log) -> Result<(), Error> {
     let summary = &database.summary;
     // A restore by etcd 3.4 leaves the members of the old cluster in the database.
@@ -318,8 +319,8 @@ fn start_etcd_first(database: &Database, detail: &str) -> Error {
     }
 }
 
-/// Returns the log after the newest snapshot that has a file, if etcd before 3.6 would read its members from there because the
-/// file of the newest snapshot is missing.
+/// Reads the log from an older snapshot that has a file, if etcd before 3.6 would read its members from there because
+/// the file of the newest snapshot is missing. Returns `None` otherwise, or if the log does not reach back that far.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/snap/snapshotter.go `LoadNewestAvailable`.
 fn log_from_older_snapshot(
@@ -360,8 +361,10 @@ fn hard_state(log: &Log, applied_index: u64) -> HardState {
     }
 }
 
-/// Returns the position before the applied entries that are copied. They begin after the last request to the v2 store, at which a
-/// follower of etcd 3.7 would crash.
+/// Returns the index and term after which the new log begins.
+///
+/// It keeps a limited number of applied entries for followers that lag behind, but none up to `last_v2_index`, the last
+/// request to the v2 store, at which a follower of etcd 3.7 would crash.
 fn catchup_mark(log: &Log, applied_index: u64, last_v2_index: u64) -> SnapshotMark {
     let (applied, _) = log.split_after(applied_index);
     let mut bytes = 0;
@@ -387,7 +390,8 @@ struct Replayed {
     last_v2_index: u64,
 }
 
-/// Reads the entries after the snapshot.
+/// Replays the entries after the snapshot to find the members (for etcd before 3.6), the v2 keys and writes, and the
+/// highest cluster version that is not applied yet.
 fn replay(
     disk: &dyn Disk,
     dirs: &Directories,

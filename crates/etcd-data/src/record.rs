@@ -87,7 +87,7 @@ pub(crate) fn decode(segment: &[u8], offset: usize, crc: u32) -> Frame {
     }
 }
 
-/// Returns true if the bytes, which begin at an offset of their file, have only zeros in one sector.
+/// Returns true if the part of `bytes` in any one disk sector is all zeros. `offset` is their position in the file.
 ///
 /// Source: etcd v3.7.1 server/storage/wal/decoder.go `isTornEntry`.
 fn has_zero_sector(bytes: &[u8], offset: usize) -> bool {

@@ -106,6 +106,7 @@ impl SimulatedEtcd {
 
     /// Writes a database into `member/snap`.
     pub(crate) fn write_database(&self, name: &str, rows: &Rows) {
+        /// Writes all rows into an image, table by table, and finishes it.
         fn fill<W: std::io::Write>(
             mut image: ImageWriter<W>,
             rows: &Rows,

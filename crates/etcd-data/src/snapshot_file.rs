@@ -29,7 +29,8 @@ pub(crate) fn encode(mark: SnapshotMark, conf_state: raftpb::ConfState, data: By
     file.encode_to_vec()
 }
 
-/// Returns the data of the snapshot at a mark, or a description of the damage.
+/// Decodes a snapshot file and returns its data. Checks its checksum, and that it has the index and term of `mark`. The
+/// error describes the damage.
 pub(crate) fn decode(bytes: &[u8], mark: SnapshotMark) -> Result<Bytes, String> {
     let file = snappb::Snapshot::decode(bytes).map_err(|error| error.to_string())?;
     let (found, expected) = (file.crc(), crc32c::crc32c(file.data()));

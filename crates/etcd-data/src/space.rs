@@ -45,7 +45,7 @@ pub(crate) fn backend_row_bytes(table: Table, key_and_value_bytes: usize) -> u64
 }
 
 impl Needed {
-    /// Returns the size of Quorate's files for rows and entries of these sizes.
+    /// Estimates the size of Quorate's database and log from the total sizes of rows and entries, and the segment size.
     pub(crate) fn for_quorate(row_bytes: u64, entry_bytes: u64, segment_bytes: u64) -> Self {
         Self {
             database_bytes: BACKEND_BASE_BYTES + row_bytes + row_bytes / BACKEND_OVERHEAD_DIVISOR,

@@ -143,7 +143,8 @@ pub fn take_over(
     }))
 }
 
-/// Completes a conversion that was committed. Returns the format from which it converted, if there was one.
+/// Completes a conversion that was committed. Returns the format from which it converted, if there was one. Calls
+/// `on_start` before it moves any file.
 pub(crate) fn complete_interrupted(
     disk: &dyn Disk,
     dirs: &Directories,
@@ -187,7 +188,8 @@ fn remove_empty_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Erro
     Ok(())
 }
 
-/// Writes or removes the marker of a new history. An earlier conversion may have left one, and etcd may have run since.
+/// Writes the file that marks a cluster restored from a backup, or removes it if `is_new` is false. An earlier
+/// conversion may have left one, and etcd may have run since.
 fn set_new_history(disk: &dyn Disk, dirs: &Directories, is_new: bool) -> Result<(), Error> {
     if is_new {
         return mark_new_history(disk, &dirs.data).map_err(io_error("write into", &dirs.data));
@@ -201,6 +203,7 @@ fn set_new_history(disk: &dyn Disk, dirs: &Directories, is_new: bool) -> Result<
     Ok(())
 }
 
+/// Creates Quorate's log in `staging` with the plan's snapshot position, entries and hard state, and syncs it.
 fn write_log(
     disk: &Arc<dyn Disk>,
     staging: &Directories,

@@ -89,6 +89,7 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
 }
 
 impl StoppedMember {
+    /// Reads the log and opens the database through a copy-on-write view. Fails if they do not fit together.
     pub(crate) fn open(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<Self, Error> {
         if dirs.segments(&**disk)?.is_empty() {
             return Err(dirs.log_missing());
@@ -149,7 +150,8 @@ impl StoppedMember {
         })
     }
 
-    /// Rejects entries of etcd 3.5 that are not applied yet, if the member needs a version of etcd that crashes at them.
+    /// Fails if an unapplied entry is a request to the v2 store and the member needs etcd 3.7 or later, which crashes
+    /// at it.
     fn check_entries(&self) -> Result<(), Error> {
         let is_rejected = self.state.etcd_version_min >= Some(VERSION_WITHOUT_V2);
         match self.entries.iter().find(|entry| is_v2_request(entry)) {

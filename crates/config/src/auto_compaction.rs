@@ -17,7 +17,10 @@ pub enum AutoCompaction {
 }
 
 impl AutoCompaction {
-    /// Parses the flags. Source: etcd v3.7.1 server/embed/etcd.go `parseCompactionRetention`.
+    /// Parses `auto-compaction-mode` and `auto-compaction-retention`. A plain number means hours in periodic mode, and
+    /// revisions otherwise.
+    ///
+    /// Source: etcd v3.7.1 server/embed/etcd.go `parseCompactionRetention`.
     ///
     /// # Errors
     ///

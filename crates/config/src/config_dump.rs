@@ -17,6 +17,8 @@ const QUOTA_BYTES_DEFAULT: i64 = 2 << 30;
 
 impl Config {
     /// Returns the log line that shows the configuration. Source: etcd v3.7.1 server/embed/etcd.go `print`.
+    ///
+    /// If `member_initialized` is true, the initial cluster and its token are shown empty, because they are not used.
     pub fn startup_record(&self, member_initialized: bool) -> Record {
         let cpus = available_parallelism().map_or(1, |count| count.get() as u64);
         let wal_dir = self.wal_dir.clone().unwrap_or_default();
@@ -80,6 +82,7 @@ impl Config {
         self.add_limits(record)
     }
 
+    /// Adds the fields for limits, feature gates, checks and compaction to the startup log line.
     fn add_limits(&self, record: Record) -> Record {
         let (mode, retention) = match self.auto_compaction {
             AutoCompaction::Off => ("periodic", "0s".to_owned()),

@@ -56,7 +56,7 @@ pub struct DiscoveryService {
 }
 
 impl fmt::Debug for DiscoveryService {
-    /// Shows nothing secret.
+    /// Prints only the endpoints, so that the token and the password stay out of logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("DiscoveryService");
         shown

@@ -167,6 +167,7 @@ impl FeatureGates {
         Ok(())
     }
 
+    /// Returns true if the gate is on: its set value, or else its default.
     fn state(&self, row: &GateRow) -> bool {
         self.set.get(row.name).copied().unwrap_or(row.default)
     }
@@ -200,6 +201,7 @@ impl fmt::Display for FeatureGates {
     }
 }
 
+/// Returns the static spelling of a gate's name, also for `AllAlpha` and `AllBeta`; `None` for an unknown name.
 fn known_name(name: &str) -> Option<&'static str> {
     ROWS.iter()
         .map(|row| row.name)

@@ -43,7 +43,7 @@ pub(crate) const fn flag(
 }
 
 impl Flag {
-    /// Sets the place of the flag in the configuration file.
+    /// Sets the key under which the configuration file has this flag.
     pub(crate) const fn with_yaml_key(mut self, yaml: YamlKey) -> Flag {
         self.yaml_key = yaml;
         self
@@ -136,7 +136,8 @@ impl Kind {
         matches!(self, Kind::Bool | Kind::Legacy)
     }
 
-    /// Parses a text. `before` is the current value, which some types add to.
+    /// Parses the text of a flag of this type. `before` is the flag's current value, which feature gates add to; `None`
+    /// while the default is parsed.
     pub(crate) fn parse(self, text: &str, before: Option<&Value>) -> Result<Value, String> {
         let scalar = |error: go::ScalarError| error.to_string();
         Ok(match self {

@@ -100,7 +100,10 @@ impl FlagSet {
         Ok(Parsed::Flags)
     }
 
-    /// Sets flags from the environment that were not set before. Source: etcd v3.7.1 pkg/flags/flag.go.
+    /// Sets the flags that are still unset from their `ETCD_*` variables. Adds log lines about used and unknown
+    /// variables to `notices`.
+    ///
+    /// Source: etcd v3.7.1 pkg/flags/flag.go.
     ///
     /// # Errors
     ///
@@ -166,6 +169,7 @@ impl FlagSet {
             .collect()
     }
 
+    /// Parses `text` as the value of a flag, and marks the flag as set.
     fn set(&mut self, flag: &'static Flag, text: &str) -> Result<(), String> {
         let value = flag.kind.parse(text, Some(self.value(flag.name)))?;
         self.put(flag.name, value);
@@ -199,8 +203,8 @@ impl FlagSet {
             .unwrap_or_else(|| panic!("flag {name} is not in the table"))
     }
 
-    /// Returns a text. This function and those below panic if the flag has another type. A test calls them for all
-    /// flags.
+    /// Returns the value of a text flag. Like the other typed getters, it panics if the flag has another type; a test
+    /// calls them for all flags.
     pub(crate) fn text(&self, name: &str) -> &str {
         match self.value(name) {
             Value::Text(text) => text,
@@ -208,7 +212,7 @@ impl FlagSet {
         }
     }
 
-    /// Returns a boolean.
+    /// Returns the value of a boolean flag.
     pub(crate) fn bool(&self, name: &str) -> bool {
         match self.value(name) {
             Value::Bool(state) => *state,
@@ -216,7 +220,7 @@ impl FlagSet {
         }
     }
 
-    /// Returns a signed integer.
+    /// Returns the value of a signed integer flag.
     pub(crate) fn int(&self, name: &str) -> i64 {
         match self.value(name) {
             Value::Int(number) => *number,
@@ -224,7 +228,7 @@ impl FlagSet {
         }
     }
 
-    /// Returns an unsigned integer.
+    /// Returns the value of an unsigned integer flag.
     pub(crate) fn uint(&self, name: &str) -> u64 {
         match self.value(name) {
             Value::Uint(number) => *number,
@@ -232,7 +236,7 @@ impl FlagSet {
         }
     }
 
-    /// Returns a duration in nanoseconds.
+    /// Returns the value of a duration flag in nanoseconds.
     pub(crate) fn nanos(&self, name: &str) -> i64 {
         match self.value(name) {
             Value::Duration(nanos) => *nanos,
@@ -240,7 +244,7 @@ impl FlagSet {
         }
     }
 
-    /// Returns URLs.
+    /// Returns the value of a flag with a list of URLs.
     pub(crate) fn urls(&self, name: &str) -> &[Url] {
         match self.value(name) {
             Value::Urls(urls) => urls,
@@ -248,7 +252,7 @@ impl FlagSet {
         }
     }
 
-    /// Returns a list.
+    /// Returns the value of a flag with a list of texts.
     pub(crate) fn list(&self, name: &str) -> &[String] {
         match self.value(name) {
             Value::List(list) => list,

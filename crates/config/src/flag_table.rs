@@ -80,6 +80,7 @@ const PROGRAM: &[Flag] = &[
         .with_yaml_key(YamlKey::Absent),
 ];
 
+/// Returns a flag of an old version, which is accepted and has no effect.
 const fn legacy(name: &'static str) -> Flag {
     flag(name, Kind::Legacy, "", FlagSupport::Supported, "").with_yaml_key(YamlKey::Absent)
 }

@@ -71,6 +71,7 @@ pub(crate) fn parse_int(text: &str) -> Result<i64, ScalarError> {
     i64::try_from(value).map_err(|_| ScalarError::Range)
 }
 
+/// Returns the base that a number's prefix (`0b`, `0o`, `0x` or `0`) selects, and the digits after the prefix.
 fn split_base(text: &str) -> (u32, &str) {
     let bytes = text.as_bytes();
     if bytes.first() != Some(&b'0') {

@@ -63,6 +63,8 @@ impl Config {
         })
     }
 
+    /// Checks that the advertised peer URLs match `initial`, this member's URLs in the initial cluster. Retries to
+    /// resolve host names until `until`.
     fn check_advertised(&self, initial: &[Url], until: Instant) -> Result<(), Error> {
         let advertised = &self.initial_advertise_peer_urls;
         let Err(difference) = same_addresses(advertised, initial, until) else {
@@ -127,7 +129,8 @@ pub fn same_addresses(a: &[Url], b: &[Url], until: Instant) -> Result<(), String
     }
 }
 
-/// Returns a URL with the address of its host instead of the name. Keeps `localhost`, as etcd does.
+/// Returns a URL with the address of its host instead of the name. Keeps `localhost`, as etcd does. Retries a failed
+/// look-up until `until`.
 fn resolve(url: &Url, until: Instant) -> Result<String, String> {
     if url.is_unix() || url.host() == "localhost" {
         return Ok(url.to_string());

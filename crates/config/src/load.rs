@@ -213,7 +213,8 @@ fn check_architecture(variables: &[(String, String)]) -> Result<(), Error> {
     )))
 }
 
-/// Checks all rules and builds the configuration.
+/// Checks the flags and builds the configuration. On an error, returns the exit that logs it. `from_file` is true if
+/// the flags come from a configuration file.
 fn build_config(
     args: &[String],
     flags: &mut FlagSet,
@@ -239,6 +240,8 @@ fn build_config(
     }
 }
 
+/// Validates the flags, fills in derived defaults, and converts them to a `Config`. Sets `log` early, so that the
+/// caller can log a later error with these options.
 fn check(
     flags: &mut FlagSet,
     from_file: bool,
@@ -358,6 +361,7 @@ fn warn_about_unusual_values(flags: &FlagSet, notices: &mut Vec<Record>) {
     }
 }
 
+/// Returns the log line with the command line, without its secrets.
 fn args_record(args: &[String]) -> Record {
     Record::new(Level::Info, "Running: ").list("args", secrets::redact_args(args))
 }
@@ -373,6 +377,7 @@ fn shadowed_record(variable: &str) -> Record {
     .text("environment-variable", variable)
 }
 
+/// Returns the exit for a configuration error: the usage text for a wrong command line, otherwise log lines.
 fn exit_for_error(
     args: &[String],
     error: &Error,

@@ -73,6 +73,7 @@ pub(crate) fn read_output_options(flags: &FlagSet) -> Result<OutputOptions, Erro
     Ok(options)
 }
 
+/// Converts the values of `log-outputs` into outputs: the standard error by default, and none if one is `/dev/null`.
 fn read_outputs(texts: &[String], rotation: Option<&Rotation>) -> Result<Vec<Output>, Error> {
     if texts.is_empty() {
         return Ok(vec![Output::Stderr]);
@@ -131,6 +132,7 @@ impl RotationSettings {
 
 const DEFAULT_MAX_SIZE_MIB: u64 = 100;
 
+/// Parses the JSON of `log-rotation-config-json`, and checks that `outputs` names a single file to rotate.
 fn read_rotation(outputs: &[String], settings: &str) -> Result<Rotation, Error> {
     let invalid = |message: String| Err(Error::Invalid(message));
     let files = outputs

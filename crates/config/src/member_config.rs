@@ -361,6 +361,7 @@ pub(crate) fn duration(flags: &FlagSet, name: &str) -> Duration {
     Duration::from_nanos(u64::try_from(flags.nanos(name)).unwrap_or(0))
 }
 
+/// Converts the value of a limit flag: 0 means `default`, and a negative value means 1.
 fn limit_or_default(value: i64, default: usize) -> usize {
     match usize::try_from(value) {
         Ok(0) => default,

@@ -33,6 +33,8 @@ pub struct TracingOptions {
 }
 
 impl Observability {
+    /// Reads the flags for traces, profiles and the outputs of the log.
+    ///
     /// Source: etcd v3.7.1 server/embed/etcd.go `StartEtcd`, `configureClientListeners`.
     pub(crate) fn from_flags(flags: &FlagSet) -> Result<Self, Error> {
         let text = |name| flags.text(name).to_owned();

@@ -64,8 +64,8 @@ fn local_address(flags: &FlagSet) -> Option<IpAddr> {
     suitable.next().filter(|_| is_on)
 }
 
-/// Copies both timeouts from the command line, although a configuration file replaces all other flags. The file has no
-/// keys for them.
+/// Copies the raft read and write timeouts from the command line `args` to `flags`, although a configuration file
+/// replaces all other flags. The file has no keys for them.
 ///
 /// Source: etcd v3.7.1 server/embed/config.go `AddFlags`: both are variables of the process, which no file resets.
 pub(crate) fn copy_from_args(args: &FlagSet, flags: &mut FlagSet) {

@@ -37,7 +37,8 @@ impl TlsConfig {
         Ok(config)
     }
 
-    /// Reads the flags whose names differ only in their prefix, and those that both kinds share.
+    /// Reads the TLS flags whose names begin with `prefix` (empty for clients, `peer-` for members), and those that
+    /// apply to both.
     fn with_prefix(flags: &FlagSet, prefix: &str) -> Result<Self, Error> {
         let name = |name| format!("{prefix}{name}");
         let mut options = TlsOptions::default();

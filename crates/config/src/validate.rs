@@ -16,7 +16,8 @@ const ELECTION_MS_MAX: u64 = 50_000;
 pub(crate) const UNSET_ADVERTISE_CLIENT_URLS: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 
-/// Checks the rules that do not depend on the features of this build.
+/// Checks the flags and the rules between them, and adds warnings to `notices`. `from_file` is true if they come from a
+/// configuration file.
 ///
 /// # Errors
 ///
@@ -115,6 +116,7 @@ fn check_urls(flags: &FlagSet) -> Result<(), Error> {
     )
 }
 
+/// Checks `initial-cluster-state`, and that at most one way to find the cluster is set, with all its flags.
 fn check_bootstrap(flags: &FlagSet) -> Result<(), Error> {
     let state = flags.text("initial-cluster-state");
     if !matches!(state, "new" | "existing") {

@@ -113,7 +113,7 @@ fn parse(bytes: &[u8]) -> Result<(Mapping, Option<u64>), Error> {
     }
 }
 
-/// Rejects texts for fields that accept none, as etcd does.
+/// Rejects a value under the Go name of a field, such as `ListenPeerUrls`, as etcd does. The error names the right key.
 fn check_fields(document: &Mapping) -> Result<(), Error> {
     for (key, entry) in document {
         let is_text = !matches!(entry.value, Yaml::Null | Yaml::Mapping(_))
@@ -162,6 +162,8 @@ fn error_at(entry: &Entry, message: String) -> Error {
     ))
 }
 
+/// Converts an entry of the file into a value of the flag's type. `path` is its key, for errors; `default` stands in
+/// for an empty list of URLs or of comma-separated items.
 fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<Value, Error> {
     let yaml = &entry.value;
     let expected = |wanted: &str| {
@@ -221,6 +223,7 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
     })
 }
 
+/// Parses a comma-separated string as the flag's type. An empty string gives `default`.
 fn comma_string(flag: &Flag, path: &str, text: &str, default: &Value) -> Result<Value, Error> {
     if text.is_empty() {
         return Ok(default.clone());

@@ -138,7 +138,7 @@ impl Document {
     }
 }
 
-/// Returns the first line with content, valid YAML or not. Empty documents do not count.
+/// Returns the first line with content in the remaining events, valid YAML or not. Empty documents do not count.
 fn unread_from(events: &mut Events<'_>) -> Option<u64> {
     loop {
         match events.next() {

@@ -27,6 +27,7 @@ fn utf8(bytes: &[u8]) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// Decodes UTF-16. `unit` combines two bytes in the file's byte order.
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let (pairs, rest) = bytes.as_chunks();
     let units: Vec<u16> = pairs.iter().map(|&pair| unit(pair)).collect();

@@ -110,8 +110,8 @@ fn collect(mapping: &Mapping, above: &str, unknown: &mut Vec<UnknownKey>) {
     }
 }
 
-/// Guesses the meaning of a key. The known key has the same letters at another place or in another spelling, or nearly
-/// the same letters.
+/// Guesses which key or flag an unknown key means: the same name in another section or spelling, or else a name that
+/// differs by a few typos.
 fn suggest(path: &str) -> Option<Suggestion> {
     let (section, key) = path.rsplit_once('.').unwrap_or(("", path));
     let key = normalize(key);
@@ -161,8 +161,8 @@ fn normalize(name: &str) -> String {
     rest.strip_prefix("experimental").unwrap_or(rest).to_owned()
 }
 
-/// Returns the known path whose last key has the fewest typos. If all have too many, returns the only path whose last
-/// key begins in the same way.
+/// Returns the one of `paths` whose last key is closest to `key`. If all have too many typos, returns the only one that
+/// is a prefix or an extension of `key`. `last` gives the normalized last key of a path.
 fn nearest(
     key: &str,
     paths: impl Iterator<Item = &'static str>,

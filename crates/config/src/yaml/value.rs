@@ -84,6 +84,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
+    /// Decodes a node with all its children, and resolves aliases. Rejects cycles and too deep nesting.
     fn value(&mut self, id: NodeId) -> Result<Value, SyntaxError> {
         let document = self.document;
         let node = document.node(id);
@@ -150,11 +151,13 @@ impl Decoder<'_> {
         Ok(())
     }
 
+    /// Returns true if the node is YAML's merge key `<<`.
     fn is_merge(&self, key: NodeId) -> bool {
         matches!(&self.document.node(key).content, Content::Scalar { text, is_plain: true, .. } if text == "<<")
     }
 
-    /// Merges other mappings into one. The first mapping in a list has precedence, so it is merged last.
+    /// Adds the value of a merge key `<<`, one mapping or a list of them, to `mapping`. The first in a list has
+    /// precedence, so it is merged last.
     fn merge(&mut self, id: NodeId, mapping: &mut Mapping) -> Result<(), SyntaxError> {
         let document = self.document;
         match &document.node(id).content {
@@ -166,6 +169,7 @@ impl Decoder<'_> {
         }
     }
 
+    /// Adds all entries of the node `id`, which must be a mapping or an alias of one, to `mapping`.
     fn merge_one(&mut self, id: NodeId, mapping: &mut Mapping) -> Result<(), SyntaxError> {
         let node = self.document.node(id);
         let is_mapping = match node.content {
@@ -212,7 +216,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// Counts a step. Rejects documents that consist mostly of aliases of aliases.
+    /// Counts one decoded node, and fails if too large a share of all nodes comes from expanding aliases.
     ///
     /// Source: go-yaml v2.4.3 decode.go `allowedAliasRatio`.
     fn count(&mut self) -> Result<(), String> {

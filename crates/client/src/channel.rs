@@ -102,6 +102,7 @@ pub(crate) async fn open(
 /// Largest flow-control window of HTTP/2.
 const WINDOW_BYTES_MAX: u32 = 0x7fff_ffff;
 
+/// Returns tonic's settings for a channel to the endpoint: URI, flow-control windows and pings.
 fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::transport::Endpoint {
     let uri = Uri::builder()
         .scheme(if uses_tls { "https" } else { "http" })
@@ -164,7 +165,8 @@ struct Observed {
 }
 
 impl Observed {
-    /// Passes on the result of a write. A server that has closed the connection may have sent the reason before, so that is read.
+    /// Passes on the result of a write. If it failed before the first read, reads once first: the server may have sent
+    /// the reason before it closed the connection.
     fn after_write<T>(
         &mut self,
         cx: &mut Context<'_>,

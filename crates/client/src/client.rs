@@ -229,7 +229,7 @@ impl Client {
         Ok(with_deadline(deadline, call).await?.into_inner())
     }
 
-    /// Returns a gRPC client on a channel that is ready.
+    /// Connects if needed, and returns a gRPC client that is ready for one call.
     async fn grpc(&self, deadline: Deadline) -> Result<tonic::client::Grpc<Channel>, CallError> {
         let channel = self.connect(deadline).await?;
         let mut grpc = tonic::client::Grpc::new(channel)
@@ -269,8 +269,8 @@ impl Client {
         Ok(channel)
     }
 
-    /// Tries every endpoint once, and returns the first that responds. A slow endpoint does not keep the others from
-    /// being tried.
+    /// Dials every endpoint once, and returns the index and the channel of the first that responds. A slow endpoint
+    /// does not hold up the others. `waits_forever` is true if the call has no deadline.
     async fn dial(&self, waits_forever: bool) -> Option<(usize, Channel)> {
         let endpoints = &self.settings.endpoints;
         let first = *self.next.borrow();
@@ -308,7 +308,8 @@ impl Client {
         }
     }
 
-    /// Keeps the reason of a failed connection. A failed handshake says more than an endpoint that is down, so it stays.
+    /// Stores a connection error to report at the deadline. The first failed handshake is never replaced, since it says
+    /// more than an endpoint that is down. It is also logged if the call has no deadline (`waits_forever`).
     fn record(&self, error: ConnectError, waits_forever: bool) {
         let mut known = self.connect_error.borrow_mut();
         if known.as_ref().is_some_and(ConnectError::is_handshake) {
@@ -327,6 +328,7 @@ impl Client {
         *known = Some(error);
     }
 
+    /// Wraps a message in a request with the timeout, the API version and the auth token.
     fn request<T>(&self, message: T, deadline: Deadline) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(deadline) = deadline {
@@ -383,12 +385,13 @@ impl Client {
         Ok(())
     }
 
-    /// Returns true if a new login may help.
+    /// Returns true if the server rejected the token as missing or outdated, and there is a password to log in again.
     fn is_stale_token(&self, status: &Status) -> bool {
         matches!(&self.settings.credentials, Some(Credentials::Password { password, .. }) if !password.is_empty())
             && matches!(status.message(), INVALID_TOKEN | OLD_REVISION | USER_EMPTY)
     }
 
+    /// Logs a failed attempt of a call through the settings' `warn` function, in the words of etcd's client.
     fn warn(&self, method: &str, attempt: u32, error: &CallError) {
         let text = match error {
             CallError::DeadlineExceeded => {
@@ -462,6 +465,7 @@ fn to_call_error(deadline: Instant, status: Status) -> CallError {
     CallError::Status(status)
 }
 
+/// Returns the gRPC path of a method such as `KV/Put`.
 fn path(method: &str) -> PathAndQuery {
     let path = Bytes::from(format!("/etcdserverpb.{method}"));
     PathAndQuery::from_maybe_shared(path).expect("method names are plain ASCII")

@@ -51,7 +51,8 @@ impl Endpoint {
         }
     }
 
-    /// Applies the rule that the first endpoint of a list decides about TLS.
+    /// Returns this endpoint with the TLS choice of `first`, the first endpoint of its list. `https` and `unixs` keep
+    /// TLS.
     ///
     /// Source: etcd v3.7.1 client/v3/client.go `dialWithBalancer`.
     ///
@@ -91,6 +92,7 @@ impl Endpoint {
         }
     }
 
+    /// Returns `host:port`, or the file name of a Unix socket.
     fn name(&self) -> &str {
         match &self.address {
             Address::Tcp(address) => address,

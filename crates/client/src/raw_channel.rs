@@ -121,7 +121,8 @@ impl fmt::Display for RawError {
 
 impl Error for RawError {}
 
-/// Classifies a status. Only those that the library has made from an error of the connection have a source.
+/// Converts a status into "not sent", "interrupted" or the server's own status. Only a status that tonic has made from
+/// a connection error has a source.
 fn convert(status: Status) -> RawError {
     let mut sources = iter::successors(status.source(), |&error| error.source());
     match sources.find_map(|error| error.downcast_ref::<ConnectError>()) {

@@ -30,7 +30,8 @@ impl Registry {
         }
     }
 
-    /// Adds a member, or returns the log message that says why not.
+    /// Adds a member in the order of registration, and keeps only the `size` oldest. The error is the log message for
+    /// an invalid or duplicate member.
     pub(crate) fn add(
         &mut self,
         key: &str,

@@ -162,6 +162,8 @@ impl<'a> Discovery<'a> {
         })
     }
 
+    /// Registers this member unless the cluster is full, and waits for the others. `member` and the result have the
+    /// format of `--initial-cluster`.
     async fn join(&mut self, member_id: u64, member: &str) -> Result<String, Error> {
         let key = self.key(&format!("members/{member_id:x}"));
         if self.read().await?.0.is_full_without(&key) {
@@ -171,6 +173,7 @@ impl<'a> Discovery<'a> {
         self.wait_for_cluster(&key).await
     }
 
+    /// Puts this member's URLs under `key`, and retries until that succeeds.
     async fn register(&mut self, key: &str, member: &str) {
         let request = PutRequest {
             key: key.to_owned().into(),
@@ -196,7 +199,8 @@ impl<'a> Discovery<'a> {
         );
     }
 
-    /// Returns the cluster once it is complete. `own_key` must be in it.
+    /// Waits until enough members have registered, and returns them as `--initial-cluster`. Fails if `own_key` is not
+    /// among them.
     ///
     /// Differs from etcd: if the watch ends, the members are read again, so that a compaction does not stop the discovery.
     async fn wait_for_cluster(&mut self, own_key: &str) -> Result<String, Error> {
@@ -221,7 +225,8 @@ impl<'a> Discovery<'a> {
         }
     }
 
-    /// Returns the size and the members, with the revision at which the members were read.
+    /// Reads the cluster size and the registered members, and retries failed requests. Also returns the revision of the
+    /// members.
     async fn read(&mut self) -> Result<(Registry, i64), Error> {
         loop {
             if let Some(size) = self.read_size().await?
@@ -234,7 +239,8 @@ impl<'a> Discovery<'a> {
         }
     }
 
-    /// Returns `None` if the request has failed.
+    /// Reads the expected size of the cluster. Returns `None` if the request failed, and an error if the size is
+    /// missing or invalid.
     async fn read_size(&self) -> Result<Option<usize>, Error> {
         let key = self.key("_config/size");
         let response = match self.range(key.clone().into(), Vec::new()).await {
@@ -252,7 +258,8 @@ impl<'a> Discovery<'a> {
         Ok(Some(size.ok_or(Error::BadSize)?.unsigned_abs()))
     }
 
-    /// Returns `None` if the request has failed.
+    /// Reads the members that have registered for a cluster of `size`, and the revision of the read. Returns `None` if
+    /// the request failed.
     async fn read_members(&self, size: usize) -> Option<(Registry, i64)> {
         let (key, end) = self.members_range();
         let response = self.range(key, end).await.inspect_err(|error| {
@@ -321,6 +328,7 @@ impl<'a> Discovery<'a> {
         Ok(())
     }
 
+    /// Adds the member in a registration key to the registry, and logs the result.
     fn add(&self, registry: &mut Registry, kv: &KeyValue) {
         let (key, urls) = (
             String::from_utf8_lossy(&kv.key),
@@ -361,6 +369,8 @@ impl<'a> Discovery<'a> {
             .await
     }
 
+    /// Counts a failure, drops the connection, and sleeps for a time that doubles with each failure. `reason` is
+    /// logged.
     async fn back_off(&mut self, reason: &str) {
         self.failures = (self.failures + 1).min(BACKOFF_STEPS_MAX);
         let pause = self
@@ -377,11 +387,12 @@ impl<'a> Discovery<'a> {
         Instant::now().checked_add(self.options.request_timeout)
     }
 
+    /// Returns the full key of `name` below this cluster's token.
     fn key(&self, name: &str) -> String {
         path::clean(&format!("/_etcd/registry/{}/{name}", self.options.token))
     }
 
-    /// Returns the range of all keys that begin with `.../members`. Its end is that prefix with the next last letter.
+    /// Returns start and end of the range of all keys that begin with `.../members`.
     fn members_range(&self) -> (Vec<u8>, Vec<u8>) {
         (self.key("members").into(), self.key("membert").into())
     }

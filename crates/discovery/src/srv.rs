@@ -119,7 +119,7 @@ struct Member {
     is_own: bool,
 }
 
-/// Returns the schemes with the names of their services.
+/// Returns the URL scheme and the SRV service name for the variants with and without TLS. `name` is an optional suffix.
 fn services(base: &str, name: &str) -> [(&'static str, String); 2] {
     let dash = if name.is_empty() { "" } else { "-" };
     [
@@ -128,6 +128,7 @@ fn services(base: &str, name: &str) -> [(&'static str, String); 2] {
     ]
 }
 
+/// Looks up the members in the SRV records with and without TLS, and marks this one. Fails if there is none.
 async fn all_members(options: &SrvOptions) -> Result<Vec<Member>, Error> {
     let mut own = Vec::new();
     for url in &options.advertise_peer_urls {
@@ -170,7 +171,8 @@ async fn all_members(options: &SrvOptions) -> Result<Vec<Member>, Error> {
     Ok(all)
 }
 
-/// Returns the members of one service. A record that cannot be used is an error only if there is no other.
+/// Returns the members in the SRV records of one service. `own` has this member's resolved addresses and URLs, to
+/// recognize its record. A record that cannot be used is an error only if there is no other.
 async fn members(
     options: &SrvOptions,
     own: &[(SocketAddr, &Url)],

@@ -93,6 +93,7 @@ impl Recorder {
         Ok(())
     }
 
+    /// Unwinds the waiting samples and adds them to the profile. Lost samples are added without a stack.
     fn drain(&mut self) {
         let values = |periods: u32| {
             [

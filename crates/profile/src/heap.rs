@@ -92,6 +92,7 @@ struct Estimate {
 }
 
 impl Estimate {
+    /// Adds the number of objects and bytes that one sampled block of `size` bytes statistically stands for.
     fn add_sample(&mut self, size: usize) {
         let size = size as f64;
         let probability = -(-size / f64::from(SAMPLE_BYTES)).exp_m1();
@@ -110,7 +111,7 @@ pub(crate) fn is_enabled() -> bool {
     IS_ENABLED.load(Relaxed)
 }
 
-/// Counts a new block, and returns it.
+/// Counts a new allocation towards this thread's next sample, and samples it if due. Returns `block` unchanged.
 #[inline(never)]
 pub(crate) fn allocated(block: *mut u8, size: usize) -> *mut u8 {
     let left = BYTES_LEFT.get();
@@ -122,6 +123,8 @@ pub(crate) fn allocated(block: *mut u8, size: usize) -> *mut u8 {
     block
 }
 
+/// Records an allocation with its stack, and draws the distance to the next sample. `left` is the thread's remaining
+/// distance in bytes; 0 means that its first one must be drawn, and the allocation may then fall short of it.
 #[cold]
 fn sample(address: usize, size: usize, left: usize) {
     let left = if left == 0 { next_distance() } else { left };
@@ -150,7 +153,7 @@ fn sample(address: usize, size: usize, left: usize) {
     BYTES_LEFT.set(next_distance());
 }
 
-/// Removes the sample of a block, if it has one.
+/// Records that a block is about to be freed, if it was sampled.
 #[inline(never)]
 pub(crate) fn freeing(address: usize) {
     // The program has passed the block from the allocating thread to this one, which orders this load after the count.
@@ -168,6 +171,7 @@ pub(crate) fn freeing(address: usize) {
     });
 }
 
+/// Returns the counter of sampled blocks whose addresses have the same hash. If it is 0, this block was not sampled.
 fn filter_count(address: usize) -> &'static AtomicU8 {
     // Fibonacci hashing: the high bits of the product depend on all bits of the address.
     let hash = (address as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - FILTER_BITS);
@@ -182,7 +186,7 @@ fn next_distance() -> usize {
     usize::try_from(distance).unwrap_or(0).max(1)
 }
 
-/// Runs `work` without sampling its allocations. Does nothing if it is called by such an allocation.
+/// Runs `work` without sampling its allocations. Skips `work` if this thread is already inside such a call.
 fn without_sampling(work: impl FnOnce()) {
     if !IS_INSIDE.replace(true) {
         work();

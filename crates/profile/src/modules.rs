@@ -31,7 +31,7 @@ struct Listing {
     copies_tables: bool,
 }
 
-/// Returns the loaded modules, the program first.
+/// Returns the loaded modules, the program first. If `copies_tables` is true, each gets a copy of its unwind tables.
 pub(crate) fn loaded_modules(copies_tables: bool) -> Vec<Module> {
     let mut listing = Listing {
         modules: Vec::new(),
@@ -45,6 +45,7 @@ pub(crate) fn loaded_modules(copies_tables: bool) -> Vec<Module> {
     listing.modules
 }
 
+/// Callback of `dl_iterate_phdr` that adds one module to the `Listing` behind `listing`. Returns 0 to continue.
 #[allow(
     clippy::useless_conversion,
     reason = "addresses have 32 bits on some targets"

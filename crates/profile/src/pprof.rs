@@ -75,6 +75,7 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Returns the index of a text in the string table, and adds the text if it is new.
     fn text(&mut self, text: &str) -> u64 {
         if let Some(&at) = self.texts.get(text) {
             return at;
@@ -92,6 +93,7 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Returns the id of a frame's function, and adds the function if it is new.
     fn function(&mut self, frame: &Frame) -> u64 {
         let key = (
             self.text(&frame.name),
@@ -111,6 +113,7 @@ impl<'a> Builder<'a> {
         })
     }
 
+    /// Returns the id of the location for an address and its inlined frames, and adds the location if it is new.
     fn location(&mut self, address: u64, frames: &'a [Frame]) -> u64 {
         let key = (
             address,

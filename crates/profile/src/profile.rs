@@ -145,6 +145,7 @@ impl Profile {
         }
     }
 
+    /// Adds `values` to the sums of a stack.
     pub(crate) fn add(&mut self, stack: Stack, values: &[i64]) {
         let zeros = || vec![0; self.kind.value_types().len()];
         let sums = self.samples.entry(stack).or_insert_with(zeros);

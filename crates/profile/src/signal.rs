@@ -91,7 +91,8 @@ impl SampleReader {
         Ok(reader)
     }
 
-    /// Passes all waiting samples to `visit`. Returns the periods of the samples that were lost since the last call.
+    /// Passes all waiting samples to `visit`. Returns the number of timer periods whose samples were lost since the
+    /// last call.
     pub(crate) fn drain(&mut self, mut visit: impl FnMut(Sample<'_>)) -> u32 {
         for (at, slot) in SLOTS.iter().enumerate() {
             if slot.state.load(Acquire) != FULL {
@@ -123,6 +124,7 @@ impl Drop for SampleReader {
     }
 }
 
+/// Converts the negative result of a C function into the error in `errno`.
 fn check(result: c_int) -> io::Result<c_int> {
     if result < 0 {
         return Err(io::Error::last_os_error());
@@ -147,6 +149,8 @@ fn install_handler() -> io::Result<()> {
     check(unsafe { libc::sigaction(libc::SIGPROF, &raw const action, ptr::null_mut()) }).map(drop)
 }
 
+/// Handles `SIGPROF`: copies the registers and the stack of the interrupted thread into a free slot, or counts the
+/// sample as lost.
 extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     // SAFETY: the kernel passes both, and they are valid until the handler returns.
     let info = unsafe { &*info };

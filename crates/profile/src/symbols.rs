@@ -39,7 +39,8 @@ impl Frame {
     }
 }
 
-/// Returns the number of an address' innermost frames that only pass on a request for memory.
+/// Returns how many of the innermost frames belong to the allocator or the standard containers, which a heap profile
+/// hides.
 fn allocation_frames(frames: &[Frame]) -> usize {
     // Any function may be inlined into those of the allocator.
     let allocator = frames
@@ -62,6 +63,7 @@ pub(crate) struct Symbols {
 }
 
 impl Symbols {
+    /// Looks up the functions, files and lines of all addresses in a profile.
     pub(crate) fn resolve(profile: &Profile) -> Self {
         let (mut frames, mut placeholders) = (BTreeMap::new(), BTreeMap::new());
         for stack in profile.samples.keys() {
@@ -105,6 +107,7 @@ impl Symbols {
     }
 }
 
+/// Returns the frames at an address, innermost first. Without a symbol, returns one frame that is named by the address.
 fn resolve(address: u64) -> Vec<Frame> {
     let mut frames = Vec::new();
     // The library expects a return address, and subtracts 1 from it.

@@ -52,6 +52,7 @@ pub(crate) struct StackCopy<'a> {
 }
 
 impl StackCopy<'_> {
+    /// Reads 8 bytes at an address of the original stack; `None` if they are outside the copy.
     #[expect(
         clippy::host_endian_bytes,
         reason = "the bytes are this process' memory"
@@ -102,6 +103,7 @@ impl Unwinder {
         addresses
     }
 
+    /// Unwinds one frame, and returns the registers of its caller; `None` if that is not possible.
     fn caller(&mut self, frame: Registers, stack: &StackCopy<'_>) -> Option<Registers> {
         let rule = self.rule(frame.pc)?;
         let base = if rule.uses_fp { frame.fp } else { frame.sp };
@@ -120,6 +122,7 @@ impl Unwinder {
         })
     }
 
+    /// Returns the unwind rule for the instruction at an address, from the cache or from its module's tables.
     fn rule(&mut self, address: u64) -> Option<Rule> {
         if self.rules.len() >= CACHED_RULES_MAX {
             self.rules.clear();

@@ -50,7 +50,8 @@ pub fn parse_duration(text: &[u8]) -> Result<i64, String> {
     i64::try_from(if is_negative { -total } else { total }).map_err(|_| invalid())
 }
 
-/// Splits off the digits before and after a dot. Returns `None` if there is no digit.
+/// Splits a text into the digits before a dot, the digits after it, and the remainder. Returns `None` if there is no
+/// digit.
 fn split_number(text: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let digits = |text: &[u8]| text.iter().take_while(|b| b.is_ascii_digit()).count();
     let (whole, rest) = text.split_at(digits(text));
@@ -74,7 +75,8 @@ fn nanos_per(unit: &[u8]) -> Option<u128> {
     })
 }
 
-/// Returns the number times the unit, or `None` if the number has too many digits.
+/// Converts the decimal number `whole.fraction`, in units of `unit` nanoseconds, into nanoseconds. Returns `None` if it
+/// has too many digits.
 fn to_nanos(whole: &[u8], fraction: &[u8], unit: u128) -> Option<u128> {
     let zeros = whole.iter().take_while(|b| **b == b'0').count();
     let whole = &whole[zeros..];
@@ -140,7 +142,7 @@ impl fmt::Display for GoDuration {
     }
 }
 
-/// Writes `value / unit` without trailing zeroes.
+/// Writes `value / unit` as a decimal number without trailing zeroes, followed by the unit's `name`.
 fn write_decimal(f: &mut fmt::Formatter<'_>, value: u64, unit: u64, name: &str) -> fmt::Result {
     write!(f, "{}", value / unit)?;
     let mut fraction = value % unit;

@@ -104,7 +104,8 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
         .checked_add(fraction)
 }
 
-/// Converts days since 1970 to year, month and day. Years start in March, so that the leap day is the last one.
+/// Converts days since 1970 to year, month and day. The calculation starts years in March, so that the leap day comes
+/// last.
 fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let shifted = days + DAYS_TO_1970;
     let era = shifted.div_euclid(DAYS_PER_ERA);

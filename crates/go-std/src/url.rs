@@ -166,7 +166,8 @@ fn split_scheme(text: &str) -> Result<(&str, &str), String> {
     }
 }
 
-/// Returns the user with `@` as Go prints it, or an empty text, and the decoded host with its port.
+/// Parses `user:password@host:port`. Returns the user part with its `@` as Go prints it (empty if there is none), and
+/// the decoded host with its port.
 fn parse_authority(scheme: &str, authority: &str) -> Result<(String, Vec<u8>), String> {
     let Some((user, host)) = authority.rsplit_once('@') else {
         return Ok((String::new(), parse_host(scheme, authority)?));
@@ -184,6 +185,7 @@ fn parse_authority(scheme: &str, authority: &str) -> Result<(String, Vec<u8>), S
     Ok((user, host))
 }
 
+/// Checks a host with its optional port, and returns both with escapes decoded.
 fn parse_host(scheme: &str, host: &str) -> Result<Vec<u8>, String> {
     match host.rfind('[') {
         Some(0) => return parse_ip_literal(host),

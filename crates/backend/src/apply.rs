@@ -146,6 +146,7 @@ impl ApplyTxn {
         self.shared.commit(rows, writes, applied);
     }
 
+    /// Records a put, or a deletion if `value` is `None`.
     fn write(&mut self, table: Table, key: &[u8], value: Option<Bytes>) {
         assert!(table != Table::Key, "table key takes revisions only");
         assert!(

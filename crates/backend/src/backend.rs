@@ -331,6 +331,7 @@ impl View {
         std::iter::once(&self.active).chain(self.frozen.iter().rev())
     }
 
+    /// Returns the lowest main revision that is not flushed yet, or `NOTHING_PENDING`.
     fn pending_main_min(&self) -> i64 {
         self.frozen
             .iter()
@@ -384,6 +385,7 @@ impl Shared {
         Ok(found)
     }
 
+    /// Returns the record of a revision if a memtable or the cache has it.
     fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {
         if rev.main >= self.pending_main_min.load(Ordering::Acquire) {
             let view = self.view.read();
@@ -433,6 +435,7 @@ impl Shared {
         Ok(values)
     }
 
+    /// Moves the writes of a batch into the active memtable, where new readers see them together with `applied`.
     pub(crate) fn commit(
         &self,
         rows: Vec<RevisionRow>,
@@ -452,6 +455,7 @@ impl Shared {
         }
     }
 
+    /// Marks the open `ApplyTxn` as ended, so that the next one may begin.
     pub(crate) fn end_apply(&self) {
         self.apply_open.store(false, Ordering::Release);
     }
@@ -473,6 +477,7 @@ impl Shared {
         ))
     }
 
+    /// Marks the open `FlushJob` as ended, so that `freeze` may create the next one.
     pub(crate) fn end_flush(&self) {
         self.flush_open.store(false, Ordering::Release);
     }

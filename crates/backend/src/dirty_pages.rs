@@ -26,7 +26,8 @@ pub(crate) struct DirtyPages {
 }
 
 impl DirtyPages {
-    /// Accepts pages with consecutive numbers from one group. They reach the file at the next sync at the latest.
+    /// Caches consecutive pages of one checksum group, from page number `first` on. They reach the file at the next
+    /// sync at the latest; large writes go there at once.
     ///
     /// # Errors
     /// The file cannot be written. Reads still return the new content of the pages.
@@ -73,7 +74,7 @@ impl DirtyPages {
         Ok(())
     }
 
-    /// Reads pages with consecutive numbers from one group, from the cache or from the file.
+    /// Reads consecutive pages of one checksum group, from page number `first` on, from the cache or from the file.
     ///
     /// # Errors
     /// The file cannot be read.

@@ -18,6 +18,7 @@ const BATCHES: u64 = 12;
 struct Random(u64);
 
 impl Random {
+    /// Returns the next random number below `limit`, or 0 if `limit` is 0.
     fn below(&mut self, limit: usize) -> usize {
         self.0 = self
             .0
@@ -82,6 +83,7 @@ fn open(disk: &SimDisk) -> Result<Backend, Error> {
     Backend::open(Arc::new(disk.clone()), Path::new(PATH), options)
 }
 
+/// Opens the damaged database and returns the rows of all tables.
 fn read(disk: &SimDisk) -> Result<Contents, Error> {
     // A damaged file must not be replaced by a new one.
     assert!(disk.exists(Path::new(PATH)).unwrap_or(false));

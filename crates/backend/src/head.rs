@@ -35,12 +35,12 @@ pub(crate) struct Head<'a> {
     rest: &'a [u8],
 }
 
-/// Returns true if a stored row is a head.
+/// Returns true if a stored row is a `Head`: a record whose value is stored in chunks.
 pub(crate) fn is_head(row: &[u8]) -> bool {
     row.first() == Some(&MARK)
 }
 
-/// Returns the part of a record to store apart, or `None` if the record is stored whole.
+/// Returns the byte range of a record that goes into chunks, or `None` if the record is stored whole.
 pub(crate) fn part_to_move(record: &[u8], large_value_bytes: usize) -> Option<Range<usize>> {
     if is_head(record) {
         return Some(0..0);
@@ -128,6 +128,7 @@ fn value_field(record: &[u8]) -> Option<Range<usize>> {
     }
 }
 
+/// Decodes the varint at offset `at`, and moves `at` past it. Returns `None` if it is cut off or too long.
 fn varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     let mut value = 0;
     for shift in (0..63).step_by(7) {

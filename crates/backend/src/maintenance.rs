@@ -26,6 +26,7 @@ pub(crate) struct MaintenanceWork {
 }
 
 impl MaintenanceWork {
+    /// Returns the writes to one table in key order; a value of `None` is a deletion.
     pub(crate) fn writes_of(&self, table: Table) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
         self.writes
             .range((table, Bytes::new())..)
@@ -105,6 +106,7 @@ impl MaintenanceTxn {
         self.shared.maintain(&self.work)
     }
 
+    /// Records a put, or a deletion if `value` is `None`.
     fn write(&mut self, table: Table, key: &[u8], value: Option<Bytes>) {
         assert!(
             !is_consistent_index_key(table, key),

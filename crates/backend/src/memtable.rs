@@ -52,6 +52,7 @@ struct Version {
 }
 
 impl Versions {
+    /// Returns the newest version that a commit up to number `sequence` wrote.
     fn visible(&self, sequence: u64) -> Option<&Version> {
         if self.newest.sequence <= sequence {
             return Some(&self.newest);
@@ -102,6 +103,7 @@ impl Memtable {
 }
 
 impl MemtableData {
+    /// Returns true if a batch was committed to the memtable, even one without rows.
     pub(crate) fn is_used(&self) -> bool {
         self.used
     }
@@ -110,6 +112,7 @@ impl MemtableData {
         self.bytes
     }
 
+    /// Returns an upper limit of the bytes that the rows will add to the size of the database.
     pub(crate) fn logical_bytes(&self) -> u64 {
         self.logical_bytes
     }
@@ -129,6 +132,7 @@ impl MemtableData {
         }
     }
 
+    /// Adds a version of a key, written by the commit with number `sequence`. A value of `None` is a deletion.
     fn put(&mut self, table: Table, key: Bytes, value: Option<Bytes>, sequence: u64) {
         let cost = |value: &Option<Bytes>| match value {
             Some(value) => row_cost(key.len(), value.len()),
@@ -193,8 +197,8 @@ impl MemtableData {
         self.row(at).filter(|row| row.rev == rev && at < count)
     }
 
-    /// Returns the newest version of a key among the commits up to a sequence number: a value, a deletion, or `None` if they did
-    /// not write the key.
+    /// Returns the value of a key as of commit number `sequence`: `Some(None)` if the key was deleted, and `None` if no
+    /// commit up to that one wrote it to this memtable.
     pub(crate) fn get(&self, table: Table, key: &[u8], sequence: u64) -> Option<Option<Bytes>> {
         let versions = self.tables[table.slot()].get(key)?;
         versions

@@ -386,6 +386,7 @@ impl PagedFile {
         Ok(())
     }
 
+    /// Returns the checksum of a page's number, the file's identity and the page's content. It is never `UNWRITTEN`.
     fn checksum(&self, page: u64, content: &[u8]) -> u32 {
         let mut prefix = [0; 24];
         prefix[..8].copy_from_slice(&page.to_le_bytes());
@@ -465,6 +466,7 @@ impl PagedFile {
         Ok(())
     }
 
+    /// Fails unless the byte range ends within the file, and is either whole pages or a part of redb's header.
     fn check_range(&self, offset: u64, len: usize) -> io::Result<()> {
         let end = u64::try_from(len)
             .ok()
@@ -617,6 +619,7 @@ fn physical_len(len: u64) -> u64 {
     (SUPERBLOCK_PAGES + pages + pages.div_ceil(GROUP_PAGES)) * PAGE_BYTES
 }
 
+/// Converts the length of the real file to the one that redb sees. Returns `None` if no valid file has that length.
 fn logical_len(physical: u64) -> Option<u64> {
     let pages = (physical / PAGE_BYTES).checked_sub(SUPERBLOCK_PAGES)?;
     let len = (pages - pages.div_ceil(GROUP_PAGES + 1)) * PAGE_BYTES;

@@ -234,7 +234,7 @@ impl ReadTxn {
         Ok(())
     }
 
-    /// Calls a function with the revision rows of the memtables, until the function breaks.
+    /// Calls a function with the unflushed revision rows from `from` to `to`, without `to`, until the function breaks.
     fn visit_pending(
         &self,
         from: Revision,
@@ -257,6 +257,7 @@ impl ReadTxn {
         }
     }
 
+    /// Returns the row of a revision if one of this transaction's memtables has it.
     fn pending_row(&self, rev: Revision) -> Option<RevisionRow> {
         self.memtables.iter().rev().find_map(|visible| {
             visible
@@ -280,7 +281,7 @@ impl ReadTxn {
         })
     }
 
-    /// Returns up to `limit` rows from each source, the oldest source first.
+    /// Returns up to `limit` rows each from the file and from every memtable, the oldest of these sources first.
     fn scan_steps(
         &self,
         table: Table,
@@ -360,7 +361,8 @@ fn pending_rows(
         .take_while(move |row| row.rev < to)
 }
 
-/// Returns the first `count` rows of a memtable from a bound on, as table rows. The bound may be any bytes.
+/// Returns up to `limit` of the first `count` revision rows of a memtable, from a bound on, as keys and values. The
+/// bound may be any bytes.
 fn scan_rows(
     data: &MemtableData,
     count: usize,
@@ -382,7 +384,8 @@ fn scan_rows(
         .collect()
 }
 
-/// Returns the position of the first row whose key passes. All keys after it must pass, too.
+/// Returns the position of the first of `count` rows whose table key satisfies `passes`, or `count` if none does. All
+/// later keys must satisfy it, too.
 fn first_row(data: &MemtableData, count: usize, passes: impl Fn(&[u8]) -> bool) -> usize {
     let (mut low, mut high) = (0, count);
     while low < high {

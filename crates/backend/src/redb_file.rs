@@ -49,6 +49,7 @@ pub(crate) struct Opened {
     pub(crate) last_revision: Option<Revision>,
 }
 
+/// Returns redb's definition of the table with this name, whose keys and values are bytes.
 fn definition(name: &str) -> TableDefinition<'_, &'static [u8], &'static [u8]> {
     TableDefinition::new(name)
 }
@@ -95,6 +96,7 @@ impl RedbFile {
             .map_err(|source| io_error(path, source))
     }
 
+    /// Opens or creates the redb database in a paged file.
     fn with_pages(pages: PagedFile, options: &Options) -> Result<RedbFile, Error> {
         let pages = Arc::new(pages);
         let database = Builder::new()
@@ -209,7 +211,7 @@ impl RedbFile {
         run().map_err(|error| self.pages.convert_error(error))
     }
 
-    /// Writes frozen memtables, the oldest first, together with the log position after them.
+    /// Writes frozen memtables, the oldest first, together with the log position after them. Returns the new state row.
     pub(crate) fn flush(
         &self,
         memtables: &[Arc<Memtable>],
@@ -228,7 +230,7 @@ impl RedbFile {
         Ok(state)
     }
 
-    /// Writes the changes of a maintenance transaction.
+    /// Writes the changes of a maintenance transaction. Returns the new state row.
     pub(crate) fn maintain(
         &self,
         work: &MaintenanceWork,
@@ -328,7 +330,7 @@ impl RedbFile {
         chunks.map_or(Ok(()), ChunkWriter::finish)
     }
 
-    /// Opens the chunks if the table has some.
+    /// Opens a writer for large values. Returns `None` unless the table is `key` and the file's format has chunks.
     fn chunk_writer<'txn>(
         &self,
         txn: &'txn WriteTransaction,
@@ -357,6 +359,7 @@ impl RedbFile {
     }
 }
 
+/// Raises the high-water mark of `state` to the size in use, and stores the state row.
 fn write_state(txn: &WriteTransaction, state: &mut StateRow) -> Result<(), redb::Error> {
     let in_use = database_bytes(state.rows_bytes);
     state.high_water_bytes = state.high_water_bytes.max(in_use);

@@ -20,6 +20,7 @@ impl Backend {
         file.file.pages().set_bulk_loading(true);
     }
 
+    /// Returns true if no log entry was ever applied to this database.
     fn is_new(&self) -> bool {
         self.shared.view.read().applied == Applied::default()
     }

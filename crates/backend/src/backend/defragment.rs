@@ -203,7 +203,7 @@ impl DefragmentJob {
         }
     }
 
-    /// Runs one step. After the last step, returns whether the file was copied.
+    /// Runs one step. Returns `None` if more steps are needed, and otherwise whether the file was copied.
     fn advance(&mut self) -> Result<Option<bool>, Error> {
         if let Some(replaced) = self.replaced.take() {
             self.replaced = replaced.step();
@@ -240,6 +240,8 @@ impl DefragmentJob {
         Ok(None)
     }
 
+    /// Runs the first step: creates the empty copy and returns `None`. If a copy would gain too little, only resets the
+    /// size that quotas use, and returns `Some(false)`.
     fn begin(&mut self) -> Result<Option<bool>, Error> {
         let backend = self.backend();
         let in_use_bytes = self.before.in_use_bytes;
@@ -296,7 +298,8 @@ impl Drop for DefragmentJob {
 }
 
 impl Shared {
-    /// Takes the keys of the changed rows up to a cursor, and the snapshot that contains exactly these changes.
+    /// Takes the keys that changed since the last step and that the copy has already passed. Returns them with the
+    /// snapshot that contains exactly these changes.
     fn take_changes(
         &self,
         file: &mut FileWriter,
@@ -368,7 +371,7 @@ impl Shared {
 }
 
 impl FileCopy {
-    /// Reads the next rows of a snapshot and moves the cursor.
+    /// Reads about `bytes_max` bytes of rows after the cursor, and moves the cursor past them.
     fn next_rows(&mut self, snapshot: &Snapshot, bytes_max: usize) -> Result<Vec<TableRow>, Error> {
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -415,7 +418,7 @@ impl Cursor {
     }
 }
 
-/// Reads the current values of changed rows.
+/// Reads the current value of each changed key; `None` if the key was deleted.
 fn read_changed(
     snapshot: &Snapshot,
     keys: ChangedKeys,

@@ -52,6 +52,7 @@ impl ChangedRows {
         }
     }
 
+    /// Records the keys that a maintenance transaction writes or deletes.
     fn add_work(&mut self, work: &MaintenanceWork) {
         for (table, key) in work.writes.keys() {
             self.add(*table, key.clone());
@@ -79,6 +80,7 @@ impl<'a> PoisonGuard<'a> {
         }
     }
 
+    /// Drops the guard without poisoning the backend, after the write has succeeded.
     pub(super) fn disarm(mut self) {
         self.armed = false;
     }

@@ -17,7 +17,8 @@ pub(super) enum ReplacedFile {
 }
 
 impl ReplacedFile {
-    /// Returns `None` if the file must keep its content, because it may have another name.
+    /// Wraps a replaced file to free its space in steps. Returns `None` if the file must keep its content, because it
+    /// may have another name.
     pub(super) fn new(file: Arc<RedbFile>) -> Option<ReplacedFile> {
         let is_removed = file.pages().file().is_removed().unwrap_or(false);
         is_removed.then_some(ReplacedFile::Open(file))
@@ -27,7 +28,8 @@ impl ReplacedFile {
         matches!(self, ReplacedFile::Open(file) if Arc::strong_count(file) > 1)
     }
 
-    /// Runs one step. Returns `None` at the end. If there are readers or errors, closing the file frees the rest.
+    /// Truncates the file by `STEP_BYTES`. Returns `None` if less is left, readers still use the file, or an error
+    /// occurs; closing the file then frees the remaining space.
     pub(super) fn step(self) -> Option<ReplacedFile> {
         let pages = match self {
             ReplacedFile::Open(file) => Arc::into_inner(file)?.close(),

@@ -61,7 +61,7 @@ impl<'txn> ChunkWriter<'txn> {
         })
     }
 
-    /// Returns the row for a record: the record itself, or its head after the value was added to the chunks.
+    /// Returns the row to store for a record. A large value is moved to the chunks, and the row is then its `Head`.
     pub(super) fn store<'a>(&'a mut self, record: &'a [u8]) -> Result<&'a [u8], redb::Error> {
         let Some(field) = part_to_move(record, self.large_value_bytes) else {
             return Ok(record);
@@ -148,7 +148,7 @@ impl<'a> ChunkReader<'a> {
         })
     }
 
-    /// Returns the record of a row without a value that is in the chunks, and the length of the whole record.
+    /// Returns a row's record, without the value if that is in the chunks, and the length of the whole record.
     pub(super) fn head<'r>(&self, row: &'r [u8]) -> Result<(&'r [u8], usize), redb::Error> {
         let head = self.chunks.map_or(Ok(None), |_| decode(row))?;
         Ok(head.map_or((row, row.len()), |head| {
@@ -156,7 +156,8 @@ impl<'a> ChunkReader<'a> {
         }))
     }
 
-    /// Puts the record of a head into the buffer. Returns false if the row is a whole record.
+    /// Rebuilds a whole record in `self.record` from its head and the chunks. Returns false, and does nothing, if the
+    /// row is already a whole record.
     fn assemble(&mut self, row: &[u8]) -> Result<bool, redb::Error> {
         let Some(chunks) = self.chunks else {
             return Ok(false);
@@ -185,7 +186,7 @@ impl<'a> ChunkReader<'a> {
     }
 }
 
-/// Decodes a row. Returns `None` if it is a whole record.
+/// Decodes a row as a `Head`. Returns `None` if the row is a whole record.
 fn decode(row: &[u8]) -> Result<Option<Head<'_>>, redb::Error> {
     if !is_head(row) {
         return Ok(None);

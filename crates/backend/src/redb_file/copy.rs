@@ -27,8 +27,8 @@ impl RedbFile {
         Ok((file, state))
     }
 
-    /// Updates changed rows in the copy, and appends new rows to their tables. The last call passes the log position up to which
-    /// the copy has applied entries.
+    /// Updates the `changed` rows in the copy, appends `rows` to their tables, and returns the new state row. Only the
+    /// last call passes `applied`, the log position that the finished copy has.
     pub(crate) fn copy(
         &self,
         changed: &[(Table, Bytes, Option<Bytes>)],
@@ -56,7 +56,7 @@ impl RedbFile {
         Ok(state)
     }
 
-    /// Appends rows. Each row must come after all rows of its table.
+    /// Appends rows and returns the new state row. Each row must come after all rows of its table.
     pub(crate) fn append(&self, rows: &[TableRow], before: StateRow) -> Result<StateRow, Error> {
         let mut state = before;
         self.write(|txn| {

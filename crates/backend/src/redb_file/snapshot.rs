@@ -123,7 +123,8 @@ impl Snapshot {
         self.visit_each_stored(wanted, |at, stored| Ok(found(at, reader.record(stored)?)))
     }
 
-    /// Does the same as [`visit_each`](Self::visit_each) with the lengths of the records, and reads no chunks.
+    /// Calls a function with the position in `wanted` and the record length of each revision that exists. The revisions
+    /// must ascend. Reads no large value.
     pub(crate) fn visit_each_len(
         &self,
         wanted: &[Revision],
@@ -136,6 +137,7 @@ impl Snapshot {
         })
     }
 
+    /// Does the same as `visit_each`, but passes the rows as they are stored, so they may lack their large values.
     fn visit_each_stored(
         &self,
         wanted: &[Revision],
@@ -175,6 +177,7 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Returns the row of a revision as it is stored, whether it is a put or a tombstone.
     fn stored_revision(
         &self,
         rev: Revision,
@@ -186,6 +189,7 @@ impl Snapshot {
         })
     }
 
+    /// Returns a reader that turns the stored rows of a table into whole records.
     fn reader(&self, table: Table) -> ChunkReader<'_> {
         ChunkReader::new(self.chunks.as_ref().filter(|_| table == Table::Key))
     }

@@ -161,6 +161,8 @@ impl CompactionJob {
         }
     }
 
+    /// Moves on to compacting the index if the compact revision is published and durable, and no reader pins an older
+    /// one. Otherwise returns `Blocked`.
     fn wait(&mut self) -> CompactionProgress {
         let State::Waiting { scheduled_index } = self.state else {
             unreachable!("called in this state only");
@@ -210,6 +212,7 @@ impl CompactionJob {
         }
     }
 
+    /// Reads and hashes the next rows up to the compact revision, and deletes the obsolete ones once they fill a batch.
     fn compact_rows(&mut self) -> Result<(), Error> {
         let State::Rows {
             from,
@@ -268,7 +271,8 @@ impl CompactionJob {
         Ok(())
     }
 
-    /// Deletes rows. The last call also stores that the compaction has finished.
+    /// Deletes rows, each given by its revision and tombstone flag. With `is_last`, also stores that the compaction has
+    /// finished.
     fn delete(&mut self, rows: &[(Revision, bool)], is_last: bool) -> Result<(), Error> {
         let mut txn = self.shared.backend.maintenance()?;
         for (revision, tombstone) in rows {
@@ -286,6 +290,7 @@ impl CompactionJob {
         Ok(())
     }
 
+    /// Deletes the last rows, stores that the compaction has finished, and keeps its hash if that is valid.
     fn finish(&mut self, hash: u32, rows: &[(Revision, bool)]) -> Result<(), Error> {
         let is_newest = self.shared.finished_compaction.load(Ordering::Acquire) < self.revision;
         if is_newest || !rows.is_empty() {

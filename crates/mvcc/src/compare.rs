@@ -70,6 +70,7 @@ fn holds_for_missing_key(compare: &Compare) -> bool {
     }
 }
 
+/// Returns true if a compare holds for one version of an existing key.
 fn key_holds(view: &View<'_>, compare: &Compare, version: &KeyVersion) -> Result<bool, ReadError> {
     let ordering = match target(compare) {
         Some(CompareTarget::Value) => {
@@ -95,7 +96,8 @@ fn read_record(view: &View<'_>, version: &KeyVersion) -> Result<(Bytes, Record),
     Ok((bytes, record))
 }
 
-/// Compares a number of the key with the given one. If the request has a value for another target, the given number is 0.
+/// Compares the key's version, create revision or mod revision with the number in the request. If the request has a
+/// value for another target, its number counts as 0.
 fn number_ordering(compare: &Compare, version: &KeyVersion) -> Ordering {
     match (target(compare), &compare.target_union) {
         (Some(CompareTarget::Version), Some(TargetUnion::Version(given))) => {
@@ -122,6 +124,7 @@ fn lease_of_compare(compare: &Compare) -> i64 {
     }
 }
 
+/// Returns true if the ordering of the key's field against the requested value matches the compare's operator.
 fn satisfies(compare: &Compare, ordering: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),

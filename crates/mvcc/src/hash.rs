@@ -197,6 +197,7 @@ pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
     })
 }
 
+/// Hashes the rows up to main revision `at`, as if the compaction at `pin.compact` had finished.
 fn hash_at(
     shared: &Shared,
     view: &View<'_>,
@@ -288,6 +289,7 @@ pub(crate) fn hash(shared: &Shared) -> Result<(u32, i64), Error> {
     Ok((crc, revision))
 }
 
+/// Extends `crc` with the keys and values of a table, except `IGNORED_META_KEYS`, and returns the result.
 fn add_table(shared: &Shared, txn: &ReadTxn, table: Table, mut crc: u32) -> Result<u32, Error> {
     let mut last: Option<bytes::Bytes> = None;
     loop {

@@ -41,14 +41,17 @@ impl Horizon {
         }
     }
 
+    /// Returns the newest revision that readers may see.
     pub(crate) fn current(&self) -> i64 {
         self.current.load(Ordering::Acquire)
     }
 
+    /// Returns the compact revision; -1 if the store was never compacted.
     pub(crate) fn compact(&self) -> i64 {
         self.compact.load(Ordering::Acquire)
     }
 
+    /// Makes a new current and a new compact revision visible to readers. Neither may decrease.
     pub(crate) fn publish(&self, current: i64, compact: i64) {
         if compact != self.compact() {
             assert!(
@@ -65,6 +68,7 @@ impl Horizon {
         }
     }
 
+    /// Keeps later compactions from removing any revision that is readable now, until the result is dropped.
     pub(crate) fn pin(&self) -> HorizonPin<'_> {
         let mut pins = self.pins.lock();
         let (current, compact) = (self.current(), self.compact());
@@ -88,7 +92,7 @@ impl Horizon {
         }
     }
 
-    /// Returns true if a published compaction at this revision would remove revisions that a pin protects.
+    /// Returns true if a reader has pinned a revision below this one, so that a compaction at this revision must wait.
     pub(crate) fn is_pinned_below(&self, revision: i64) -> bool {
         self.pins
             .lock()
@@ -99,7 +103,8 @@ impl Horizon {
 }
 
 impl HorizonPin<'_> {
-    /// Blocks compactions above a revision that this pin protects, until [`Horizon::release`] is called with it.
+    /// Adds a pin at `revision` that outlives this one: it blocks compactions above `revision` until
+    /// [`Horizon::release`] is called with it. The revision must not be below `self.compact`.
     pub(crate) fn keep(&self, revision: i64) {
         assert!(revision >= self.compact, "the revision is not protected");
         *self.horizon.pins.lock().entry(revision).or_default() += 1;

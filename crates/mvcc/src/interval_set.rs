@@ -58,6 +58,7 @@ impl IntervalSet {
         self.intervals.insert(start, end);
     }
 
+    /// Returns start and end of the last interval that starts at or before `end`. An end of `None` is unbounded.
     fn last_starting_by(&self, end: &Option<Vec<u8>>) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
         let found = match end {
             Some(end) => self.intervals.range::<Vec<u8>, _>(..=end).next_back(),

@@ -46,6 +46,8 @@ pub(crate) enum ReadRequest<'a> {
 }
 
 impl PinnedRead {
+    /// Pins the revisions of a request and counts the keys of its ranges. For a transaction, it first evaluates the
+    /// compares to choose the branch.
     pub(crate) fn open(
         shared: &Arc<Shared>,
         request: ReadRequest<'_>,
@@ -125,7 +127,7 @@ impl PinnedRead {
         &self.0.ranges[index]
     }
 
-    /// Runs one step of a cursor, within the limit of the read.
+    /// Calls `step` with a view of the store that has the full `ReadLimit` of this read as its budget.
     pub(crate) fn step<R>(
         &self,
         step: impl FnOnce(&View<'_>) -> Result<R, ReadError>,

@@ -140,10 +140,12 @@ pub(crate) fn has_revision_filters(request: &RangeRequest) -> bool {
         || request.max_create_revision != 0
 }
 
+/// Returns the request's sort order, or `None` if its number is unknown.
 pub(crate) fn order(request: &RangeRequest) -> Option<SortOrder> {
     SortOrder::try_from(request.sort_order).ok()
 }
 
+/// Returns the request's sort target, or `None` if its number is unknown.
 pub(crate) fn target(request: &RangeRequest) -> Option<SortTarget> {
     SortTarget::try_from(request.sort_target).ok()
 }
@@ -214,7 +216,8 @@ pub(crate) fn passes_filters(request: &RangeRequest, version: &KeyVersion) -> bo
         || below(request.min_create_revision, created))
 }
 
-/// Sorts and truncates the keys with data from the index, and reads only the records that remain.
+/// Sorts and truncates the keys with data from the index, and reads only the records that remain. Returns the
+/// key-values, and whether the limit left keys out.
 fn sort_then_read(
     view: &View<'_>,
     request: &RangeRequest,
@@ -249,7 +252,8 @@ fn sort_then_read(
     Ok((kvs, more))
 }
 
-/// Reads the records of all fetched keys, sorts them by value and truncates the result.
+/// Reads the records of all fetched keys, sorts them by value and truncates the result. Returns the key-values, and
+/// whether the limit left keys out.
 fn read_then_sort(
     view: &View<'_>,
     request: &RangeRequest,
@@ -314,6 +318,7 @@ fn sort_by<T>(request: &RangeRequest, items: &mut [T], compare: impl Fn(&T, &T) 
     }
 }
 
+/// Truncates the items to the request's limit. Returns true if any were removed.
 fn truncate_to_limit<T>(request: &RangeRequest, items: &mut Vec<T>) -> bool {
     let limit =
         usize::try_from(request.limit).unwrap_or(if request.limit > 0 { usize::MAX } else { 0 });

@@ -75,6 +75,7 @@ const SORTED_KEY_BYTES: usize = 96;
 const FIRST_RECORDS: usize = 8;
 
 impl RangeCursor {
+    /// Creates a cursor at the start of the range with number `index` in the read.
     pub(crate) fn new(read: PinnedRead, index: usize) -> RangeCursor {
         let range = read.range(index);
         RangeCursor {
@@ -150,6 +151,7 @@ impl RangeCursor {
         lens.inspect(|lens: &Vec<usize>| self.advance(lens.len()))
     }
 
+    /// Drops the next `count` entries of the batch, and counts them against the request's limit.
     fn advance(&mut self, count: usize) {
         self.batch.drain(..count);
         self.left -= count;
@@ -198,7 +200,7 @@ impl RangeCursor {
         Ok(kvs)
     }
 
-    /// Fetches the next batch if the last one is used up. Returns the number of entries for one read.
+    /// Fetches the next batch of keys if the last one is used up. Returns the number of entries that may be read now.
     fn fill(&mut self, view: &View<'_>) -> Result<usize, ReadError> {
         if self.batch.is_empty() && !matches!(self.position, Position::End) {
             let range = self.read.range(self.index);
@@ -230,7 +232,8 @@ pub(crate) fn sort_bytes(range: &PinnedRange, chunk_keys: usize) -> usize {
         .saturating_add(key_bytes)
 }
 
-/// Measures the keys of a range if its sorted batches keep them.
+/// Returns the longest and the total key length of a sorted keys-only range whose batches hold the keys themselves.
+/// Returns zeros for any other range.
 pub(crate) fn measure_keys(view: &View<'_>, range: &PinnedRange) -> Result<KeyBytes, ReadError> {
     let mut bytes = KeyBytes::default();
     let keeps_keys = range.request.keys_only && !range.request.count_only && !drops_values(range);
@@ -244,6 +247,7 @@ pub(crate) fn measure_keys(view: &View<'_>, range: &PinnedRange) -> Result<KeyBy
     Ok(bytes)
 }
 
+/// Returns the request's limit of keys, or `usize::MAX` if it has none.
 fn limit(range: &PinnedRange) -> usize {
     let limit = usize::try_from(range.request.limit).ok();
     limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
@@ -267,6 +271,7 @@ fn drops_values(range: &PinnedRange) -> bool {
     range.request.keys_only && target(&range.request) == Some(SortTarget::Value)
 }
 
+/// Returns the batch entry for a key: its encoded key-value if the index alone provides it, else its revision.
 fn entry(range: &PinnedRange, key: KeyParts<'_>, version: &KeyVersion) -> Entry {
     if !range.request.keys_only || drops_values(range) {
         return Entry::Stored(version.revision);
@@ -276,7 +281,7 @@ fn entry(range: &PinnedRange, key: KeyParts<'_>, version: &KeyVersion) -> Entry 
     Entry::Encoded(kv.into())
 }
 
-/// Returns the next batch in key order, with at most `wanted` keys.
+/// Returns up to `wanted` keys after `position` in key order, and the position at which the next batch begins.
 fn in_key_order(
     view: &View<'_>,
     range: &PinnedRange,
@@ -316,7 +321,8 @@ fn in_value_order(view: &View<'_>, range: &PinnedRange) -> Result<Vec<Entry>, Re
     Ok(sorted.map(Entry::Stored).collect())
 }
 
-/// Returns the next batch in an order that the index provides, with at most `wanted` keys.
+/// Returns up to `wanted` keys after `position`, sorted by version, by a revision or by descending key, and the
+/// position at which the next batch begins.
 fn in_rank_order(
     view: &View<'_>,
     range: &PinnedRange,
@@ -344,6 +350,7 @@ fn in_rank_order(
     Ok((batch, last.map_or(Position::End, Position::AfterRank)))
 }
 
+/// Returns the number of keys in one batch of a sorted range: enough for at most `SORTED_BATCHES_MAX` batches.
 fn sorted_batch_len(range: &PinnedRange, chunk_keys: usize) -> usize {
     let least = chunk_keys.saturating_mul(CHUNKS_PER_SORTED_BATCH_MIN);
     let fitting = SORTED_BATCH_BYTES_MAX / range.key_bytes.longest.max(1);
@@ -351,7 +358,8 @@ fn sorted_batch_len(range: &PinnedRange, chunk_keys: usize) -> usize {
     range.count.div_ceil(SORTED_BATCHES_MAX).max(least)
 }
 
-/// Returns the `n`-th rank after another one, counted from 1, or `None` if there are fewer.
+/// Returns the sort position of the `n`-th key after `after` in the sorted result, counted from 1, or `None` if fewer
+/// keys follow.
 fn nth_rank(
     view: &View<'_>,
     range: &PinnedRange,
@@ -376,7 +384,8 @@ fn nth_rank(
     Ok((lowest.len() >= n).then(|| select(&mut lowest)))
 }
 
-/// Visits the keys that a sort considers, in key order: those that etcd fetches, and that pass the filters.
+/// Visits the keys that a sort considers, in key order, each with its sort position. These are the keys that etcd
+/// fetches and that pass the filters.
 fn visit_ranked(
     view: &View<'_>,
     range: &PinnedRange,

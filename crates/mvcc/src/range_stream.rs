@@ -198,6 +198,7 @@ impl RangeStream {
         }
     }
 
+    /// Counts the keys from `key` to the end of the requested range, at the stream's revision.
     fn count_from(&self, key: &Bytes) -> Result<i64, Error> {
         let request = RangeRequest {
             key: key.clone(),

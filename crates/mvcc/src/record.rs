@@ -144,6 +144,7 @@ pub(crate) fn varint_len(value: u64) -> usize {
     bits.div_ceil(7) as usize
 }
 
+/// Returns the encoded length of a bytes field with its tag; 0 if it is empty and so left out.
 fn bytes_len(bytes: &[u8]) -> usize {
     if bytes.is_empty() {
         0
@@ -152,6 +153,7 @@ fn bytes_len(bytes: &[u8]) -> usize {
     }
 }
 
+/// Returns the encoded length of the key field for a key given as prefix and suffix.
 fn key_parts_len((prefix, rest): (&[u8], &[u8])) -> usize {
     match prefix.len() + rest.len() {
         0 => 0,
@@ -169,6 +171,7 @@ fn put_key_parts(out: &mut Vec<u8>, (prefix, rest): (&[u8], &[u8])) {
     }
 }
 
+/// Returns the encoded length of a varint field with its tag; 0 if its value is 0 and so left out.
 fn number_len(value: i64) -> usize {
     if value == 0 {
         0
@@ -200,6 +203,7 @@ fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value.to_le_bytes()[0]);
 }
 
+/// Decodes the varint at offset `at`, and moves `at` past it. Returns `None` if it is cut off or too large.
 fn varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     let mut value = 0_u64;
     for shift in (0..64).step_by(7) {

@@ -123,6 +123,7 @@ impl KeyIndexBuilder {
         Ok(())
     }
 
+    /// Creates a builder with all rows of table `key`, without reading large values.
     fn from_table(txn: &ReadTxn, options: &Options) -> Result<KeyIndexBuilder, Error> {
         let mut builder = KeyIndexBuilder::new(options);
         let mut result = Ok(());
@@ -141,6 +142,7 @@ impl KeyIndexBuilder {
         result.map(|()| builder)
     }
 
+    /// Checks one row, records the lease of its key, and queues the row for insertion into the index.
     fn add(&mut self, revision: Revision, tombstone: bool, bytes: &[u8]) -> Result<(), Error> {
         let corrupt = |expected| Error::Corrupt {
             main: revision.main,
@@ -188,6 +190,7 @@ impl KeyIndexBuilder {
         Ok(())
     }
 
+    /// Inserts the queued rows into the index, in key order.
     fn insert_batch(&mut self) -> Result<(), Error> {
         let keys = &self.keys;
         // The sort is stable, so the rows of one key stay in order.

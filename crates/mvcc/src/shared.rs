@@ -39,7 +39,8 @@ impl Drop for Store {
 }
 
 impl Shared {
-    /// Runs a read without a pin. If a compaction overtakes it, runs it again with a pin.
+    /// Calls `read` with a view, the current revision and the compact revision. If a compaction removes that data
+    /// meanwhile, calls it again while compactions are blocked.
     pub(crate) fn read<R>(
         &self,
         read: impl Fn(&View<'_>, i64, i64) -> Result<R, ReadError>,
@@ -57,7 +58,7 @@ impl Shared {
         self.read_pinned(|view, pin| read(view, pin.current, pin.compact))
     }
 
-    /// Runs a read with a pin.
+    /// Calls `read` while a pin keeps compactions from removing any revision that is readable now.
     pub(crate) fn read_pinned<R>(
         &self,
         read: impl FnOnce(&View<'_>, &HorizonPin<'_>) -> Result<R, ReadError>,
@@ -67,6 +68,8 @@ impl Shared {
         read(&view, &pin).map_err(ReadError::into_error)
     }
 
+    /// Returns a view without a budget that reads records from `values`. With `overtaken_by`, its reads fail with
+    /// `Overtaken` once their revision is compacted; pass `None` if that cannot happen.
     pub(crate) fn view<'a>(
         &'a self,
         values: &'a dyn RecordSource,

@@ -379,7 +379,7 @@ impl Store {
         }
     }
 
-    /// Runs a function that writes at the next main revision. The revision is used only if something was changed.
+    /// Runs `change` at the next main revision, which is used only if a key changes. `finish` builds the result.
     fn write<R, T>(
         &mut self,
         txn: &mut ApplyTxn,
@@ -536,6 +536,7 @@ impl Store {
         }
     }
 
+    /// Runs the branch that `path` has chosen. Returns whether the compares held, and the result of each operation.
     fn execute(
         &mut self,
         txn: &mut ApplyTxn,
@@ -591,7 +592,7 @@ impl Store {
         self.view(txn, |view| view.record(revision))
     }
 
-    /// Reads data for the response, within its budget. Returns `None` if no response is needed.
+    /// Reads data for the response, within its budget. Returns `None` if no response is needed or it is too large.
     fn view_for_response<R>(
         &self,
         txn: &ApplyTxn,
@@ -608,7 +609,7 @@ impl Store {
         })
     }
 
-    /// Reads with the writes of the current batch. No compaction can overtake the read, because only this thread publishes.
+    /// Calls `read` with a view that has this batch's writes. No compaction interferes: only this thread publishes.
     fn view<R>(
         &self,
         txn: &ApplyTxn,

@@ -72,6 +72,7 @@ pub fn is_serializable(request: &TxnRequest) -> bool {
         .all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
+/// Returns the operations of both branches.
 fn ops(request: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
     request.success.iter().chain(&request.failure)
 }
@@ -113,6 +114,8 @@ impl TxnPath {
     }
 }
 
+/// Appends to `branches` whether the compares hold at revision `at`, then does the same for each nested transaction of
+/// the chosen branch.
 fn compare_to_path(
     view: &View<'_>,
     at: i64,

@@ -137,6 +137,8 @@ fn check_puts_after_deletes<'a>(
     Ok(first)
 }
 
+/// Checks the compares and operations of a transaction. `budget` is the most compares, or operations in a branch, that
+/// it may have; nested transactions get what is left.
 fn check_ops(request: &TxnRequest, budget: usize) -> Result<(), Error> {
     let ops = request
         .compare
@@ -156,6 +158,7 @@ fn check_ops(request: &TxnRequest, budget: usize) -> Result<(), Error> {
         .try_for_each(|op| check_op(op, left))
 }
 
+/// Checks one operation of a transaction. `budget` is the limit of operations for a nested transaction.
 fn check_op(op: &RequestOp, budget: usize) -> Result<(), Error> {
     match &op.request {
         Some(Request::RequestRange(request)) => range(request),
@@ -210,6 +213,8 @@ fn changes_of_branch(ops: &[RequestOp]) -> Result<BranchChanges<'_>, Error> {
 }
 
 impl<'a> BranchChanges<'a> {
+    /// Adds the changes of both branches of a nested transaction. Fails if it puts a key that is already put or
+    /// deleted.
     fn add_nested(
         &mut self,
         success: BranchChanges<'a>,

@@ -24,6 +24,7 @@ struct Place {
 }
 
 impl Place {
+    /// Returns the sort key of a value, from the offset and the bytes at which it first differs from the pivot.
     fn of(value: &[u8], pivot: &[u8]) -> Place {
         let side = value.cmp(pivot);
         if side == Ordering::Equal {
@@ -41,7 +42,7 @@ impl Place {
         }
     }
 
-    /// Returns true if all values with this place are equal.
+    /// Returns true if this sort key covers the value to its end, so that all values with the same one are equal.
     fn is_exact(&self) -> bool {
         usize::from(self.next.1) < COMPARED_BYTES
     }

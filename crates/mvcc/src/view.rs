@@ -122,6 +122,7 @@ impl Budget {
     }
 }
 
+/// Subtracts `amount` from the remaining budget `left`. Fails with `TooLarge` if too little is left.
 fn charge(left: &Cell<usize>, amount: usize) -> Result<(), ReadError> {
     let rest = left.get().checked_sub(amount).ok_or(Error::TooLarge)?;
     left.set(rest);
@@ -173,8 +174,8 @@ impl View<'_> {
         Ok(record)
     }
 
-    /// Reads the records of many revisions, up to about `bytes_max` bytes, without charging them. Each `None` must be read with
-    /// [`load`](View::load).
+    /// Reads the records of many revisions, up to about `bytes_max` bytes, without counting them against the budget.
+    /// Each `None` must be read with [`load`](View::load).
     pub(crate) fn read_ahead(
         &self,
         revisions: &[Revision],
@@ -193,7 +194,7 @@ impl View<'_> {
         revisions.iter().zip(lens).map(len).collect()
     }
 
-    /// Returns the record of a revision in the index, without charging it.
+    /// Returns the record of a revision in the index, without counting it against the budget.
     pub(crate) fn load(&self, revision: Revision) -> Result<Bytes, ReadError> {
         match self.record_source.record(revision)? {
             Some(record) => Ok(record),
@@ -258,6 +259,7 @@ impl View<'_> {
         self.charge_bytes(RECORD_OVERHEAD_BYTES + len + copied)
     }
 
+    /// Counts examined keys against the budget of the read.
     fn charge_keys(&self, keys: usize) -> Result<(), ReadError> {
         self.budget
             .map_or(Ok(()), |budget| charge(&budget.keys, keys))
@@ -315,6 +317,8 @@ impl View<'_> {
         Ok(count)
     }
 
+    /// Locks the index for a read at revision `main`. Fails with `Overtaken` if the view has no pin and that revision
+    /// is compacted.
     fn lock(&self, main: i64) -> Result<RwLockReadGuard<'_, KeyIndex>, ReadError> {
         let index = self.index.read();
         // A compaction changes the index only after it has moved the horizon. So if the revision is not compacted now, the index

@@ -36,7 +36,8 @@ impl ResponseBudget {
         }
     }
 
-    /// Runs a read, unless no response is needed. After a read that exceeds the limit, all further ones are skipped.
+    /// Runs `read` with the remaining budget. Returns `None` if no response is needed, or if this read or an earlier
+    /// one has exceeded the limit.
     pub(crate) fn read<R>(
         &mut self,
         read: impl FnOnce(&Budget) -> Result<R, Error>,
@@ -99,7 +100,7 @@ fn records_of_range(request: &RangeRequest) -> Option<usize> {
     stops_at_limit.then(|| usize::try_from(request.limit).unwrap_or(usize::MAX))
 }
 
-/// Reads the data for the response as if the transaction ran now, and drops it again.
+/// Reads the data for the response as if the transaction ran now, so that the view's budget counts it, and drops it.
 pub(crate) fn measure_response(
     view: &View<'_>,
     request: &TxnRequest,
@@ -110,6 +111,7 @@ pub(crate) fn measure_response(
     measure_branch(view, request, &mut path, (current, compact))
 }
 
+/// Does the work of `measure_response` for the branch that `path` has chosen, and for its nested transactions.
 fn measure_branch(
     view: &View<'_>,
     request: &TxnRequest,

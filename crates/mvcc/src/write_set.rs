@@ -17,6 +17,7 @@ pub(crate) struct WriteSet {
 }
 
 impl WriteSet {
+    /// Allocates the revision for the next change: the same main revision, with the next sub revision.
     pub(crate) fn next_revision(&mut self) -> Revision {
         let revision = Revision {
             main: self.main,
@@ -26,7 +27,8 @@ impl WriteSet {
         revision
     }
 
-    /// Returns the revision that reads of this request see. It is the one before the request until something has changed.
+    /// Returns the revision that reads of this request see: its own once it has changed something, and until then
+    /// `before`, the store's revision before the request.
     pub(crate) fn read_revision(&self, before: i64) -> i64 {
         if self.next_sub > 0 { self.main } else { before }
     }

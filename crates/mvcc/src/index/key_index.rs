@@ -150,8 +150,8 @@ impl KeyIndex {
         })
     }
 
-    /// Visits the keys of a range that exist at a main revision, in key order, until the visitor breaks or `keys_max` keys were
-    /// examined.
+    /// Visits the keys of a range that exist at a main revision, in key order, until the visitor breaks or `keys_max`
+    /// keys were examined. In the second case, the result has the key after which to continue.
     pub(crate) fn visit(
         &self,
         range: &KeyRange,
@@ -182,7 +182,8 @@ impl KeyIndex {
         })
     }
 
-    /// Counts the keys of a range that exist at a main revision, without a walk. Returns `None` if that is not possible.
+    /// Counts the keys of a range that exist at a main revision, without visiting them. Returns `None` if the revision
+    /// is older than the recorded creations and deletions.
     pub(crate) fn count(&self, range: &KeyRange, main: i64) -> Option<usize> {
         if range.is_empty() {
             return Some(0);
@@ -204,8 +205,9 @@ impl KeyIndex {
         Some(usize::try_from(then).expect("no more keys were born than exist"))
     }
 
-    /// Compacts the keys of the leaf that contains the position of `from`. Calls `kept` with each revision at or below the
-    /// compact revision that is kept; a revision may be passed twice. Returns the start of the next leaf.
+    /// Compacts the keys of one leaf of the tree at revision `main`: the leaf to which the key `from` belongs. Returns
+    /// the start of the next leaf, or `None` after the last one. Calls `kept` with each revision up to `main` that
+    /// stays, possibly twice.
     pub(crate) fn compact_leaf(
         &mut self,
         from: &[u8],
@@ -251,7 +253,8 @@ impl KeyIndex {
         })
     }
 
-    /// Completes a restore after the last row. The store is at this revision, and `recent_changes` contains nothing older.
+    /// Completes a restore after the last row, with the store at revision `current`. From then on, `count` can count
+    /// intervals only at this revision and later ones.
     pub(crate) fn finish_restore(&mut self, current: i64) {
         self.newest_main = self.newest_main.max(current);
         self.recent_changes.set_floor(self.newest_main);
@@ -268,6 +271,7 @@ impl KeyIndex {
         self.tree.live_count()
     }
 
+    /// Panics if the main revision is older than the newest one in the index.
     fn check_follows(&self, revision: Revision) {
         assert!(
             revision.main >= self.newest_main,

@@ -46,6 +46,7 @@ impl PackedKeys {
         (self.prefix(), self.suffix(i))
     }
 
+    /// Returns a copy of the whole key at position `i`.
     pub(super) fn to_vec(&self, i: usize) -> Vec<u8> {
         let (prefix, rest) = self.key(i);
         [prefix, rest].concat()
@@ -136,6 +137,7 @@ impl PackedKeys {
         &self.bytes[self.start(i)..self.end(i)]
     }
 
+    /// Returns the offset in `bytes` at which the suffix of key `i` begins.
     fn start(&self, i: usize) -> usize {
         if i == 0 {
             self.prefix_len as usize
@@ -144,6 +146,7 @@ impl PackedKeys {
         }
     }
 
+    /// Returns the offset in `bytes` at which the suffix of key `i` ends.
     fn end(&self, i: usize) -> usize {
         self.suffixes[i].end as usize
     }
@@ -157,7 +160,7 @@ impl PackedKeys {
         self.prefix_len as usize + common_len(self.suffix(from), self.suffix(to - 1))
     }
 
-    /// Stores only the keys of a part, with the given prefix length, in exactly the memory that they need.
+    /// Keeps only the keys at `from..to`, and packs them again with a prefix of `prefix_len` bytes and no spare memory.
     fn rebuild(&mut self, from: usize, to: usize, prefix_len: usize) {
         let count = to - from;
         let mut bytes = Vec::with_capacity(self.rebuilt_len(from, to, prefix_len));
@@ -185,6 +188,7 @@ impl PackedKeys {
         };
     }
 
+    /// Returns the length that `bytes` has after `rebuild` with the same arguments.
     fn rebuilt_len(&self, from: usize, to: usize, prefix_len: usize) -> usize {
         if from == to {
             return 0;
@@ -208,6 +212,7 @@ pub(super) fn shrink_if_sparse<T>(vec: &mut Vec<T>) {
     }
 }
 
+/// Returns the first four bytes of a suffix as a big-endian number, padded with zeros.
 fn head(rest: &[u8]) -> u32 {
     match rest.first_chunk() {
         Some(first) => u32::from_be_bytes(*first),

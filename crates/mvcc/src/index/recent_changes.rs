@@ -43,10 +43,12 @@ impl RecentKeyChanges {
         }
     }
 
+    /// Records that a key, given as prefix and suffix, was created at a main revision.
     pub(super) fn created(&mut self, main: i64, key: (&[u8], &[u8])) {
         self.push(main, key, 1);
     }
 
+    /// Records that a key, given as prefix and suffix, was deleted at a main revision.
     pub(super) fn deleted(&mut self, main: i64, key: (&[u8], &[u8])) {
         self.push(main, key, -1);
     }
@@ -71,10 +73,13 @@ impl RecentKeyChanges {
         Some(net_created)
     }
 
+    /// Sets the oldest main revision for which `net_created_after` has a result.
     pub(super) fn set_floor(&mut self, floor: i64) {
         self.floor = floor;
     }
 
+    /// Records a creation (`delta` is 1) or a deletion (-1). If the active buffer is full, the older changes in the
+    /// other buffer are dropped to make room.
     fn push(&mut self, main: i64, (prefix, rest): (&[u8], &[u8]), delta: i64) {
         let full = {
             let arena = &self.arenas[self.active];

@@ -149,8 +149,8 @@ impl Tree {
         self.root.visit_live_mut(bounds, &mut visitor).0
     }
 
-    /// Visits every slot of the leaf that contains the position of `key`, and removes those for which `keep` returns false; these
-    /// must be dead. Returns the start of the next leaf, or `None` after the last one.
+    /// Removes the keys for which `keep` returns false from the leaf to which `key` belongs. Only deleted keys may be
+    /// removed. Returns the start of the next leaf, or `None` after the last one.
     pub(super) fn retain_in_leaf_of(
         &mut self,
         key: &[u8],
@@ -207,6 +207,7 @@ impl Node {
         }
     }
 
+    /// Does `Tree::upsert` in this subtree. Also returns the change in live keys, and the new sibling after a split.
     fn upsert<R>(&mut self, key: &[u8], change: impl FnOnce(Upsert<'_>) -> R) -> Upserted<R> {
         match self {
             Node::Leaf(leaf) => leaf.upsert(key, change),
@@ -251,6 +252,7 @@ impl Node {
         ControlFlow::Continue(())
     }
 
+    /// Does `Tree::visit_live_mut` in this subtree. Also returns the number of keys that the visitor deleted.
     fn visit_live_mut<B>(
         &mut self,
         bounds: Bounds<'_>,
@@ -375,6 +377,7 @@ impl Node {
 }
 
 impl Leaf {
+    /// Does `Tree::upsert` in this leaf. Also returns the change in live keys, and the new sibling after a split.
     fn upsert<R>(&mut self, key: &[u8], change: impl FnOnce(Upsert<'_>) -> R) -> Upserted<R> {
         match self.keys.search(key) {
             Ok(i) => {
@@ -398,6 +401,7 @@ impl Leaf {
         }
     }
 
+    /// Splits the leaf if it is too large, and returns the right part. `inserted` is the position of the new key.
     fn split_when_full(&mut self, inserted: usize) -> Option<Box<Split>> {
         let len = self.slots.len();
         if len < 2 || (len <= NODE_LEN_MAX && self.keys.bytes_len() <= NODE_BYTES_MAX) {
@@ -457,7 +461,7 @@ impl Branch {
         first..end.max(first)
     }
 
-    /// Returns the bounds to check within a child.
+    /// Returns the bounds to check within child `i`. A bound that lies outside the child becomes `None`.
     fn bounds_of<'a>(&self, i: usize, bounds: Bounds<'a>) -> Bounds<'a> {
         let lower = bounds.lower.filter(|lower| i == self.child_index(lower));
         let upper = bounds
@@ -466,6 +470,8 @@ impl Branch {
         Bounds { lower, upper }
     }
 
+    /// Adds the right part of the split child `i` as a new child. Returns this branch's own right part if it splits
+    /// too.
     fn insert_split(&mut self, i: usize, split: Split) -> Option<Box<Split>> {
         self.separators.insert(i, &split.separator);
         grow(&mut self.children, 1);
@@ -544,6 +550,7 @@ fn count_live(slots: &[Versions]) -> usize {
     slots.iter().filter(|slot| slot.is_live()).count()
 }
 
+/// Returns the change in the number of live keys, given whether a key was live before and after an update.
 fn delta(before: bool, after: bool) -> Delta {
     match (before, after) {
         (false, true) => Delta::Created,

@@ -221,6 +221,7 @@ impl Versions {
         }
     }
 
+    /// Returns the key's history, after converting a single put to `Many` if needed.
     fn history_mut(&mut self) -> &mut KeyHistory {
         if let Versions::One {
             main,
@@ -302,6 +303,7 @@ impl KeyHistory {
         self.older[after - 1]
     }
 
+    /// Returns the revision, create revision and version number of the entry at a position.
     fn version_of(&self, position: usize) -> KeyVersion {
         let generation = self.generation_of(position);
         let since =
@@ -368,7 +370,7 @@ impl KeyHistory {
         self.older.shrink_to_fit();
     }
 
-    /// Returns the only entry if it is a put that fits into a slot.
+    /// Returns the only entry if it is a put that `Versions::One` can hold.
     fn as_one_put(&self) -> Option<KeyVersion> {
         (self.entries.len() == 1 && !self.dead)
             .then(|| self.version_of(0))
@@ -376,6 +378,7 @@ impl KeyHistory {
     }
 }
 
+/// Returns the sub revision as a `u32`.
 fn sub(revision: Revision) -> u32 {
     u32::try_from(revision.sub)
         .expect("a transaction has fewer than 2^32 changes, and restored ones are checked")

@@ -59,6 +59,7 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
+    /// Returns the lowest revision from `revision` on that an unsynced watcher needs next.
     fn next_unsynced_revision(&self, revision: i64) -> Option<i64> {
         self.unsynced
             .range((revision, 0)..)
@@ -85,8 +86,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Sends the event range that begins at a revision to the unsynced watchers from there on. Returns the revision at which the
-    /// next step begins.
+    /// Sends a limited range of events, from revision `from` on, to the unsynced watchers whose next revision is in
+    /// that range. Returns the revision at which the next catch-up step begins.
     fn catch_up_from(&mut self, from: i64) -> Result<i64, Error> {
         let to = self.synced_revision + 1;
         let event_range = match self.find_event_range(from, to) {
@@ -124,7 +125,7 @@ impl<H: History> WatchHub<H> {
         Ok(if is_done { event_range.to + 1 } else { from })
     }
 
-    /// Sends an unsynced watcher its events from an event range, until its stream is full.
+    /// Sends an unsynced watcher its events of the encoder's range, from revision `next` on, until its stream is full.
     fn send_history(
         &mut self,
         watcher: u32,
@@ -146,7 +147,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Queues events, if there are any, for an unsynced watcher with the cursor `next`. Returns false if its stream is full.
+    /// Queues events, if there are any, for an unsynced watcher that needs revision `next`. If its stream is full,
+    /// makes the watcher a victim and returns false.
     pub(super) fn send_or_make_victim(
         &mut self,
         watcher: u32,
@@ -253,7 +255,7 @@ impl<'a> HistoryEncoder<'a> {
         }
     }
 
-    /// Encodes the next events for a watcher with the cursor `next`. Returns them with the cursor after them.
+    /// Encodes one batch of a watcher's events, from revision `next` on. Returns it with the revision to continue at.
     fn next_batch(
         &mut self,
         source: &impl History,

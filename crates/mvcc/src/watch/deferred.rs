@@ -83,14 +83,14 @@ impl EncodeBudget {
         }
     }
 
-    /// Returns true if a response of this size, whose first event has this revision, must be deferred. Compacted events cannot
-    /// be deferred, since only the log has them.
+    /// Returns true if a response of `bytes` bytes is too large to encode now, and its events can be read from the
+    /// backend later. They cannot if `first`, their first revision, is compacted: only the log has them then.
     pub(super) fn defers(&self, source: &impl History, bytes: usize, first: Revision) -> bool {
         bytes > self.response_bytes_max.min(self.bytes_left)
             && first.main >= source.compact_revision()
     }
 
-    /// Counts encoded bytes.
+    /// Subtracts encoded bytes from the budget.
     pub(super) fn spend(&mut self, bytes: usize) {
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
     }
@@ -126,7 +126,7 @@ impl DeferredResponse {
         self.stage == Stage::Done
     }
 
-    /// Adds the next events to the builder. Returns true if there are no more.
+    /// Reads the next events from the backend and encodes those that the watcher wants. Returns true if none are left.
     fn read(&mut self, source: &impl History, options: &WatchOptions) -> Result<bool, Error> {
         let DeferredEvents {
             range,
@@ -164,7 +164,7 @@ impl DeferredResponse {
         Ok(events.is_empty() || self.next >= revisions.end)
     }
 
-    /// Takes the messages that the collected events fill, or all messages at the end.
+    /// Takes the full fragments out of the events read so far; with `is_end`, also the final message.
     fn take_messages(&mut self, fragment_bytes: usize, is_end: bool) -> Vec<WatchResponse> {
         let limit_bytes = if self.head.fragment {
             fragment_bytes
@@ -194,7 +194,8 @@ impl DeferredResponse {
         messages
     }
 
-    /// Returns the part that follows from the events in the builder.
+    /// Turns the events read so far into the next part of the response, and updates the stage. `bytes_max` is the size
+    /// above which a message is measured and sent in parts. `is_end` means that all events were read.
     fn take_part(
         &mut self,
         fragment_bytes: usize,

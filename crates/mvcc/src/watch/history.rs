@@ -97,6 +97,7 @@ impl EventRangeCache {
     /// Most bytes in the cache, whatever the number of event ranges is.
     const BYTES_MAX: usize = 8 << 20;
 
+    /// Returns a cached event range that contains the revision.
     pub(super) fn find(&self, revision: i64) -> Option<Arc<EventRange>> {
         let contains_revision =
             |stretch: &&Arc<EventRange>| (stretch.from..stretch.to).contains(&revision);
@@ -138,7 +139,8 @@ impl PrevKvCache {
     /// store.
     pub(super) const BYTES_MAX: usize = 128 << 20;
 
-    /// Returns the previous key-value of an event. Returns `None` if the event created the key, or if the limit is reached.
+    /// Returns the previous key-value of an event, cached under the event's number `at`. Returns `None` if the event
+    /// created the key, or if `BYTES_MAX` bytes were already returned.
     ///
     /// Source: etcd v3.7.1 `server/etcdserver/api/v3rpc/watch.go` `IsCreateEvent`. Differs from etcd: previous key-values beyond
     /// the limit are left out, like compacted ones.

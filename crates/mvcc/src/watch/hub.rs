@@ -299,7 +299,8 @@ impl<H: History> WatchHub<H> {
         self.progress_deadlines.first().map(|&(due_ms, _)| due_ms)
     }
 
-    /// Runs a limited step for all watchers. Returns true if there is more to do right away.
+    /// Does a limited amount of work: sends events and progress notifications, and removes the watchers of closed
+    /// streams. Returns true if there is more to do right away.
     ///
     /// # Errors
     /// The backend cannot be read. No watcher has skipped any events, and a later call tries again.
@@ -364,6 +365,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
+    /// Queues the response that rejects a create request, on the stream in slot `at`.
     fn push_rejection(&mut self, at: u32, reason: Cow<'static, str>) {
         let response = WatchResponse {
             watch_id: WatchResponse::NO_WATCH_ID,

@@ -7,6 +7,7 @@ use super::slab::Slab;
 
 /// Ranges by their numbers.
 pub(super) trait Ranges {
+    /// Returns the range with this number.
     fn range(&self, number: u32) -> &PackedRange;
 }
 
@@ -113,6 +114,7 @@ impl IntervalTree {
         }
     }
 
+    /// Inserts the node `new` into the subtree with the root `at`. Returns the new root of the subtree.
     fn insert_below(&mut self, ranges: &impl Ranges, at: u32, new: u32) -> u32 {
         if at == NONE {
             return new;
@@ -135,7 +137,7 @@ impl IntervalTree {
         at
     }
 
-    /// Splits a subtree into the nodes before the node `by` and the nodes after it.
+    /// Splits the subtree with the root `at`. Returns the roots of the parts before and after the node `by`.
     fn split(&mut self, ranges: &impl Ranges, at: u32, by: u32) -> (u32, u32) {
         if at == NONE {
             return (NONE, NONE);
@@ -153,6 +155,7 @@ impl IntervalTree {
         }
     }
 
+    /// Removes an interval from the subtree with the root `at`. Returns the new root of the subtree.
     fn remove_below(&mut self, ranges: &impl Ranges, at: u32, range: &PackedRange) -> u32 {
         if at == NONE {
             return NONE;
@@ -177,7 +180,7 @@ impl IntervalTree {
         at
     }
 
-    /// Merges two subtrees. All nodes of the first must come before those of the second.
+    /// Merges two subtrees and returns the new root. All nodes of `left` must come before those of `right`.
     fn merge(&mut self, ranges: &impl Ranges, left: u32, right: u32) -> u32 {
         if left == NONE {
             return right;
@@ -198,6 +201,7 @@ impl IntervalTree {
         }
     }
 
+    /// Recomputes which interval in the subtree of node `at` has the greatest end.
     fn update(&mut self, ranges: &impl Ranges, at: u32) {
         let node = self.node(at);
         let end = |number| ranges.range(number).bounds().1;
@@ -226,6 +230,7 @@ impl IntervalTree {
         &mut self.nodes[at]
     }
 
+    /// Draws a random priority for a new node.
     fn priority(&mut self) -> u32 {
         (self.random.next_u64() >> 32) as u32
     }

@@ -26,7 +26,8 @@ pub(super) enum HistoryRead {
 type GroupSpans = BTreeMap<(u32, bool), Range<i64>>;
 
 impl<H: History> WatchHub<H> {
-    /// Reads the first revisions from `from` to `to`, without `to`, from the backend.
+    /// Reads a limited number of whole revisions from `from` to `to`, without `to`, from the backend. Returns `Large`
+    /// instead if the hub defers events and the first revision exceeds its limit.
     pub(super) fn read_history(&self, from: i64, to: i64) -> Result<HistoryRead, Error> {
         let Some(bytes_max) = self.response_bytes_max else {
             let (rows_max, bytes_max) = (self.options.stretch_rows, self.options.stretch_bytes);
@@ -56,8 +57,8 @@ impl<H: History> WatchHub<H> {
         Ok(HistoryRead::Revisions(into_revisions(events)))
     }
 
-    /// Queues a large revision as deferred events for the unsynced watchers that need it next. Returns the revision at which the
-    /// next step begins.
+    /// Queues the large revision `main` as deferred events for the unsynced watchers whose next revision is in
+    /// `from..=main`. Returns the revision at which the next catch-up step begins.
     pub(super) fn catch_up_large(&mut self, from: i64, main: i64) -> Result<i64, Error> {
         let chosen = self.unsynced.range((from, 0)..(main + 1, 0));
         let chosen: Vec<(i64, u32)> = chosen.copied().collect();
@@ -102,7 +103,7 @@ impl<H: History> WatchHub<H> {
         Ok(main + 1)
     }
 
-    /// Finds the part of a revision in which each group has events.
+    /// Returns, for each group of watchers, the ranges of sub revisions of `main` that contain its puts and deletions.
     fn find_spans(&self, main: i64) -> Result<GroupSpans, Error> {
         let mut spans = GroupSpans::new();
         let mut next = start_of(main);

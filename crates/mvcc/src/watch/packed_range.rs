@@ -79,6 +79,7 @@ impl PackedRange {
         start.len() + end.len()
     }
 
+    /// Returns `key` and `range_end` as a request has them.
     fn to_wire(&self) -> (&[u8], &[u8]) {
         match self {
             PackedRange::Inline {

@@ -30,6 +30,7 @@ impl RangeIndex {
         }
     }
 
+    /// Returns the number of the range with exactly these bounds.
     pub(super) fn find(&self, ranges: &impl Ranges, range: &PackedRange) -> Option<u32> {
         match range.as_single() {
             Some(key) => self.find_single(ranges, key),
@@ -75,6 +76,7 @@ impl RangeIndex {
         self.intervals.for_each_containing(ranges, key, &mut found);
     }
 
+    /// Returns the number of the range that consists of only this key.
     fn find_single(&self, ranges: &impl Ranges, key: &[u8]) -> Option<u32> {
         if self.single_count == 0 {
             return None;

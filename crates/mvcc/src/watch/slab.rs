@@ -32,6 +32,7 @@ impl<T> Slab<T> {
         }
     }
 
+    /// Stores a value and returns its number.
     pub(super) fn insert(&mut self, value: T) -> u32 {
         let position = self.with_room.first().copied().unwrap_or_else(|| {
             let position = to_number(self.chunks.len());

@@ -98,6 +98,7 @@ impl Streams {
         }
     }
 
+    /// Adds a stream. Its periodic progress notifications are due at `tick_at_ms`, and then every `tick_period_ms`.
     pub(super) fn open(&mut self, tick_at_ms: u64, tick_period_ms: u64) -> StreamId {
         self.generation = self.generation.wrapping_add(1);
         self.open_count += 1;
@@ -152,10 +153,12 @@ impl Streams {
         self.streams.remove(at);
     }
 
+    /// Returns the stream in a slot, which must be in use.
     pub(super) fn at(&self, at: u32) -> &Stream {
         &self.streams[at]
     }
 
+    /// Returns the stream in a slot, which must be in use.
     pub(super) fn at_mut(&mut self, at: u32) -> &mut Stream {
         &mut self.streams[at]
     }
@@ -245,8 +248,8 @@ impl Streams {
         SendResult::Queued
     }
 
-    /// Drops the queued responses of a watcher that has missed events, and progress of the whole stream, which would hide that.
-    /// Stops at the response to the client's request to cancel the watcher, and returns true if there is one.
+    /// Drops the queued responses of a watcher that has missed events, and the stream's progress responses, which would
+    /// hide the gap. Returns true if the client's cancellation of the watcher is queued; responses from there on stay.
     pub(super) fn discard_responses(&mut self, at: u32, watch_id: i64) -> bool {
         let stream = &mut self.streams[at];
         let (mut is_removed, mut bytes, mut events) = (false, 0, 0);
@@ -326,6 +329,7 @@ impl Streams {
 }
 
 impl OutboxLimits {
+    /// Returns the most bytes that a stream with this many watchers may queue.
     fn for_watchers(self, watchers: usize) -> usize {
         self.bytes_per_watcher
             .saturating_mul(watchers.max(1))
@@ -344,7 +348,8 @@ impl Stream {
         !self.is_half_full
     }
 
-    /// Chooses the watch id of a new watcher: the requested one if it is free, or the next free one if 0 is requested.
+    /// Chooses the watch id of a new watcher: `wanted`, or the next free id if `wanted` is 0. Returns `None` if
+    /// `wanted` is in use.
     ///
     /// Source: etcd v3.7.1 `server/storage/mvcc/watcher.go` `watchStream.Watch`.
     pub(super) fn choose_watch_id(&mut self, wanted: i64) -> Option<i64> {
@@ -373,7 +378,8 @@ impl Stream {
         }
     }
 
-    /// Removes the start revisions that are reached. Returns true if none is left.
+    /// Forgets the future start revisions up to `synced_revision`. Returns true if no watcher still waits for its
+    /// start.
     pub(super) fn remove_reached_starts(&mut self, synced_revision: i64) -> bool {
         while let Some(entry) = self.future_starts.first_entry() {
             if *entry.key() > synced_revision {

@@ -201,8 +201,8 @@ impl<'a, H: History> EventEncoder<'a, H> {
         }
     }
 
-    /// Encodes the matched events that pass the filter. Returns them with the revision of the last one, or `None` if no event
-    /// passes.
+    /// Encodes the events in `matched`, pairs of group and event position, that pass the filter. Returns them with the
+    /// main revision of the last one, or `None` if no event passes.
     fn encode_matching(
         &mut self,
         matched: &[(u32, u32)],
@@ -240,7 +240,8 @@ impl<'a, H: History> EventEncoder<'a, H> {
         Ok(Some((batch, revision)))
     }
 
-    /// Encodes the events at the positions, of which there is at least one, or defers them.
+    /// Encodes the events at the positions in `wanted`, which must not be empty. If they exceed the budget, returns a
+    /// deferred batch, which only names their revisions.
     fn encode(
         &mut self,
         wanted: &[u32],

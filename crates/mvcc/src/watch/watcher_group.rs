@@ -68,6 +68,7 @@ impl WatchFilter {
 }
 
 impl Member {
+    /// Copies the fields that sending needs from the watcher with number `at`.
     fn of(watchers: &Slab<Watcher>, at: u32) -> Member {
         let watcher = &watchers[at];
         Member {
@@ -101,7 +102,8 @@ impl WatcherGroups {
         }
     }
 
-    /// Finds or creates the group for a new watcher. The watcher refers to it until [`WatcherGroups::release`] is called.
+    /// Returns the number of the group for a range, and creates the group if needed. The new watcher refers to it until
+    /// [`WatcherGroups::release`] is called.
     pub(super) fn acquire(&mut self, range: &KeyRange) -> u32 {
         let range = PackedRange::new(range);
         let group = self.index.find(&self.groups, &range).unwrap_or_else(|| {
@@ -129,7 +131,7 @@ impl WatcherGroups {
         }
     }
 
-    /// Makes a watcher a member of its group. Returns its position among the members with the same filter.
+    /// Adds the synced watcher `at` to its group. Returns its position among the group's watchers with the same filter.
     pub(super) fn add_member(&mut self, watchers: &Slab<Watcher>, at: u32) -> u32 {
         let Watcher { group, filter, .. } = watchers[at];
         let members = &mut self.groups[group].members;
@@ -154,7 +156,8 @@ impl WatcherGroups {
         u32::try_from(same.members.len() - 1).expect("fewer than 2^32 watchers fit in memory")
     }
 
-    /// Removes the member at a position. Returns the watcher that was moved to this position, if there is one.
+    /// Removes the synced watcher at a position among a group's watchers with this filter. Returns the watcher that was
+    /// moved to this position, if there is one.
     pub(super) fn remove_member(
         &mut self,
         group: u32,

@@ -30,7 +30,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Removes a watcher from its current state and returns its cursor. The caller must set a new state at once.
+    /// Removes a watcher from its current state, and returns the next revision that it needs. The caller must set a new
+    /// state at once.
     pub(super) fn leave_state(&mut self, at: u32) -> i64 {
         let watcher = &mut self.watchers[at];
         let (stream, group, filter) = (watcher.stream, watcher.group, watcher.filter);
@@ -65,7 +66,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Puts a watcher into the state that matches its cursor.
+    /// Makes a watcher synced, unsynced or waiting for the future, depending on `next`, the next revision it needs.
     pub(super) fn enter_state(&mut self, at: u32, next: i64) {
         self.watchers[at].state = if next > self.synced_revision + 1 {
             self.future_watchers.insert((next, at));
@@ -90,7 +91,7 @@ impl<H: History> WatchHub<H> {
         self.streams.at_mut(watcher.stream).compacted += 1;
     }
 
-    /// Makes a watcher wait until its stream drains.
+    /// Makes a watcher wait until its stream drains. It then continues at revision `next`.
     pub(super) fn make_victim(&mut self, at: u32, next: i64) {
         self.leave_state(at);
         let watcher = &mut self.watchers[at];

@@ -43,7 +43,8 @@ pub(crate) struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    /// Creates an encoder that continues after a record with the end `position` and the checksum `chain`.
+    /// Creates an encoder for about `items` records that follow a record with the end `position` and the checksum
+    /// `chain`. `seed` starts the segment's checksums, and the segment is durable up to the offset `synced_to`.
     pub(crate) fn new(
         scratch: &'a mut Vec<u8>,
         items: usize,

@@ -211,6 +211,7 @@ fn data_of(term: u64, index: u64) -> Bytes {
         .collect()
 }
 
+/// Creates a log with random batches, some of which replace entries or have a snapshot mark.
 fn write_log(random: &mut SplitMix64, disk: &Arc<SimDisk>, options: &Options) -> Result<(), Error> {
     let mut wal = Wal::create(disk.clone(), Path::new(DIR), IDENTITY, options.clone())?;
     let (mut term, mut last, mut marked) = (1, 0, 0);

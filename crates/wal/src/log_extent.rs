@@ -39,7 +39,7 @@ pub(crate) struct OutOfOrder {
 }
 
 impl LogExtent {
-    /// Creates an extent without entries. The next entry has the index `next`, which is after the mark.
+    /// Creates an extent without entries. The next entry has the index `next`, which is after the snapshot mark.
     pub(crate) fn new(mark: SnapshotMark, next: u64) -> LogExtent {
         LogExtent {
             mark,
@@ -49,6 +49,7 @@ impl LogExtent {
         }
     }
 
+    /// Returns index and term of the newest snapshot; zeros if there is none.
     pub(crate) fn mark(&self) -> SnapshotMark {
         self.mark
     }
@@ -63,7 +64,7 @@ impl LogExtent {
         self.next
     }
 
-    /// Adds an entry. It replaces the entry at the same index and all later ones.
+    /// Adds an entry, which replaces the one at the same index and all later ones. Returns how many older entries stay.
     pub(crate) fn push(&mut self, index: u64, term: u64) -> Result<Truncation, OutOfOrder> {
         if index <= self.mark.index {
             return Err(OutOfOrder {
@@ -92,8 +93,8 @@ impl LogExtent {
         Ok(Truncation::KeepFront(kept))
     }
 
-    /// Moves the mark forward. If the log has the entry that the mark names, later entries stay, as in raft; otherwise the log
-    /// restarts after the mark.
+    /// Records a newer snapshot, and returns which entries stay. If the log has the snapshot's last entry, later
+    /// entries stay, as in raft; otherwise the log restarts after the snapshot.
     pub(crate) fn set_mark(&mut self, mark: SnapshotMark) -> Result<Truncation, OutOfOrder> {
         if mark.index < self.mark.index || mark.index == u64::MAX {
             return Err(OutOfOrder {

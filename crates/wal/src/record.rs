@@ -85,7 +85,8 @@ pub(crate) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Appends the header, encoded for a given offset, and returns its checksum.
+    /// Appends the header as it is stored at `offset` of the segment with the checksum seed `seed`. Returns its
+    /// checksum.
     pub(crate) fn encode(&self, out: &mut Vec<u8>, seed: u32, offset: u64) -> u32 {
         let mut body = [0_u8; HEADER_LEN - 4];
         let mut rest = body.as_mut_slice();
@@ -135,6 +136,7 @@ impl RecordHeader {
     }
 }
 
+/// Writes a field to the start of `rest`, and moves `rest` past it.
 fn put<const N: usize>(rest: &mut &mut [u8], field: [u8; N]) {
     if let Some((target, after)) = std::mem::take(rest).split_first_chunk_mut::<N>() {
         *target = field;
@@ -264,6 +266,7 @@ fn classify_bad_header(
     })
 }
 
+/// Checks the payload after the intact header at `offset`. Returns the record, or whether it is torn or damaged.
 fn read_payload(bytes: &[u8], offset: u64, header: RecordHeader) -> ParsedRecord {
     let start = offset + HEADER_BYTES;
     let stop = start + u64::from(header.payload_len);

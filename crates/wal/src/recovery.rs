@@ -145,7 +145,8 @@ pub(crate) fn open(
     })
 }
 
-/// Reads and checks all segment headers. This happens before any record is read and before anything is changed.
+/// Reads and checks all segment headers, and returns each with its path and checksum. This happens before any record is
+/// read and before anything is changed.
 fn read_segment_headers(
     disk: &dyn Disk,
     dir: &Path,
@@ -187,6 +188,7 @@ fn read_segment_headers(
     Ok(headers)
 }
 
+/// Returns the header of a segment file and the header's checksum.
 fn read_segment_header(disk: &dyn Disk, path: &Path) -> Result<(SegmentHeader, u32), Error> {
     let file = disk
         .open(path, OpenMode::Read)
@@ -261,6 +263,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads the records of all segments, and returns where each segment ends. Fails if committed entries are missing.
     fn read_all(&mut self, dir: &Path) -> Result<Vec<ScanResult>, Error> {
         let mut scans = Vec::with_capacity(self.segments.len());
         for (number, segment) in self.segments.iter().enumerate() {
@@ -342,7 +345,7 @@ impl<'a> Reader<'a> {
         Ok(end)
     }
 
-    /// Adds a record to its batch. The batch is applied when its last record is added.
+    /// Adds a record of segment `number` to the scanner's open batch, and applies the batch if this is its last record.
     fn add_record(
         &mut self,
         number: usize,
@@ -367,6 +370,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Applies a record of segment `number` to the recovered entries, hard state and snapshot mark. An error has a
+    /// description, the expected value and the found one.
     fn apply(
         &mut self,
         number: usize,
@@ -412,7 +417,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Copies the entries out of the mapped files.
+    /// Returns the recovered log, with its entries copied out of the mapped files, and its index range. Fails if
+    /// entries are missing after the snapshot mark.
     fn finish(self, dir: &Path) -> Result<(Recovered, LogExtent), Error> {
         let mark = self.extent.mark();
         if self.extent.first() != mark.index.saturating_add(1) {
@@ -442,6 +448,7 @@ impl<'a> Reader<'a> {
         Ok((recovered, self.extent))
     }
 
+    /// Returns the error for a damaged record at the scanner's position.
     fn damaged(&self, scanner: &SegmentScanner<'_>, damage: Damage) -> Error {
         let index = damage.index.unwrap_or(self.extent.next());
         let Damage {
@@ -460,6 +467,7 @@ impl<'a> Reader<'a> {
         )
     }
 
+    /// Returns a corruption error for the scanner's position and the index of the next entry.
     fn corrupt(
         &self,
         scanner: &SegmentScanner<'_>,
@@ -514,10 +522,12 @@ impl<'a> SegmentScanner<'a> {
         }
     }
 
+    /// Parses the record at the current position, without moving past it.
     fn step(&self) -> ParsedRecord {
         record::read(&self.segment.bytes, self.position, self.seed, self.chain)
     }
 
+    /// Moves past a record that `step` has returned.
     fn advance(&mut self, record: &Record) {
         self.end = record.end;
         self.position = record::next_header_offset(record.end);
@@ -525,6 +535,7 @@ impl<'a> SegmentScanner<'a> {
         self.durable = self.durable.max(record.header.synced_to);
     }
 
+    /// Records the current position as the end of the last complete batch.
     fn complete_batch(&mut self) {
         self.last_complete = ScanResult {
             end: self.end,
@@ -535,7 +546,8 @@ impl<'a> SegmentScanner<'a> {
     }
 }
 
-/// Overwrites the bytes after the last complete batch with zeros and makes everything before them durable.
+/// Overwrites the bytes after the last complete batch with zeros and makes everything before them durable. Returns the
+/// overwritten range, if there is one.
 ///
 /// All data that opening returns must survive the next power loss, whatever the previous process left in the page cache. After a
 /// failed sync, the cache can hold bytes that are readable but will never be written to disk. So this function rewrites all bytes

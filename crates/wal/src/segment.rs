@@ -114,7 +114,8 @@ impl PrepareJob {
         }
     }
 
-    /// Plans the preallocation of a segment. It reuses the file `spare` if there is one.
+    /// Creates the job that prepares a segment of `len` bytes in advance. It reuses the file `spare` if there is one;
+    /// otherwise `number` makes the name of a new file unique.
     pub(crate) fn plan_preallocation(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -126,7 +127,7 @@ impl PrepareJob {
         PrepareJob::new(disk, spare.unwrap_or_else(new), len)
     }
 
-    /// Plans a segment that an append needs immediately.
+    /// Creates the job for a segment of `len` bytes that an append needs immediately.
     pub(crate) fn plan_inline(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -201,6 +202,7 @@ impl PrepareJob {
         Ok(None)
     }
 
+    /// Opens or creates the file, and reserves exactly the segment's length for it.
     fn begin(&self) -> Result<Box<dyn File>, Error> {
         let opened = self.disk.open_direct(&self.path, OpenMode::CreateOrOpen);
         let file = opened.map_err(io_context("create", &self.path))?;

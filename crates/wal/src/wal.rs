@@ -441,6 +441,7 @@ impl Wal {
         Ok(())
     }
 
+    /// Encodes the planned records and writes them to the active segment, without a sync. A failure poisons the log.
     fn write(&mut self, plan: &Plan<'_>) -> Result<(), Error> {
         let active = &mut self.active;
         let mut encoder = Encoder::new(
@@ -483,6 +484,7 @@ impl Wal {
 }
 
 impl ActiveSegment {
+    /// Turns a prepared file into the active segment. Sets `naming` once the file may have been renamed.
     fn make(
         disk: &dyn Disk,
         dir: &Path,

@@ -42,6 +42,7 @@ fn parent_of(path: &Path) -> io::Result<&Path> {
     }
 }
 
+/// Returns `<path>.tmp`.
 fn temporary_of(path: &Path) -> io::Result<PathBuf> {
     let name = path
         .file_name()

@@ -180,6 +180,7 @@ impl File for CopyOnWriteFile {
     }
 }
 
+/// Converts a length or offset to `usize`, saturating.
 fn in_memory(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }

@@ -78,6 +78,8 @@ impl DirectFile {
         }
     }
 
+    /// Writes `bufs` at any offset as whole blocks, through the aligned buffer. The bytes around them keep their
+    /// content.
     fn write(&self, buffer: &mut AlignedBuffer, bufs: &[&[u8]], offset: u64) -> io::Result<()> {
         let total: usize = bufs.iter().map(|buf| buf.len()).sum();
         let end = end_position(offset, total)?;
@@ -123,7 +125,9 @@ impl DirectFile {
         Ok(())
     }
 
-    /// Writes the last bytes, which do not fill the buffer. Keeps their last block in memory for a write that continues there.
+    /// Writes the first `filled` bytes of the buffer at the file offset `at`, padded to whole blocks with the file's
+    /// own bytes, and caches the last block for a write that continues there. `end` is the offset after the data;
+    /// `first_is_complete` means that the buffer's first block already has the padding.
     fn write_tail(
         &self,
         buffer: &mut AlignedBuffer,
@@ -157,7 +161,7 @@ impl DirectFile {
         Ok(())
     }
 
-    /// Reads one block of the file into the buffer. Bytes after the end of the file are zeros.
+    /// Reads the file's block at `position` into the buffer at offset `to`. Bytes after the end of the file are zeros.
     fn read_block(&self, buffer: &mut AlignedBuffer, to: usize, position: u64) -> io::Result<()> {
         let block = buffer.bytes_mut(to..to + BLOCK_LEN);
         let count = self.read_blocks(block, position)?;
@@ -165,7 +169,7 @@ impl DirectFile {
         Ok(())
     }
 
-    /// Fills memory from the file, until the end of the file.
+    /// Reads from `position` on until `into` is full or the file ends. Returns the number of bytes read.
     fn read_blocks(&self, into: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < into.len() {
@@ -282,6 +286,7 @@ fn is_rejected(error: &io::Error) -> bool {
     )
 }
 
+/// Returns true if the bytes start at a block-aligned address and fill at least one block.
 fn is_aligned(bytes: &[u8]) -> bool {
     bytes.len() >= BLOCK_LEN && bytes.as_ptr().align_offset(BLOCK_LEN) == 0
 }

@@ -89,6 +89,7 @@ impl Ownership {
         }
     }
 
+    /// Returns the hint for a denied access to `path`: who owns it, and how to fix the permissions.
     fn explain(&self, path: &Path) -> String {
         let (user, group) = self.owner;
         let (own_user, own_group) = self.own;

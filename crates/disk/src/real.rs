@@ -49,8 +49,8 @@ impl RealFile {
         Ok(RealFile(file))
     }
 
-    /// Extends the file if the reservation of space failed for another reason than a full disk. Many file systems do not support
-    /// `fallocate`, and some always interrupt it.
+    /// Handles the `result` of `fallocate`. A lack of space or an I/O error is returned; after any other failure the
+    /// file is only extended to `len`. Many file systems do not support `fallocate`, and some always interrupt it.
     fn extend_if_not_reserved(&self, len: u64, result: rustix::io::Result<()>) -> io::Result<()> {
         match result {
             Ok(()) => Ok(()),

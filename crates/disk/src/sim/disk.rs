@@ -197,6 +197,7 @@ impl SimDisk {
         Ok(())
     }
 
+    /// Counts an operation, and fails it if the power is off or a fault hits it.
     fn begin(&self, kind: OperationKind, path: &Path) -> io::Result<()> {
         self.state.lock().begin(kind, path).map(|_| ())
     }
@@ -416,6 +417,7 @@ impl Drop for SimFile {
     }
 }
 
+/// Converts a file offset to `usize`. Fails above `FILE_BYTES_MAX`.
 fn memory_position(position: u64) -> io::Result<usize> {
     if position > FILE_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());

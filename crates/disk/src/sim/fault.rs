@@ -80,6 +80,7 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Returns true if this fault can happen to an operation of this kind.
     fn fits(self, kind: OperationKind) -> bool {
         use OperationKind as K;
         match self {
@@ -130,6 +131,8 @@ pub(super) struct FaultPlan {
 }
 
 impl FaultPlan {
+    /// Plans a fault for the first fitting operation from number `at` on whose path is in `under`. With `kind`, only
+    /// operations of that kind count.
     pub(super) fn add(&mut self, at: u64, kind: Option<OperationKind>, under: &Path, fault: Fault) {
         let under = under.to_owned();
         self.planned.push(PlannedFault {

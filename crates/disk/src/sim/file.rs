@@ -173,8 +173,9 @@ impl Content {
         self.dirty.keys().copied()
     }
 
-    /// Returns the content after a power loss. `length` and `sector` get the number of versions and choose one; 0 is the durable
-    /// one.
+    /// Returns the content after a power loss. The callbacks choose which version of the size and of each unsynced
+    /// sector survives, where 0 is the durable one: `length` gets the number of versions, `sector` the sector and its
+    /// number of versions.
     pub(super) fn after_power_loss(
         &self,
         length: impl FnOnce(usize) -> usize,

@@ -82,7 +82,8 @@ impl State {
         }
     }
 
-    /// Counts an operation. Returns the fault that the operation itself must simulate.
+    /// Counts an operation and draws its fault. Fails if the power is off or the fault rejects the whole operation;
+    /// returns a fault that the caller must simulate, such as a flipped bit.
     pub(super) fn begin(&mut self, kind: OperationKind, path: &Path) -> io::Result<Option<Fault>> {
         let index = self.operations;
         match &mut self.power_off_before {
@@ -117,6 +118,7 @@ impl State {
         }
     }
 
+    /// Adds an operation to the trace, if one is being recorded and has room.
     fn record(&mut self, index: u64, kind: OperationKind, path: &Path) {
         if let Some(trace) = &mut self.trace
             && trace.len() < TRACE_OPERATIONS_MAX
@@ -261,8 +263,8 @@ impl State {
         state
     }
 
-    /// Returns the tree after a power loss. Calls `choose` once for each item of `unsynced`, in that order, with its number of
-    /// versions.
+    /// Returns the tree after a power loss. `choose` gets each item of `unsynced`, in that order, with its number of
+    /// versions, and returns the version that survives; 0 is the durable one.
     fn tree_after(&self, choose: impl FnMut(Item, usize) -> usize) -> Tree {
         let choose = std::cell::RefCell::new(choose);
         // The tree needs the names last, so they are chosen first to keep the order of `unsynced`.
@@ -313,6 +315,7 @@ impl CrashSampler<'_> {
         }
     }
 
+    /// Draws which of an item's `choices` versions survives the crash; 0 is the durable one.
     fn choose(&mut self, item: Item, choices: usize) -> usize {
         let keep = match item {
             Item::Sector(sector) => {
@@ -347,6 +350,7 @@ fn can_fail_partially(kind: OperationKind) -> bool {
     matches!(kind, OperationKind::Write | OperationKind::Sync)
 }
 
+/// Returns the offset moved by a number of sectors, or `None` if it would be negative or overflow.
 fn misdirect(offset: usize, sectors: i64) -> Option<usize> {
     let distance = sectors.checked_mul(i64::try_from(SECTOR_BYTES).ok()?)?;
     offset.checked_add_signed(isize::try_from(distance).ok()?)

@@ -174,6 +174,8 @@ impl Tree {
         Ok(())
     }
 
+    /// Fails unless a rename of the node `id` may replace the node `target`: both are files, or both are directories
+    /// and `target` is empty.
     fn check_replaceable(&self, id: NodeId, target: NodeId) -> io::Result<()> {
         match (self.dir(id).is_ok(), self.dir(target)) {
             (false, Ok(_)) => Err(io::ErrorKind::IsADirectory.into()),
@@ -222,7 +224,7 @@ impl Tree {
         self.pending.len()
     }
 
-    /// Returns the last name that a pending change sets or removes.
+    /// Returns the name that the unsynced change at `position` sets or removes; for a rename, the new name.
     pub(super) fn pending_name(&self, position: usize) -> OsString {
         let change = self.pending.get(position);
         let name = change.and_then(|change| change.0.last());
@@ -286,6 +288,7 @@ impl Tree {
         tree
     }
 
+    /// Stores a node without a name, and returns its new id.
     fn add(&mut self, node: Node) -> NodeId {
         let id = self.next;
         self.next += 1;
@@ -293,6 +296,7 @@ impl Tree {
         id
     }
 
+    /// Applies name changes to the current directories, and records them as one atomic change that is not durable yet.
     fn change(&mut self, names: Vec<NameChange>) {
         for name in &names {
             if let Some(Node::Dir(dir)) = self.nodes.get_mut(&name.dir) {
@@ -329,6 +333,7 @@ impl Tree {
     }
 }
 
+/// Adds, replaces or removes one name in a directory's map.
 fn set(names: &mut BTreeMap<OsString, NodeId>, change: &NameChange) {
     match change.to {
         Some(id) => {

@@ -138,6 +138,7 @@ pub(crate) fn decode(bytes: &Bytes) -> Decoded {
     }
 }
 
+/// Decodes a file of `len` bytes whose checksum is correct. `rest` is the part of `bytes` after the checksum.
 fn decode_fields(bytes: &Bytes, rest: &[u8], len: u64) -> Decoded {
     let mut rest = rest;
     let mut next = || {
@@ -202,6 +203,7 @@ fn has_etcd_format(bytes: &[u8]) -> bool {
     varint(rest).is_some_and(|(len, data)| u64::try_from(data.len()) == Ok(len))
 }
 
+/// Decodes a varint of at most nine bytes. Returns it with the bytes that follow.
 fn varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let mut value = 0;
     for (position, byte) in bytes.iter().enumerate().take(9) {

@@ -185,6 +185,8 @@ impl Snapshotter {
         self.dir.join(id.file_name())
     }
 
+    /// Reads and checks a snapshot file. The inner error means a damaged file that may be skipped; the outer one, such
+    /// as an I/O error or a foreign file, stops the loading.
     fn read(&self, id: SnapshotId, path: &Path) -> Result<Result<Snapshot, Damage>, Error> {
         let (bytes, len) = self.read_file(path)?;
         if len > HEADER_BYTES + BODY_BYTES_MAX {
@@ -233,7 +235,7 @@ impl Snapshotter {
         Ok((bytes.into(), len))
     }
 
-    /// Renames a damaged file to an unused name.
+    /// Renames a damaged file to an unused name with `.broken`, and returns the new path.
     fn quarantine(&self, path: &Path) -> Result<PathBuf, Error> {
         let mut name = path.as_os_str().to_owned();
         name.push(BROKEN_SUFFIX);

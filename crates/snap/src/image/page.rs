@@ -97,7 +97,7 @@ pub(super) enum ParsedMeta {
 }
 
 impl Meta {
-    /// Encodes the meta page up to and including its checksum.
+    /// Appends the meta page with the number `page`, up to and including its checksum.
     pub(super) fn encode(self, page: u64, out: &mut Vec<u8>) {
         let header = PageHeader {
             page,

@@ -191,6 +191,7 @@ impl Source {
         &self.path
     }
 
+    /// Returns the number of pages in the image.
     pub(super) fn pages(&self) -> u64 {
         self.meta.pages
     }
@@ -206,6 +207,7 @@ impl Source {
             .div_ceil(self.page_bytes())
     }
 
+    /// Returns the error for damage at a byte offset of the image.
     pub(super) fn damage(&self, what: &'static str, offset: u64) -> Error {
         Error::ImageDamaged {
             path: self.path.clone(),
@@ -259,7 +261,8 @@ impl Source {
     }
 }
 
-/// Reads both meta pages and returns the newer intact one. If neither is, the error describes the last one that belongs to bbolt.
+/// Reads both meta pages and returns the newer intact one. If neither is intact, the error describes the last one with
+/// bbolt's magic number.
 fn find_meta(file: &dyn File, path: &Path, len: u64) -> Result<Meta, Error> {
     let first = read_meta(file, path, 0, len)?;
     let sizes = PAGE_BYTES_READ;
@@ -303,6 +306,7 @@ fn find_meta(file: &dyn File, path: &Path, len: u64) -> Result<Meta, Error> {
     }
 }
 
+/// Reads the meta page at `offset`. Returns `Foreign` if the image, of `len` bytes, ends before it does.
 fn read_meta(file: &dyn File, path: &Path, offset: u64, len: u64) -> Result<ParsedMeta, Error> {
     let mut bytes = [0; META_BYTES];
     let end = offset + u64::try_from(META_BYTES).unwrap_or(u64::MAX);

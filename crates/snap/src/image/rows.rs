@@ -87,6 +87,8 @@ impl PageSet {
 }
 
 impl<'a> Rows<'a> {
+    /// Creates an iterator over the tree at `root`. `rows_are_buckets` is true for the root bucket. With `pages`, it
+    /// records each page that it reads there, and fails if one was already recorded.
     pub(super) fn new(
         source: &'a Source,
         root: Root,
@@ -104,6 +106,7 @@ impl<'a> Rows<'a> {
         }
     }
 
+    /// Returns the next key and value, or `None` after the last row.
     fn advance(&mut self) -> Result<Option<(Bytes, Bytes)>, Error> {
         if let Some(root) = self.root.take() {
             let page = match root {
@@ -154,7 +157,8 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Reads the child page of a branch element. The caller has checked the element against the limit of its page.
+    /// Reads and checks the child page of a branch element, and makes it the current page. The caller has checked the
+    /// element's key against the upper bound of the branch.
     fn descend(&mut self, element: &Element) -> Result<(), Error> {
         let (limit, offset) = {
             let step = self.path.last().expect("just looked at");
@@ -197,6 +201,7 @@ impl<'a> Rows<'a> {
         Ok(())
     }
 
+    /// Reads a page and records it in `self.pages`, if that is set. Fails if it is recorded twice.
     fn read(&mut self, number: u64) -> Result<Page, Error> {
         let page = Page::read(self.source, number)?;
         if let Some(pages) = &mut self.pages {
@@ -262,6 +267,7 @@ impl Page {
         Page::from_parts(source, offset, header, bytes.into())
     }
 
+    /// Decodes the leaf page that a small bucket stores in its own row.
     fn inline(source: &Source, bytes: Bytes) -> Result<Page, Error> {
         let header =
             PageHeader::decode(&bytes).ok_or_else(|| source.damage("bucket has no page", 0))?;

@@ -144,6 +144,7 @@ impl<W: Write> ImageWriter<W> {
         Ok(image)
     }
 
+    /// Creates a writer for an image with the `expected` layout, or with `None` one that only measures.
     fn with(out: W, expected: Option<Layout>) -> ImageWriter<W> {
         ImageWriter {
             pages: PageWriter {
@@ -237,6 +238,7 @@ impl<W: Write> ImageWriter<W> {
         Ok((self.pages.out, layout))
     }
 
+    /// Finishes the open bucket, if there is one, and adds it to the root bucket: inline if it is small enough.
     fn close_bucket(&mut self) -> Result<(), Error> {
         let Some(mut bucket) = self.open_bucket.take() else {
             return Ok(());
@@ -266,6 +268,7 @@ impl Tree {
         }
     }
 
+    /// Returns the tree's leaf if the whole tree is that one leaf.
     fn only_leaf(&self) -> Option<&Node> {
         match self.levels.as_slice() {
             [leaf] => Some(leaf),
@@ -273,6 +276,8 @@ impl Tree {
         }
     }
 
+    /// Appends a row to the last leaf, after writing that leaf out if it is full. `value_bytes` is the value's length,
+    /// also when the image is only measured and `value` is empty.
     fn push<W: Write>(
         &mut self,
         pages: &mut PageWriter<W>,
@@ -357,6 +362,7 @@ impl Node {
         self.bytes() + ELEMENT_BYTES + more_bytes <= PAGE_BYTES
     }
 
+    /// Returns true if this leaf is small enough to be stored in its bucket's row.
     fn fits_inline(&self) -> bool {
         self.bytes() <= INLINE_BYTES_MAX
     }
@@ -367,6 +373,7 @@ impl Node {
         self.data_bytes = 0;
     }
 
+    /// Appends an element with its data: a row with `flags` in a leaf, or the child `page` in a branch.
     fn push(&mut self, flags: u32, page: u64, key: &[u8], value: &[u8]) {
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
@@ -381,6 +388,7 @@ impl Node {
         self.add(flags, 0, key.len(), value_bytes);
     }
 
+    /// Records an element and its sizes, without storing its key or value.
     fn add(&mut self, flags: u32, page: u64, key_bytes: usize, value_bytes: usize) {
         self.elements.push(Element {
             flags,
@@ -412,6 +420,7 @@ impl Node {
         self.data.get(..bytes).unwrap_or_default().to_vec()
     }
 
+    /// Appends the node as the page with number `page`, without padding. `overflow` is the number of further pages.
     fn encode(&self, page: u64, kind: PageKind, overflow: u32, out: &mut Vec<u8>) {
         let header = PageHeader {
             page,

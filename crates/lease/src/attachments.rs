@@ -194,10 +194,12 @@ impl Attachments {
         self.lists.reset(lease);
     }
 
+    /// Returns the head and the length of the key list of the lease in this slot.
     fn list(&self, lease: u32) -> List {
         self.lists.value(lease)
     }
 
+    /// Puts a key's item at the front of a lease's list.
     fn link(&mut self, item: u32, lease: u32) {
         let list = self.lists.get_mut(lease);
         let head = std::mem::replace(&mut list.head, item);
@@ -209,6 +211,7 @@ impl Attachments {
         (node.lease, node.prev, node.next) = (lease, NIL, head);
     }
 
+    /// Takes a key's item out of its lease's list. The item itself stays stored.
     fn unlink(&mut self, item: u32) {
         let (lease, prev, next) = {
             let node = self.items.get(item);

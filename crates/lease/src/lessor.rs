@@ -465,6 +465,7 @@ impl Lessor {
         self.attachments.snapshot_all()
     }
 
+    /// Returns the slot of a lease in the table, or `None` if the lease does not exist.
     fn slot(&self, id: LeaseId) -> Option<u32> {
         self.leases.slot(id)
     }
@@ -473,6 +474,7 @@ impl Lessor {
         self.clock_ms = self.clock_ms.max(now_ms);
     }
 
+    /// Returns the next sequence number, which orders leases that end in the same millisecond. It wraps around.
     fn next_expiry_sequence(&mut self) -> NonZeroU32 {
         let next = self.expiry_sequence.checked_add(1);
         self.expiry_sequence = next.unwrap_or(NonZeroU32::MIN);
@@ -498,6 +500,7 @@ impl Lessor {
         }
     }
 
+    /// Delays the ends of the leases in `slots`, so that at most three quarters of `revokes_per_second` end per second.
     fn rate_limit_expiries(&mut self, now_ms: u64, mut slots: Vec<u32>) {
         slots.sort_unstable_by_key(|&slot| {
             let lease = self.leases.get(slot);

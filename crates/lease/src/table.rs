@@ -109,7 +109,8 @@ impl LeaseTable {
         }
     }
 
-    /// Returns the shard and the hash of an id. A shard uses the lowest and the highest bits of the hash, so others select it.
+    /// Returns the shard and the hash of an id. Bits in the middle of the hash select the shard, because its hash table
+    /// uses the lowest and the highest ones.
     fn locate(&self, id: LeaseId) -> (usize, u64) {
         let hash = self.hasher.hash_one(id);
         (usize::from(hash.to_be_bytes()[2]) % SHARDS, hash)

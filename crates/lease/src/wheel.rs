@@ -88,7 +88,7 @@ impl Wheel {
         self.elapsed_ms
     }
 
-    /// Removes and returns a due timer, the earliest first.
+    /// Removes and returns a due timer, the earliest first. Returns `None` if none is due at `now_ms`.
     ///
     /// Each timer that is moved or returned uses one of `steps`. Returns `None` when no step is left; the next call then
     /// continues.
@@ -134,6 +134,7 @@ impl Wheel {
         found
     }
 
+    /// Adds a timer that is not set to the list of the level and slot for `when_ms`.
     fn link(&mut self, timer: u32, when_ms: u64) {
         let differs = (when_ms ^ self.elapsed_ms) | 0x3f;
         let level = (63 - differs.leading_zeros()) / SLOT_BITS;
@@ -152,6 +153,7 @@ impl Wheel {
         self.occupied[level as usize] |= 1 << slot;
     }
 
+    /// Removes a timer, which must be set, from the list of its slot.
     fn unlink(&mut self, timer: u32) {
         let node = self.nodes.value(timer);
         assert!(node.list != UNLINKED, "timer {timer} is not set");

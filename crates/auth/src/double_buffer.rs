@@ -70,6 +70,7 @@ impl DoubleBuffer {
         self.state_mut().permission_changes += 1;
     }
 
+    /// Returns the state for a change. If readers share it, first switches to a copy that they do not see.
     fn state_mut(&mut self) -> &mut State {
         if Arc::get_mut(&mut self.state).is_none() {
             let next = self.next_version();
@@ -79,7 +80,7 @@ impl DoubleBuffer {
         Arc::make_mut(&mut self.state)
     }
 
-    /// Returns an equal state that no reader holds.
+    /// Returns a copy of the current state that no reader holds. It reuses the previous version if that is free.
     fn next_version(&mut self) -> Arc<State> {
         let previous = self.previous.take();
         // A slow reader may still hold the previous version.

@@ -68,9 +68,9 @@ fn sort(all: &mut [Permission], mut start: usize, mut end: usize) {
     all[start..end].sort_by(|a, b| a.key.cmp(&b.key));
 }
 
-/// Moves the elements for which `is_left` returns true before the others. The first element is the pivot and stays.
+/// Moves the elements for which `is_left` returns true to the front, after the first element, which is the pivot.
 ///
-/// Returns the index at which the others begin, and whether any element was moved.
+/// Returns the index of the first element for which it returns false, and whether any element was moved.
 fn partition_by(
     part: &mut [Permission],
     is_left: impl Fn(&Permission, &Permission) -> bool,

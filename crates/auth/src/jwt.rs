@@ -128,6 +128,7 @@ impl JwtKeys {
         Ok(self.verify_claims(token, unix_ms)?.identity)
     }
 
+    /// Verifies a token like `verify`, and also returns the period in which it is valid.
     fn verify_claims(&self, token: &str, unix_ms: u64) -> Result<Claims, Error> {
         let token = Token::parse(token).map_err(|reason| invalid(PARSE_FAILED, reason))?;
         self.check(&token, unix_ms)
@@ -157,7 +158,7 @@ impl JwtKeys {
         })
     }
 
-    /// Checks the signature, then the times.
+    /// Checks the signing method, the signature, and then the claims `exp` and `nbf`. An error is Go's text for it.
     fn check(&self, token: &Token<'_>, unix_ms: u64) -> Result<(), String> {
         if token.method != self.options.sign_method {
             let text =
@@ -209,7 +210,8 @@ fn invalid(message: &'static str, reason: String) -> Error {
     Error::InvalidJwt { message, reason }
 }
 
-/// Returns the reason if a claim has a time that is not allowed. A missing claim and the time 0 are allowed.
+/// Returns an error text if the claim `name` is not a number, or `reason` if `is_allowed` rejects its time in seconds.
+/// Returns `None` for a missing claim and for the time 0.
 fn check_time(
     claims: &Map<String, Value>,
     name: &str,
@@ -273,12 +275,14 @@ impl<'a> Token<'a> {
     }
 }
 
+/// Decodes one Base64 part of a token. `name` names the part in the error text.
 fn decode_part(part: &str, name: &str) -> Result<Vec<u8>, String> {
     BASE64
         .decode(part)
         .map_err(|error| format!("token is malformed: could not base64 decode {name}: {error}"))
 }
 
+/// Decodes one Base64 part of a token as a JSON object. `name` names the part in the error text.
 fn decode_object(part: &str, name: &str) -> Result<Map<String, Value>, String> {
     let malformed = |error: &dyn fmt::Display| {
         format!("token is malformed: could not JSON decode {name}: {error}")

@@ -21,7 +21,7 @@ const OPEN_END: &[u8] = &[0];
 /// A bound of a range that can be compared. The first field is true for the end of all keys, which is greater than every key.
 pub(crate) type RangeBound<'a> = (bool, &'a [u8]);
 
-/// Returns the bound at a key. The empty key is the end of all keys.
+/// Returns a key as a bound that can be compared. The empty key stands for "no end" and is greater than all others.
 pub(crate) fn range_bound(key: &[u8]) -> RangeBound<'_> {
     (key.is_empty(), key)
 }

@@ -87,6 +87,7 @@ impl Role {
         all.filter(move |p| wanted.contains(&p.perm_type))
     }
 
+    /// Returns the merged key ranges that the role may read, or write. They are computed at the first call.
     fn allowed(&self, kind: AccessKind) -> &KeyRangeSet {
         let allowed = self.allowed.get(kind);
         allowed.get_or_init(|| KeyRangeSet::new(self.permissions_for(kind)))
@@ -157,7 +158,8 @@ impl State {
         is_covered.unwrap_or_else(|| self.tree_allows(user, kind, range))
     }
 
-    /// Returns the result of etcd's tree for the range, see [`RangeTree`].
+    /// Decides like `allows`, but with a tree of the same shape as etcd's, for the rare ranges whose result depends on
+    /// that shape. See [`RangeTree`].
     fn tree_allows(&self, user: &User, kind: AccessKind, range: KeyRange<'_>) -> bool {
         let effective = user
             .range_perm_cache
@@ -169,6 +171,7 @@ impl State {
         tree.covers(range)
     }
 
+    /// Returns the roles with these names, and skips names that have no role.
     fn roles<'a>(&self, names: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &Role> {
         names.filter_map(|name| self.roles.get(name).map(|role| &**role))
     }

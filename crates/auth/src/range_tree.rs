@@ -52,6 +52,7 @@ fn compare_ranges(range: Range<'_>, other: Range<'_>) -> Ordering {
 }
 
 impl Node {
+    /// Creates a red node without children. `own` is its index in the tree.
     fn new(own: NodeIndex, range: KeyRange<'_>) -> Self {
         Self {
             start: range.key.into(),
@@ -163,8 +164,8 @@ impl RangeTree {
         self.fix_double_red(top, side)
     }
 
-    /// Repairs the subtree of `top` if the child on this side and one of its children are both red, as they may be after an
-    /// insertion there. Returns the new root of the subtree.
+    /// Repairs the subtree of `top` if its child on `side` (0 is left, 1 is right) and a child of that child are both
+    /// red, as they may be after an insertion there. Returns the new root of the subtree.
     fn fix_double_red(&mut self, top: NodeIndex, side: usize) -> NodeIndex {
         let is_red = |at| self.node(at).is_some_and(|node| node.is_red);
         let children = self.nodes[top as usize].children;
@@ -192,7 +193,7 @@ impl RangeTree {
         above
     }
 
-    /// Rotates the child on this side up, so that its parent becomes its child on the other side. Returns the child.
+    /// Rotates the child on `side` (0 is left, 1 is right) up, so that `parent` becomes its child. Returns that child.
     fn rotate_up(&mut self, parent: NodeIndex, side: usize) -> NodeIndex {
         let child = self.node_mut(parent).children[side];
         let between = std::mem::replace(&mut self.node_mut(child).children[1 - side], parent);
@@ -202,7 +203,7 @@ impl RangeTree {
         child
     }
 
-    /// Computes the `furthest` of a node from its children.
+    /// Recomputes which node in the subtree of `top` has the greatest end, from the children of `top`.
     fn update_furthest(&mut self, top: NodeIndex) {
         let node = &self.nodes[top as usize];
         let below = node.children.into_iter().filter_map(|at| self.node(at));

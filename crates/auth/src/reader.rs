@@ -58,6 +58,7 @@ impl Shared {
         }
     }
 
+    /// Makes a version of the auth state visible to all readers.
     pub(crate) fn publish(&self, state: &Arc<State>) {
         {
             let mut published = self.published.write();
@@ -75,9 +76,10 @@ impl Shared {
         Arc::clone(&self.published.read())
     }
 
-    /// Creates a simple token for a user. Returns an empty one if the tokens are signed.
+    /// Stores and returns the simple token `letters.index` for a user. Returns an empty token if this member uses JWT.
     ///
-    /// Without letters, anyone could guess the token. A member with another kind of tokens has proposed the login then.
+    /// Fails if `letters` is empty, since anyone could guess such a token. That happens if a member with another kind
+    /// of tokens has proposed the login.
     pub(crate) fn assign_token(
         &self,
         letters: &str,
@@ -96,6 +98,7 @@ impl Shared {
         }
     }
 
+    /// Returns the table of simple tokens, or `None` if this member uses another kind of tokens.
     fn simple_tokens(&self) -> Option<&TokenTable> {
         match &self.tokens {
             Tokens::Simple(tokens) => Some(tokens),
@@ -103,6 +106,7 @@ impl Shared {
         }
     }
 
+    /// Returns the keys for JWT tokens, or `None` if this member uses another kind of tokens.
     fn jwt_keys(&self) -> Option<&AcceptedKeys> {
         match &self.tokens {
             Tokens::Jwt(keys) => Some(keys),
@@ -110,12 +114,14 @@ impl Shared {
         }
     }
 
+    /// Removes the simple tokens of a user. JWT tokens are not affected.
     pub(crate) fn invalidate_user(&self, user: &str) {
         if let Some(tokens) = self.simple_tokens() {
             tokens.invalidate_user(user);
         }
     }
 
+    /// Removes all simple tokens. JWT tokens are not affected.
     pub(crate) fn invalidate_all(&self) {
         if let Some(tokens) = self.simple_tokens() {
             tokens.invalidate_all();

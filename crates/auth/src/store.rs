@@ -70,8 +70,8 @@ impl AuthStore {
         })
     }
 
-    /// Replaces the store that the reader belongs to, as after the installation of a snapshot. The reader and all its clones use
-    /// this store from now on.
+    /// Makes an existing reader and all its clones read this store from now on, as after the installation of a
+    /// snapshot.
     ///
     /// Tokens stay valid if both stores have the same auth revision. Otherwise this member has missed changes, perhaps to the
     /// users of the tokens, and all tokens are removed.

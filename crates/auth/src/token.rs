@@ -52,7 +52,7 @@ pub fn token_letters(random: &[u32; TOKEN_LETTERS]) -> String {
     random.iter().map(letter).collect()
 }
 
-/// Returns the beginning of a token's hash, with which the log names the token.
+/// Returns the first six bytes of a token's SHA-256 in hexadecimal, which log lines show instead of the token.
 ///
 /// Source: etcd v3.7.1 `server/auth/store.go` `redactToken`.
 pub fn token_fingerprint(token: &str) -> String {

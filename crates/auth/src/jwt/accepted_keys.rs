@@ -52,11 +52,13 @@ impl AcceptedKeys {
         }
     }
 
+    /// Records that the caller's time `now_ms` is the Unix time `unix_ms`.
     pub(crate) fn set_unix_time(&self, now_ms: u64, unix_ms: u64) {
         self.unix_offset_ms
             .store(unix_ms.wrapping_sub(now_ms), Ordering::Relaxed);
     }
 
+    /// Converts the caller's time to Unix time, in milliseconds.
     fn unix_ms(&self, now_ms: u64) -> u64 {
         now_ms.wrapping_add(self.unix_offset_ms.load(Ordering::Relaxed))
     }
@@ -67,7 +69,8 @@ impl AcceptedKeys {
         current.sign(username, revision, self.unix_ms(now_ms))
     }
 
-    /// Returns the identity in a token that one of the keys has signed. The error is that of the current keys.
+    /// Returns the identity in a token that any accepted key has signed. If none has, returns the error from the check
+    /// with the current keys.
     pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Result<Identity, Error> {
         let unix_ms = self.unix_ms(now_ms);
         let keys = self.keys.read();

@@ -98,6 +98,7 @@ impl SignMethod {
         key.ok_or_else(|| self.invalid_key("public"))
     }
 
+    /// Parses the bytes of a public key for this method. Returns `None` if they are invalid, and always for HMAC.
     fn public_key(&self, bytes: &[u8]) -> Option<ParsedPublicKey> {
         let algorithm = match *self {
             Self::Hmac(_) => return None,
@@ -107,6 +108,7 @@ impl SignMethod {
         ParsedPublicKey::new(algorithm, bytes).ok()
     }
 
+    /// Returns the error for a key that does not suit this method. `kind` is "public" or "private".
     fn invalid_key(&self, kind: &str) -> Error {
         let name = self.key_name();
         let mut text = format!("key is not a valid {name} {kind} key for the sign-method");

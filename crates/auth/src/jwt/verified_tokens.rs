@@ -41,6 +41,7 @@ impl VerifiedTokens {
         is_valid.then(|| claims.identity.clone())
     }
 
+    /// Caches the claims of a verified token whose key is accepted until `until_ms`. Skips very long user names.
     pub(super) fn insert(&self, hash: TokenHash, claims: Claims, until_ms: u64) {
         if claims.identity.username.len() > USERNAME_BYTES_MAX {
             return;

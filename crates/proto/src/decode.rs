@@ -84,8 +84,8 @@ fn decode_lenient<M: Decodable>(data: &Bytes) -> Result<M, DecodeError> {
     M::decode(Bytes::from(known)).map_err(|_| DecodeError::Malformed)
 }
 
-/// Decodes a transaction from several parts. The parts are not joined, because nested transactions would then be copied at every
-/// level.
+/// Decodes the encoded `parts` as one merged transaction at nesting depth `level`. The parts are not joined, because
+/// nested transactions would then be copied at every level.
 fn decode_txn(parts: Vec<Bytes>, level: usize) -> Result<TxnRequest, DecodeError> {
     if level > NESTED_TXNS_MAX {
         return Err(DecodeError::TooDeep);
@@ -102,8 +102,8 @@ fn decode_txn(parts: Vec<Bytes>, level: usize) -> Result<TxnRequest, DecodeError
     Ok(txn)
 }
 
-/// Decodes an operation. If it has several requests, the last one counts, but consecutive ones of the same kind are merged. The
-/// encoding of a merged message is that of its parts, one after another.
+/// Decodes a `RequestOp` of a transaction at nesting depth `level`. If it has several requests, the last one counts,
+/// but consecutive ones of the same kind are merged, as if their bytes were joined.
 fn decode_operation(data: Bytes, level: usize) -> Result<RequestOp, DecodeError> {
     let (mut kind, mut parts) = (0, Vec::new());
     for field in Fields(data) {
@@ -143,7 +143,8 @@ fn decode_request(
     }))
 }
 
-/// Copies the known fields of a message that have the expected wire type.
+/// Appends to `out` the known fields of `data` that have the expected wire type. `message` is the full name of the
+/// message type, and `levels` limits the nesting.
 fn copy_known_fields(
     message: &str,
     data: Bytes,
@@ -196,6 +197,7 @@ impl Iterator for Fields {
 }
 
 impl Fields {
+    /// Reads the field number and the wire type of the next field. Rejects numbers above `number_max`.
     fn key(&mut self, number_max: u32) -> Result<(u32, WireType), DecodeError> {
         let key = decode_varint(&mut self.0).map_err(|_| DecodeError::Malformed)?;
         let wire = WireType::try_from(key & 7).map_err(|_| DecodeError::Malformed)?;
@@ -229,7 +231,7 @@ impl Fields {
         }
     }
 
-    /// Skips a group, including nested ones.
+    /// Skips the group with this field number, including nested ones. Returns empty bytes as its value.
     fn skip_group(&mut self, number: u32) -> Result<Bytes, DecodeError> {
         let mut open = vec![number];
         while let Some(innermost) = open.last() {

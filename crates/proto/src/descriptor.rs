@@ -204,6 +204,7 @@ struct Types<'a> {
 }
 
 impl<'a> Types<'a> {
+    /// Registers a message type and its nested types. `scope` is the full name of its package or parent message.
     fn add(&mut self, scope: &str, message: &'a MessageType) {
         let name = format!("{scope}.{}", message.name);
         self.add_enums(&name, &message.enum_type);
@@ -225,6 +226,7 @@ impl<'a> Types<'a> {
         }
     }
 
+    /// Builds the descriptor of the message type with the full name `name`.
     fn describe(&self, name: &str, message: &MessageType) -> MessageDescriptor {
         let mut fields: Vec<FieldDescriptor> = message
             .field

@@ -79,7 +79,7 @@ impl KeyQueue {
         (self.prefix.clone(), [name, b"0"].concat().into())
     }
 
-    /// Returns the key of a lease.
+    /// Returns the key that a lease has in this queue: the name, a slash and the lease id in hexadecimal.
     pub fn key(&self, lease: i64) -> Bytes {
         let sign = if lease < 0 { "-" } else { "" };
         let id = format!("{sign}{:x}", lease.unsigned_abs());
@@ -99,7 +99,7 @@ impl KeyQueue {
         }
     }
 
-    /// Creates a transaction that adds the key of a lease. If the queue has it already, it stays as it is.
+    /// Creates a transaction that adds the lease's key unless it exists, and reads the oldest key of the queue.
     pub fn add(&self, lease: i64, value: Bytes) -> TxnRequest {
         let key = self.key(lease);
         let oldest = op(Request::RequestRange(self.oldest()));
@@ -116,7 +116,7 @@ impl KeyQueue {
         }
     }
 
-    /// Evaluates the response to [`KeyQueue::add`].
+    /// Reads from the response to [`KeyQueue::add`] the lease's key, and whether it is the oldest one in the queue.
     pub fn added(&self, lease: i64, response: &TxnResponse) -> Added {
         let header = response.header.unwrap_or_default();
         let found = first_kv(response, 0);
@@ -149,7 +149,7 @@ impl KeyQueue {
 }
 
 impl QueuedKey {
-    /// Evaluates the response to [`KeyQueue::find`].
+    /// Reads from the response to [`KeyQueue::find`] whether this key is the oldest, is deleted, or waits for another.
     pub fn position(&self, response: &TxnResponse) -> Position {
         let own = first_kv(response, 0);
         if own.is_none_or(|own| own.create_revision != self.create_revision) {
@@ -187,6 +187,7 @@ impl QueuedKey {
         })
     }
 
+    /// Creates a transaction that runs the request only if the key still has its create revision.
     fn run_if_unchanged(&self, request: Request) -> TxnRequest {
         TxnRequest {
             compare: vec![self.is_unchanged()],
@@ -213,6 +214,7 @@ fn op(request: Request) -> RequestOp {
     }
 }
 
+/// Creates a request that reads one key.
 fn get(key: &Bytes) -> RangeRequest {
     RangeRequest {
         key: key.clone(),
@@ -220,7 +222,7 @@ fn get(key: &Bytes) -> RangeRequest {
     }
 }
 
-/// Returns the first key-value of a transaction's range.
+/// Returns the first key-value of the operation at this position in a transaction's response, if that is a range.
 fn first_kv(response: &TxnResponse, operation: usize) -> Option<&KeyValue> {
     match response.responses.get(operation)?.response.as_ref()? {
         Response::ResponseRange(range) => range.kvs.first(),

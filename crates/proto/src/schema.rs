@@ -44,6 +44,7 @@ pub(crate) static SCHEMA: LazyLock<HashMap<String, KnownFields>> = LazyLock::new
 });
 
 impl MessageType {
+    /// Adds the fields of this message and its nested ones to the schema. `scope` is its package or parent message.
     fn add_to(self, schema: &mut HashMap<String, KnownFields>, scope: &str) {
         let name = format!("{scope}.{}", self.name);
         for nested in self.nested_type {

@@ -1,6 +1,7 @@
 //! Server side of one connection.
 mod headers;
 mod receive;
+mod refuse;
 mod respond;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,6 +10,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
 
+pub use self::refuse::Refusal;
 use crate::config::Config;
 use crate::error::{Error, ErrorCode};
 use crate::frame::{PREFACE, kind};
@@ -145,7 +147,32 @@ impl<B: Buf> Connection<B> {
     /// If the connection cannot continue. The caller should still write the output, which has the GOAWAY frame for a
     /// violation.
     pub fn receive(&mut self, input: &mut BytesMut) -> Result<(), Error> {
-        let received = self.receive_frames(input);
+        self.receive_with(input, None)
+    }
+
+    /// Processes frames as [`Connection::receive`] does, but responds at once to the requests that `refusal` applies to.
+    /// [`Connection::accept`] never returns those.
+    ///
+    /// The rule is asked only about requests that `input` has completely, as one HEADERS frame directly followed by one DATA
+    /// frame, and only while the output has room.
+    ///
+    /// # Errors
+    ///
+    /// As [`Connection::receive`].
+    pub fn receive_or_refuse(
+        &mut self,
+        input: &mut BytesMut,
+        refusal: Refusal<'_>,
+    ) -> Result<(), Error> {
+        self.receive_with(input, Some(refusal))
+    }
+
+    fn receive_with(
+        &mut self,
+        input: &mut BytesMut,
+        refusal: Option<Refusal<'_>>,
+    ) -> Result<(), Error> {
+        let received = self.receive_frames(input, refusal);
         if let Err(Error::Violation { code, .. }) = received {
             self.go_away(code, b"");
         }

@@ -5,6 +5,7 @@
 //! - `:authority` may be any text, since gRPC clients also send values that are not valid in a URI.
 //! - Windows grow with the bandwidth and the round-trip time, within a [`WindowBudget`] that connections share.
 //! - Repeated headers are found in a cache instead of decoded, and large payloads are not copied.
+//! - An overloaded server can refuse short requests before they become streams.
 //! - Every queue that a peer can fill has a limit. The connection ends with a GOAWAY frame if a peer floods it.
 //!
 //! # Example
@@ -44,7 +45,7 @@ mod window;
 mod connection;
 
 pub use config::Config;
-pub use connection::{Connection, ControlFrames, StreamClosed, StreamId};
+pub use connection::{Connection, ControlFrames, Refusal, StreamClosed, StreamId};
 pub use error::{Error, ErrorCode};
 pub use frame::PREFACE;
 pub use head::RequestHead;

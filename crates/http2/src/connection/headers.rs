@@ -23,7 +23,7 @@ pub(super) struct HeaderBlock {
 }
 
 /// Reason for rejecting a request.
-enum Rejection {
+pub(super) enum Rejection {
     TooLong,
     Malformed,
 }
@@ -80,20 +80,33 @@ impl<B: Buf> Connection<B> {
 
     /// Handles a complete header block: a request or its trailers.
     fn finish_headers(&mut self, id: u32, is_end: bool, block: &[u8]) -> Result<(), Error> {
-        let version = self.decoder.table_version();
-        if id > self.last_stream_id
-            && let Some(head) = self.known_heads.get(block, version)
-        {
-            self.open_stream(id, is_end, Ok(head));
-            return Ok(());
-        }
-        let list_max = self.config.header_list_max_bytes;
-        let decoded = self.decoder.decode(block, list_max);
-        let (fields, is_truncated) =
-            decoded.map_err(|_| Error::compression("a header block that cannot be decoded"))?;
         if id <= self.last_stream_id {
+            let (fields, _) = self.decode_fields(block)?;
             return self.receive_trailers(id, is_end, &fields);
         }
+        let head = self.decode_request(block)?;
+        self.open_stream(id, is_end, head);
+        Ok(())
+    }
+
+    /// Returns the fields of a header block, and true if some are left out because they exceed the limit.
+    fn decode_fields(&mut self, block: &[u8]) -> Result<(Vec<Field>, bool), Error> {
+        let decoded = self
+            .decoder
+            .decode(block, self.config.header_list_max_bytes);
+        decoded.map_err(|_| Error::compression("a header block that cannot be decoded"))
+    }
+
+    /// Decodes the header of a request, or finds it in the cache. The inner error concerns only this request.
+    pub(super) fn decode_request(
+        &mut self,
+        block: &[u8],
+    ) -> Result<Result<Arc<RequestHead>, Rejection>, Error> {
+        let version = self.decoder.table_version();
+        if let Some(head) = self.known_heads.get(block, version) {
+            return Ok(Ok(head));
+        }
+        let (fields, is_truncated) = self.decode_fields(block)?;
         let head = if is_truncated {
             Err(Rejection::TooLong)
         } else {
@@ -105,12 +118,16 @@ impl<B: Buf> Connection<B> {
         {
             self.known_heads.insert(block, version, head);
         }
-        self.open_stream(id, is_end, head);
-        Ok(())
+        Ok(head)
     }
 
     /// Opens a stream for a request, or rejects it. `is_end` is true if the request has no body.
-    fn open_stream(&mut self, id: u32, is_end: bool, head: Result<Arc<RequestHead>, Rejection>) {
+    pub(super) fn open_stream(
+        &mut self,
+        id: u32,
+        is_end: bool,
+        head: Result<Arc<RequestHead>, Rejection>,
+    ) {
         self.last_stream_id = id;
         if self.is_closing {
             return;

@@ -1,7 +1,7 @@
 //! Received frames. Source: RFC 9113 section 6.
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{Connection, LAST_PING};
+use super::{Connection, LAST_PING, Refusal};
 use crate::error::{Error, ErrorCode};
 use crate::frame::{FrameHeader, HEADER_BYTES, PAYLOAD_MAX_BYTES, flag, kind};
 use crate::stream::Stream;
@@ -29,7 +29,11 @@ const PIECES_MAX: usize = 64 * 1024;
 const COALESCED_BYTES_MAX: usize = 1_024;
 
 impl<B: Buf> Connection<B> {
-    pub(super) fn receive_frames(&mut self, input: &mut BytesMut) -> Result<(), Error> {
+    pub(super) fn receive_frames(
+        &mut self,
+        input: &mut BytesMut,
+        mut refusal: Option<Refusal<'_>>,
+    ) -> Result<(), Error> {
         self.receive_preface(input)?;
         while let Some(header) = FrameHeader::parse(input) {
             if header.len > PAYLOAD_MAX_BYTES {
@@ -39,6 +43,12 @@ impl<B: Buf> Connection<B> {
                 break;
             }
             input.advance(HEADER_BYTES);
+            self.check_is_expected(header)?;
+            if let Some(refusal) = &mut refusal
+                && self.receive_short_request(header, input, refusal)?
+            {
+                continue;
+            }
             self.receive_frame(header, input)?;
         }
         Ok(())
@@ -56,8 +66,8 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Handles one frame, whose payload is at the beginning of `input`.
-    fn receive_frame(&mut self, header: FrameHeader, input: &mut BytesMut) -> Result<(), Error> {
+    /// Rejects a frame that comes before the first SETTINGS frame, or within a header block.
+    fn check_is_expected(&self, header: FrameHeader) -> Result<(), Error> {
         let is_expected = match &self.header_block {
             Some(block) => header.kind == kind::CONTINUATION && header.stream_id == block.stream_id,
             None => header.kind != kind::CONTINUATION,
@@ -68,6 +78,11 @@ impl<B: Buf> Connection<B> {
         if !self.has_settings && header.kind != kind::SETTINGS {
             return Err(Error::protocol("the first frame is not SETTINGS"));
         }
+        Ok(())
+    }
+
+    /// Handles one frame, whose payload is at the beginning of `input`.
+    fn receive_frame(&mut self, header: FrameHeader, input: &mut BytesMut) -> Result<(), Error> {
         if header.kind == kind::DATA {
             let payload = input.split_to(header.len).freeze();
             self.receive_data(header, payload)?;
@@ -113,11 +128,7 @@ impl<B: Buf> Connection<B> {
         self.check_is_opened(id)?;
         // Padding counts against the windows as well.
         let payload_len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-        if !self.window.receive(payload_len) {
-            return Err(Error::flow_control(
-                "more data than the connection's window",
-            ));
-        }
+        self.receive_into_connection_window(payload_len)?;
         let data = payload.slice_ref(strip_padding(header, &payload)?);
         let is_end = header.has(flag::END_STREAM);
         if data.is_empty() && !is_end {
@@ -156,6 +167,16 @@ impl<B: Buf> Connection<B> {
             self.output.push_frame(kind::PING, 0, 0, &BDP_PING);
         }
         Ok(())
+    }
+
+    /// Counts received data against the connection's window, and fails if it exceeds that.
+    pub(super) fn receive_into_connection_window(&mut self, bytes: u32) -> Result<(), Error> {
+        if self.window.receive(bytes) {
+            return Ok(());
+        }
+        Err(Error::flow_control(
+            "more data than the connection's window",
+        ))
     }
 
     fn receive_settings(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {

@@ -114,7 +114,7 @@ impl<B: Buf> Connection<B> {
         self.end_response(id);
     }
 
-    fn send_header_block<'n, 'v>(
+    pub(super) fn send_header_block<'n, 'v>(
         &mut self,
         id: u32,
         fields: impl Iterator<Item = (&'n str, &'v [u8])>,

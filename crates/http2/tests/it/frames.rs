@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use quorate_http2::{
-    Config, Connection, Error, ErrorCode, PREFACE, RequestHead, StreamClosed, WindowBudget,
+    Config, Connection, Error, ErrorCode, PREFACE, Refusal, RequestHead, StreamClosed, WindowBudget,
 };
 
 const DATA: u8 = 0;
@@ -454,17 +454,103 @@ fn too_large_header_list_gets_error_response() {
     assert!(connection.accept().is_none() && !connection.has_streams());
 }
 
+/// Receives `input`, and refuses the short requests whose body has an odd length.
+fn receive_or_refuse(
+    connection: &mut Connection<Bytes>,
+    input: &mut BytesMut,
+) -> Result<(), Error> {
+    let refusal = Refusal {
+        applies_to: &mut |_, body| body.len() % 2 == 1,
+        response: &[(":status", b"500")],
+    };
+    connection.receive_or_refuse(input, refusal)
+}
+
+fn short_request(id: u32, body: &[u8]) -> Vec<u8> {
+    [frame(HEADERS, 4, id, POST), frame(DATA, 1, id, body)].concat()
+}
+
+#[test]
+fn refused_request_gets_its_response_and_no_stream() {
+    let mut connection = connection(Config::default());
+    let frames = [
+        short_request(1, b"odd"),
+        short_request(3, b"even"),
+        // The client cancels a request that is refused already.
+        frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]),
+        // These two are interleaved, so the rule is not asked.
+        frame(HEADERS, 4, 5, POST),
+        frame(HEADERS, 4, 7, POST),
+        frame(DATA, 1, 5, b"odd"),
+        frame(DATA, 1, 7, b"odd"),
+    ];
+    let mut input = BytesMut::from(&frames.concat()[..]);
+    receive_or_refuse(&mut connection, &mut input).unwrap();
+    let [(HEADERS, 5, 1, block)] = &take_frames(&mut connection)[..] else {
+        panic!("only the first request has a response")
+    };
+    assert_eq!(block.last(), Some(&0x8e), "status 500 of the static table");
+    for body in ["even", "odd", "odd"] {
+        let (id, _) = connection.accept().unwrap();
+        assert_eq!(data(&mut connection, id).unwrap(), body);
+    }
+    assert!(connection.accept().is_none() && input.is_empty());
+}
+
+#[test]
+fn refused_requests_return_their_window_and_stop_when_the_output_is_full() {
+    let config = Config {
+        output_max_bytes: 2_000,
+        ..Config::default()
+    };
+    let (window, body) = (config.connection_window_bytes, [0; 16_001]);
+    let mut connection = connection(config);
+    let mut refused = 0;
+    while !connection.has_streams() {
+        let mut input = BytesMut::from(&short_request(2 * refused + 1, &body)[..]);
+        receive_or_refuse(&mut connection, &mut input).unwrap();
+        refused += 1;
+    }
+    assert!(refused * 16_001 > 2 * window);
+    assert!((2_000..2_100).contains(&connection.output().len()));
+}
+
 proptest::proptest! {
+    #[test]
+    fn refusal_that_applies_to_nothing_changes_nothing(
+        frames in proptest::collection::vec(
+            proptest::prop_oneof![
+                any_frame(),
+                proptest::strategy::Strategy::prop_map(0_u32..12, |id| short_request(id, b"body")),
+            ],
+            0..20,
+        ),
+    ) {
+        let outcome = |has_refusal| {
+            let mut connection = connection(Config::default());
+            let mut input = BytesMut::from(&frames.concat()[..]);
+            let applies_to = &mut |_: &Arc<RequestHead>, _: &[u8]| false;
+            let result = if has_refusal {
+                connection.receive_or_refuse(&mut input, Refusal { applies_to, response: &[] })
+            } else {
+                connection.receive(&mut input)
+            };
+            let requests: Vec<_> = std::iter::from_fn(|| connection.accept()).collect();
+            (result, requests, take_frames(&mut connection))
+        };
+        proptest::prop_assert_eq!(outcome(true), outcome(false));
+    }
+
     #[test]
     fn random_frames_cause_no_panic(
         frames in proptest::collection::vec(any_frame(), 0..60),
-        cut in 1_usize..50,
+        cut in 1_usize..200,
     ) {
         let mut connection = connection(Config::default());
         let mut input = BytesMut::new();
         for part in frames.concat().chunks(cut) {
             input.extend_from_slice(part);
-            if connection.receive(&mut input).is_err() {
+            if receive_or_refuse(&mut connection, &mut input).is_err() {
                 break;
             }
             while let Some((id, _)) = connection.accept() {

@@ -1,0 +1,74 @@
+//! Refusal of requests before they become streams, for a server that gets more of them than it can serve.
+use std::sync::Arc;
+
+use bytes::{Buf, BytesMut};
+
+use super::Connection;
+use crate::error::Error;
+use crate::frame::{FrameHeader, HEADER_BYTES, PAYLOAD_MAX_BYTES, flag, kind};
+use crate::head::RequestHead;
+
+/// Rule by which [`Connection::receive_or_refuse`] refuses requests, and the response that they get.
+pub struct Refusal<'a> {
+    /// Returns true if the request with this header and body is refused.
+    pub applies_to: &'a mut dyn FnMut(&Arc<RequestHead>, &[u8]) -> bool,
+    /// Header of the response, which has no body.
+    pub response: &'a [(&'a str, &'a [u8])],
+}
+
+impl std::fmt::Debug for Refusal<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Refusal").finish_non_exhaustive()
+    }
+}
+
+impl<B: Buf> Connection<B> {
+    /// Handles the frame whose payload is at the beginning of `input`, if it begins a short request: refuses the request,
+    /// or opens its stream. Returns false, and leaves `input` as it is, for all other frames.
+    pub(super) fn receive_short_request(
+        &mut self,
+        header: FrameHeader,
+        input: &mut BytesMut,
+        refusal: &mut Refusal<'_>,
+    ) -> Result<bool, Error> {
+        let Some(body) = self.body_of_short_request(header, input) else {
+            return Ok(false);
+        };
+        let (id, body_len) = (header.stream_id, body.len());
+        let head = self.decode_request(&input[..header.len])?;
+        let is_refused = head
+            .as_ref()
+            .is_ok_and(|head| head.content_length.is_none() && (refusal.applies_to)(head, body));
+        input.advance(header.len);
+        if is_refused {
+            input.advance(HEADER_BYTES + body_len);
+            self.last_stream_id = id;
+            let body_len = u32::try_from(body_len).unwrap_or(u32::MAX);
+            self.receive_into_connection_window(body_len)?;
+            self.release_connection_window(body_len);
+            self.send_header_block(id, refusal.response.iter().copied(), true);
+        } else {
+            self.open_stream(id, false, head);
+        }
+        Ok(true)
+    }
+
+    /// Returns the body of a new request that `input` has completely, as one HEADERS and one DATA frame without padding.
+    /// Returns `None` while the output is full, since nothing else would limit the responses that a peer leaves unread.
+    fn body_of_short_request<'a>(&self, header: FrameHeader, input: &'a [u8]) -> Option<&'a [u8]> {
+        let id = header.stream_id;
+        let is_new = header.kind == kind::HEADERS
+            && header.flags == flag::END_HEADERS
+            && id > self.last_stream_id
+            && !id.is_multiple_of(2);
+        if !is_new || self.is_closing || self.output.len() >= self.config.output_max_bytes {
+            return None;
+        }
+        let rest = input.get(header.len..)?;
+        let data = FrameHeader::parse(rest).filter(|data| {
+            (data.kind, data.flags, data.stream_id) == (kind::DATA, flag::END_STREAM, id)
+                && data.len <= PAYLOAD_MAX_BYTES
+        })?;
+        rest.get(HEADER_BYTES..HEADER_BYTES + data.len)
+    }
+}

@@ -34,6 +34,9 @@ const OVERDUE_WAITS: u64 = 5;
 const BACKLOG_ROOM: u64 = 8 * OPERATION_COST;
 const BACKLOG_US: u64 = 2_000;
 
+/// Cost that a flow which was not refused may always have waiting, even if a stall has made all shares small.
+const NEW_BACKLOG_MIN: u64 = 4 * TURN_COST;
+
 /// Largest number of calls whose order of arrival is kept. Further ones only get the turns of their flows.
 const ARRIVALS_MAX: usize = 128 * 1024;
 
@@ -95,6 +98,8 @@ pub struct Admission<T> {
     may_probe: bool,
     waiting_cost: u64,
     waiting_calls: usize,
+    /// Largest cost that a connection was admitted between two sweeps, as of the last sweep.
+    served_max: u64,
     sequence: u64,
     now_us: u64,
     /// Clock for waits. It advances with results, and leaves out stalls.
@@ -147,6 +152,7 @@ impl<T> Admission<T> {
             may_probe: false,
             waiting_cost: 0,
             waiting_calls: 0,
+            served_max: 0,
             sequence: 0,
             now_us: 0,
             service_us: 0,
@@ -204,7 +210,15 @@ impl<T> Admission<T> {
     /// # Errors
     /// Returns the reason if the call is refused.
     pub fn check(&mut self, flow: Flow) -> Result<(), AdmissionError> {
-        let refusal = self.refusal_on_arrival(flow);
+        self.check_behind(flow, 0)
+    }
+
+    /// Checks a call as [`Admission::check`] does, if calls of `ahead_cost` have arrived before it and are not pushed yet.
+    ///
+    /// # Errors
+    /// Returns the reason if the call is refused.
+    pub fn check_behind(&mut self, flow: Flow, ahead_cost: u64) -> Result<(), AdmissionError> {
+        let refusal = self.refusal_on_arrival(flow, ahead_cost);
         if refusal.is_some() || self.in_progress() + self.waiting_cost >= self.limits.burst {
             self.contended_until_us = self.now_us + CONTENTION_US;
         }
@@ -312,8 +326,11 @@ impl<T> Admission<T> {
             self.overloaded_until_us = 0;
             self.connections = FairQueue::new(TURN_COST);
         }
+        self.served_max = 0;
         self.connections.sweep(|groups| {
+            let mut served = 0;
             groups.sweep(|backlog| {
+                served += backlog.served();
                 backlog.served = [backlog.served[1], 0];
                 backlog.was_refused = [backlog.was_refused[1], false];
                 while let Some(call) = backlog.calls.pop_front_if(|c| c.expires_us <= now_us) {
@@ -323,6 +340,7 @@ impl<T> Admission<T> {
                 }
                 !backlog.calls.is_empty()
             });
+            self.served_max = self.served_max.max(served);
             !groups.is_idle()
         });
         self.waiting_calls -= expired.len();
@@ -378,7 +396,8 @@ impl<T> Admission<T> {
         }
     }
 
-    fn is_overloaded(&self) -> bool {
+    /// Returns true during an overload.
+    pub fn is_overloaded(&self) -> bool {
         self.now_us < self.overloaded_until_us
     }
 
@@ -389,16 +408,14 @@ impl<T> Admission<T> {
     }
 
     /// Returns the reason to refuse a new call of this flow at once, or `None` if the call may wait.
-    fn refusal_on_arrival(&mut self, flow: Flow) -> Option<AdmissionError> {
+    fn refusal_on_arrival(&mut self, flow: Flow, ahead_cost: u64) -> Option<AdmissionError> {
         let (waiting_cost, backlog_max) = (self.waiting_cost, self.limits.backlog_max);
         if waiting_cost / 2 >= backlog_max {
             return Some(AdmissionError::Full);
         }
-        let is_overloaded = self.is_overloaded();
-        let backlog = self.backlog(flow).filter(|b| !b.calls.is_empty())?;
-        // The margin keeps the calls that are accepted from being late.
-        let share = backlog.served[0].max(backlog.served[1]) / 3 * 2;
-        if is_overloaded && backlog.was_refused.contains(&true) && backlog.cost >= share {
+        let (is_overloaded, served_max) = (self.is_overloaded(), self.served_max);
+        let backlog = self.backlog(flow).filter(|b| b.cost + ahead_cost > 0)?;
+        if is_overloaded && backlog.cost + ahead_cost >= backlog.cost_max(served_max) {
             backlog.was_refused[1] = true;
             return Some(AdmissionError::OverShare);
         }
@@ -470,6 +487,24 @@ fn has_passed_log(outcome: &SubmitResult) -> bool {
                 | Error::Stopped
         )
     )
+}
+
+impl<T> Backlog<T> {
+    /// Returns the cost that was admitted between two sweeps: the larger of the last period and the current one.
+    fn served(&self) -> u64 {
+        self.served[0].max(self.served[1])
+    }
+
+    /// Returns the cost that may wait during an overload. `served_max` is the most that any connection got in a period.
+    fn cost_max(&self, served_max: u64) -> u64 {
+        if self.was_refused.contains(&true) {
+            // The margin keeps the calls that are accepted from being late.
+            self.served() / 3 * 2
+        } else {
+            // The flow's own share is not known yet, but it is no larger than the largest.
+            (2 * served_max).max(NEW_BACKLOG_MIN)
+        }
+    }
 }
 
 impl<T> Default for Backlog<T> {

@@ -197,6 +197,18 @@ fn overload_keeps_throughput_and_does_not_delay_a_polite_client() {
 }
 
 #[test]
+fn new_flow_in_an_overload_is_refused_on_arrival_only_beyond_the_largest_share() {
+    let mut model = overload(4);
+    model.run(1_000);
+    let flow = Client::at_rate(99, 0).flow;
+    model.admission.push(flow, OPERATION_COST, None, (0, 0));
+    // Each heavy client gets 79 calls in a period.
+    let mut check = |calls| model.admission.check_behind(flow, calls * OPERATION_COST);
+    assert_eq!(check(100), Ok(()));
+    assert_eq!(check(200), Err(AdmissionError::OverShare));
+}
+
+#[test]
 fn overload_ends_soon_after_its_load() {
     let mut model = overload(4);
     model.run(1_000);

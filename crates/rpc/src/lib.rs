@@ -146,7 +146,8 @@ pub use profiled_service::ProfiledService;
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 pub use service::{
-    DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Api, V2Options,
+    DefragmentEvent, DefragmentLog, FollowerStats, LoadShedder, ServiceOptions, Services, V2Api,
+    V2Options,
 };
 pub use service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,

@@ -16,6 +16,14 @@ const COPY_MAX_BYTES: usize = 8 * 1024;
 /// Maximum memory allocated for a message before its bytes arrive, in bytes.
 const PREALLOCATE_MAX_BYTES: usize = 64 * 1024;
 
+/// Returns the message in a request's body, if the body is exactly one uncompressed message.
+pub(crate) fn only_message(body: &[u8]) -> Option<&[u8]> {
+    let ([0, len @ ..], message) = body.split_first_chunk::<PREFIX_BYTES>()? else {
+        return None;
+    };
+    (u32::try_from(message.len()) == Ok(u32::from_be_bytes(*len))).then_some(message)
+}
+
 /// Assembles messages from the data frames of one stream.
 ///
 /// **Shape**: byte 0 is 0 for plain or 1 for compressed; bytes 1 to 4 are the length, big endian; the message follows.

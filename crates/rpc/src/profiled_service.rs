@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::redirect::redirect_to;
-use crate::service::V2Api;
+use crate::service::{LoadShedder, V2Api};
 use crate::service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
@@ -120,6 +120,10 @@ impl<S: Service> Service for ProfiledService<S> {
 
     fn v2_api(&self) -> Option<&V2Api> {
         self.inner.v2_api()
+    }
+
+    fn load_shedder(&self) -> Option<LoadShedder> {
+        self.inner.load_shedder()
     }
 
     fn stop(&self) {

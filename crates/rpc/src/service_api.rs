@@ -15,7 +15,7 @@ use crate::message::Message;
 use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::send_buffer::ByteBudget;
-use crate::service::V2Api;
+use crate::service::{LoadShedder, V2Api};
 use crate::status::Status;
 use crate::traced_service::StreamSpans;
 
@@ -105,6 +105,12 @@ pub trait Service: 'static {
 
     /// Returns the v2 API, if it is served. A service that wraps another one must return that one's.
     fn v2_api(&self) -> Option<&V2Api> {
+        None
+    }
+
+    /// Returns a shedder during an overload. It refuses writes before they become calls, so this service never gets those. A
+    /// service that wraps another one should return that one's.
+    fn load_shedder(&self) -> Option<LoadShedder> {
         None
     }
 

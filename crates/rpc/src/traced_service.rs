@@ -18,7 +18,7 @@ pub(crate) use self::stream_spans::StreamSpans;
 use crate::message::Message;
 use crate::metadata::Metadata;
 use crate::method::Method;
-use crate::service::V2Api;
+use crate::service::{LoadShedder, V2Api};
 use crate::service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
@@ -114,6 +114,10 @@ impl<S: Service> Service for TracedService<S> {
 
     fn v2_api(&self) -> Option<&V2Api> {
         self.inner.v2_api()
+    }
+
+    fn load_shedder(&self) -> Option<LoadShedder> {
+        self.inner.load_shedder()
     }
 
     fn stop(&self) {

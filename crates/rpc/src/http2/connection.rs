@@ -5,29 +5,29 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures_util::stream::{FuturesUnordered, Stream as _};
-use quorate_http2::{Config, ErrorCode, PREFACE, RequestHead, StreamId, WindowBudget};
+use quorate_http2::{ErrorCode, PREFACE, RequestHead, StreamId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
 use super::call::{Call, CallContext, Stream, Unary};
+use super::config::config;
 use super::control::ConnectionState;
 use super::ping_policy::PingPolicy;
 use super::request::{certificate, validate_headers};
 use super::response::send_trailers_only;
 use super::shared::{SharedConnection, StreamHandle};
 use super::turns::{Turn, Turns};
-use super::{MessageStream, ResponseWriter, http_request};
+use super::{MessageStream, ResponseWriter, http_request, shedding};
 use crate::client_certificate::with_certificate;
 use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::ClientConnection;
 use crate::method::MethodKind;
-use crate::options::{Options, STREAMS_MAX};
 use crate::send_buffer::{BudgetPermit, ByteBudget};
 use crate::service_api::{RequestStream, ResponseSink, Service};
 use crate::status::Status;
@@ -54,19 +54,8 @@ const READ_BYTES: usize = 64 * 1024;
 /// Most buffers in one vectored write.
 const SLICES_MAX: usize = 64;
 
-/// Size of the output at which further response data waits in its stream, in bytes.
-const OUTPUT_MAX_BYTES: usize = 128 * 1024;
-
 /// Most bytes that one poll of the task writes, so that other connections are served too.
 const WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Most bytes of a decoded request header.
-///
-/// Differs from etcd: 16 MiB there, which each stream can occupy before its client is authenticated.
-const HEADER_LIST_MAX_BYTES: usize = 64 * 1024;
-
-/// Memory of the whole process for receive windows beyond the initial ones, in bytes.
-const WINDOW_BUDGET_BYTES: usize = 512 * 1024 * 1024;
 
 /// Most bytes of decoded headers of calls that wait for their client to read responses. More close the connection.
 const HELD_BACK_MAX_BYTES: usize = 8 * 1024 * 1024;
@@ -76,9 +65,6 @@ const HELD_BACK_EACH_BYTES: usize = 512;
 
 /// Reason in the GOAWAY frame for a client that pings too often. The official clients then ping half as often.
 const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
-
-static WINDOW_BUDGET: LazyLock<Arc<WindowBudget>> =
-    LazyLock::new(|| Arc::new(WindowBudget::new(WINDOW_BUDGET_BYTES)));
 
 thread_local! {
     /// Read buffer of all connections of a thread.
@@ -329,7 +315,13 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         self.state.set_last_read(now_ms);
         let mut http2 = self.http2.http2();
         // The output has a GOAWAY frame with the reason.
-        http2.receive(input).map_err(|_| End::Closing)?;
+        let received = match self.service.load_shedder() {
+            None => http2.receive(input),
+            Some(shedder) => {
+                shedding::receive(&mut http2, input, shedder, (&self.client, &self.thread))
+            }
+        };
+        received.map_err(|_| End::Closing)?;
         if http2.take_has_responded() {
             self.pings.reset_ping_strikes();
         }
@@ -480,16 +472,6 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     }
 }
 
-fn config(options: &Options) -> Config {
-    Config {
-        streams_max: options.max_concurrent_streams.min(STREAMS_MAX),
-        header_list_max_bytes: HEADER_LIST_MAX_BYTES,
-        window_budget: WINDOW_BUDGET.clone(),
-        output_max_bytes: OUTPUT_MAX_BYTES,
-        ..Config::default()
-    }
-}
-
 /// Returns the size that a waiting call counts, in bytes.
 fn held_back_bytes((_, head): &Incoming) -> usize {
     let fields = head.fields.iter();
@@ -507,6 +489,7 @@ mod tests {
     use crate::clock::Clock;
     use crate::metadata::Metadata;
     use crate::method::Method;
+    use crate::options::Options;
     use crate::service_api::{HttpRequest, HttpResponse, LocalBoxFuture, UnaryResponse};
 
     /// Service that gets no requests.

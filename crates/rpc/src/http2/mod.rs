@@ -1,5 +1,6 @@
 //! gRPC over HTTP/2, and with TLS other requests too. Each connection has one task, which polls its calls.
 mod call;
+mod config;
 mod connection;
 mod control;
 mod http_request;
@@ -8,6 +9,7 @@ mod ping_policy;
 mod request;
 mod response;
 mod shared;
+mod shedding;
 pub(crate) mod slow;
 mod turns;
 
@@ -15,4 +17,4 @@ pub(crate) use connection::Connection;
 pub(crate) use control::ConnectionState;
 pub(crate) use inbound::MessageStream;
 pub(crate) use response::ResponseWriter;
-pub(crate) use turns::{TurnQueue, has_input_backlog};
+pub(crate) use turns::{InputBacklog, TurnQueue};

@@ -12,7 +12,7 @@ use crate::metadata::{Metadata, parse_timeout_ms};
 use crate::method::{Method, MethodLookup};
 use crate::status::{Code, Status};
 
-const GRPC: &str = "application/grpc";
+pub(super) const GRPC: &str = "application/grpc";
 
 /// Data of a call with a valid header.
 #[derive(Debug)]

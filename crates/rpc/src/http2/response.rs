@@ -150,6 +150,18 @@ pub(super) fn send_trailers_only(
     content_type: &[u8],
     error: Option<&Status>,
 ) -> Result<(), StreamClosed> {
+    with_trailers_only(http_status, content_type, error, |header| {
+        stream.send(|http2, id| http2.send_header(id, header.iter().copied(), true))
+    })
+}
+
+/// Calls `send` with the fields of a response that is only a header.
+pub(super) fn with_trailers_only<T>(
+    http_status: u16,
+    content_type: &[u8],
+    error: Option<&Status>,
+    send: impl FnOnce(&[(&str, &[u8])]) -> T,
+) -> T {
     let http_status: Cow<'_, str> = match http_status {
         200 => "200".into(),
         other => other.to_string().into(),
@@ -159,7 +171,7 @@ pub(super) fn send_trailers_only(
             (STATUS, http_status.as_bytes()),
             (CONTENT_TYPE, content_type),
         ];
-        let header = header.into_iter().chain(status.iter().copied());
-        stream.send(|http2, id| http2.send_header(id, header, true))
+        let header: Vec<_> = header.into_iter().chain(status.iter().copied()).collect();
+        send(&header)
     })
 }

@@ -4,28 +4,46 @@
 //! client's call would wait for all of them. So only one of them is ready at a time, and the sockets are polled before its turn.
 use std::cell::Cell;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Time without reaching the end of its input after which a connection has a backlog.
+/// Time without reaching the end of its input after which a connection or a thread has a backlog.
 const BACKLOG_TIME: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// True during the turn of a connection with a backlog.
-    static HAS_BACKLOG: Cell<bool> = const { Cell::new(false) };
+    /// Backlog during the current turn.
+    static BACKLOG: Cell<InputBacklog> = const { Cell::new(InputBacklog::None) };
 }
 
-/// Returns true if the call that is being started comes from a connection that sends faster than it is read.
-pub(crate) fn has_input_backlog() -> bool {
-    HAS_BACKLOG.get()
+/// Requests that have waited long to be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum InputBacklog {
+    /// The thread reads as fast as its clients send.
+    None,
+    /// The clients of the thread together send faster than it reads.
+    OfThread,
+    /// The connection that has its turn sends faster than it is read.
+    OfConnection,
+}
+
+impl InputBacklog {
+    /// Returns the backlog from which the call that is being started comes.
+    pub(crate) fn current() -> Self {
+        BACKLOG.get()
+    }
 }
 
 /// Queue of the busy connections of a thread. **Limit:** one entry per connection.
 #[derive(Clone, Debug)]
-pub(crate) struct TurnQueue(Arc<Semaphore>);
+pub(crate) struct TurnQueue {
+    semaphore: Arc<Semaphore>,
+    /// Time since which the queue has not been found empty.
+    busy_since: Rc<Cell<Option<Instant>>>,
+}
 
 /// Place of one connection in a [`TurnQueue`].
 pub(super) struct Turns {
@@ -47,13 +65,16 @@ pub(super) enum Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        HAS_BACKLOG.set(false);
+        BACKLOG.set(InputBacklog::None);
     }
 }
 
 impl Default for TurnQueue {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(1)))
+        Self {
+            semaphore: Arc::new(Semaphore::new(1)),
+            busy_since: Rc::default(),
+        }
     }
 }
 
@@ -71,17 +92,23 @@ impl Turns {
     pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         let Some(waiting) = &mut self.waiting else {
             self.busy_since = None;
-            return Poll::Ready(match self.queue.0.available_permits() {
-                0 => Turn::Short,
-                _ => Turn::Full { _permit: None },
-            });
+            if self.queue.semaphore.available_permits() == 0 {
+                return Poll::Ready(Turn::Short);
+            }
+            self.queue.busy_since.set(None);
+            return Poll::Ready(Turn::Full { _permit: None });
         };
         let _permit = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
-        HAS_BACKLOG.set(
-            self.busy_since
-                .is_some_and(|at| at.elapsed() >= BACKLOG_TIME),
-        );
+        let now = Instant::now();
+        let is_long = |since: Option<Instant>| since.is_some_and(|at| now - at >= BACKLOG_TIME);
+        BACKLOG.set(if is_long(self.busy_since) {
+            InputBacklog::OfConnection
+        } else if is_long(self.queue.busy_since.get()) {
+            InputBacklog::OfThread
+        } else {
+            InputBacklog::None
+        });
         Poll::Ready(Turn::Full { _permit })
     }
 
@@ -89,8 +116,9 @@ impl Turns {
     /// task is woken when it may read again.
     pub(super) fn wait_for_next(&mut self, cx: &mut Context<'_>, ended: Turn) {
         drop(ended);
-        self.busy_since.get_or_insert_with(Instant::now);
-        let semaphore = self.queue.0.clone();
+        let since = *self.busy_since.get_or_insert_with(Instant::now);
+        self.queue.busy_since.update(|first| first.or(Some(since)));
+        let semaphore = self.queue.semaphore.clone();
         let waiting = self.waiting.insert(Box::pin(async move {
             // The semaphore is never closed.
             let permit = semaphore.acquire_owned().await.ok();
@@ -130,11 +158,27 @@ mod tests {
         turns.wait_for_next(cx, first);
         turns.busy_since = Some(Instant::now() - BACKLOG_TIME);
         let last = turn(&mut turns);
-        assert!(has_input_backlog());
+        assert_eq!(InputBacklog::current(), InputBacklog::OfConnection);
         drop(last);
-        assert!(!has_input_backlog());
+        assert_eq!(InputBacklog::current(), InputBacklog::None);
         let _next = turn(&mut turns);
-        assert!(!has_input_backlog() && turns.busy_since.is_none());
+        assert!(InputBacklog::current() == InputBacklog::None && turns.busy_since.is_none());
+    }
+
+    #[test]
+    fn thread_has_a_backlog_until_its_queue_is_empty() {
+        let cx = &mut Context::from_waker(Waker::noop());
+        let queue = TurnQueue::default();
+        let mut turns = Turns::new(&queue);
+        let first = turn(&mut turns).unwrap();
+        turns.wait_for_next(cx, first);
+        queue.busy_since.set(Some(Instant::now() - BACKLOG_TIME));
+        turns.busy_since = None;
+        let last = turn(&mut turns);
+        assert_eq!(InputBacklog::current(), InputBacklog::OfThread);
+        drop(last);
+        let _next = turn(&mut turns);
+        assert_eq!(queue.busy_since.get(), None);
     }
 
     #[test]

@@ -48,37 +48,46 @@ pub(super) fn flow(connection: u64, proposal: &Proposal) -> Flow {
         proposal.request,
         Request::LeaseGrant(_) | Request::LeaseRevoke(_)
     );
-    let (first, prefix) = prefixes(key(&proposal.request));
-    let owner = match proposal.identity.username.as_bytes() {
+    let (user, key) = (&proposal.identity.username, key(&proposal.request));
+    of_key(connection + u64::from(is_lease), user, key)
+}
+
+/// Returns the flow of a write to `key`. `user` is empty without authentication.
+pub(super) fn of_key(connection: u64, user: &str, key: &[u8]) -> Flow {
+    let (first, prefix) = prefixes(key);
+    let owner = match user.as_bytes() {
         [] => first,
         user => user,
     };
     Flow {
-        connection: connection + u64::from(is_lease),
+        connection,
         group: hash(owner) % GROUPS * SUBGROUPS + hash(prefix) % SUBGROUPS,
     }
 }
 
-/// Returns the first key of a write up to its second slash, such as `/registry/pods/`.
-pub(super) fn prefix(request: &Request) -> &[u8] {
-    prefixes(key(request)).1
+/// Returns a key up to its second slash, such as `/registry/pods/`.
+pub(super) fn prefix(key: &[u8]) -> &[u8] {
+    prefixes(key).1
 }
 
 /// Returns the first key of a request; empty if it has none.
-fn key(request: &Request) -> &[u8] {
+pub(super) fn key(request: &Request) -> &[u8] {
     match request {
         Request::Put(put) => &put.key,
         Request::DeleteRange(delete) => &delete.key,
-        Request::Txn(txn) => {
-            let first = txn.success.iter().chain(&txn.failure).next();
-            match first.and_then(|op| op.request.as_ref()) {
-                Some(Operation::RequestPut(put)) => &put.key,
-                Some(Operation::RequestDeleteRange(delete)) => &delete.key,
-                Some(Operation::RequestRange(range)) => &range.key,
-                _ => txn.compare.first().map_or(&[], |compare| &compare.key),
-            }
-        }
+        Request::Txn(txn) => first_key_of_txn(txn),
         _ => &[],
+    }
+}
+
+/// Returns the key of a transaction's first operation, or else of its first comparison.
+pub(crate) fn first_key_of_txn(txn: &TxnRequest) -> &[u8] {
+    let first = txn.success.iter().chain(&txn.failure).next();
+    match first.and_then(|op| op.request.as_ref()) {
+        Some(Operation::RequestPut(put)) => &put.key,
+        Some(Operation::RequestDeleteRange(delete)) => &delete.key,
+        Some(Operation::RequestRange(range)) => &range.key,
+        _ => txn.compare.first().map_or(&[], |compare| &compare.key),
     }
 }
 

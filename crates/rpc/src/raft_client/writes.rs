@@ -2,15 +2,23 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use quorate_core::{AdmissionError, Error, Proposal, Submission, SubmitResult};
+use quorate_core::{Admission, AdmissionError, Error, Proposal, Submission, SubmitResult};
 
-use super::{RaftClient, Stage, SubmitFuture, flow};
+use super::{Queued, RaftClient, Stage, SubmitFuture, flow};
 use crate::connection_info::CallOrigin;
-use crate::http2::has_input_backlog;
+use crate::http2::InputBacklog;
 use crate::metrics::RefusedCall;
 
 /// Most waiting writes that one exchange refuses, so that the thread serves its connections in between.
 const REFUSALS_MAX: usize = 256;
+
+/// Origin, user and key of a write, by which admission finds its flow and reports a refusal.
+pub(crate) struct WriteSource<'a> {
+    pub(crate) origin: CallOrigin,
+    pub(crate) user: &'a str,
+    /// Its first key.
+    pub(crate) key: &'a [u8],
+}
 
 impl RaftClient {
     /// Submits a proposal as soon as admission allows it, and returns the future of its result. The proposal gets a new
@@ -25,15 +33,13 @@ impl RaftClient {
             return self.future(None);
         };
         proposal.token = token;
-        let mut refuse = |refusal, proposal| {
+        let mut refuse = |refusal, proposal: &Proposal| {
             waiters.release(token);
-            self.count_refusal(refusal, proposal, CallOrigin::current());
+            self.count_refusal(refusal, &WriteSource::of(proposal, CallOrigin::current()));
             self.future(None)
         };
         let mut admission = self.admission.borrow_mut();
-        if has_input_backlog()
-            && let Err(refusal) = admission.handle_input_backlog()
-        {
+        if let Err(refusal) = check_input_backlog(&mut admission) {
             return refuse(refusal, &proposal);
         }
         let stage = if let Some(call) = admission.try_admit(cost) {
@@ -54,6 +60,27 @@ impl RaftClient {
         self.future(Some(token))
     }
 
+    /// Returns true while the thread gets more writes than the member can do.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.admission.borrow().is_overloaded()
+    }
+
+    /// Counts a write as refused if [`RaftClient::propose`] would refuse it at once, and returns whether it did.
+    /// `ahead_cost` is the cost of the connection's earlier writes whose calls have not started either.
+    pub(crate) fn shed(&self, write: &WriteSource<'_>, ahead_cost: u64) -> bool {
+        let mut admission = self.admission.borrow_mut();
+        let checked = check_input_backlog(&mut admission).and_then(|()| {
+            if admission.waiting_calls() == 0 {
+                return Ok(());
+            }
+            let flow = flow::of_key(write.origin.connection, write.user, write.key);
+            admission.check_behind(flow, ahead_cost)
+        });
+        checked
+            .map_err(|refusal| self.count_refusal(refusal, write))
+            .is_err()
+    }
+
     /// Fails the waiting writes whose deadline has passed. Must be called at every tick of the thread.
     pub(crate) fn tick(&self) {
         self.set_time(Instant::now());
@@ -67,7 +94,7 @@ impl RaftClient {
     }
 
     /// Advances the clock of admission to `now`.
-    pub(super) fn set_time(&self, now: Instant) {
+    pub(crate) fn set_time(&self, now: Instant) {
         let now_us = u64::try_from((now - self.started).as_micros()).unwrap_or(u64::MAX);
         self.admission.borrow_mut().handle_time(now_us);
     }
@@ -99,7 +126,7 @@ impl RaftClient {
 
     /// Fails a waiting write with the error for `refusal`, and counts it in the metrics.
     fn refuse(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {
-        self.count_refusal(refusal, proposal, origin);
+        self.count_refusal(refusal, &WriteSource::of(proposal, origin));
         let error = match refusal {
             // Only the server's own time limit can have ended the call.
             AdmissionError::Expired if origin.timeout_ms.is_none() => Error::Timeout,
@@ -108,13 +135,33 @@ impl RaftClient {
         self.complete(proposal.token, SubmitResult::Failed(error));
     }
 
-    fn count_refusal(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {
+    fn count_refusal(&self, refusal: AdmissionError, write: &WriteSource<'_>) {
         self.metrics.refused(&RefusedCall {
             reason: refusal.name(),
-            remote: origin.remote,
-            user: &proposal.identity.username,
-            prefix: flow::prefix(&proposal.request),
+            remote: write.origin.remote,
+            user: write.user,
+            prefix: flow::prefix(write.key),
         });
+    }
+}
+
+impl<'a> WriteSource<'a> {
+    fn of(proposal: &'a Proposal, origin: CallOrigin) -> Self {
+        Self {
+            origin,
+            user: &proposal.identity.username,
+            key: flow::key(&proposal.request),
+        }
+    }
+}
+
+/// Reports to admission if the current call has waited long to be read. During an overload that refuses the call, unless
+/// its own connection is read in time.
+fn check_input_backlog(admission: &mut Admission<Queued>) -> Result<(), AdmissionError> {
+    match InputBacklog::current() {
+        InputBacklog::None => Ok(()),
+        InputBacklog::OfThread if admission.is_overloaded() => Ok(()),
+        InputBacklog::OfThread | InputBacklog::OfConnection => admission.handle_input_backlog(),
     }
 }
 

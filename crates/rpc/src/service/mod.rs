@@ -10,6 +10,7 @@ mod http_endpoints;
 mod key_watch;
 mod kv;
 mod lease;
+mod load_shedder;
 mod lock;
 mod maintenance;
 mod proposal;
@@ -25,6 +26,7 @@ mod watchdog;
 
 pub use context::ServiceOptions;
 pub use defragment::{DefragmentEvent, DefragmentLog};
+pub use load_shedder::LoadShedder;
 pub use v2::{FollowerStats, V2Api, V2Options};
 
 use std::rc::Rc;
@@ -232,6 +234,10 @@ impl Service for Services {
 
     fn v2_api(&self) -> Option<&V2Api> {
         self.v2.as_ref()
+    }
+
+    fn load_shedder(&self) -> Option<LoadShedder> {
+        LoadShedder::new(&self.context, self.has_client_cert_auth)
     }
 
     fn stop(&self) {

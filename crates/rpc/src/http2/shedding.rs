@@ -1,0 +1,69 @@
+//! Reading of a connection's frames during an overload, with the [`LoadShedder`] in front of the streams.
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use quorate_http2::{Connection, Error, Refusal, RequestHead};
+
+use super::http_request::is_for_http;
+use super::request::{GRPC, certificate, validate_headers};
+use super::response::with_trailers_only;
+use crate::connection_info::{CallOrigin, ConnectionInfo};
+use crate::message_reader::only_message;
+use crate::method::Method;
+use crate::send_buffer::SendBuf;
+use crate::service::LoadShedder;
+use crate::status::Status;
+use crate::thread_state::ThreadState;
+
+/// Method and user of a request.
+type Caller = (Method, String);
+
+/// Processes the complete frames in `input`, and responds at once to the writes that `shedder` refuses.
+pub(super) fn receive(
+    http2: &mut Connection<SendBuf>,
+    input: &mut BytesMut,
+    mut shedder: LoadShedder,
+    (client, thread): (&Rc<ConnectionInfo>, &ThreadState),
+) -> Result<(), Error> {
+    let status = Status::REQUEST_TOO_MANY_REQUESTS;
+    let origin = CallOrigin::new(client, None);
+    // Requests in a row mostly have the same header.
+    let mut last: Option<(Arc<RequestHead>, Option<Caller>)> = None;
+    let applies_to = &mut |head: &Arc<RequestHead>, body: &[u8]| {
+        last.take_if(|(known, _)| !Arc::ptr_eq(known, head));
+        let (_, caller) =
+            last.get_or_insert_with(|| (head.clone(), caller(&shedder, client, head)));
+        let (Some((method, user)), Some(message)) = (caller, only_message(body)) else {
+            return false;
+        };
+        let is_refused = shedder.refuse(origin, user, *method, message);
+        if is_refused {
+            thread.metrics.started(*method);
+            thread.metrics.received(*method, message.len());
+            thread.metrics.handled(*method, status.code());
+        }
+        is_refused
+    };
+    with_trailers_only(200, GRPC.as_bytes(), Some(&status), |response| {
+        let refusal = Refusal {
+            applies_to,
+            response,
+        };
+        http2.receive_or_refuse(input, refusal)
+    })
+}
+
+/// Returns the method and the user of a valid gRPC request. Returns `None` if the request is left to its call, because it
+/// cannot be a write or gets another response.
+fn caller(shedder: &LoadShedder, client: &ConnectionInfo, head: &RequestHead) -> Option<Caller> {
+    let accepted = validate_headers(head).ok()?;
+    if !LoadShedder::METHODS.contains(&accepted.method)
+        || accepted.content_type != GRPC
+        || is_for_http(client, head)
+    {
+        return None;
+    }
+    let user = shedder.user(accepted.metadata, certificate(client, head))?;
+    Some((accepted.method, user))
+}

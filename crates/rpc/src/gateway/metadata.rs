@@ -49,7 +49,8 @@ pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
         'n' => 1,
         _ => return Err(invalid()),
     };
-    let count: u64 = text.trim_end_matches(unit).parse().map_err(|_| invalid())?;
+    let count = text.strip_suffix(unit).and_then(|count| count.parse().ok());
+    let count: u64 = count.ok_or_else(invalid)?;
     let timeout = Duration::from_nanos(ns.saturating_mul(count));
     Ok((!timeout.is_zero()).then_some(timeout))
 }
@@ -92,7 +93,7 @@ mod tests {
         assert_eq!(timeout("5S"), Ok(Some(Duration::from_secs(5))));
         assert_eq!(timeout("1500u"), Ok(Some(Duration::from_micros(1_500))));
         assert_eq!((timeout("0S"), timeout("")), (Ok(None), Ok(None)));
-        for value in ["S", "5", "x", "-1S"] {
+        for value in ["S", "5", "x", "-1S", "5SS"] {
             let status = timeout(value).unwrap_err();
             assert_eq!(status.message(), format!("invalid grpc-timeout: {value}"));
         }

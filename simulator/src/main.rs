@@ -19,8 +19,8 @@ use quorate_simulator::check::Violation;
 use quorate_simulator::coverage::Coverage;
 use quorate_simulator::plan::{FaultKind, ShrinkOptions};
 use quorate_simulator::{
-    Canary, MIXED_SEEDS_FROM, Report, RunResult, Trace, print_line, run_canary_seed, run_seed,
-    shrink,
+    Canary, MIXED_SEEDS_FROM, Report, RunResult, Trace, V2_SEEDS_FROM, print_line, run_canary_seed,
+    run_seed, shrink,
 };
 
 #[global_allocator]
@@ -276,7 +276,7 @@ impl SeedOrder {
                 let number = last + done / 2;
                 match done % 2 {
                     0 => 1 + number % (MIXED_SEEDS_FROM - 1),
-                    _ => MIXED_SEEDS_FROM + 1 + number,
+                    _ => MIXED_SEEDS_FROM + 1 + number % (V2_SEEDS_FROM - MIXED_SEEDS_FROM - 1),
                 }
             }
         }
@@ -445,6 +445,8 @@ mod tests {
         assert_eq!(seeds(SeedOrder::From(7)), [7, 8, 9, 10]);
         let late = seeds(SeedOrder::AlternatingAfter(MIXED_SEEDS_FROM - 2));
         assert_eq!(late, [999_999, 1_999_999, 1, 2_000_000]);
+        let [_, mixed, ..] = seeds(SeedOrder::AlternatingAfter(1 << 47));
+        assert!((MIXED_SEEDS_FROM..V2_SEEDS_FROM).contains(&mixed));
     }
 
     #[test]

@@ -16,7 +16,8 @@ const INDEXED_VALUE_MAX: usize = 64;
 pub(crate) struct Encoder {
     table: Table,
     size_max: usize,
-    /// Table size to announce in the next block.
+    /// Smallest table size since the last block, if the size has changed. The next block announces it, and then the current
+    /// one. Source: RFC 7541 section 4.2.
     pending_size_update: Option<usize>,
 }
 
@@ -36,7 +37,8 @@ impl Encoder {
         if size_max != self.size_max {
             self.size_max = size_max;
             self.table.resize(size_max);
-            self.pending_size_update = Some(size_max);
+            let smallest = self.pending_size_update.get_or_insert(size_max);
+            *smallest = size_max.min(*smallest);
         }
     }
 
@@ -46,8 +48,11 @@ impl Encoder {
         fields: impl Iterator<Item = (&'n str, &'v [u8])>,
         out: &mut Vec<u8>,
     ) {
-        if let Some(size) = self.pending_size_update.take() {
-            integer::encode(size, 5, 0x20, out);
+        if let Some(smallest) = self.pending_size_update.take() {
+            integer::encode(smallest, 5, 0x20, out);
+            if smallest < self.size_max {
+                integer::encode(self.size_max, 5, 0x20, out);
+            }
         }
         for (name, value) in fields {
             self.encode_field(name, value, out);
@@ -87,6 +92,15 @@ impl Encoder {
 mod tests {
     use super::super::Decoder;
     use super::*;
+
+    #[test]
+    fn table_that_shrinks_and_grows_between_blocks_announces_both_sizes() {
+        let (mut encoder, mut block) = (Encoder::new(), Vec::new());
+        encoder.set_table_size_max(0);
+        encoder.set_table_size_max(30);
+        encoder.encode(std::iter::empty(), &mut block);
+        assert_eq!(block, [0x20, 0x20 | 0x1e]);
+    }
 
     #[test]
     fn encoded_responses_shrink_to_one_byte_per_field() {

@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 const RESERVED_DESCRIPTORS: usize = 256;
 
 /// Raises the limit of open files to its maximum, and returns the number that connections may use.
-pub(crate) fn free_descriptors() -> usize {
+pub(crate) fn raise_descriptor_limit() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     // If this fails, the old limit is used.

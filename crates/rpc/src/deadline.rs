@@ -79,7 +79,7 @@ impl Deadline {
     }
 
     /// Returns true if the deadline has passed. Otherwise registers the task to wake when it does.
-    pub(crate) fn is_due(&self, now_ms: u64, waker: &Waker) -> bool {
+    pub(crate) fn check_expired(&self, now_ms: u64, waker: &Waker) -> bool {
         if now_ms >= self.at_ms {
             return true;
         }
@@ -126,7 +126,7 @@ mod tests {
         let soon = deadlines.add(100);
         let gone = deadlines.add(50);
         for deadline in [&late, &soon, &gone] {
-            assert!(!deadline.is_due(0, &waker));
+            assert!(!deadline.check_expired(0, &waker));
         }
         drop(gone);
         deadlines.sweep(99);
@@ -134,7 +134,7 @@ mod tests {
         deadlines.sweep(100);
         deadlines.sweep(101);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        assert!(soon.is_due(100, &waker));
+        assert!(soon.check_expired(100, &waker));
         let again = deadlines.add(10);
         assert_eq!(again.key, 2);
         deadlines.sweep(1_000);
@@ -143,6 +143,6 @@ mod tests {
             2,
             "the late one; the newest has no waker yet"
         );
-        assert!(late.is_due(1_000, &waker));
+        assert!(late.check_expired(1_000, &waker));
     }
 }

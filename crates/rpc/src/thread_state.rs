@@ -99,7 +99,7 @@ impl ThreadState {
         let slow_limit = slow_reader_limit();
         self.for_each_connection(|connection| {
             // This must run at every inspection, since it records since when a client is slow.
-            let slow = Duration::from_millis(connection.slow_ms(now_ms));
+            let slow = Duration::from_millis(connection.measure_slow_ms(now_ms));
             // The limit decreases while reads wait, so the clients that are furthest behind are closed first.
             if connection.large_bytes() > 0 && slow_limit.is_some_and(|max| slow >= max) {
                 connection.close();

@@ -185,7 +185,7 @@ impl BatchSender {
     }
 
     fn log_failure(&mut self, error: &str) {
-        if is_due(&mut self.failure_logged_at) {
+        if begin_log_interval(&mut self.failure_logged_at) {
             tracing::warn!(address = self.address, error, "failed to export spans");
         }
     }
@@ -194,7 +194,7 @@ impl BatchSender {
     fn log_drops(&mut self) {
         let dropped = &self.queue.dropped;
         dropped.fetch_add(std::mem::take(&mut self.unconfirmed), Relaxed);
-        if dropped.load(Relaxed) > 0 && is_due(&mut self.drops_logged_at) {
+        if dropped.load(Relaxed) > 0 && begin_log_interval(&mut self.drops_logged_at) {
             let spans = dropped.swap(0, Relaxed);
             tracing::warn!(
                 address = self.address,
@@ -212,7 +212,7 @@ async fn stopped(is_stopped: &mut watch::Receiver<bool>) {
 }
 
 /// Returns true if `REPORT_INTERVAL` has passed since `logged_at` or nothing was logged yet, and then sets it to now.
-fn is_due(logged_at: &mut Option<Instant>) -> bool {
+fn begin_log_interval(logged_at: &mut Option<Instant>) -> bool {
     let is_due = logged_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
     if is_due {
         *logged_at = Some(Instant::now());

@@ -226,11 +226,11 @@ impl StreamWriter {
     }
 
     /// Returns the next action for the task of the stream with the number `generation`, and registers its waker if the
-    /// queue is empty. `door` is the connection's writer for direct writes, if they are possible.
+    /// queue is empty. `direct_writer` is the connection's writer for direct writes, if they are possible.
     fn next_write(
         &self,
         generation: u64,
-        door: Option<&Arc<SharedWriter>>,
+        direct_writer: Option<&Arc<SharedWriter>>,
         checksummed: bool,
         cx: &Context<'_>,
     ) -> NextWrite {
@@ -239,24 +239,24 @@ impl StreamWriter {
         if !is_old && state.queue.is_empty() && !state.closing {
             state.waker = Some(cx.waker().clone());
             if state.direct_writer.is_none()
-                && let Some(door) = door
+                && let Some(direct_writer) = direct_writer
             {
                 // The HTTP library polls the body only after it has written the response head, and it flushes the head soon.
                 // Direct writes must wait until then.
-                door.begin_http_write();
+                direct_writer.begin_http_write();
                 state.direct_writer = Some(DirectWriter {
-                    shared_writer: Arc::clone(door),
+                    shared_writer: Arc::clone(direct_writer),
                     checksummed,
                     was_used: false,
                 });
             }
             // Another thread may have started a direct write while this task was running. There was no waker to notify the task.
-            if door.is_some_and(|door| door.has_unwritten()) {
+            if direct_writer.is_some_and(|direct_writer| direct_writer.has_unwritten()) {
                 return NextWrite::Unwritten;
             }
             return NextWrite::Empty;
         }
-        if !door.is_none_or(|door| door.begin_http_write()) {
+        if !direct_writer.is_none_or(|direct_writer| direct_writer.begin_http_write()) {
             return NextWrite::Unwritten;
         }
         if is_old || state.queue.is_empty() {

@@ -138,7 +138,7 @@ impl Gateway {
     /// Accepts clients forever, up to the limit of open connections, and forwards each in a task of its own.
     async fn accept(self: Arc<Self>, listener: ActiveListener) -> Infallible {
         let limit = Arc::new(Semaphore::new(
-            (process::free_descriptors() / 2).clamp(1, CONNECTIONS_MAX),
+            (process::raise_descriptor_limit() / 2).clamp(1, CONNECTIONS_MAX),
         ));
         loop {
             let permit = limit.clone().acquire_owned().await;

@@ -70,7 +70,7 @@ pub(crate) fn run(
     options.server.max_connections = options
         .server
         .max_connections
-        .min(process::free_descriptors());
+        .min(process::raise_descriptor_limit());
     let listeners = listen(&options)?;
     if options.has_profiles {
         quorate_profile::enable_heap_sampling();

@@ -131,11 +131,11 @@ impl CallBody {
                     self.call = None;
                     self.error = end.err();
                 }
-                Poll::Pending if self.responses.is_empty(cx) => return Poll::Pending,
+                Poll::Pending if self.responses.check_empty(cx) => return Poll::Pending,
                 Poll::Pending => {}
             }
         }
-        match self.error.take_if(|_| self.responses.is_empty(cx)) {
+        match self.error.take_if(|_| self.responses.check_empty(cx)) {
             Some(status) => Poll::Ready(Err(status)),
             None => Poll::Ready(Ok(())),
         }
@@ -146,7 +146,7 @@ impl CallBody {
         self.call.is_none()
             && self.writer.is_none()
             && self.current.is_none()
-            && self.responses.is_empty(cx)
+            && self.responses.check_empty(cx)
             && self.error.is_none()
     }
 
@@ -179,7 +179,7 @@ impl CallBody {
                     self.call = None;
                     self.error = end.err();
                 }
-                Poll::Pending if !self.responses.is_empty(cx) => {}
+                Poll::Pending if !self.responses.check_empty(cx) => {}
                 Poll::Pending if self.text.is_empty() => return Poll::Pending,
                 Poll::Pending => break,
             }

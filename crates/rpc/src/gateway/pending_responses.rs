@@ -58,7 +58,7 @@ impl PendingResponses {
     }
 
     /// Returns true if no response is queued, and then registers the task to be woken by the next one.
-    pub(super) fn is_empty(&self, cx: &Context<'_>) -> bool {
+    pub(super) fn check_empty(&self, cx: &Context<'_>) -> bool {
         let is_empty = self.queue.borrow().is_empty();
         if is_empty {
             self.reader.replace(Some(cx.waker().clone()));

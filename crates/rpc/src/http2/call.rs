@@ -66,7 +66,7 @@ pub(crate) struct CallContext {
 
 impl CallContext {
     /// Returns the start time of the call.
-    fn record_start(&self) -> CallStart {
+    fn start_time(&self) -> CallStart {
         self.thread.metrics.call_started(self.thread.now_ms.get())
     }
 
@@ -90,10 +90,10 @@ impl CallContext {
     }
 
     /// Returns true if the call's deadline has passed. Otherwise registers the task to wake when it does.
-    fn is_due(&self, cx: &Context<'_>) -> bool {
+    fn check_expired(&self, cx: &Context<'_>) -> bool {
         self.deadline
             .as_ref()
-            .is_some_and(|d| d.is_due(self.thread.now_ms.get(), cx.waker()))
+            .is_some_and(|d| d.check_expired(self.thread.now_ms.get(), cx.waker()))
     }
 }
 
@@ -131,7 +131,7 @@ impl<S: Service> Unary<S> {
         response: ResponseWriter,
         unsent: Rc<ByteBudget>,
     ) -> Self {
-        let started = context.record_start();
+        let started = context.start_time();
         Self {
             started,
             request: Bytes::new(),
@@ -167,7 +167,7 @@ impl<S: Service> Unary<S> {
         };
         match answer {
             Poll::Ready(result) => self.respond(cx, result),
-            Poll::Pending if self.context.is_due(cx) => {
+            Poll::Pending if self.context.check_expired(cx) => {
                 self.respond(cx, Err(Status::CONTEXT_DEADLINE_EXCEEDED))
             }
             Poll::Pending => self.poll_reset(cx),
@@ -192,7 +192,9 @@ impl<S: Service> Unary<S> {
                 Poll::Ready(Ok(Some(piece))) => self.response.send(piece, unsent),
                 Poll::Ready(Ok(None)) => break Ok(()),
                 Poll::Ready(Err(status)) => Err(status),
-                Poll::Pending if self.context.is_due(cx) => Err(Status::CONTEXT_DEADLINE_EXCEEDED),
+                Poll::Pending if self.context.check_expired(cx) => {
+                    Err(Status::CONTEXT_DEADLINE_EXCEEDED)
+                }
                 Poll::Pending => return self.poll_reset(cx),
             };
             if sent.is_err() {
@@ -279,7 +281,7 @@ impl Stream {
         response: Rc<RefCell<ResponseWriter>>,
         handler: LocalBoxFuture<Result<(), Status>>,
     ) -> Self {
-        let started = context.record_start();
+        let started = context.start_time();
         Self {
             context,
             response,
@@ -304,7 +306,7 @@ impl Stream {
         };
         let end = match self.context.enter(|| handler.as_mut().poll(cx)) {
             Poll::Ready(end) => Some(end),
-            Poll::Pending if self.context.is_due(cx) => {
+            Poll::Pending if self.context.check_expired(cx) => {
                 Some(Err(Status::CONTEXT_DEADLINE_EXCEEDED))
             }
             Poll::Pending if self.response.borrow().poll_closed(cx).is_ready() => None,

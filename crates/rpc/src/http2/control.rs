@@ -110,7 +110,7 @@ impl ConnectionState {
             .closing_since_ms
             .get()
             .is_some_and(|since| now_ms >= since + CLOSE_MS);
-        if is_closing_late || (self.is_stalled(now_ms, options) && is_memory_short) {
+        if is_closing_late || (self.check_stalled(now_ms, options) && is_memory_short) {
             return self.close();
         }
         if options.keepalive_interval_ms == 0 || matches!(self.task, Task::Http1(_)) {
@@ -135,7 +135,7 @@ impl ConnectionState {
 
     /// Returns by how many milliseconds the client lags behind a reader of large responses at [`PACE_BYTES_PER_S`].
     /// Restarts the measurement if the client has caught up or has no large response.
-    pub(crate) fn slow_ms(&self, now_ms: u64) -> u64 {
+    pub(crate) fn measure_slow_ms(&self, now_ms: u64) -> u64 {
         let sent = self.unsent.connection_usage().sent();
         let since_ms = now_ms.saturating_sub(self.paced_ms.get());
         let read = sent.wrapping_sub(self.sent_large.get());
@@ -174,7 +174,7 @@ impl ConnectionState {
     }
 
     /// Returns whether the client has read nothing for `stall_ms` although responses wait.
-    fn is_stalled(&self, now_ms: u64, options: &Options) -> bool {
+    fn check_stalled(&self, now_ms: u64, options: &Options) -> bool {
         let sent = self.unsent.sent();
         if self.unsent.bytes() == 0 || sent != self.sent.replace(sent) {
             self.last_progress_ms.set(now_ms);
@@ -265,7 +265,7 @@ mod tests {
             let (state, _) = ConnectionState::for_http1(unsent.clone(), 0);
             let _unread = unsent.hold_as(1, true);
             unsent.connection_usage().count_sent(read_bytes);
-            state.slow_ms(4_000)
+            state.measure_slow_ms(4_000)
         };
         assert_eq!([0, 3 << 20, 5 << 20].map(behind_ms), [4_000, 1_000, 0]);
     }

@@ -103,7 +103,8 @@ impl MemberListProbe {
     /// Must be called in a running tokio runtime.
     pub(crate) fn hold_proposals(&self, mut messages: Vec<Message>) -> Vec<Message> {
         let from_unchecked = |message: &mut Message| {
-            message.r#type() == MessageType::MsgProp && !self.is_checked(MemberId(message.from()))
+            message.r#type() == MessageType::MsgProp
+                && !self.check_known_member(MemberId(message.from()))
         };
         for message in messages.extract_if(.., from_unchecked) {
             let id = MemberId(message.from());
@@ -123,7 +124,7 @@ impl MemberListProbe {
 
     /// Returns true if proposals of this member need not wait for a check of its member list. Those of an unknown
     /// member are left to the raft loop.
-    fn is_checked(&self, id: MemberId) -> bool {
+    fn check_known_member(&self, id: MemberId) -> bool {
         if self.state.lock().checked.contains(&id) {
             return true;
         }

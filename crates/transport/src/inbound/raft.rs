@@ -219,10 +219,10 @@ fn begin_stream(
     }
     // HTTP/1.0 has no chunked bodies.
     let is_chunked = request.version() == Version::HTTP_11;
-    let door = request.extensions().get::<Arc<SharedWriter>>();
-    let door = door.filter(|_| is_chunked).cloned();
+    let direct_writer = request.extensions().get::<Arc<SharedWriter>>();
+    let direct_writer = direct_writer.filter(|_| is_chunked).cloned();
     let stream_writer = peer.stream_writer(kind);
-    let body = stream_writer.attach(&shared.config, checksummed, door);
+    let body = stream_writer.attach(&shared.config, checksummed, direct_writer);
     let mut answer = begin(body);
     if checksummed {
         // Only Quorate members request checksums. The next message to this peer, for example a snapshot, can use them

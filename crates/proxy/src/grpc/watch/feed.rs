@@ -33,7 +33,7 @@ pub(super) struct FeedTask {
 impl FeedTask {
     /// Keeps a watch open on a member, and resumes it after failures, until the hub removes this feed.
     pub(super) async fn run(self) {
-        while let Some(revision) = self.start_revision() {
+        while let Some(revision) = self.reset_for_next_watch() {
             match self.watch(revision).await {
                 Err(status)
                     if self.selector.has_leader
@@ -62,7 +62,7 @@ impl FeedTask {
     }
 
     /// Resets the feed for a new call to a member. Returns the revision to watch from; `None` if the feed was removed.
-    fn start_revision(&self) -> Option<i64> {
+    fn reset_for_next_watch(&self) -> Option<i64> {
         self.hub().restart(self.id)
     }
 
@@ -184,15 +184,17 @@ impl FeedTask {
         ));
         drop(response);
         let deadline = Instant::now() + FULL_QUEUES_TIMEOUT;
-        while self.must_wait() && timeout_at(deadline, self.wake.notified()).await.is_ok() {}
+        while self.check_backpressure() && timeout_at(deadline, self.wake.notified()).await.is_ok()
+        {
+        }
         self.hub().handle_events(self.id, &batch);
         // The streams of this thread get their turn before the next batch.
         tokio::task::yield_now().await;
     }
 
     /// Returns true if the queues of all watchers are full, and then arranges a wake-up for when one has room.
-    fn must_wait(&self) -> bool {
-        self.hub().must_wait(self.id)
+    fn check_backpressure(&self) -> bool {
+        self.hub().check_backpressure(self.id)
     }
 }
 

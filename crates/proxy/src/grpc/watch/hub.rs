@@ -323,7 +323,7 @@ impl Hub {
     }
 
     /// Returns true if the feed must wait because all its queues are full. It is woken when one has room.
-    pub(super) fn must_wait(&mut self, id: Id) -> bool {
+    pub(super) fn check_backpressure(&mut self, id: Id) -> bool {
         let Some(feed) = self.feeds.get(&id) else {
             return false;
         };

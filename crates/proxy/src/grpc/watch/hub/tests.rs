@@ -111,9 +111,9 @@ fn full_queue_detaches_its_watcher_and_blocks_nobody_else() {
     let hub = &mut Hub::default();
     let (fast, slow) = (watch(hub, "", 0, 5), watch(hub, "", 0, 5));
     send(hub, fast, 6, QUEUE_BYTES_MAX);
-    assert!(hub.must_wait(fast.feed));
+    assert!(hub.check_backpressure(fast.feed));
     assert_eq!(read(hub, fast), ["6"]);
-    assert!(!hub.must_wait(fast.feed));
+    assert!(!hub.check_backpressure(fast.feed));
     send(hub, fast, 7, 0);
     send(hub, fast, 8, 0);
     assert_eq!(read(hub, fast), ["7", "8"]);

@@ -35,6 +35,7 @@ impl<B: Buf> Connection<B> {
         mut refusal: Option<Refusal<'_>>,
     ) -> Result<(), Error> {
         self.receive_preface(input)?;
+        let mut refusal_block = Vec::new();
         while let Some(header) = FrameHeader::parse(input) {
             if header.len > PAYLOAD_MAX_BYTES {
                 return Err(Error::frame_size("a frame that is too long"));
@@ -45,10 +46,11 @@ impl<B: Buf> Connection<B> {
             input.advance(HEADER_BYTES);
             self.check_is_expected(header)?;
             if let Some(refusal) = &mut refusal
-                && self.receive_short_request(header, input, refusal)?
+                && self.receive_short_request(header, input, (refusal, &mut refusal_block))?
             {
                 continue;
             }
+            refusal_block.clear();
             self.receive_frame(header, input)?;
         }
         Ok(())

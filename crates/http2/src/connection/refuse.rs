@@ -25,11 +25,13 @@ impl std::fmt::Debug for Refusal<'_> {
 impl<B: Buf> Connection<B> {
     /// Handles the frame whose payload is at the beginning of `input`, if it begins a short request: refuses the request,
     /// or opens its stream. Returns false, and leaves `input` as it is, for all other frames.
+    ///
+    /// `block` keeps the encoded response for the next refusal. It must be cleared when the encoder may have changed.
     pub(super) fn receive_short_request(
         &mut self,
         header: FrameHeader,
         input: &mut BytesMut,
-        refusal: &mut Refusal<'_>,
+        (refusal, block): (&mut Refusal<'_>, &mut Vec<u8>),
     ) -> Result<bool, Error> {
         let Some(body) = self.body_of_short_request(header, input) else {
             return Ok(false);
@@ -46,11 +48,22 @@ impl<B: Buf> Connection<B> {
             let body_len = u32::try_from(body_len).unwrap_or(u32::MAX);
             self.receive_into_connection_window(body_len)?;
             self.release_connection_window(body_len);
-            self.send_header_block(id, refusal.response.iter().copied(), true);
+            self.send_refusal(id, refusal.response, block);
         } else {
+            block.clear();
             self.open_stream(id, false, head);
         }
         Ok(true)
+    }
+
+    /// Sends a response that is only a header. `block` is its encoding for the stream before, or empty.
+    fn send_refusal(&mut self, id: u32, response: &[(&str, &[u8])], block: &mut Vec<u8>) {
+        // With one byte for each field the block only refers to the table, so it can be repeated.
+        if block.len() != response.len() {
+            block.clear();
+            self.encoder.encode(response.iter().copied(), block);
+        }
+        self.send_encoded_header(id, block, true);
     }
 
     /// Returns the body of a new request that `input` has completely, as one HEADERS and one DATA frame without padding.

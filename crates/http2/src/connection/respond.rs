@@ -114,7 +114,7 @@ impl<B: Buf> Connection<B> {
         self.end_response(id);
     }
 
-    pub(super) fn send_header_block<'n, 'v>(
+    fn send_header_block<'n, 'v>(
         &mut self,
         id: u32,
         fields: impl Iterator<Item = (&'n str, &'v [u8])>,
@@ -122,6 +122,15 @@ impl<B: Buf> Connection<B> {
     ) {
         let mut block = std::mem::take(&mut self.encoded);
         self.encoder.encode(fields, &mut block);
+        self.send_encoded_header(id, &block, is_end);
+        if block.capacity() <= ENCODED_KEPT_BYTES {
+            block.clear();
+            self.encoded = block;
+        }
+    }
+
+    /// Sends a header block as one HEADERS frame, and as many CONTINUATION frames as it needs.
+    pub(super) fn send_encoded_header(&mut self, id: u32, block: &[u8], is_end: bool) {
         self.has_responded = true;
         let mut flags = if is_end { flag::END_STREAM } else { 0 };
         let mut frame = kind::HEADERS;
@@ -132,10 +141,6 @@ impl<B: Buf> Connection<B> {
             }
             self.output.push_frame(frame, flags, id, part);
             (frame, flags) = (kind::CONTINUATION, 0);
-        }
-        if block.capacity() <= ENCODED_KEPT_BYTES {
-            block.clear();
-            self.encoded = block;
         }
     }
 

@@ -498,6 +498,28 @@ fn refused_request_gets_its_response_and_no_stream() {
 }
 
 #[test]
+fn repeated_refusals_follow_the_header_table() {
+    let mut connection = connection(Config::default());
+    let no_table = frame(SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 0]);
+    let [first, second, third, last] = [1, 3, 5, 7].map(|id| short_request(id, b""));
+    let refusal = Refusal {
+        applies_to: &mut |_, _| true,
+        response: &[("a", b"b")],
+    };
+    let mut input = BytesMut::from(&[first, second, third, no_table, last].concat()[..]);
+    connection.receive_or_refuse(&mut input, refusal).unwrap();
+    let frames = take_frames(&mut connection);
+    let blocks: Vec<_> = frames
+        .iter()
+        .filter(|f| f.0 == HEADERS)
+        .map(|f| &f.3[..])
+        .collect();
+    let (literal, indexed) = (b"\x40\x01a\x01b", [0x80 | 0x3e]);
+    assert!(blocks[0].ends_with(literal) && blocks[3].ends_with(literal));
+    assert_eq!(blocks[1..3], [&indexed; 2]);
+}
+
+#[test]
 fn refused_requests_return_their_window_and_stop_when_the_output_is_full() {
     let config = Config {
         output_max_bytes: 2_000,

@@ -331,8 +331,9 @@ impl Member {
             }
             match submission {
                 Submission::Propose(proposal) => {
+                    let next = entries.len();
                     self.prepare_proposal(proposal, &mut entries);
-                    entry_bytes += entries.last().map_or(0, |e| e.data.len());
+                    entry_bytes += entries.get(next).map_or(0, |e| e.data.len());
                 }
                 Submission::ReadIndex { token } => {
                     self.enqueue_read(self.caller(token), AfterRead::Reply)

@@ -1,9 +1,7 @@
 //! State that the services of one thread share: raft client, readers of the stores, watch hub.
 use std::cell::{Cell, Ref, RefCell};
-use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -415,29 +413,4 @@ pub(crate) fn decode<M: Decodable>(body: Bytes) -> Result<M, Status> {
 /// Decodes a request that shares the memory of `body`.
 pub(crate) fn decode_ref<M: Decodable>(body: &Bytes) -> Result<M, Status> {
     Ok(quorate_proto::decode(body)?)
-}
-
-/// Exchanges batches with the raft loop and advances the watch hub, as long as the thread lives.
-pub(crate) async fn run_driver(context: Rc<Context>) {
-    poll_fn(|cx| {
-        *context.watch_driver.driver_waker.borrow_mut() = Some(cx.waker().clone());
-        let watch = &context.watch_driver;
-        let has_v2_watchers = context.has_v2_watchers.get();
-        let watches = has_v2_watchers || watch.hub.borrow().stats().streams > 0;
-        if context.raft_client.exchange_batches(cx, watches) {
-            watch.is_due.set(true);
-            if has_v2_watchers {
-                context.published.notify_one();
-            }
-        }
-        if watch.is_due.get() && watch.poll_throttle(cx).is_ready() {
-            let more = watch.advance();
-            watch.is_due.set(more);
-            if more {
-                cx.waker().wake_by_ref();
-            }
-        }
-        Poll::<()>::Pending
-    })
-    .await;
 }

@@ -4,6 +4,7 @@ mod cluster;
 mod context;
 mod credentials;
 mod defragment;
+mod driver;
 mod election;
 mod health;
 mod http_endpoints;
@@ -74,7 +75,7 @@ impl Services {
         options: ServiceOptions,
     ) -> Self {
         let context = Context::new(thread, handles, mailboxes, registry, clock, options);
-        tokio::task::spawn_local(context::run_driver(context.clone()));
+        tokio::task::spawn_local(driver::run(context.clone()));
         Self {
             context,
             has_client_cert_auth: false,

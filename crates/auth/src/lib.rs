@@ -78,11 +78,11 @@ mod users;
 
 mod access;
 mod authorize;
-mod holders;
 mod key_range;
 mod key_range_set;
 mod range_perm_cache;
 mod range_tree;
+mod users_by_role;
 
 mod identity;
 mod jwt;

@@ -6,9 +6,9 @@ use quorate_backend::{ApplyTxn, Backend, Table};
 use quorate_proto::LeaseId;
 
 use crate::double_buffer::DoubleBuffer;
-use crate::holders::Holders;
 use crate::reader::Shared;
 use crate::state::{ROOT, State, User};
+use crate::users_by_role::Holders;
 use crate::{
     Access, AuthReader, Error, Identity, Operation, Stage, TokenProvider, authorize, record,
 };

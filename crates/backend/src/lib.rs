@@ -141,9 +141,9 @@ mod state;
 mod value_cache;
 
 mod dirty_pages;
-mod head;
 mod pages;
 mod redb_file;
+mod row_head;
 mod superblock;
 
 mod error;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::error::Error;
-use crate::go;
+use crate::go_values;
 
 /// History that automatic compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,8 @@ impl AutoCompaction {
                 .checked_mul(NANOS_PER_HOUR)
                 .ok_or_else(|| invalid("time: invalid duration"))?,
             Ok(count) if count >= 0 => count,
-            _ => go::parse_duration(retention).map_err(|_| invalid("time: invalid duration"))?,
+            _ => go_values::parse_duration(retention)
+                .map_err(|_| invalid("time: invalid duration"))?,
         };
         match u64::try_from(amount) {
             Err(_) => Err(invalid("negative retention")),

@@ -7,7 +7,7 @@ use quorate_log::{Level, Record};
 
 use crate::auto_compaction::AutoCompaction;
 use crate::feature_gates::Gate;
-use crate::go::GoDuration;
+use crate::go_values::GoDuration;
 use crate::member_config::Config;
 use crate::url::Url;
 use crate::version;

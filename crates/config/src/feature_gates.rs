@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::go;
+use crate::go_values;
 
 /// A feature gate of etcd 3.7.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +107,7 @@ impl FeatureGates {
                 Some((name, value)) => (name.trim(), value.trim()),
                 None => return Err(format!("missing bool value for {}", pair.trim())),
             };
-            let state = go::parse_bool(value).map_err(|_| {
+            let state = go_values::parse_bool(value).map_err(|_| {
                 format!(
                     "invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax"
                 )

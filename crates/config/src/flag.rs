@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::feature_gates::FeatureGates;
-use crate::go::{self, GoDuration};
+use crate::go_values::{self, GoDuration};
 use crate::url::{self, Url};
 
 /// Row in the table of flags. The command line, the environment, the configuration file and the help text use this
@@ -139,15 +139,15 @@ impl Kind {
     /// Parses the text of a flag of this type. `before` is the flag's current value, which feature gates add to; `None`
     /// while the default is parsed.
     pub(crate) fn parse(self, text: &str, before: Option<&Value>) -> Result<Value, String> {
-        let scalar = |error: go::ScalarError| error.to_string();
+        let scalar = |error: go_values::ScalarError| error.to_string();
         Ok(match self {
             Kind::Text => Value::Text(text.to_owned()),
             Kind::Legacy => Value::Text(String::new()),
-            Kind::Bool => Value::Bool(go::parse_bool(text).map_err(scalar)?),
-            Kind::Int => Value::Int(go::parse_int(text).map_err(scalar)?),
-            Kind::Uint => Value::Uint(go::parse_uint(text).map_err(scalar)?),
+            Kind::Bool => Value::Bool(go_values::parse_bool(text).map_err(scalar)?),
+            Kind::Int => Value::Int(go_values::parse_int(text).map_err(scalar)?),
+            Kind::Uint => Value::Uint(go_values::parse_uint(text).map_err(scalar)?),
             Kind::Uint32 => Value::Uint(parse_uint32(text)?),
-            Kind::Duration => Value::Duration(go::parse_duration(text).map_err(scalar)?),
+            Kind::Duration => Value::Duration(go_values::parse_duration(text).map_err(scalar)?),
             Kind::Urls if text.is_empty() => match before {
                 Some(before) => before.clone(),
                 None => Value::Urls(Vec::new()),
@@ -188,17 +188,17 @@ pub(crate) fn sorted(mut list: Vec<String>) -> Vec<String> {
 }
 
 fn parse_uint32(text: &str) -> Result<u64, String> {
-    let value = go::parse_uint(text).and_then(|value| {
+    let value = go_values::parse_uint(text).and_then(|value| {
         if u32::try_from(value).is_ok() {
             Ok(value)
         } else {
-            Err(go::ScalarError::Range)
+            Err(go_values::ScalarError::Range)
         }
     });
     value.map_err(|error| {
         let why = match error {
-            go::ScalarError::Syntax => "invalid syntax",
-            go::ScalarError::Range => "value out of range",
+            go_values::ScalarError::Syntax => "invalid syntax",
+            go_values::ScalarError::Range => "value out of range",
         };
         format!("strconv.ParseUint: parsing {text:?}: {why}")
     })

@@ -8,7 +8,7 @@ use quorate_log::{Level, Record};
 use crate::feature_gates::Gate;
 use crate::flag::Value;
 use crate::flag_set::FlagSet;
-use crate::go::GoDuration;
+use crate::go_values::GoDuration;
 use crate::url::Url;
 
 /// Shortest value of both timeouts, in nanoseconds. Without a configuration file, shorter ones are raised to it.

@@ -5,7 +5,7 @@ use quorate_log::{Level, Record};
 use crate::error::Error;
 use crate::feature_gates::Gate;
 use crate::flag_set::FlagSet;
-use crate::go::GoDuration;
+use crate::go_values::GoDuration;
 use crate::tls_options;
 use crate::url::{self, Url};
 

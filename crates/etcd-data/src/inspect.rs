@@ -7,7 +7,7 @@ use crate::Options;
 use crate::directories::{Directories, Format, exists, file_bytes};
 use crate::error::Error;
 use crate::journal::Journal;
-use crate::kept::{KeptFiles, kept_files};
+use crate::kept_files::{KeptFiles, kept_files};
 use crate::log_reader::TornWrite;
 use crate::plan::Plan;
 use crate::state::MemberState;

@@ -14,7 +14,7 @@ use crate::directories::{
     sync_dir,
 };
 use crate::error::{Error, corrupt, io_error};
-use crate::kept::KeptName;
+use crate::kept_files::KeptName;
 use crate::log_reader::map;
 use crate::record::{self, Frame};
 

@@ -28,7 +28,7 @@ mod descriptor;
 mod descriptor_set;
 mod id;
 pub mod key_queue;
-mod message;
+mod raft_message;
 mod renamed;
 mod schema;
 mod secrets;

@@ -1,5 +1,5 @@
 //! HTTP/1.1 connections: health, version, metrics, and the JSON gateway with its websockets.
-mod progress;
+mod idle;
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
-use self::progress::{ObservedIo, Progress, Wait};
+use self::idle::{ObservedIo, Progress, Wait};
 use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};

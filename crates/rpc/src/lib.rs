@@ -85,7 +85,7 @@
 //! # }
 //! ```
 
-mod alarm;
+mod alarm_text;
 mod api_server;
 mod background;
 mod blocking;
@@ -112,7 +112,7 @@ mod metrics;
 mod metrics_listener;
 mod net;
 mod options;
-mod profiled_service;
+mod pprof_endpoints;
 mod raft_client;
 mod redirect;
 mod renamed;
@@ -142,7 +142,7 @@ pub use metrics::{
 };
 pub use metrics_listener::MetricsListener;
 pub use options::{GRPC_OVERHEAD_BYTES, Options, STREAMS_MAX};
-pub use profiled_service::ProfiledService;
+pub use pprof_endpoints::ProfiledService;
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 pub use service::{

@@ -19,13 +19,13 @@ use crate::{force_new_cluster, recovery};
 
 mod error;
 pub(crate) mod etcd_files;
-mod start;
+mod identity;
 
 pub use crate::renamed::bootstrap::*;
 pub use crate::snapshot::SnapshotDir;
 pub use error::Error;
 use error::disk_error;
-pub use start::Start;
+pub use identity::Start;
 
 /// Options for [`open`].
 #[derive(Clone, Debug)]

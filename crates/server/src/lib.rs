@@ -25,10 +25,10 @@
 //! | main | starts and stops the others, and chooses their scheduling policy |
 
 pub mod bootstrap;
+mod certificate_reload;
 mod connection_limits;
 mod connection_threads;
 mod crate_options;
-mod credentials;
 mod data_dir;
 mod data_dir_lock;
 mod defragment;

@@ -15,10 +15,10 @@ use quorate_trace::Exporter;
 use quorate_transport::Transport;
 
 use crate::bootstrap::{Opened, Start};
+use crate::certificate_reload::Credentials;
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, LOOKUP_TIMEOUT};
 use crate::connection_threads::{BoundServer, ServiceParts, start_connection_threads};
 use crate::crate_options::{self, connection_threads, member_config, service_options};
-use crate::credentials::Credentials;
 use crate::data_dir;
 use crate::data_dir_lock;
 use crate::defragment;

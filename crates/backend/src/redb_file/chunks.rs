@@ -3,7 +3,7 @@
 //! Each transaction writes the values that it adds one after another, into new chunks. So a chunk never changes, and values of
 //! neighbouring revisions share it. It is deleted in the transaction that deletes the last [`Head`] that refers to it.
 
-use crate::head::{CHUNK_BYTES, Head, is_head, part_to_move};
+use crate::row_head::{CHUNK_BYTES, Head, is_head, part_to_move};
 use bytes::Bytes;
 use redb::{AccessGuard, ReadOnlyTable, ReadableTable, TableDefinition, WriteTransaction};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! texts.
 
 use super::value::Value;
-use crate::go;
+use crate::go_values;
 
 /// Prefix of YAML's own tags.
 const TAG_PREFIX: &str = "tag:yaml.org,2002:";
@@ -60,10 +60,10 @@ fn number(text: &str) -> Option<Value> {
         return None;
     }
     let plain = text.replace('_', "");
-    if let Ok(number) = go::parse_int(&plain) {
+    if let Ok(number) = go_values::parse_int(&plain) {
         return Some(Value::Int(number.into()));
     }
-    if let Ok(number) = go::parse_uint(&plain) {
+    if let Ok(number) = go_values::parse_uint(&plain) {
         return Some(Value::Int(number.into()));
     }
     float(&plain).map(Value::Float)

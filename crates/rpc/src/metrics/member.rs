@@ -7,7 +7,7 @@ use quorate_core::{
 use super::histogram::seconds;
 use super::text_format::to_f64;
 use super::{HistogramSnapshot, MetricKind, TextEncoder};
-use crate::alarm::alarm_name;
+use crate::alarm_text::alarm_name;
 
 /// Creates a source for [`Registry::add_source`](super::Registry::add_source) from a member's handles.
 ///

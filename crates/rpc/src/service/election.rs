@@ -12,7 +12,7 @@ use quorate_proto::v3electionpb::{
 
 use super::context::decode;
 use super::key_watch::KeyWatch;
-use super::queue_caller::Caller;
+use super::lock_queue::Caller;
 use crate::message::Message;
 use crate::service_api::{RequestStream, ResponseSink};
 use crate::status::Status;

@@ -5,7 +5,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
 use super::read_metrics;
-use crate::alarm::{alarm_name, alarm_text};
+use crate::alarm_text::{alarm_name, alarm_text};
 use crate::message::Message;
 use crate::metrics::{HealthCheck, HealthReport, Report, content_type};
 use crate::redirect::redirect;

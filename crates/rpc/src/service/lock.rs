@@ -4,7 +4,7 @@ use quorate_proto::key_queue::KeyQueue;
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use super::context::decode;
-use super::queue_caller::Caller;
+use super::lock_queue::Caller;
 use crate::message::Message;
 use crate::status::Status;
 

@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::context::{Context, decode, unexpected_result_status};
 use super::credentials::Credentials;
 use super::kv::panic_on_unexpected_result;
-use crate::alarm::alarm_text;
+use crate::alarm_text::alarm_text;
 use crate::blocking::hash_store_on_pool;
 use crate::message::Message;
 use crate::service_api::UnaryResponse;

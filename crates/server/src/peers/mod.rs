@@ -4,10 +4,10 @@ mod leader_client;
 mod member_list_probe;
 mod message_handler;
 mod metrics;
-mod monitor;
 mod quotas;
 mod service;
 mod start;
+mod version_and_hash_checks;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -20,8 +20,8 @@ use crate::snapshot::PendingSnapshots;
 
 pub(crate) use leader_client::PeerLeaderClient;
 pub(crate) use metrics::source as metrics_source;
-pub(crate) use monitor::Monitor;
 pub(crate) use start::{StartArgs, start};
+pub(crate) use version_and_hash_checks::Monitor;
 
 /// Parts of the peer connections that the raft loop uses.
 pub(crate) struct PeerConnections {

@@ -11,9 +11,9 @@ use quorate_transport::{Parts, Transport};
 
 use super::member_list_probe::MemberListProbe;
 use super::message_handler::PeerMessageHandler;
-use super::monitor::UnansweredRequests;
 use super::service::PeerService;
-use super::{Monitor, PeerConnections, monitor};
+use super::version_and_hash_checks::UnansweredRequests;
+use super::{Monitor, PeerConnections, version_and_hash_checks};
 use crate::config::{Config, Gate, Url};
 use crate::connection_limits::ConnectionLimits;
 use crate::crate_options::ms;
@@ -128,7 +128,9 @@ fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), String> 
 /// Starts the checks that the configuration requests.
 fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), String> {
     if config.feature_gates.is_enabled(Gate::InitialCorruptCheck) && !is_new {
-        monitor.runtime.block_on(monitor::check_at_start(monitor))?;
+        monitor
+            .runtime
+            .block_on(version_and_hash_checks::check_at_start(monitor))?;
     }
     monitor.compare_digests();
     monitor.collect_quotas();

@@ -69,6 +69,7 @@ pub(crate) struct TimeLimit {
 }
 
 impl TimeLimit {
+    /// Splits `limit` into equal waits, so that one during which the process was paused need not count.
     pub(crate) fn new(limit: Duration) -> Self {
         let steps = Steps::new(limit);
         let sleep = Box::pin(tokio::time::sleep(steps.step));

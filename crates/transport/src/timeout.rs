@@ -23,6 +23,7 @@ struct Steps {
 }
 
 impl Steps {
+    /// Splits `limit` into equal waits, so that one during which the process was paused need not count.
     fn new(limit: Duration) -> Self {
         Self {
             step: limit / STEPS,
@@ -69,7 +70,6 @@ pub(crate) struct TimeLimit {
 }
 
 impl TimeLimit {
-    /// Splits `limit` into equal waits, so that one during which the process was paused need not count.
     pub(crate) fn new(limit: Duration) -> Self {
         let steps = Steps::new(limit);
         let sleep = Box::pin(tokio::time::sleep(steps.step));

@@ -195,8 +195,13 @@ impl<T> Admission<T> {
             self.last_waiting_us = self.now_us;
             return Err(AdmissionError::OverShare);
         }
-        self.input_backlog_until_us = self.now_us + BACKLOG_US;
+        self.slow_down_for_input();
         Ok(())
+    }
+
+    /// Admits few calls for a moment, so that the processor reads those that wait in their sockets.
+    pub fn slow_down_for_input(&mut self) {
+        self.input_backlog_until_us = self.now_us + BACKLOG_US;
     }
 
     /// Admits a call if none waits and there is room. Otherwise the call needs [`Admission::check`] and [`Admission::push`].

@@ -11,8 +11,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Time without reaching the end of its input after which a connection or a thread has a backlog.
+/// Time without reaching the end of its input after which a connection has a backlog.
 const BACKLOG_TIME: Duration = Duration::from_millis(50);
+
+/// The same time for a thread. It is shorter, since such a backlog refuses no call.
+const THREAD_BACKLOG_TIME: Duration = Duration::from_millis(20);
 
 thread_local! {
     /// Backlog during the current turn.
@@ -101,10 +104,10 @@ impl Turns {
         let _permit = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
         let now = Instant::now();
-        let is_long = |since: Option<Instant>| since.is_some_and(|at| now - at >= BACKLOG_TIME);
-        BACKLOG.set(if is_long(self.busy_since) {
+        let is_long = |since: Option<Instant>, limit| since.is_some_and(|at| now - at >= limit);
+        BACKLOG.set(if is_long(self.busy_since, BACKLOG_TIME) {
             InputBacklog::OfConnection
-        } else if is_long(self.queue.busy_since.get()) {
+        } else if is_long(self.queue.busy_since.get(), THREAD_BACKLOG_TIME) {
             InputBacklog::OfThread
         } else {
             InputBacklog::None

@@ -160,8 +160,11 @@ impl<'a> WriteSource<'a> {
 fn check_input_backlog(admission: &mut Admission<Queued>) -> Result<(), AdmissionError> {
     match InputBacklog::current() {
         InputBacklog::None => Ok(()),
-        InputBacklog::OfThread if admission.is_overloaded() => Ok(()),
-        InputBacklog::OfThread | InputBacklog::OfConnection => admission.handle_input_backlog(),
+        InputBacklog::OfThread => {
+            admission.slow_down_for_input();
+            Ok(())
+        }
+        InputBacklog::OfConnection => admission.handle_input_backlog(),
     }
 }
 
@@ -243,6 +246,23 @@ mod tests {
                 SubmitResult::Failed(Error::DeadlineExceeded)
             ));
         });
+    }
+
+    #[test]
+    fn write_is_shed_only_if_its_own_flow_would_be_refused() {
+        let (client, _, _) = client(100);
+        let is_shed = |connection, key: &str| {
+            let origin = CallOrigin {
+                connection,
+                ..CallOrigin::UNKNOWN
+            };
+            let (user, key) = ("", key.as_bytes());
+            client.shed(&WriteSource { origin, user, key }, 0)
+        };
+        assert!(!is_shed(2, "a/2"));
+        let _waits: Vec<_> = (0..30).map(|_| propose(&client, 2, put("a/1"))).collect();
+        assert!(is_shed(2, "a/2"));
+        assert!(!is_shed(2, "b/2") && !is_shed(4, "a/2"));
     }
 
     #[test]

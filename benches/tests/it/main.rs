@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{
-    Connector, Load, Outcome, Pace, Report, Server, ServerOptions, call_once, runtime,
+    Connector, Load, Outcome, Pace, Report, Server, ServerOptions, call_once, machine, runtime,
 };
 use quorate_integration_tests::{Authority, Binary, Client};
-use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use quorate_proto::prost::Message as _;
 
 fn options() -> Outcome<ServerOptions> {
@@ -53,6 +53,34 @@ fn closed_loop_writes_and_reads_more_than_the_windows() -> Outcome<()> {
     })?;
     assert_eq!(stored.count, 500);
     assert_eq!(stored.kvs[499].value, requests::value(499, 10_240));
+    Ok(())
+}
+
+#[test]
+fn overloaded_server_responds_to_every_put_and_stores_only_the_acknowledged() -> Outcome<()> {
+    const PUTS: u64 = 300_000;
+    let server = Server::start(ServerOptions {
+        processor: Some(machine::first_and_last_processor()?.1),
+        ..options()?
+    })?;
+    let puts = Requests::new("KV/Put", |number| PutRequest {
+        key: requests::key("o/", number).into(),
+        ..PutRequest::default()
+    });
+    let report = run(&server, puts, Pace::Rate(2 * PUTS), PUTS)?;
+    assert!(report.acknowledged > 0 && report.refused > 0);
+    assert_eq!(report.acknowledged + report.refused, PUTS);
+    let count = RangeRequest {
+        key: "o/".into(),
+        range_end: "o0".into(),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let stored: RangeResponse = runtime()?.block_on(async {
+        let client = Client::connect(&server.endpoint()).await?;
+        Outcome::Ok(client.call("KV/Range", count).await?)
+    })?;
+    assert_eq!(stored.count.cast_unsigned(), report.acknowledged);
     Ok(())
 }
 

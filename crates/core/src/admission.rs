@@ -35,7 +35,7 @@ const BACKLOG_ROOM: u64 = 8 * OPERATION_COST;
 const BACKLOG_US: u64 = 2_000;
 
 /// Cost that a flow which was not refused may always have waiting, even if a stall has made all shares small.
-const NEW_BACKLOG_MIN: u64 = 4 * TURN_COST;
+const UNREFUSED_BACKLOG_MIN: u64 = 4 * TURN_COST;
 
 /// Largest number of calls whose order of arrival is kept. Further ones only get the turns of their flows.
 const ARRIVALS_MAX: usize = 128 * 1024;
@@ -218,7 +218,7 @@ impl<T> Admission<T> {
         self.check_behind(flow, 0)
     }
 
-    /// Checks a call as [`Admission::check`] does, if calls of `ahead_cost` have arrived before it and are not pushed yet.
+    /// Checks a call as [`Admission::check`] does, if calls of its flow with `ahead_cost` have arrived before it and are not pushed yet.
     ///
     /// # Errors
     /// Returns the reason if the call is refused.
@@ -507,7 +507,7 @@ impl<T> Backlog<T> {
             self.served() / 3 * 2
         } else {
             // The flow's own share is not known yet, but it is no larger than the largest.
-            (2 * served_max).max(NEW_BACKLOG_MIN)
+            (2 * served_max).max(UNREFUSED_BACKLOG_MIN)
         }
     }
 }

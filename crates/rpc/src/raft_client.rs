@@ -29,7 +29,7 @@ mod flow;
 mod writes;
 
 pub(crate) use flow::first_key_of_txn;
-pub(crate) use writes::WriteSource;
+pub(crate) use writes::{PassedWrites, WriteSource};
 
 /// Maximum number of waiting requests per thread; more fail with [`Error::TooManyRequests`].
 const WAITERS_MAX: usize = 1 << 20;

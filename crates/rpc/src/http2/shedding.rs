@@ -37,7 +37,7 @@ pub(super) fn receive(
         let (Some((method, user)), Some(message)) = (caller, only_message(body)) else {
             return false;
         };
-        let is_refused = shedder.refuse(origin, user, *method, message);
+        let is_refused = shedder.try_refuse(origin, user, *method, message);
         if is_refused {
             thread.metrics.started(*method);
             thread.metrics.received(*method, message.len());

@@ -2,7 +2,9 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use quorate_core::{Admission, AdmissionError, Error, Proposal, Submission, SubmitResult};
+use quorate_core::{
+    Admission, AdmissionError, Error, Flow, OPERATION_COST, Proposal, Submission, SubmitResult,
+};
 
 use super::{Queued, RaftClient, Stage, SubmitFuture, flow};
 use crate::connection_info::CallOrigin;
@@ -18,6 +20,28 @@ pub(crate) struct WriteSource<'a> {
     pub(crate) user: &'a str,
     /// Its first key.
     pub(crate) key: &'a [u8],
+}
+
+/// Writes that were not shed, and whose calls have not started: the least cost that they have, by flow.
+#[derive(Default)]
+pub(crate) struct PassedWrites(Vec<(Flow, u64)>);
+
+impl PassedWrites {
+    /// Most flows. The writes of further ones are not counted, so their calls decide.
+    const FLOWS_MAX: usize = 16;
+
+    fn cost(&self, flow: Flow) -> u64 {
+        let known = self.0.iter().find(|(known, _)| *known == flow);
+        known.map_or(0, |(_, cost)| *cost)
+    }
+
+    fn add(&mut self, flow: Flow) {
+        if let Some((_, cost)) = self.0.iter_mut().find(|(known, _)| *known == flow) {
+            *cost += OPERATION_COST;
+        } else if self.0.len() < Self::FLOWS_MAX {
+            self.0.push((flow, OPERATION_COST));
+        }
+    }
 }
 
 impl RaftClient {
@@ -66,15 +90,17 @@ impl RaftClient {
     }
 
     /// Counts a write as refused if [`RaftClient::propose`] would refuse it at once, and returns whether it did.
-    /// `ahead_cost` is the cost of the connection's earlier writes whose calls have not started either.
-    pub(crate) fn shed(&self, write: &WriteSource<'_>, ahead_cost: u64) -> bool {
+    /// Otherwise adds it to `passed`.
+    pub(crate) fn try_shed(&self, write: &WriteSource<'_>, passed: &mut PassedWrites) -> bool {
         let mut admission = self.admission.borrow_mut();
         let checked = check_input_backlog(&mut admission).and_then(|()| {
             if admission.waiting_calls() == 0 {
                 return Ok(());
             }
             let flow = flow::of_key(write.origin.connection, write.user, write.key);
-            admission.check_behind(flow, ahead_cost)
+            admission.check_behind(flow, passed.cost(flow))?;
+            passed.add(flow);
+            Ok(())
         });
         checked
             .map_err(|refusal| self.count_refusal(refusal, write))
@@ -251,18 +277,21 @@ mod tests {
     #[test]
     fn write_is_shed_only_if_its_own_flow_would_be_refused() {
         let (client, _, _) = client(100);
-        let is_shed = |connection, key: &str| {
+        let mut passed = PassedWrites::default();
+        let mut is_shed = |connection, key: &str| {
             let origin = CallOrigin {
                 connection,
                 ..CallOrigin::UNKNOWN
             };
             let (user, key) = ("", key.as_bytes());
-            client.shed(&WriteSource { origin, user, key }, 0)
+            client.try_shed(&WriteSource { origin, user, key }, &mut passed)
         };
         assert!(!is_shed(2, "a/2"));
         let _waits: Vec<_> = (0..30).map(|_| propose(&client, 2, put("a/1"))).collect();
         assert!(is_shed(2, "a/2"));
         assert!(!is_shed(2, "b/2") && !is_shed(4, "a/2"));
+        let cost = |key: &str| passed.cost(flow::of_key(2, "", key.as_bytes()));
+        assert_eq!([cost("a/"), cost("b/")], [0, OPERATION_COST]);
     }
 
     #[test]

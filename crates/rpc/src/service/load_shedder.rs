@@ -1,12 +1,13 @@
 //! Refusal of writes during an overload, before they become calls.
 //!
 //! A call that admission refuses has cost a quarter of one that is done, so four times the possible load would leave no time
-//! for any work. Here the same decision is made from the received bytes, without a stream, a call or an allocation.
+//! for any work. Here the same decision is made from the received bytes, without a stream or a call. Such a write is not
+//! validated, and has no trace span and no duration in the metrics.
+use std::borrow::Cow;
 use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_core::OPERATION_COST;
 use quorate_mvcc::is_read_only;
 use quorate_proto::etcdserverpb as pb;
 
@@ -16,17 +17,16 @@ use crate::client_certificate::ClientCertificate;
 use crate::connection_info::CallOrigin;
 use crate::metadata::Metadata;
 use crate::method::Method;
-use crate::raft_client::{WriteSource, first_key_of_txn};
+use crate::raft_client::{PassedWrites, WriteSource, first_key_of_txn};
 
 /// First byte of a put or a delete as clients encode them: the tag of the key.
 const KEY_TAG: u8 = 1 << 3 | 2;
 
-/// Judge of the writes that a connection has received with one read. See [`Service::load_shedder`](crate::Service::load_shedder).
+/// Filter for the writes that a connection has received with one read. See [`Service::load_shedder`](crate::Service::load_shedder).
 pub struct LoadShedder {
     context: Rc<Context>,
     has_client_cert_auth: bool,
-    /// Cost of the writes that have passed. Admission learns of them only when their calls start.
-    passed_cost: u64,
+    passed: PassedWrites,
 }
 
 impl std::fmt::Debug for LoadShedder {
@@ -46,7 +46,7 @@ impl LoadShedder {
             Self {
                 context: context.clone(),
                 has_client_cert_auth,
-                passed_cost: 0,
+                passed: PassedWrites::default(),
             }
         })
     }
@@ -66,25 +66,33 @@ impl LoadShedder {
     }
 
     /// Refuses a request if it is a write that admission would refuse on arrival, and returns whether it did.
-    pub(crate) fn refuse(
+    pub(crate) fn try_refuse(
         &mut self,
         origin: CallOrigin,
         user: &str,
         method: Method,
         message: &[u8],
     ) -> bool {
-        let mut refuse = |key: &[u8]| {
-            let write = WriteSource { origin, user, key };
-            let is_refused = self.context.raft_client.shed(&write, self.passed_cost);
-            self.passed_cost += if is_refused { 0 } else { OPERATION_COST };
-            is_refused
-        };
-        match method {
-            Method::KvPut | Method::KvDeleteRange => leading_key(message).is_some_and(refuse),
-            Method::KvTxn => decode::<pb::TxnRequest>(Bytes::copy_from_slice(message))
-                .is_ok_and(|txn| !is_read_only(&txn) && refuse(first_key_of_txn(&txn))),
-            _ => false,
+        key_of_write(method, message).is_some_and(|key| {
+            let write = WriteSource {
+                origin,
+                user,
+                key: &key,
+            };
+            self.context.raft_client.try_shed(&write, &mut self.passed)
+        })
+    }
+}
+
+/// Returns the first key of an encoded request, or `None` if the request writes nothing or is malformed.
+fn key_of_write(method: Method, message: &[u8]) -> Option<Cow<'_, [u8]>> {
+    match method {
+        Method::KvPut | Method::KvDeleteRange => leading_key(message).map(Cow::from),
+        Method::KvTxn => {
+            let txn: pb::TxnRequest = decode(Bytes::copy_from_slice(message)).ok()?;
+            (!is_read_only(&txn)).then(|| first_key_of_txn(&txn).to_vec().into())
         }
+        _ => None,
     }
 }
 
@@ -100,6 +108,31 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
+
+    #[test]
+    fn transaction_counts_only_if_it_writes() {
+        use pb::request_op::Request;
+        let key_of = |request| {
+            let txn = pb::TxnRequest {
+                success: vec![pb::RequestOp {
+                    request: Some(request),
+                }],
+                ..Default::default()
+            };
+            key_of_write(Method::KvTxn, &txn.encode_to_vec()).map(Cow::into_owned)
+        };
+        let put = pb::PutRequest {
+            key: "a".into(),
+            ..Default::default()
+        };
+        let range = pb::RangeRequest {
+            key: "a".into(),
+            ..Default::default()
+        };
+        assert_eq!(key_of_write(Method::KvRange, &range.encode_to_vec()), None);
+        assert_eq!(key_of(Request::RequestPut(put)), Some(b"a".to_vec()));
+        assert_eq!(key_of(Request::RequestRange(range)), None);
+    }
 
     #[test]
     fn key_is_found_without_decoding_the_rest() {

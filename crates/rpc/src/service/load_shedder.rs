@@ -39,9 +39,11 @@ impl LoadShedder {
     /// Methods whose requests may be refused.
     pub(crate) const METHODS: [Method; 3] = [Method::KvPut, Method::KvDeleteRange, Method::KvTxn];
 
-    /// Creates a shedder, or returns `None` if the thread is not overloaded.
+    /// Creates a shedder, or returns `None` if the thread is not overloaded. Also returns `None` without a leader, since
+    /// clients change to another member only if their calls fail for that reason.
     pub(super) fn new(context: &Rc<Context>, has_client_cert_auth: bool) -> Option<Self> {
-        context.raft_client.is_overloaded().then(|| {
+        let applies = context.raft_client.is_overloaded() && context.handles.view.leader().0 != 0;
+        applies.then(|| {
             context.raft_client.set_time(Instant::now());
             Self {
                 context: context.clone(),

@@ -41,8 +41,9 @@ const STARTS_MAX: usize = 256;
 const POLL_TIME_MAX: Duration = Duration::from_micros(300);
 const STARTS_PER_CLOCK_READ: usize = 8;
 
-/// Most reads in one poll of the task.
+/// Most reads in one poll of the task, usually and during an overload.
 const READS_MAX: usize = 16;
+const SHEDDING_READS_MAX: usize = 4;
 
 /// Most calls and reads of one poll while other connections wait for their turns.
 const SHORT_TURN_STARTS_MAX: usize = 16;
@@ -248,6 +249,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         let turn = ready!(self.turns.poll_turn(cx));
         let (starts_max, reads_max) = match turn {
             Turn::Short => (SHORT_TURN_STARTS_MAX, SHORT_TURN_READS_MAX),
+            // A read whose writes are shed takes long, and starts no call.
+            Turn::Full { .. } if self.service.load_shedder().is_some() => {
+                (STARTS_MAX, SHEDDING_READS_MAX)
+            }
             Turn::Full { .. } => (STARTS_MAX, READS_MAX),
         };
         let mut reads = 0;

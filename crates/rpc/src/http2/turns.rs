@@ -3,6 +3,7 @@
 //! The runtime polls tasks in the order in which they wake. If all busy connections were always ready, each step of a light
 //! client's call would wait for all of them. So only one of them is ready at a time, and the sockets are polled before its turn.
 use std::cell::Cell;
+use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,8 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Time without reaching the end of its input after which a connection has a backlog.
 const BACKLOG_TIME: Duration = Duration::from_millis(50);
 
-/// The same time for a thread. It is shorter, since such a backlog refuses no call.
-const THREAD_BACKLOG_TIME: Duration = Duration::from_millis(20);
+/// Time with busy connections in which a thread has a backlog. It begins early, since such a backlog only slows writes down. It
+/// ends, since writes are not the cause if that has not helped.
+const THREAD_BACKLOG_TIME: Range<Duration> = Duration::from_millis(20)..Duration::from_secs(1);
 
 thread_local! {
     /// Backlog during the current turn.
@@ -104,10 +106,10 @@ impl Turns {
         let _permit = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
         let now = Instant::now();
-        let is_long = |since: Option<Instant>, limit| since.is_some_and(|at| now - at >= limit);
-        BACKLOG.set(if is_long(self.busy_since, BACKLOG_TIME) {
+        let busy_for = |since: Option<Instant>| since.map_or(Duration::ZERO, |at| now - at);
+        BACKLOG.set(if busy_for(self.busy_since) >= BACKLOG_TIME {
             InputBacklog::OfConnection
-        } else if is_long(self.queue.busy_since.get(), THREAD_BACKLOG_TIME) {
+        } else if THREAD_BACKLOG_TIME.contains(&busy_for(self.queue.busy_since.get())) {
             InputBacklog::OfThread
         } else {
             InputBacklog::None
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn thread_has_a_backlog_until_its_queue_is_empty() {
+    fn thread_has_a_backlog_for_a_limited_time() {
         let cx = &mut Context::from_waker(Waker::noop());
         let queue = TurnQueue::default();
         let mut turns = Turns::new(&queue);
@@ -179,6 +181,13 @@ mod tests {
         turns.busy_since = None;
         let last = turn(&mut turns);
         assert_eq!(InputBacklog::current(), InputBacklog::OfThread);
+        turns.wait_for_next(cx, last.unwrap());
+        queue
+            .busy_since
+            .set(Some(Instant::now() - THREAD_BACKLOG_TIME.end));
+        turns.busy_since = None;
+        let last = turn(&mut turns);
+        assert_eq!(InputBacklog::current(), InputBacklog::None);
         drop(last);
         let _next = turn(&mut turns);
         assert_eq!(queue.busy_since.get(), None);

@@ -1,9 +1,11 @@
 //! Admission of writes: which call goes to the raft loop next, and which is refused.
 use std::collections::VecDeque;
 
+use self::backlog::{Backlog, Waiting};
 use self::window::Window;
 use crate::{Error, SubmitResult};
 
+mod backlog;
 mod error;
 mod fair_queue;
 mod limits;
@@ -33,9 +35,6 @@ const OVERDUE_WAITS: u64 = 5;
 /// Cost in progress after [`Admission::handle_input_backlog`], and the time for which that applies, in microseconds.
 const BACKLOG_ROOM: u64 = 8 * OPERATION_COST;
 const BACKLOG_US: u64 = 2_000;
-
-/// Cost that a flow which was not refused may always have waiting, even if a stall has made all shares small.
-const UNREFUSED_BACKLOG_MIN: u64 = 4 * TURN_COST;
 
 /// Largest number of calls whose order of arrival is kept. Further ones only get the turns of their flows.
 const ARRIVALS_MAX: usize = 128 * 1024;
@@ -111,31 +110,6 @@ pub struct Admission<T> {
     contended_until_us: u64,
     input_backlog_until_us: u64,
     overloaded_until_us: u64,
-}
-
-/// Waiting calls of one flow.
-#[derive(Debug)]
-struct Backlog<T> {
-    /// **Invariant:** ordered by `sequence`.
-    calls: VecDeque<Waiting<T>>,
-    cost: u64,
-    /// Cost that was admitted between the last two sweeps, and since the last one.
-    served: [u64; 2],
-    /// True if a call was refused, for the same two periods.
-    was_refused: [bool; 2],
-}
-
-#[derive(Debug)]
-struct Waiting<T> {
-    item: T,
-    sequence: u64,
-    cost: u64,
-    /// Value of the clock for waits when the call arrived.
-    since_us: u64,
-    wait_max_us: u64,
-    /// Time after which the result would probably come too late for the caller.
-    start_by_us: u64,
-    expires_us: u64,
 }
 
 impl<T> Admission<T> {
@@ -492,35 +466,6 @@ fn has_passed_log(outcome: &SubmitResult) -> bool {
                 | Error::Stopped
         )
     )
-}
-
-impl<T> Backlog<T> {
-    /// Returns the cost that was admitted between two sweeps: the larger of the last period and the current one.
-    fn served(&self) -> u64 {
-        self.served[0].max(self.served[1])
-    }
-
-    /// Returns the cost that may wait during an overload. `served_max` is the most that any connection got in a period.
-    fn cost_max(&self, served_max: u64) -> u64 {
-        if self.was_refused.contains(&true) {
-            // The margin keeps the calls that are accepted from being late.
-            self.served() / 3 * 2
-        } else {
-            // The flow's own share is not known yet, but it is no larger than the largest.
-            (2 * served_max).max(UNREFUSED_BACKLOG_MIN)
-        }
-    }
-}
-
-impl<T> Default for Backlog<T> {
-    fn default() -> Self {
-        Self {
-            calls: VecDeque::new(),
-            cost: 0,
-            served: [0; 2],
-            was_refused: [false; 2],
-        }
-    }
 }
 
 #[cfg(test)]

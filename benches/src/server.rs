@@ -102,7 +102,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a stopped server on its directory, and returns the time until it is healthy.
+    /// Starts a stopped server on its directory, and returns the time until it is healthy and serves clients.
     ///
     /// # Errors
     /// Returns an error if the server ends or does not become healthy.
@@ -118,6 +118,7 @@ impl Server {
             }
             self.run_for(POLL_INTERVAL)?;
         }
+        self.wait_for_client_port()?;
         self.check()?;
         Ok(begun.elapsed())
     }
@@ -287,6 +288,17 @@ impl Server {
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
         Ok(answer.contains("\"health\":\"true\""))
+    }
+
+    /// Waits until the client port responds or, with TLS, rejects a plain request. The health port can be earlier by a tick.
+    fn wait_for_client_port(&self) -> io::Result<()> {
+        let mut stream = TcpStream::connect(self.endpoint())?;
+        stream.set_read_timeout(Some(START_TIMEOUT))?;
+        stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
+        match stream.read(&mut [0]) {
+            Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 

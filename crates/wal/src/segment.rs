@@ -8,7 +8,7 @@ use quorate_disk::{Disk, File, OpenMode};
 use std::ffi::OsStr;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// Suffix of segment files.
 const SEGMENT_SUFFIX: &str = ".wal";
@@ -67,6 +67,7 @@ pub struct PrepareJob {
     /// File and the number of bytes filled so far; `None` before the first step.
     begun: Option<(Box<dyn File>, u64)>,
     zeros: Vec<u8>,
+    liveness: Arc<()>,
 }
 
 impl fmt::Debug for PrepareJob {
@@ -92,6 +93,8 @@ pub struct PreparedSegment {
     pub(crate) file: Box<dyn File>,
     pub(crate) path: PathBuf,
     pub(crate) len: u64,
+    /// Keeps the log from giving the file to another job.
+    _liveness: Arc<()>,
 }
 
 impl fmt::Debug for PreparedSegment {
@@ -111,6 +114,7 @@ impl PrepareJob {
             len,
             begun: None,
             zeros: Vec::new(),
+            liveness: Arc::default(),
         }
     }
 
@@ -136,6 +140,11 @@ impl PrepareJob {
     ) -> PrepareJob {
         let path = dir.join(format!("{INLINE_PREFIX}{sequence}{TEMPORARY_SUFFIX}"));
         PrepareJob::new(disk, path, len)
+    }
+
+    /// Returns the path of the file, and a reference that lives as long as this job or its segment.
+    pub(crate) fn path_and_liveness(&self) -> (PathBuf, Weak<()>) {
+        (self.path.clone(), Arc::downgrade(&self.liveness))
     }
 
     /// Runs all steps: reserves the space, fills it with zeros and syncs it.
@@ -169,6 +178,7 @@ impl PrepareJob {
                 file,
                 path: self.path,
                 len: self.len,
+                _liveness: self.liveness,
             })),
             Err(error) => {
                 // Frees the reserved space. If this fails too, the next opening removes the file.

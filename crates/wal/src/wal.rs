@@ -13,7 +13,7 @@ use quorate_disk::{Disk, File, create_dir_durable};
 use std::collections::VecDeque;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// Default size of a preallocated segment in bytes. Source: etcd 3.7.1 `server/storage/wal/wal.go` `SegmentSizeBytes` is
 /// 64,000,000. Differs from etcd: this is a whole number of blocks.
@@ -63,8 +63,8 @@ pub struct Wal {
     prepared: Option<PreparedSegment>,
     /// File of a released segment that can be reused for the next one.
     recycled: Option<PathBuf>,
-    /// Number of the last preallocation job.
-    job_number: u64,
+    /// File of the job that has not delivered yet. The reference is dead if the job has failed or was dropped.
+    job: Option<(PathBuf, Weak<()>)>,
     /// True if a job was handed out for the active segment and has not delivered yet.
     is_job_pending: bool,
     ticket: u64,
@@ -161,7 +161,7 @@ impl Wal {
             hard_state: HardState::default(),
             prepared: None,
             recycled: None,
-            job_number: 0,
+            job: None,
             is_job_pending: false,
             ticket: 0,
             poisoned: false,
@@ -227,7 +227,7 @@ impl Wal {
             hard_state: recovered.hard_state,
             prepared: None,
             recycled: None,
-            job_number: 0,
+            job: None,
             is_job_pending: false,
             ticket: 0,
             poisoned: false,
@@ -316,37 +316,33 @@ impl Wal {
     }
 
     /// Returns a job that preallocates the next segment, or `None` if none is needed now. There is one job per active segment,
-    /// available once a quarter of it is used.
+    /// available once a quarter of it is used, and once the job before has delivered or was dropped.
     ///
     /// The job may run on another thread while the log is written. If it fails or is dropped, the log creates a segment during an
     /// append. That segment has at most 8 MiB, so that the append does not wait long.
     pub fn take_prepare_job(&mut self) -> Option<PrepareJob> {
         let is_early = self.active.position < self.active.capacity / PREPARE_AT_PART;
-        if self.poisoned || self.is_job_pending || self.prepared.is_some() || is_early {
+        let is_running = (self.job.as_ref()).is_some_and(|(_, job)| job.strong_count() > 0);
+        let has_next = self.is_job_pending || is_running || self.prepared.is_some();
+        if self.poisoned || has_next || is_early {
             return None;
         }
         self.is_job_pending = true;
-        self.job_number += 1;
         let largest = self.options.segment_bytes.min(SEGMENT_BYTES_MAX);
         let wanted = self.active.capacity.max(inline_len(&self.options));
         let len = segment_len(wanted.saturating_mul(2).min(largest), 0);
-        let recycled_path = self.recycled.take();
-        Some(PrepareJob::plan_preallocation(
-            &self.disk,
-            &self.dir,
-            self.job_number,
-            recycled_path,
-            len,
-        ))
+        let abandoned = self.job.take().map(|(path, _)| path);
+        let spare = abandoned.or_else(|| self.recycled.take());
+        let sequence = self.active.sequence + 1;
+        let job = PrepareJob::plan_preallocation(&self.disk, &self.dir, sequence, spare, len);
+        self.job = Some(job.path_and_liveness());
+        Some(job)
     }
 
     /// Stores a preallocated segment. The log uses it when the active segment is full.
     pub fn accept_prepared(&mut self, prepared: PreparedSegment) {
-        if let Some(unused) = self.prepared.replace(prepared) {
-            // This happens if a job took longer than the active segment lasted. If the removal fails, the next opening removes
-            // the file.
-            let _ = self.disk.remove_file(&unused.path);
-        }
+        self.prepared = Some(prepared);
+        self.job = None;
         self.is_job_pending = false;
     }
 

@@ -154,10 +154,39 @@ fn segment_switch_uses_preallocated_segment() {
             .iter()
             .all(|done| done.kind != OperationKind::Allocate)
     );
-    let job = wal.take_prepare_job().unwrap();
-    // A late preallocated segment replaces the unused one, whose file is removed.
-    wal.accept_prepared(job.run().unwrap());
-    assert_eq!(quorate_disk::Disk::read_dir(&disk, dir()).unwrap().len(), 3);
+}
+
+/// Appends entries until the log has `count` segments, and half of the last one is used.
+fn fill_segments(wal: &mut Wal, indexes: &mut impl Iterator<Item = u64>, count: usize) {
+    let mut append = |wal: &mut Wal| {
+        let index = indexes.next().unwrap();
+        let batch = entries_batch(index, vec![entry(1, index, filler(index, 2100))]);
+        let _ = wal.append(&[batch]).unwrap();
+    };
+    while wal.segment_count() < count {
+        append(wal);
+    }
+    append(wal);
+}
+
+#[test]
+fn late_and_dropped_jobs_leave_no_files() {
+    let disk = SimDisk::new(1);
+    let mut wal = create(&disk, &options(8192)).unwrap();
+    let mut indexes = 1..;
+    let other_files = |wal: &Wal| disk.list(dir()).unwrap().len() - wal.segment_count();
+    for count in 1..5 {
+        fill_segments(&mut wal, &mut indexes, count);
+        drop(wal.take_prepare_job().unwrap().step().unwrap());
+        assert_eq!(other_files(&wal), 1);
+    }
+    fill_segments(&mut wal, &mut indexes, 5);
+    let late = wal.take_prepare_job().unwrap().run().unwrap();
+    fill_segments(&mut wal, &mut indexes, 7);
+    assert!(wal.take_prepare_job().is_none());
+    wal.accept_prepared(late);
+    fill_segments(&mut wal, &mut indexes, 8);
+    assert_eq!(other_files(&wal), 0);
 }
 
 #[test]

@@ -43,8 +43,9 @@
 //! record are zeros. Files that end in `.tmp` are prepared segments, and at most one released segment that is kept for reuse.
 //! Opening the log removes them.
 //!
-//! A reused segment is first overwritten with zeros. This bypasses the page cache and costs about 1 ms of CPU per 20 MiB. Without
-//! the zeros, a torn write in the last append would look like damage. The new sequence number is also part of every checksum.
+//! A reused segment is first overwritten with zeros. This bypasses the page cache and costs about 1 ms of CPU per 20 MiB. While
+//! appends are large, the file is emptied and reserved again instead. Without the zeros, a torn write in the last append would
+//! look like damage. The new sequence number is also part of every checksum.
 //!
 //! **Shape** of a segment: all numbers are little-endian, all checksums are crc32 (IEEE).
 //!

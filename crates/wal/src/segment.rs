@@ -59,7 +59,8 @@ pub(crate) fn is_temporary(name: &OsStr) -> bool {
 ///
 /// Filling the segment with zeros in advance makes appends cheap. A write into blocks that were written before does not change
 /// the file system's metadata. It takes half the time and CPU of a write into blocks that were only reserved. The zeros also let
-/// recovery tell a torn write from damage, so reused segments are filled with zeros as well.
+/// recovery tell a torn write from damage, so reused segments are filled with zeros as well. For large appends the
+/// file is only emptied and reserved, which also makes it read as zeros.
 pub struct PrepareJob {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -67,6 +68,7 @@ pub struct PrepareJob {
     /// File and the number of bytes filled so far; `None` before the first step.
     begun: Option<(Box<dyn File>, u64)>,
     zeros: Vec<u8>,
+    only_reserves: bool,
     liveness: Arc<()>,
 }
 
@@ -114,6 +116,7 @@ impl PrepareJob {
             len,
             begun: None,
             zeros: Vec::new(),
+            only_reserves: false,
             liveness: Arc::default(),
         }
     }
@@ -140,6 +143,12 @@ impl PrepareJob {
     ) -> PrepareJob {
         let path = dir.join(format!("{INLINE_PREFIX}{sequence}{TEMPORARY_SUFFIX}"));
         PrepareJob::new(disk, path, len)
+    }
+
+    /// Sets whether the job only reserves the space, and writes no zeros.
+    pub(crate) fn only_reserving(mut self, only_reserves: bool) -> PrepareJob {
+        self.only_reserves = only_reserves;
+        self
     }
 
     /// Returns the path of the file, and a reference that lives as long as this job or its segment.
@@ -191,7 +200,8 @@ impl PrepareJob {
     /// Fills the next part with zeros. Returns the file when it is complete and durable.
     fn fill_more(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let Some((file, position)) = self.begun.take() else {
-            self.begun = Some((self.begin()?, 0));
+            let filled = if self.only_reserves { self.len } else { 0 };
+            self.begun = Some((self.begin()?, filled));
             return Ok(None);
         };
         if position == self.len {
@@ -216,10 +226,11 @@ impl PrepareJob {
     fn begin(&self) -> Result<Box<dyn File>, Error> {
         let opened = self.disk.open_direct(&self.path, OpenMode::CreateOrOpen);
         let file = opened.map_err(io_context("create", &self.path))?;
-        // Existing blocks are overwritten in place. Freeing them first could stall all writes to the device if the file system
+        // Zeros overwrite existing blocks in place. Freeing them first could stall all writes to the device if the file system
         // reports freed blocks to it.
-        if file.len().map_err(io_context("size", &self.path))? > self.len {
-            file.set_len(self.len)
+        let kept = if self.only_reserves { 0 } else { self.len };
+        if file.len().map_err(io_context("size", &self.path))? > kept {
+            file.set_len(kept)
                 .map_err(io_context("cut", &self.path))?;
         }
         file.allocate(self.len)

@@ -25,6 +25,9 @@ const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Size in bytes of a segment that is created while an append waits. It is small, because filling it with zeros takes
 /// milliseconds.
 const INLINE_SEGMENT_BYTES: u64 = 8 << 20;
+/// Mean size of appends in bytes from which on segments are only reserved. Filling them with zeros would double the traffic to
+/// the disk, and save little of the time of such an append.
+const LARGE_APPEND_BYTES: u64 = 128 << 10;
 /// Maximum size of one append in bytes.
 const APPEND_BYTES_MAX: u64 = 2 << 30;
 /// Maximum capacity of the scratch buffer that is kept between appends, in bytes.
@@ -85,6 +88,9 @@ struct ActiveSegment {
     synced_to: u64,
     /// Highest index of the entries in the segment.
     max_index: u64,
+    /// Number of appends and of their bytes, since the segment was created or opened.
+    appends: u64,
+    appended_bytes: u64,
 }
 
 struct ClosedSegment {
@@ -221,6 +227,8 @@ impl Wal {
                 chain,
                 synced_to: position,
                 max_index,
+                appends: 0,
+                appended_bytes: 0,
             },
             closed: closed.collect(),
             extent,
@@ -336,7 +344,7 @@ impl Wal {
         let sequence = self.active.sequence + 1;
         let job = PrepareJob::plan_preallocation(&self.disk, &self.dir, sequence, spare, len);
         self.job = Some(job.path_and_liveness());
-        Some(job)
+        Some(job.only_reserving(self.active.has_large_appends()))
     }
 
     /// Stores a preallocated segment. The log uses it when the active segment is full.
@@ -406,7 +414,8 @@ impl Wal {
                 // used later.
                 self.prepared = kept;
                 let len = segment_len(inline_len(&self.options), len_max);
-                PrepareJob::plan_inline(&self.disk, &self.dir, sequence, len).run()?
+                let job = PrepareJob::plan_inline(&self.disk, &self.dir, sequence, len);
+                job.only_reserving(active.has_large_appends()).run()?
             }
         };
         // The header of the new segment contains the end of this one, so this one must be durable first.
@@ -459,6 +468,8 @@ impl Wal {
         let written = active.file.write_all_vectored_at(&slices, active.position);
         self.poisoned = written.is_err();
         written.map_err(io_context("append to", &active.path))?;
+        active.appends += 1;
+        active.appended_bytes += position - active.position;
         active.position = position;
         active.chain = chain;
         if self.scratch.capacity() > SCRATCH_BYTES_KEPT {
@@ -502,7 +513,14 @@ impl ActiveSegment {
             chain: crc,
             synced_to: SEGMENT_HEADER_BYTES,
             max_index: 0,
+            appends: 0,
+            appended_bytes: 0,
         })
+    }
+
+    /// Returns true if the appends so far were so large that the next segment is only reserved.
+    fn has_large_appends(&self) -> bool {
+        self.appended_bytes > self.appends * LARGE_APPEND_BYTES
     }
 }
 

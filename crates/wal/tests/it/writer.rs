@@ -190,6 +190,36 @@ fn late_and_dropped_jobs_leave_no_files() {
 }
 
 #[test]
+fn segment_for_large_appends_is_reused_without_writing_zeros() {
+    let disk = SimDisk::new(1);
+    let options = options(1 << 20);
+    let mut wal = create(&disk, &options).unwrap();
+    let mut model = Model::default();
+    for index in 1..=12 {
+        let mark = SnapshotMark {
+            index: index - 1,
+            term: 1,
+        };
+        let batch = Batch {
+            snapshot: (index > 1).then_some(mark),
+            ..entries_batch(index, vec![entry(1, index, filler(index, 300 << 10))])
+        };
+        let _ = wal.append(std::slice::from_ref(&batch)).unwrap();
+        model.apply(&batch);
+        wal.release_to(mark.index).unwrap();
+        if let Some(job) = wal.take_prepare_job() {
+            disk.start_trace();
+            wal.accept_prepared(job.run().unwrap());
+            let trace = disk.take_trace();
+            assert!(trace.iter().all(|done| done.kind != OperationKind::Write));
+        }
+        let (_, recovered) = open(&disk.crash(&CrashPolicy::KeepNone), &options).unwrap();
+        assert!(recovered.torn_tail.is_none());
+        assert_eq!(Model::from_recovered(recovered), model);
+    }
+}
+
+#[test]
 fn log_with_many_segments_is_recovered_on_real_disk() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().join("member/wal");

@@ -102,7 +102,7 @@ pub struct Member {
     data_loss: DataLossDetector,
     waiters: Waiters,
     pending_proposals: PendingProposals,
-    /// True if the backend flushes too slowly, so that new proposals are rejected.
+    /// True if the backend flushes too slowly, so that new proposals wait.
     is_write_stalled: bool,
     /// True if lease revocations are accepted up to a larger gap of unapplied entries.
     has_priority_requests: bool,
@@ -318,9 +318,7 @@ impl Member {
 
     /// Handles a batch of submissions. Each gets exactly one result, unless it is cancelled.
     pub fn handle_submissions(&mut self, submissions: Vec<Submission>) {
-        let unflushed = self.stores.backend.pending_bytes();
-        self.is_write_stalled =
-            unflushed > self.config.bounds.unflushed_flushes * self.config.flush_bytes;
+        self.is_write_stalled = self.is_flush_behind();
         let mut entries = Vec::new();
         let mut entry_bytes = 0;
         for submission in without_cancelled_proposals(submissions) {

@@ -47,6 +47,12 @@ impl Member {
         }
     }
 
+    /// Returns true if so much is unflushed that new proposals must wait.
+    pub(super) fn is_flush_behind(&self) -> bool {
+        let unflushed_max = self.config.bounds.unflushed_flushes * self.config.flush_bytes;
+        self.stores.backend.pending_bytes() > unflushed_max
+    }
+
     /// Starts a flush, unless one runs or there is nothing to flush.
     pub(super) fn start_flush(&mut self) {
         if self.flush.is_running {
@@ -66,5 +72,9 @@ impl Member {
         self.flush.is_running = false;
         self.start_compaction();
         self.snapshot_when_due();
+        if self.pending_proposals.own_len() > 0 {
+            self.flush_when_due();
+            self.process_ready();
+        }
     }
 }

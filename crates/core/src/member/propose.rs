@@ -71,14 +71,14 @@ impl Member {
             _ => bounds.apply_gap,
         };
         let is_full = gap > gap_max || self.waiters.len() >= bounds.waiters;
+        if is_full {
+            return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
+        }
         // These requests are small, and free space or report its lack.
         let is_relief = matches!(
             request,
             Request::Compaction(_) | Request::LeaseRevoke(_) | Request::Alarm(_)
         );
-        if is_full || self.is_write_stalled && !is_relief {
-            return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
-        }
         let id = self.ids.next();
         if let Request::LeaseGrant(grant) = &mut request
             && grant.id == 0
@@ -103,7 +103,11 @@ impl Member {
                 data,
             },
         );
-        entries.push(entry);
+        if self.is_write_stalled && !is_relief {
+            self.pending_proposals.add([entry]);
+        } else {
+            entries.push(entry);
+        }
     }
 
     /// Returns an unused positive lease id. Source: etcd v3.7.1 v3_server.go LeaseGrant.
@@ -273,7 +277,7 @@ impl Member {
             .add_forwarded(entries, ends_ms, bytes_max);
     }
 
-    /// Proposes the entries that waited for a leader.
+    /// Proposes the entries that waited for a leader or for a flush.
     pub(super) fn propose_pending(&mut self) {
         if self.is_leadership_moving() {
             return;
@@ -284,6 +288,9 @@ impl Member {
             } else if self.now_ms <= ends_ms {
                 let _ = self.step_proposal(entries);
             }
+        }
+        if self.pending_proposals.own_len() == 0 || self.is_flush_behind() {
+            return;
         }
         // Proposals that already have a result must not be applied later.
         let entries = self.pending_proposals.take_awaited(&self.waiters);

@@ -9,8 +9,12 @@ use crate::harness::{Harness, config, put};
 const APPLY_GAP: u64 = 3;
 
 fn proposal(request: Request) -> Submission {
+    proposal_with(Token(1), request)
+}
+
+fn proposal_with(token: Token, request: Request) -> Submission {
     Submission::Propose(Proposal {
-        token: Token(1),
+        token,
         request,
         raw: None,
         identity: quorate_auth::Identity::NONE,
@@ -60,7 +64,7 @@ fn only_lease_revocations_are_accepted_up_to_twice_the_gap() {
 }
 
 #[test]
-fn compactions_and_revocations_are_accepted_while_the_flush_is_behind() {
+fn only_compactions_and_revocations_do_not_wait_while_the_flush_is_behind() {
     let mut harness = Harness::with(Config {
         flush_bytes: 1,
         ..config()
@@ -76,12 +80,25 @@ fn compactions_and_revocations_are_accepted_while_the_flush_is_behind() {
         Request::Compaction(CompactionRequest::default()),
         Request::LeaseRevoke(LeaseRevokeRequest { id: 1 }),
     ];
-    let _unflushed = harness.member.take_actions();
-    let rejected = requests.map(|request| {
-        harness.member.handle_submissions(vec![proposal(request)]);
-        !harness.member.take_actions().replies.is_empty()
+    let flush = harness.member.take_actions().flush.unwrap();
+    let mut token = 100;
+    let is_logged = requests.map(|request| {
+        token += 1;
+        let submission = proposal_with(Token(token), request);
+        harness.member.handle_submissions(vec![submission]);
+        let actions = harness.member.take_actions();
+        assert!(actions.replies.is_empty());
+        let is_logged = !actions.persist.is_empty();
+        harness.unsynced.extend(actions.persist);
+        is_logged
     });
-    assert_eq!(rejected, [true, false, false]);
+    assert_eq!(is_logged, [false, true, true]);
+
+    flush.run().unwrap();
+    harness.member.handle_flushed();
+    harness.run_actions();
+    harness.sync();
+    assert!(harness.value("b").is_some());
 }
 
 #[test]

@@ -73,7 +73,11 @@ impl<'txn> ChunkWriter<'txn> {
         let mut rest = &record[field];
         while !rest.is_empty() {
             let (part, later) = rest.split_at(rest.len().min(CHUNK_BYTES - self.chunk.len()));
-            self.chunk.extend_from_slice(part);
+            if part.len() == CHUNK_BYTES {
+                self.insert_chunk(part)?;
+            } else {
+                self.chunk.extend_from_slice(part);
+            }
             if self.chunk.len() == CHUNK_BYTES {
                 self.write_chunk()?;
             }
@@ -112,12 +116,19 @@ impl<'txn> ChunkWriter<'txn> {
         Ok(())
     }
 
+    /// Writes the chunk that is being filled.
     fn write_chunk(&mut self) -> Result<(), redb::Error> {
-        self.chunks.insert(self.number, self.chunk.as_slice())?;
-        self.live_bytes
-            .insert(self.number, self.chunk.len() as u64)?;
+        let mut chunk = std::mem::take(&mut self.chunk);
+        self.insert_chunk(&chunk)?;
+        chunk.clear();
+        self.chunk = chunk;
+        Ok(())
+    }
+
+    fn insert_chunk(&mut self, chunk: &[u8]) -> Result<(), redb::Error> {
+        self.chunks.insert(self.number, chunk)?;
+        self.live_bytes.insert(self.number, chunk.len() as u64)?;
         self.number += 1;
-        self.chunk.clear();
         Ok(())
     }
 }

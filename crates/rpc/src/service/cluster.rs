@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, unexpected_result_status};
 use super::credentials::Credentials;
-use super::lease::run_on_leader;
+use super::on_leader::run_on_leader;
 use crate::leader_client::LeaderError;
 use crate::message::Message;
 use crate::service_api::UnaryResponse;

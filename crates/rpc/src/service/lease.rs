@@ -1,27 +1,22 @@
 //! The service `Lease`.
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use quorate_auth::{Operation, Stage};
-use quorate_core::{ApplyResult, Error, Request, Submission, SubmitResult, Token};
+use quorate_core::{ApplyResult, Request, Submission, SubmitResult};
+use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::{LeaseId, MemberId};
 
 use super::context::{Context, decode, decode_ref, unexpected_result_status};
 use super::credentials::Credentials;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
-use crate::leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaseTime};
+use super::on_leader::run_on_leader;
+use crate::leader_client::LeaseTime;
 use crate::message::Message;
 use crate::metrics::StreamApi;
 use crate::service_api::{RequestStream, ResponseSink, UnaryResponse};
 use crate::status::{Code, Status};
-
-/// Pause before a request is sent again to a leader that does not respond.
-///
-/// Source: etcd v3.7.1 v3_server.go LeaseRenew.
-const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Most renewals of one stream that are in progress at once.
 const RENEWALS_MAX: usize = 1_024;
@@ -123,17 +118,13 @@ async fn answer_keep_alive(
     credentials: &Credentials,
     body: Bytes,
 ) -> Result<Message, Status> {
-    let request: pb::LeaseKeepAliveRequest = decode(body)?;
-    let id = LeaseId(request.id);
+    let id = LeaseId(decode::<pb::LeaseKeepAliveRequest>(body)?.id);
     // The header is created before the renewal. Otherwise its revision could include a concurrent revocation of the
     // lease.
     let header = context.header_now();
     if context.auth().is_enabled() {
-        let identity = context.identity(credentials).await?;
-        context
-            .authorize_lease(&identity, Operation::LeaseKeepAlive(id), Some(id))
-            .await?;
-        context.auth().recheck(&identity)?;
+        // The box keeps the future of each renewal small.
+        Box::pin(authorize_renewal(context, credentials, id)).await?;
     }
     Ok(Message::encode(&pb::LeaseKeepAliveResponse {
         header: Some(header),
@@ -142,71 +133,16 @@ async fn answer_keep_alive(
     }))
 }
 
-/// Runs a request on this member, or on the leader if that is another one, until it succeeds or its time is over. The
-/// inner error is the leader's rejection of a forwarded request.
-///
-/// `ask` creates the submission for the raft loop, and `read` extracts the response from the result. If another member
-/// leads, `forward` sends the request to it. If `may_repeat` is true, the request goes to a new leader while the old
-/// one may still respond.
-///
-/// Source: etcd v3.7.1 server/etcdserver/v3_server.go LeaseRenew, leaseTimeToLive.
-pub(super) async fn run_on_leader<T>(
-    context: &Context,
-    ask: impl Fn(Token) -> Submission,
-    read: impl Fn(SubmitResult) -> Result<T, SubmitResult>,
-    forward: impl Fn(&dyn LeaderClient, MemberId, Duration) -> LeaderFuture<T>,
-    may_repeat: bool,
-) -> Result<Result<T, LeaderError>, Status> {
-    let ends_ms = context.now_ms() + context.request_timeout_ms();
-    let left = || Duration::from_millis(ends_ms.saturating_sub(context.now_ms()));
-    let timeout_status = |leader: MemberId| match leader.0 {
-        0 => Status::NO_LEADER,
-        _ => Status::TIMEOUT,
-    };
-    loop {
-        let submitted = context.raft_client.submit(&ask);
-        let outcome = match may_repeat {
-            // A new leader may have to wait for other members, so the remaining time limits this too.
-            true => tokio::time::timeout(left(), submitted)
-                .await
-                .map_err(|_| timeout_status(context.handles.view.leader()))?,
-            false => submitted.await,
-        };
-        let leader = match read(outcome) {
-            Ok(answer) => return Ok(Ok(answer)),
-            Err(SubmitResult::Failed(Error::NotLeader { leader })) => leader,
-            Err(other) => return Err(unexpected_result_status(other)),
-        };
-        let left = left();
-        if left.is_zero() {
-            return Err(timeout_status(leader));
-        }
-        if let Some(client) = &context.options.leader.0
-            && leader.0 != 0
-            && leader != context.handles.view.member_id()
-        {
-            tokio::select! {
-                answer = forward(client.as_ref(), leader, left) => match answer {
-                    Err(LeaderError::Unavailable(_)) => {}
-                    answer => return Ok(answer),
-                },
-                // A leader that crashed may not respond before the time is over.
-                () = wait_for_new_leader(context, leader), if may_repeat => continue,
-            }
-        }
-        tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
-    }
-}
-
-/// Waits until another member is the leader.
-async fn wait_for_new_leader(context: &Context, leader: MemberId) {
-    loop {
-        tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
-        let now = context.handles.view.leader();
-        if now.0 != 0 && now != leader {
-            return;
-        }
-    }
+async fn authorize_renewal(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    id: LeaseId,
+) -> Result<(), Status> {
+    let identity = context.identity(credentials).await?;
+    context
+        .authorize_lease(&identity, Operation::LeaseKeepAlive(id), Some(id))
+        .await?;
+    Ok(context.auth().recheck(&identity)?)
 }
 
 /// Renews a lease on the leader. Returns its TTL in seconds, or 0 if the lease does not exist.

@@ -15,6 +15,7 @@ mod load_shedder;
 mod lock;
 mod lock_queue;
 mod maintenance;
+mod on_leader;
 mod proposal;
 mod range_stream;
 mod read_metrics;

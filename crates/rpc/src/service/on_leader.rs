@@ -1,0 +1,117 @@
+//! Requests that only the leader can answer, and that need no log entry.
+use std::time::Duration;
+
+use quorate_core::{Error, Submission, SubmitResult, Token};
+use quorate_proto::MemberId;
+
+use super::context::{Context, unexpected_result_status};
+use crate::leader_client::{LeaderClient, LeaderError, LeaderFuture};
+use crate::status::Status;
+
+/// Pause before a request is sent again to a leader that does not respond.
+///
+/// Source: etcd v3.7.1 v3_server.go LeaseRenew.
+const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs a request on this member, or on the leader if that is another one, until it succeeds or its time is over. The
+/// inner error is the leader's rejection of a forwarded request.
+///
+/// `ask` creates the submission for the raft loop, and `read` extracts the response from the result. If another member
+/// leads, `forward` sends the request to it. If `may_repeat` is true, the request goes to a new leader while the old
+/// one may still respond.
+///
+/// Source: etcd v3.7.1 server/etcdserver/v3_server.go LeaseRenew, leaseTimeToLive.
+pub(super) async fn run_on_leader<T>(
+    context: &Context,
+    ask: impl Fn(Token) -> Submission,
+    read: impl Fn(SubmitResult) -> Result<T, SubmitResult>,
+    forward: impl Fn(&dyn LeaderClient, MemberId, Duration) -> LeaderFuture<T>,
+    may_repeat: bool,
+) -> Result<Result<T, LeaderError>, Status> {
+    let ends_ms = context.now_ms() + context.request_timeout_ms();
+    // The first attempt needs no timer, since the raft loop has the same time limit.
+    let failure = match read(context.raft_client.submit(&ask).await) {
+        Ok(answer) => return Ok(Ok(answer)),
+        Err(failure) => failure,
+    };
+    let left = move || Duration::from_millis(ends_ms.saturating_sub(context.now_ms()));
+    if may_repeat && left().is_zero() {
+        return Err(timeout_status(context.handles.view.leader()));
+    }
+    let mut leader = other_leader(failure)?;
+    // The box keeps the future small for requests that the first attempt answers.
+    Box::pin(async move {
+        loop {
+            if left().is_zero() {
+                return Err(timeout_status(leader));
+            }
+            let send = |client: &dyn LeaderClient| forward(client, leader, left());
+            if let Some(answer) = try_forward(context, leader, send, may_repeat).await {
+                return Ok(answer);
+            }
+            let submitted = context.raft_client.submit(&ask);
+            let outcome = match may_repeat {
+                // A new leader may have to wait for other members, so the remaining time limits this too.
+                true => tokio::time::timeout(left(), submitted)
+                    .await
+                    .map_err(|_| timeout_status(context.handles.view.leader()))?,
+                false => submitted.await,
+            };
+            match read(outcome) {
+                Ok(answer) => return Ok(Ok(answer)),
+                Err(failure) => leader = other_leader(failure)?,
+            }
+        }
+    })
+    .await
+}
+
+/// Returns the leader that a failed attempt names, which is 0 if there is none. Fails for any other failure.
+fn other_leader(failure: SubmitResult) -> Result<MemberId, Status> {
+    match failure {
+        SubmitResult::Failed(Error::NotLeader { leader }) => Ok(leader),
+        other => Err(unexpected_result_status(other)),
+    }
+}
+
+fn timeout_status(leader: MemberId) -> Status {
+    match leader.0 {
+        0 => Status::NO_LEADER,
+        _ => Status::TIMEOUT,
+    }
+}
+
+/// Sends a request to the leader, and returns its response. Returns `None` when it is time for the next attempt.
+async fn try_forward<T>(
+    context: &Context,
+    leader: MemberId,
+    send: impl FnOnce(&dyn LeaderClient) -> LeaderFuture<T>,
+    may_repeat: bool,
+) -> Option<Result<T, LeaderError>> {
+    if let Some(client) = &context.options.leader.0
+        && leader.0 != 0
+        && leader != context.handles.view.member_id()
+    {
+        tokio::select! {
+            answer = send(client.as_ref()) => match answer {
+                Err(LeaderError::Unavailable(_)) => {}
+                answer => return Some(answer),
+            },
+            // A leader that crashed may not respond before the time is over.
+            () = wait_for_new_leader(context, leader), if may_repeat => return None,
+        }
+    }
+    tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
+    None
+}
+
+/// Waits until another member is the leader.
+async fn wait_for_new_leader(context: &Context, leader: MemberId) {
+    loop {
+        tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
+        let now = context.handles.view.leader();
+        if now.0 != 0 && now != leader {
+            return;
+        }
+    }
+}

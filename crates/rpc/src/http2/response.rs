@@ -167,11 +167,10 @@ pub(super) fn with_trailers_only<T>(
         other => other.to_string().into(),
     };
     with_status(error, |status| {
-        let header = [
-            (STATUS, http_status.as_bytes()),
-            (CONTENT_TYPE, content_type),
-        ];
-        let header: Vec<_> = header.into_iter().chain(status.iter().copied()).collect();
-        send(&header)
+        let mut header = [(STATUS, http_status.as_bytes()); 4];
+        header[1] = (CONTENT_TYPE, content_type);
+        let len = 2 + status.len();
+        header[2..len].copy_from_slice(status);
+        send(&header[..len])
     })
 }

@@ -17,7 +17,7 @@ use quorate_integration_tests::Binary;
 
 pub use connection::call_once;
 pub use load::{Load, Pace, RunningLoad};
-pub use report::Report;
+pub use report::{Report, median};
 pub use server::{Server, ServerOptions};
 pub use transport::{Connector, Transport, runtime};
 
@@ -134,6 +134,12 @@ impl Settings {
     pub fn wants(&self, name: &str) -> bool {
         let only = self.only.as_ref();
         only.is_none_or(|only| name.contains(only.as_str()))
+    }
+
+    /// Returns true if `--only` was not given.
+    #[must_use]
+    pub fn wants_all(&self) -> bool {
+        self.only.is_none()
     }
 
     /// Returns a number of operations multiplied by the scale, at least 1.

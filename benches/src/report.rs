@@ -102,6 +102,13 @@ fn middle_ns(bucket: usize) -> usize {
     ((bucket - (shift << PRECISION_BITS)) << shift) + (1 << shift) / 2
 }
 
+/// Returns the middle one of the values, or NaN if there are none.
+pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -53,11 +53,7 @@ fn main() -> Outcome<()> {
 }
 
 fn medians(rounds: &[Figures]) -> Figures {
-    [0, 1, 2].map(|at| {
-        let mut values: Vec<f64> = rounds.iter().map(|figures| figures[at]).collect();
-        values.sort_by(f64::total_cmp);
-        values[values.len() / 2]
-    })
+    [0, 1, 2].map(|at| quorate_benches::median(rounds.iter().map(|figures| figures[at])))
 }
 
 fn measure(binary: &Binary, case: &str, requests: u64) -> Outcome<Figures> {

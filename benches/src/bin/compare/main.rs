@@ -226,9 +226,7 @@ fn read_output(output: &str, last: bool) -> Figures {
 }
 
 fn median(figures: &[Figures], of: impl Fn(&Figures) -> f64) -> f64 {
-    let mut values: Vec<f64> = figures.iter().map(of).collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+    quorate_benches::median(figures.iter().map(of))
 }
 
 fn print_table(table: &Table) {

@@ -320,9 +320,7 @@ fn number_after(output: &str, after: &str) -> f64 {
 }
 
 fn median<const N: usize>(rounds: &[[f64; N]], figure: usize) -> f64 {
-    let mut values: Vec<f64> = rounds.iter().map(|round| round[figure]).collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+    quorate_benches::median(rounds.iter().map(|round| round[figure]))
 }
 
 fn print_table<const N: usize, const M: usize>(

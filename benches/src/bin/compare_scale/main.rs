@@ -5,13 +5,15 @@
 //! ```
 //!
 //! Each case runs once on a new server of each kind, and then its rows are printed. `--scale` multiplies the sizes and numbers
-//! in the rows. `--data` is the directory for the servers' data, which needs 25 GB at scale 1. A server that leaves the machine
-//! too little memory or disk space is killed, and its cells say so. Memory is resident memory without mapped files.
+//! in the rows. `--data` is the directory for the servers' data, which needs 25 GB at scale 1. The case `beyond-memory` needs
+//! 75 GB, and runs only if `--only` names it. A server that leaves the machine too little memory or disk space is killed, and its
+//! cells say so. Memory is resident memory without mapped files.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
     reason = "a tool for a terminal"
 )]
+mod beyond_memory;
 mod cells;
 mod client;
 mod connections;
@@ -28,7 +30,7 @@ use std::time::Instant;
 use quorate_benches::{Outcome, ServerOptions, Settings, machine};
 
 /// All cases, in the order of the table.
-const CASES: [Case; 8] = [
+const CASES: [Case; 9] = [
     overload::CASE,
     maintenance::CASE,
     lists::CASE,
@@ -37,6 +39,7 @@ const CASES: [Case; 8] = [
     storage::CASE,
     quota::CASE,
     connections::CASE,
+    beyond_memory::CASE,
 ];
 
 /// Measurement that gives some rows of the table.
@@ -74,7 +77,11 @@ fn main() -> Outcome<()> {
     let names: Vec<&str> = servers.iter().map(|(name, _)| *name).collect();
     println!("| case | {} | aim |", names.join(" | "));
     println!("|---|---|{}", "---|".repeat(names.len()));
-    for case in CASES.iter().filter(|case| settings.wants(case.name)) {
+    let is_wanted = |case: &&Case| {
+        settings.wants(case.name)
+            && (case.name != beyond_memory::CASE.name || !settings.wants_all())
+    };
+    for case in CASES.iter().filter(is_wanted) {
         let mut columns = Vec::new();
         for (name, options) in &servers {
             let begun = Instant::now();

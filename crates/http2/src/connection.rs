@@ -4,7 +4,7 @@ mod receive;
 mod refuse;
 mod respond;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -19,6 +19,7 @@ use crate::hpack::{Decoder, Encoder};
 use crate::known_heads::KnownHeads;
 use crate::output::Output;
 use crate::stream::Stream;
+use crate::streams::Streams;
 use crate::window::{BdpEstimator, ReceiveWindow, WINDOW_MAX_BYTES};
 
 /// Initial window of streams and connections, in bytes, until a peer changes it.
@@ -65,8 +66,7 @@ pub struct Connection<B> {
     encoded: Vec<u8>,
     /// Incomplete header block, which continues in the next frame.
     header_block: Option<headers::HeaderBlock>,
-    /// The boxes keep the map small: it has room for eleven entries even when it is empty again.
-    streams: BTreeMap<u32, Box<Stream<B>>>,
+    streams: Streams<Stream<B>>,
     /// **Invariant:** at least the id of every stream that the peer opened.
     last_stream_id: u32,
     /// Highest id of a stream that this side has reset. Frames of such a stream may still be on their way.
@@ -113,7 +113,7 @@ impl<B: Buf> Connection<B> {
             encoder: Encoder::new(),
             encoded: Vec::new(),
             header_block: None,
-            streams: BTreeMap::new(),
+            streams: Streams::new(),
             last_stream_id: 0,
             last_reset_id: 0,
             requests: VecDeque::new(),
@@ -193,7 +193,7 @@ impl<B: Buf> Connection<B> {
             return self.borrowing.clear();
         }
         for id in self.borrowing.drain(..) {
-            if let Some(stream) = self.streams.get_mut(&id) {
+            if let Some(stream) = self.streams.get_mut(id) {
                 let borrowed = std::mem::take(&mut stream.borrowed);
                 for data in stream.received.iter_mut_rev().take(borrowed) {
                     *data = Bytes::copy_from_slice(data);
@@ -212,7 +212,7 @@ impl<B: Buf> Connection<B> {
         id: StreamId,
         cx: &Context<'_>,
     ) -> Poll<Option<Result<Bytes, StreamClosed>>> {
-        let Some(stream) = self.streams.get_mut(&id.0) else {
+        let Some(stream) = self.streams.get_mut(id.0) else {
             return Poll::Ready(Some(Err(StreamClosed)));
         };
         if let Some(data) = stream.received.pop_front() {
@@ -235,7 +235,7 @@ impl<B: Buf> Connection<B> {
 
     /// Becomes ready when the stream is closed.
     pub fn poll_closed(&mut self, id: StreamId, cx: &Context<'_>) -> Poll<()> {
-        match self.streams.get_mut(&id.0) {
+        match self.streams.get_mut(id.0) {
             Some(stream) => {
                 stream.set_waker(cx.waker());
                 Poll::Pending
@@ -261,7 +261,16 @@ impl<B: Buf> Connection<B> {
         // The responses to control frames cannot be longer than the whole output.
         self.control_bytes = self.control_bytes.min(self.output.len());
         self.send_queued();
+        self.output.free_large_buffer();
         &mut self.output
+    }
+
+    /// Frees the memory that is kept for further requests and responses. Call it while the connection is idle.
+    pub fn free_spare_memory(&mut self) {
+        self.streams.shrink();
+        self.output.free_spare_memory();
+        self.requests.shrink_to_fit();
+        self.borrowing.shrink_to_fit();
     }
 
     /// Returns the numbers of control frames received since the last call.
@@ -359,12 +368,12 @@ impl<B: Buf> Connection<B> {
 
     /// Removes a stream, wakes its task, and returns the size of its unread data to the connection's window.
     fn remove_stream(&mut self, id: u32) {
-        if let Some(mut stream) = self.streams.remove(&id) {
+        if let Some(mut stream) = self.streams.remove(id) {
             stream.wake();
             // Ids of streams that a peer without a connection window resets would stay otherwise.
             if stream.is_queued && self.send_queue.len() > 2 * self.streams.len() + 64 {
                 let streams = &self.streams;
-                self.send_queue.retain(|id| streams.contains_key(id));
+                self.send_queue.retain(|id| streams.contains(*id));
             }
             self.unread -= stream.received.len();
             let unread: usize = stream.received.iter().map(Bytes::len).sum();

@@ -5,6 +5,7 @@
 //! - `:authority` may be any text, since gRPC clients also send values that are not valid in a URI.
 //! - Windows grow with the bandwidth and the round-trip time, within a [`WindowBudget`] that connections share.
 //! - Repeated headers are found in a cache instead of decoded, and large payloads are not copied.
+//! - A request with a repeated header allocates nothing: buffers are kept until [`Connection::free_spare_memory`].
 //! - An overloaded server can refuse short requests before they become streams.
 //! - Every queue that a peer can fill has a limit. The connection ends with a GOAWAY frame if a peer floods it.
 //!
@@ -40,6 +41,7 @@ mod known_heads;
 mod output;
 mod queue;
 mod stream;
+mod streams;
 mod window;
 
 mod connection;

@@ -12,6 +12,9 @@ const SHARED_BYTES_MIN: usize = 4 * 1024;
 /// Initial capacity for copied frames, in bytes.
 const TAIL_BYTES: usize = 1_024;
 
+/// Most bytes of a buffer that is kept between responses.
+const KEPT_BYTES_MAX: usize = 8 * 1024;
+
 /// Frames to write to the socket. Small ones are copied into one buffer, and large payloads are shared.
 ///
 /// A payload `B` is dropped once it is written, or at once if it was copied.
@@ -20,6 +23,8 @@ pub struct Output<B = Bytes> {
     /// Complete pieces, in order. `tail` follows them.
     pieces: VecDeque<Piece<B>>,
     tail: BytesMut,
+    /// True if `tail` has held more than [`KEPT_BYTES_MAX`].
+    is_tail_large: bool,
     len: usize,
     /// True if the output has frames other than PING acks.
     is_urgent: bool,
@@ -37,6 +42,7 @@ impl<B> Output<B> {
         Self {
             pieces: VecDeque::new(),
             tail: BytesMut::new(),
+            is_tail_large: false,
             len: 0,
             is_urgent: false,
         }
@@ -91,9 +97,21 @@ impl<B> Output<B> {
         }
         self.tail.advance(count);
         if self.is_empty() {
-            // An idle connection keeps no buffer.
-            self.tail = BytesMut::new();
             self.is_urgent = false;
+        }
+    }
+
+    /// Frees the buffers if they are empty.
+    pub(crate) fn free_spare_memory(&mut self) {
+        if self.is_empty() {
+            *self = Self::new();
+        }
+    }
+
+    /// Frees the buffers if they are empty and large, since no limit counts their memory.
+    pub(crate) fn free_large_buffer(&mut self) {
+        if self.is_tail_large {
+            self.free_spare_memory();
         }
     }
 
@@ -174,6 +192,7 @@ impl<B> Output<B> {
             self.tail.reserve(TAIL_BYTES);
         }
         self.tail.extend_from_slice(bytes);
+        self.is_tail_large |= self.tail.len() > KEPT_BYTES_MAX;
         self.len += bytes.len();
     }
 
@@ -230,6 +249,18 @@ mod tests {
             assert_eq!(written.len(), expected);
             assert_eq!(&written[9..13], b"head");
             assert_eq!(&written[written.len() - 8..], b"12345678");
+        }
+    }
+
+    #[test]
+    fn only_a_small_buffer_is_kept() {
+        for (len, is_kept) in [(100, true), (KEPT_BYTES_MAX, false)] {
+            let mut output = Output::<()>::new();
+            output.push_frame(kind::DATA, 0, 1, &vec![7; len]);
+            output.free_large_buffer();
+            output.advance(9 + len);
+            output.free_large_buffer();
+            assert_eq!(output.tail.try_reclaim(len), is_kept);
         }
     }
 

@@ -230,8 +230,7 @@ impl PrepareJob {
         // reports freed blocks to it.
         let kept = if self.only_reserves { 0 } else { self.len };
         if file.len().map_err(io_context("size", &self.path))? > kept {
-            file.set_len(kept)
-                .map_err(io_context("cut", &self.path))?;
+            file.set_len(kept).map_err(io_context("cut", &self.path))?;
         }
         file.allocate(self.len)
             .map_err(io_context("reserve space for", &self.path))?;

@@ -141,13 +141,13 @@ impl<B: Buf> Connection<B> {
         let head = match head {
             Ok(head) if !is_end || head.content_length.is_none_or(|len| len == 0) => head,
             Err(Rejection::TooLong) => {
-                self.streams.insert(id, Box::new(stream));
+                self.streams.push(id, stream);
                 return self.reject_large_header_list(id);
             }
             _ => return self.reset_stream(id, ErrorCode::PROTOCOL_ERROR),
         };
         stream.body_left = head.content_length;
-        self.streams.insert(id, Box::new(stream));
+        self.streams.push(id, stream);
         self.requests.push_back((StreamId(id), head));
     }
 
@@ -160,7 +160,7 @@ impl<B: Buf> Connection<B> {
 
     /// Handles a header block for a stream that was opened before. It must be valid trailers that end the request.
     fn receive_trailers(&mut self, id: u32, is_end: bool, fields: &[Field]) -> Result<(), Error> {
-        let Some(stream) = self.streams.get_mut(&id) else {
+        let Some(stream) = self.streams.get_mut(id) else {
             if self.is_closed_for_peer(id) {
                 return Err(Error::protocol("a header for a stream that is closed"));
             }

@@ -1,6 +1,7 @@
 //! Received frames. Source: RFC 9113 section 6.
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::refuse::ActiveRefusal;
 use super::{Connection, LAST_PING, Refusal};
 use crate::error::{Error, ErrorCode};
 use crate::frame::{FrameHeader, HEADER_BYTES, PAYLOAD_MAX_BYTES, flag, kind};
@@ -32,10 +33,10 @@ impl<B: Buf> Connection<B> {
     pub(super) fn receive_frames(
         &mut self,
         input: &mut BytesMut,
-        mut refusal: Option<Refusal<'_>>,
+        refusal: Option<Refusal<'_>>,
     ) -> Result<(), Error> {
         self.receive_preface(input)?;
-        let mut refusal_block = Vec::new();
+        let mut refusal = refusal.map(ActiveRefusal::new);
         while let Some(header) = FrameHeader::parse(input) {
             if header.len > PAYLOAD_MAX_BYTES {
                 return Err(Error::frame_size("a frame that is too long"));
@@ -46,11 +47,10 @@ impl<B: Buf> Connection<B> {
             input.advance(HEADER_BYTES);
             self.check_is_expected(header)?;
             if let Some(refusal) = &mut refusal
-                && self.receive_short_request(header, input, (refusal, &mut refusal_block))?
+                && self.receive_short_request(header, input, refusal)?
             {
                 continue;
             }
-            refusal_block.clear();
             self.receive_frame(header, input)?;
         }
         Ok(())
@@ -136,7 +136,7 @@ impl<B: Buf> Connection<B> {
         if data.is_empty() && !is_end {
             self.control_bytes += HEADER_BYTES;
         }
-        let Some(stream) = self.streams.get_mut(&id) else {
+        let Some(stream) = self.streams.get_mut(id) else {
             if self.is_closed_for_peer(id) {
                 self.reset_stream(id, ErrorCode::STREAM_CLOSED);
             }
@@ -234,14 +234,14 @@ impl<B: Buf> Connection<B> {
 
     /// Adds `change` bytes to the send windows of all open streams, and queues the streams that can now send.
     fn change_send_windows(&mut self, change: i64) -> Result<(), Error> {
-        for stream in self.streams.values_mut() {
+        for (_, stream) in self.streams.iter_mut() {
             stream.send_window += change;
             if stream.send_window > i64::from(WINDOW_MAX_BYTES) {
                 return Err(Error::flow_control("a window that is too large"));
             }
         }
         if change > 0 {
-            let ids: Vec<u32> = self.streams.keys().copied().collect();
+            let ids: Vec<u32> = self.streams.iter_mut().map(|(id, _)| id).collect();
             ids.into_iter().for_each(|id| self.queue_stream(id));
         }
         Ok(())
@@ -279,7 +279,7 @@ impl<B: Buf> Connection<B> {
         }
         self.bdp_estimator.set_window(window);
         self.stream_window = window;
-        for stream in self.streams.values_mut() {
+        for (_, stream) in self.streams.iter_mut() {
             stream.window.grow(window);
         }
         let id = INITIAL_WINDOW_SIZE.to_be_bytes();
@@ -305,7 +305,7 @@ impl<B: Buf> Connection<B> {
             };
         }
         self.check_is_opened(id)?;
-        let Some(stream) = self.streams.get_mut(&id) else {
+        let Some(stream) = self.streams.get_mut(id) else {
             return Ok(());
         };
         stream.send_window += increment;

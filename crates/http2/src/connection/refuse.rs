@@ -22,25 +22,39 @@ impl std::fmt::Debug for Refusal<'_> {
     }
 }
 
+/// Refusal of the requests in one input.
+pub(super) struct ActiveRefusal<'a> {
+    rule: Refusal<'a>,
+    /// Encoded response for the request before, or empty.
+    block: Vec<u8>,
+}
+
+impl<'a> ActiveRefusal<'a> {
+    pub(super) fn new(rule: Refusal<'a>) -> Self {
+        let block = Vec::new();
+        Self { rule, block }
+    }
+}
+
 impl<B: Buf> Connection<B> {
     /// Handles the frame whose payload is at the beginning of `input`, if it begins a short request: refuses the request,
     /// or opens its stream. Returns false, and leaves `input` as it is, for all other frames.
-    ///
-    /// `block` keeps the encoded response for the next refusal. It must be cleared when the encoder may have changed.
     pub(super) fn receive_short_request(
         &mut self,
         header: FrameHeader,
         input: &mut BytesMut,
-        (refusal, block): (&mut Refusal<'_>, &mut Vec<u8>),
+        ActiveRefusal { rule, block }: &mut ActiveRefusal<'_>,
     ) -> Result<bool, Error> {
         let Some(body) = self.body_of_short_request(header, input) else {
+            // The frame may change the encoder.
+            block.clear();
             return Ok(false);
         };
         let (id, body_len) = (header.stream_id, body.len());
         let head = self.decode_request(&input[..header.len])?;
         let is_refused = head
             .as_ref()
-            .is_ok_and(|head| head.content_length.is_none() && (refusal.applies_to)(head, body));
+            .is_ok_and(|head| head.content_length.is_none() && (rule.applies_to)(head, body));
         input.advance(header.len);
         if is_refused {
             input.advance(HEADER_BYTES + body_len);
@@ -48,7 +62,7 @@ impl<B: Buf> Connection<B> {
             let body_len = u32::try_from(body_len).unwrap_or(u32::MAX);
             self.receive_into_connection_window(body_len)?;
             self.release_connection_window(body_len);
-            self.send_refusal(id, refusal.response, block);
+            self.send_refusal(id, rule.response, block);
         } else {
             block.clear();
             self.open_stream(id, false, head);

@@ -20,7 +20,7 @@ impl<B: Buf> Connection<B> {
         fields: impl Iterator<Item = (&'a str, &'a [u8])>,
         is_end: bool,
     ) -> Result<(), StreamClosed> {
-        if !self.streams.contains_key(&id.0) {
+        if !self.streams.contains(id.0) {
             return Err(StreamClosed);
         }
         self.send_header_block(id.0, fields, is_end);
@@ -36,7 +36,7 @@ impl<B: Buf> Connection<B> {
     ///
     /// If the stream is closed.
     pub fn send_data(&mut self, id: StreamId, mut payload: B) -> Result<(), StreamClosed> {
-        let stream = self.streams.get_mut(&id.0).ok_or(StreamClosed)?;
+        let stream = self.streams.get_mut(id.0).ok_or(StreamClosed)?;
         let len = payload.remaining();
         let window = usize::try_from(stream.send_window.min(self.send_window)).unwrap_or(0);
         let has_turn = self.send_queue.is_empty() && stream.unsent.is_empty();
@@ -72,7 +72,7 @@ impl<B: Buf> Connection<B> {
         fields: impl Iterator<Item = (&'static str, &'a [u8])>,
     ) -> Result<(), StreamClosed> {
         self.send_queued();
-        let stream = self.streams.get_mut(&id.0).ok_or(StreamClosed)?;
+        let stream = self.streams.get_mut(id.0).ok_or(StreamClosed)?;
         if stream.unsent.is_empty() {
             self.send_last_frame(id.0, fields);
         } else {
@@ -93,7 +93,7 @@ impl<B: Buf> Connection<B> {
 
     /// Resets a stream whose response is not complete.
     pub fn cancel(&mut self, id: StreamId) {
-        if self.streams.contains_key(&id.0) {
+        if self.streams.contains(id.0) {
             self.reset_stream(id.0, ErrorCode::CANCEL);
         }
     }
@@ -146,7 +146,7 @@ impl<B: Buf> Connection<B> {
 
     /// Closes a stream whose response is complete. If the request is incomplete, the peer is asked to stop sending it.
     fn end_response(&mut self, id: u32) {
-        let is_complete = self.streams.get(&id).is_some_and(|s| s.is_request_complete);
+        let is_complete = self.streams.get(id).is_some_and(|s| s.is_request_complete);
         if is_complete {
             self.remove_stream(id);
         } else {
@@ -156,7 +156,7 @@ impl<B: Buf> Connection<B> {
 
     /// Adds a stream to the send queue if it has data that its window allows to send.
     pub(super) fn queue_stream(&mut self, id: u32) {
-        if let Some(stream) = self.streams.get_mut(&id)
+        if let Some(stream) = self.streams.get_mut(id)
             && !stream.is_queued
             && !stream.unsent.is_empty()
             && stream.send_window > 0
@@ -179,7 +179,7 @@ impl<B: Buf> Connection<B> {
     /// Sends one DATA frame of a stream's queued data. Queues the stream again if it has more, or else sends any
     /// trailers.
     fn send_frame(&mut self, id: u32) {
-        let Some(stream) = self.streams.get_mut(&id) else {
+        let Some(stream) = self.streams.get_mut(id) else {
             return;
         };
         stream.is_queued = false;

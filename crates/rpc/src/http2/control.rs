@@ -15,6 +15,9 @@ const PACE_BYTES_PER_S: u64 = 1024 * 1024;
 /// Most time to write the last output and wait until the client closes the connection too, in milliseconds.
 pub(super) const CLOSE_MS: u64 = 5_000;
 
+/// Time without received frames after which a connection frees its spare memory, in milliseconds.
+const IDLE_MS: u64 = 200;
+
 /// Flags for a connection's task, and times at which its client was active.
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
@@ -103,7 +106,8 @@ impl ConnectionState {
     }
 
     /// Sends a keep-alive ping to a silent client, and closes the connection if the client does not respond. Also
-    /// closes it if a graceful close takes too long, or if `is_memory_short` and the client has stopped reading.
+    /// closes it if a graceful close takes too long, or if `is_memory_short` and the client has stopped reading. Frees
+    /// the spare memory of an idle connection.
     pub(crate) fn inspect(&self, now_ms: u64, options: &Options, is_memory_short: bool) {
         self.unsent.wake_if_resumed();
         let is_closing_late = self
@@ -112,6 +116,11 @@ impl ConnectionState {
             .is_some_and(|since| now_ms >= since + CLOSE_MS);
         if is_closing_late || (self.check_stalled(now_ms, options) && is_memory_short) {
             return self.close();
+        }
+        if let Task::Http2(connection) = &self.task
+            && now_ms >= self.last_read_ms.get() + IDLE_MS
+        {
+            connection.http2().free_spare_memory();
         }
         if options.keepalive_interval_ms == 0 || matches!(self.task, Task::Http1(_)) {
             return;

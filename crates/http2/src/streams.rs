@@ -1,0 +1,111 @@
+//! Open streams of a connection, by their ids.
+use std::collections::VecDeque;
+
+/// Map of streams that allocates only when it grows. A peer opens streams with ascending ids, so they are appended to a
+/// sorted list. A closed stream leaves a gap until the list is compacted.
+#[derive(Debug)]
+pub(crate) struct Streams<S> {
+    /// **Invariant:** ascending by id, and at most half of the entries are gaps.
+    entries: VecDeque<(u32, Option<S>)>,
+    len: usize,
+}
+
+impl<S> Streams<S> {
+    pub(crate) fn new() -> Self {
+        Self {
+            entries: VecDeque::new(),
+            len: 0,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Adds a stream. Its id must be higher than all earlier ones.
+    pub(crate) fn push(&mut self, id: u32, stream: S) {
+        debug_assert!(self.entries.back().is_none_or(|(last, _)| *last < id));
+        self.entries.push_back((id, Some(stream)));
+        self.len += 1;
+    }
+
+    pub(crate) fn get(&self, id: u32) -> Option<&S> {
+        self.entries[self.position(id)?].1.as_ref()
+    }
+
+    pub(crate) fn get_mut(&mut self, id: u32) -> Option<&mut S> {
+        let position = self.position(id)?;
+        self.entries[position].1.as_mut()
+    }
+
+    pub(crate) fn contains(&self, id: u32) -> bool {
+        self.get(id).is_some()
+    }
+
+    pub(crate) fn remove(&mut self, id: u32) -> Option<S> {
+        let position = self.position(id)?;
+        let stream = self.entries[position].1.take()?;
+        self.len -= 1;
+        while self.entries.pop_front_if(|(_, s)| s.is_none()).is_some() {}
+        if self.entries.len() > 2 * self.len {
+            self.entries.retain(|(_, stream)| stream.is_some());
+        }
+        Some(stream)
+    }
+
+    /// Returns all streams with their ids, in ascending order.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut S)> {
+        let entries = self.entries.iter_mut();
+        entries.filter_map(|(id, stream)| Some((*id, stream.as_mut()?)))
+    }
+
+    /// Frees the memory for further streams, if that is most of the memory.
+    pub(crate) fn shrink(&mut self) {
+        if self.entries.capacity() > 2 * self.entries.len() {
+            self.entries.shrink_to_fit();
+        }
+    }
+
+    fn position(&self, id: u32) -> Option<usize> {
+        // Clients use every odd number, so a recent stream is found without a search.
+        let from_end = usize::try_from(self.entries.back()?.0.checked_sub(id)? / 2).ok()?;
+        let guess = (self.entries.len() - 1).checked_sub(from_end);
+        guess
+            .filter(|guess| self.entries[*guess].0 == id)
+            .or_else(|| self.entries.binary_search_by_key(&id, |e| e.0).ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn streams_behave_like_a_map(steps in prop::collection::vec((any::<bool>(), 0..12_u32), 0..200)) {
+            let (mut streams, mut model, mut last) = (Streams::new(), BTreeMap::new(), 1_u32);
+            for (is_opened, distance) in steps {
+                if is_opened {
+                    last += 2 + distance / 8 * 2;
+                    streams.push(last, last);
+                    model.insert(last, last);
+                } else {
+                    let id = last.saturating_sub(distance);
+                    prop_assert_eq!(streams.remove(id), model.remove(&id));
+                }
+                prop_assert_eq!(streams.len(), model.len());
+                prop_assert!(streams.entries.len() <= 2 * model.len());
+                prop_assert!((0..last + 3).all(|id| streams.get(id) == model.get(&id)));
+                prop_assert!(streams.iter_mut().map(|(id, _)| id).eq(model.keys().copied()));
+            }
+        }
+    }
+}

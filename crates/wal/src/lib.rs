@@ -108,6 +108,7 @@ mod fields;
 pub mod fuzz;
 mod io_context;
 mod log_extent;
+mod options;
 mod record;
 mod recovery;
 mod renamed;
@@ -123,4 +124,5 @@ pub use batch::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Sync
 pub use error::{Corruption, Error};
 pub use renamed::*;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};
-pub use wal::{Options, Wal};
+pub use options::Options;
+pub use wal::Wal;

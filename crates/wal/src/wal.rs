@@ -8,16 +8,13 @@ use crate::record::PAYLOAD_BYTES_MAX;
 use crate::recovery::{self, Listing, Opened};
 use crate::segment::{PrepareJob, PreparedSegment, recycled_name, segment_len, segment_name};
 use crate::segment_header::{SEGMENT_HEADER_BYTES, SegmentHeader};
-use crate::{Batch, Error, HardState, Identity, Recovered, SnapshotMark, Synced};
+use crate::{Batch, Error, HardState, Identity, Options, Recovered, SnapshotMark, Synced};
 use quorate_disk::{Disk, File, create_dir_durable};
 use std::collections::VecDeque;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-/// Default size of a preallocated segment in bytes. Source: etcd 3.7.1 `server/storage/wal/wal.go` `SegmentSizeBytes` is
-/// 64,000,000. Differs from etcd: this is a whole number of blocks.
-const SEGMENT_BYTES: u64 = 64 << 20;
 /// The next segment is preallocated when one part in this number of the active segment is used.
 const PREPARE_AT_PART: u64 = 4;
 /// Maximum size of a preallocated segment in bytes.
@@ -32,25 +29,6 @@ const LARGE_APPEND_BYTES: u64 = 128 << 10;
 const APPEND_BYTES_MAX: u64 = 2 << 30;
 /// Maximum capacity of the scratch buffer that is kept between appends, in bytes.
 const SCRATCH_BYTES_KEPT: usize = 1 << 20;
-
-/// Options of a log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Options {
-    /// Size of a segment in bytes, at most 1 GiB. An append that is larger gets a larger segment. A new log starts with a segment
-    /// of at most 8 MiB. Each preallocated segment is twice as large as the active one, up to this size.
-    pub segment_bytes: u64,
-    /// Expected owner. Opening a log with another owner fails.
-    pub identity: Option<Identity>,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            segment_bytes: SEGMENT_BYTES,
-            identity: None,
-        }
-    }
-}
 
 /// Log that is open for writing.
 pub struct Wal {

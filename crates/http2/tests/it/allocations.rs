@@ -1,13 +1,9 @@
-//! Allocations of a connection. The allocator counts those of all threads, so this program has only one test.
-use std::alloc::System;
+//! Allocations of a connection.
 use std::task::{Context, Poll, Waker};
 
+use allocation_counter::measure;
 use bytes::{Bytes, BytesMut};
 use quorate_http2::{Config, Connection, PREFACE};
-use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-
-#[global_allocator]
-static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -55,11 +51,9 @@ fn unary_calls_allocate_nothing_and_idle_connections_free_their_buffers() {
     };
     (0..10).for_each(|_| serve_one_read());
 
-    let mut region = Region::new(ALLOCATOR);
-    (0..1_000).for_each(|_| serve_one_read());
-    let busy = region.change_and_reset();
-    assert_eq!((busy.allocations, busy.reallocations), (0, 0));
+    let busy = measure(|| (0..1_000).for_each(|_| serve_one_read()));
+    assert_eq!(busy.count_total, 0);
 
-    connection.free_spare_memory();
-    assert!(region.change().bytes_deallocated > CALLS_PER_READ * 300);
+    let idle = measure(|| connection.free_spare_memory());
+    assert!(idle.bytes_current < -4_000, "{idle:?}");
 }

@@ -3,5 +3,6 @@
     clippy::unwrap_used,
     reason = "a helper of a test fails as the test does"
 )]
+mod allocations;
 mod client;
 mod frames;

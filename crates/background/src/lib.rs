@@ -1,6 +1,7 @@
 //! Priority and pauses of background work, such as a defragmentation or the sending of a snapshot.
 
 mod priority;
+mod renamed;
 mod throttle;
 mod write_latency;
 

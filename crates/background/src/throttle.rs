@@ -46,15 +46,9 @@ impl Throttle {
     }
 
     /// Returns true if the member has applied nothing since the last call. Longer steps then delay nobody.
-    pub fn is_member_idle(&mut self) -> bool {
+    pub fn check_member_idle(&mut self) -> bool {
         let applied = self.status.applied();
         std::mem::replace(&mut self.applied, applied) == applied
-    }
-
-    /// Former name of [`delay_after`](Self::delay_after).
-    #[deprecated(note = "renamed to `delay_after`")]
-    pub fn pause(&mut self, worked: Duration) -> Duration {
-        self.delay_after(worked)
     }
 }
 

@@ -20,7 +20,7 @@ pub enum Request {
     DeleteRange(pb::DeleteRangeRequest),
     /// Compares, then executes. Read-only transactions are answered from the store and never proposed.
     Txn(pb::TxnRequest),
-    /// Moves the compaction horizon.
+    /// Removes the history before a revision.
     Compaction(pb::CompactionRequest),
     /// Creates a lease. For id 0 the member chooses the id.
     LeaseGrant(pb::LeaseGrantRequest),

@@ -105,7 +105,7 @@ impl Stores {
         self.check_alarms(request)?;
         self.check_auth(identity, request)?;
         let cost = quota::cost(request);
-        let fits = cost == 0 || quota.has_room(cost);
+        let fits = cost == 0 || quota.check_room(cost);
         let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
             && self.alarms.is_active(AlarmType::Nospace);
         let before = may_free_space.then(|| self.key_counts());

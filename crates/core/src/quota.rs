@@ -67,8 +67,9 @@ impl Quota {
         }
     }
 
-    /// Returns true if a request of this cost fits. Requests without cost, such as deletes, always fit.
-    pub fn has_room(&self, cost_bytes: i64) -> bool {
+    /// Returns true if a request of this cost fits. Requests without cost, such as deletes, always fit. Records the size in
+    /// use if it does not fit.
+    pub fn check_room(&self, cost_bytes: i64) -> bool {
         let Some(limit) = self.limit_bytes else {
             return true;
         };

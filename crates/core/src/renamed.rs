@@ -16,7 +16,7 @@ use crate::{
     APPLY_BOUNDS, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, Cluster, ClusterMember,
     CorruptionMonitor, Counter, CurrentStores, DigestComparison, Error, ExponentialHistogram,
     ImageError, InitialMember, Member, MemberMetrics, MemberStatus, OpCounts, PromotionMetrics,
-    REQUEST_BOUNDS, RecoveredLog, RestoreConfig, RowDecoder, RowEncoder, RowSnapshotInfo,
+    Quota, REQUEST_BOUNDS, RecoveredLog, RestoreConfig, RowDecoder, RowEncoder, RowSnapshotInfo,
     SnapshotInfo, StoreHandles, SubmitResult,
 };
 
@@ -304,6 +304,14 @@ impl PromotionMetrics {
     #[deprecated(note = "renamed to `record_failure`")]
     pub fn refused(&self, error: &Error) {
         self.record_failure(error);
+    }
+}
+
+impl Quota {
+    /// Former name of [`check_room`](Self::check_room).
+    #[deprecated(note = "renamed to `check_room`")]
+    pub fn has_room(&self, cost_bytes: i64) -> bool {
+        self.check_room(cost_bytes)
     }
 }
 

@@ -167,8 +167,8 @@ impl CompactionJob {
         let State::Waiting { scheduled_index } = self.state else {
             unreachable!("called in this state only");
         };
-        let horizon = &self.shared.horizon;
-        if horizon.compact() < self.revision || horizon.is_pinned_below(self.revision) {
+        let revisions = &self.shared.revisions;
+        if revisions.compact() < self.revision || revisions.is_pinned_below(self.revision) {
             return CompactionProgress::Blocked;
         }
         if self.shared.backend.durable().index < scheduled_index {

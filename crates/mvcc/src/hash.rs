@@ -3,11 +3,11 @@ use std::ops::{Bound, ControlFlow};
 use parking_lot::Mutex;
 use quorate_backend::{ReadTxn, Revision, Table};
 
-use crate::horizon::HorizonPin;
 use crate::index::KeyParts;
 use crate::record::KeyVersion;
 use crate::shared::Shared;
 use crate::view::{ReadError, View};
+use crate::visible_revisions::RevisionPin;
 use crate::{Error, KeyRange};
 
 /// Hash of the store's history, with the revisions that it depends on.
@@ -176,7 +176,7 @@ pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
             hash: stored.hash,
             compact_revision: stored.compact_revision,
             hash_revision: stored.revision,
-            revision: shared.horizon.current(),
+            revision: shared.revisions.current(),
         });
     }
     shared.read_pinned(|view, pin| {
@@ -201,7 +201,7 @@ pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
 fn hash_at(
     shared: &Shared,
     view: &View<'_>,
-    pin: &HorizonPin<'_>,
+    pin: &RevisionPin<'_>,
     at: i64,
 ) -> Result<u32, ReadError> {
     let (mut kept, any_kept) = live_revisions(view, at, pin.compact)?;
@@ -269,7 +269,7 @@ fn live_revisions(
 /// Source: etcd v3.7.1 `server/storage/backend/backend.go` `Hash`.
 pub(crate) fn hash(shared: &Shared) -> Result<(u32, i64), Error> {
     let txn = shared.backend.read()?;
-    let revision = shared.horizon.current();
+    let revision = shared.revisions.current();
     let mut crc = 0;
     for table in Table::ALL {
         crc = crc32c::crc32c_append(crc, table.name().as_bytes());

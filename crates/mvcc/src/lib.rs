@@ -1,6 +1,6 @@
 //! A multi-version key-value store with watch, compaction and etcd's hashes.
 //!
-//! Every write gets the next revision. Every revision stays readable until a compaction moves the horizon past it. The stored
+//! Every write gets the next revision. Every revision stays readable until a compaction removes it. The stored
 //! records are the same, byte for byte, as in etcd, so that the same history has the same hash in both.
 //!
 //! ```text
@@ -69,10 +69,10 @@ mod event;
 mod key_range;
 mod record;
 
-mod horizon;
 mod index;
 mod shared;
 mod view;
+mod visible_revisions;
 
 mod compare;
 mod interval_set;

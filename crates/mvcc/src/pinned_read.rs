@@ -114,7 +114,7 @@ impl PinnedRead {
 
     /// Returns true if a compaction waits for the end of this read.
     pub fn delays_compaction(&self) -> bool {
-        self.0.shared.horizon.compact() > self.0.oldest
+        self.0.shared.revisions.compact() > self.0.oldest
     }
 
     /// Returns true if the [`Store`](crate::Store) was dropped, as after a snapshot was installed. This read then keeps its index
@@ -143,6 +143,6 @@ impl PinnedRead {
 
 impl Drop for Pinned {
     fn drop(&mut self) {
-        self.shared.horizon.release(self.oldest);
+        self.shared.revisions.release(self.oldest);
     }
 }

@@ -31,12 +31,12 @@ impl Reader {
 
     /// Returns the current revision, that of the newest published write. A new store has revision 1.
     pub fn current_revision(&self) -> i64 {
-        self.shared.horizon.current()
+        self.shared.revisions.current()
     }
 
     /// Returns the compact revision, below which nothing can be read, or -1 if the store was never compacted.
     pub fn compact_revision(&self) -> i64 {
-        self.shared.horizon.compact()
+        self.shared.revisions.compact()
     }
 
     /// Reads a range.

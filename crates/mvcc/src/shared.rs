@@ -5,9 +5,9 @@ use parking_lot::RwLock;
 use quorate_backend::Backend;
 
 use crate::hash::StoredHashes;
-use crate::horizon::{Horizon, HorizonPin};
 use crate::index::KeyIndex;
 use crate::view::{ReadError, RecordSource, View};
+use crate::visible_revisions::{RevisionPin, VisibleRevisions};
 use crate::{Error, EventLog, Options, Store};
 
 /// State that the writer and all readers share.
@@ -15,7 +15,7 @@ pub(crate) struct Shared {
     pub(crate) backend: Backend,
     pub(crate) options: Options,
     pub(crate) index: RwLock<KeyIndex>,
-    pub(crate) horizon: Horizon,
+    pub(crate) revisions: VisibleRevisions,
     pub(crate) event_log: EventLog,
     pub(crate) hashes: StoredHashes,
     /// Revision of the newest finished compaction; -1 if there is none.
@@ -27,7 +27,7 @@ pub(crate) struct Shared {
 impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shared")
-            .field("horizon", &self.horizon)
+            .field("revisions", &self.revisions)
             .finish_non_exhaustive()
     }
 }
@@ -45,10 +45,10 @@ impl Shared {
         &self,
         read: impl Fn(&View<'_>, i64, i64) -> Result<R, ReadError>,
     ) -> Result<R, Error> {
-        let (current, compact) = (self.horizon.current(), self.horizon.compact());
+        let (current, compact) = (self.revisions.current(), self.revisions.compact());
         // The two revisions are not read atomically, so `compact` may be above `current`.
         if compact <= current {
-            let view = self.view(&self.backend, Some(&self.horizon));
+            let view = self.view(&self.backend, Some(&self.revisions));
             match read(&view, current, compact) {
                 Ok(result) => return Ok(result),
                 Err(ReadError::Failed(error)) => return Err(error),
@@ -61,9 +61,9 @@ impl Shared {
     /// Calls `read` while a pin keeps compactions from removing any revision that is readable now.
     pub(crate) fn read_pinned<R>(
         &self,
-        read: impl FnOnce(&View<'_>, &HorizonPin<'_>) -> Result<R, ReadError>,
+        read: impl FnOnce(&View<'_>, &RevisionPin<'_>) -> Result<R, ReadError>,
     ) -> Result<R, Error> {
-        let pin = self.horizon.pin();
+        let pin = self.revisions.pin();
         let view = self.view(&self.backend, None);
         read(&view, &pin).map_err(ReadError::into_error)
     }
@@ -73,7 +73,7 @@ impl Shared {
     pub(crate) fn view<'a>(
         &'a self,
         values: &'a dyn RecordSource,
-        overtaken_by: Option<&'a Horizon>,
+        overtaken_by: Option<&'a VisibleRevisions>,
     ) -> View<'a> {
         View {
             index: &self.index,

@@ -1,3 +1,9 @@
+//! The writer of the key-value store.
+//!
+//! A write takes the next revision, adds it to the key's entry in the index, and puts the record into the batch's transaction.
+//! Nobody sees it before [`Store::publish`]. That appends its events to the [`EventLog`](crate::EventLog), a bounded list of
+//! the newest revisions. The raft loop then wakes the connection threads, whose watch drivers read this log
+//! (`rpc/src/service/watch_driver.rs`).
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
@@ -9,7 +15,6 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 
 use crate::compaction::{CompactionJob, SCHEDULED_KEY, encode_compact_revision};
-use crate::horizon::Horizon;
 use crate::index::WalkProgress;
 use crate::range::{CountMode, RangeResult, read_range, to_i64};
 use crate::reader::Reader;
@@ -18,6 +23,7 @@ use crate::restore::{KeyIndexBuilder, restore};
 use crate::shared::Shared;
 use crate::txn::{OpResult, PreCheck, TxnPath, TxnResult};
 use crate::view::{ReadError, ReadLimit, View};
+use crate::visible_revisions::VisibleRevisions;
 use crate::write_response::{ResponseBudget, WriteResult};
 use crate::write_set::WriteSet;
 use crate::{Error, EventKind, EventLog, EventRecord, KeyRange, Options, RevisionEvents};
@@ -113,7 +119,7 @@ impl Store {
         let shared = Shared {
             backend: backend.clone(),
             index: RwLock::new(restored.index),
-            horizon: Horizon::new(restored.current, restored.compact),
+            revisions: VisibleRevisions::new(restored.current, restored.compact),
             event_log: EventLog::new(restored.current, options.event_log_bytes_max),
             hashes: crate::hash::StoredHashes::default(),
             finished_compaction: AtomicI64::new(restored.finished),
@@ -359,7 +365,7 @@ impl Store {
     /// Makes all changes up to now visible to readers, then to watchers. Call it after the batch is committed.
     pub fn publish(&mut self) {
         // A client may read as soon as it gets an event, so readers must see the changes first.
-        self.shared.horizon.publish(self.current, self.compact);
+        self.shared.revisions.publish(self.current, self.compact);
         if !self.unpublished.is_empty() {
             self.shared
                 .event_log

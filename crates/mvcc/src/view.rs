@@ -5,9 +5,9 @@ use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
 use quorate_backend::{ApplyTxn, Backend, Revision};
 
-use crate::horizon::Horizon;
 use crate::index::{KeyIndex, KeyParts, WalkProgress};
 use crate::record::KeyVersion;
+use crate::visible_revisions::VisibleRevisions;
 use crate::{Error, KeyRange};
 
 /// The store as one reader sees it: the index and the source of the records.
@@ -17,8 +17,8 @@ pub(crate) struct View<'a> {
     pub(crate) index: &'a RwLock<KeyIndex>,
     pub(crate) record_source: &'a dyn RecordSource,
     pub(crate) chunk_keys: usize,
-    /// Horizon to check for a compaction that overtakes the reader; `None` if a pin blocks compactions.
-    pub(crate) overtaken_by: Option<&'a Horizon>,
+    /// VisibleRevisions to check for a compaction that overtakes the reader; `None` if a pin blocks compactions.
+    pub(crate) overtaken_by: Option<&'a VisibleRevisions>,
     /// Remaining budget of the read; `None` if it has no limit.
     pub(crate) budget: Option<&'a Budget>,
 }
@@ -321,11 +321,11 @@ impl View<'_> {
     /// is compacted.
     fn lock(&self, main: i64) -> Result<RwLockReadGuard<'_, KeyIndex>, ReadError> {
         let index = self.index.read();
-        // A compaction changes the index only after it has moved the horizon. So if the revision is not compacted now, the index
-        // still has all of it.
+        // A compaction changes the index only after it has moved the compact revision. So if the revision is not compacted
+        // now, the index still has all of it.
         if self
             .overtaken_by
-            .is_some_and(|horizon| horizon.compact() > main)
+            .is_some_and(|revisions| revisions.compact() > main)
         {
             return Err(ReadError::Overtaken);
         }

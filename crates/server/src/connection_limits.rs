@@ -31,7 +31,7 @@ pub(crate) struct ConnectionLimits {
 impl ConnectionLimits {
     /// Raises the limit of open files to its maximum, and divides the descriptors that are not reserved among clients,
     /// peers and metrics.
-    pub(crate) fn allocate() -> Self {
+    pub(crate) fn raise_and_divide() -> Self {
         let limit = getrlimit(Resource::Nofile);
         let raised = Rlimit {
             current: limit.maximum,

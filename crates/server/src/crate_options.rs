@@ -145,7 +145,7 @@ pub(crate) fn api_server_options(config: &Config, threads: usize) -> quorate_rpc
             .grpc_keepalive
             .map_or(defaults.keepalive_timeout_ms, |k| ms(k.timeout)),
         drain_ms: DRAIN_MS,
-        max_connections: ConnectionLimits::allocate().clients,
+        max_connections: ConnectionLimits::raise_and_divide().clients,
         ..defaults
     }
 }

@@ -58,7 +58,6 @@ mod scheduling;
 mod signals;
 mod snapshot;
 mod startup_log;
-mod telemetry;
 mod tls;
 mod v2;
 mod wal_thread;

@@ -12,6 +12,12 @@ use crate::config::GoDuration;
 
 mod disk;
 mod process;
+mod registry;
+mod report_lines;
+mod server;
+
+pub(crate) use registry::{registry, stopwatch};
+pub(crate) use server::MetricsServer;
 
 pub(crate) use disk::MeteredDisk;
 pub(crate) use process::{ProcessSource, open_file_limit};

@@ -1,4 +1,9 @@
 //! The raft loop: passes input to a member and executes its actions, on its own thread or on the thread that submits the input.
+//!
+//! `run_once` passes the submissions of the connection threads to the member, which turns writes into log entries
+//! (`core/src/member/propose.rs`). `perform` sends the member's entries to other members and to the log (`wal_thread.rs`), and
+//! its replies to the connection threads. After `Event::Synced` or an acknowledgement, the member applies what is committed
+//! (`core/src/member/apply_committed.rs`).
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 

@@ -29,7 +29,7 @@ use crate::listen::Listeners;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::{Level, Logger, Record};
 use crate::memory_lock;
-use crate::metrics::{MeteredDisk, Metrics};
+use crate::metrics::{self, MeteredDisk, Metrics, MetricsServer};
 use crate::no_sync::NoSyncDisk;
 use crate::observability;
 use crate::peers::{self, PeerLeaderClient};
@@ -42,7 +42,6 @@ use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
 use crate::signals;
 use crate::snapshot::SnapshotInstaller;
 use crate::startup_log;
-use crate::telemetry::{self, MetricsServer};
 use crate::tls::{self, Acceptors};
 
 /// Largest `--max-request-bytes`. The log accepts larger entries than that.
@@ -132,7 +131,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
     signals::mark_started();
     let handles = &started.handles;
-    let mut registry = telemetry::registry(config, logger, &metrics, handles, threads + 1);
+    let mut registry = metrics::registry(config, logger, &metrics, handles, threads + 1);
     let v2 = crate::v2::options(config, &started.transport);
     registry.add_source(peers::metrics_source(
         started.transport,
@@ -363,7 +362,7 @@ fn start_raft_loop(
     let raft_logger = RaftLogger::new_slog_logger(peer_setup.logger, member_id);
     let mut member = Member::new(member_config, log, stores, &raft_logger, clock.now_ms())
         .map_err(|e| format!("cannot start raft: {e}"))?;
-    member.set_stopwatch(telemetry::stopwatch(config));
+    member.set_stopwatch(metrics::stopwatch(config));
     if config.feature_gates.is_enabled(Gate::PriorityRequest) {
         member.enable_priority_requests();
     }

@@ -1,4 +1,7 @@
 //! Appends to the write-ahead log, on a separate thread or, for small writes, on the raft loop's thread.
+//!
+//! `Wal::append` writes the batches of `Actions::persist` and syncs them. Its `Synced` goes back to the raft loop, and
+//! `Member::handle_synced` tells raft that these entries are durable. Raft commits an entry once a majority has it.
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};

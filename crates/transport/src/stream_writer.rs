@@ -19,8 +19,8 @@ use crate::codec::{
     BATCH_BYTES_MAX, Chunks, StreamKind, add_checksum, approximate_size, encode_batch,
     encode_heartbeat,
 };
-use crate::io::{SharedWriter, WriteTimeout};
 use crate::peer_state::PeerState;
+use crate::timeout_stream::{SharedWriter, WriteTimeout};
 
 /// Maximum number of messages queued for a stream. Additional ones are dropped.
 ///

@@ -122,7 +122,7 @@ pub use quorate_disk;
 
 pub use batch::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Synced, TornTail};
 pub use error::{Corruption, Error};
+pub use options::Options;
 pub use renamed::*;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};
-pub use options::Options;
 pub use wal::Wal;

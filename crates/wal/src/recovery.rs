@@ -292,7 +292,7 @@ impl<'a> Reader<'a> {
     ) -> Result<ScanResult, Error> {
         let mut scanner = SegmentScanner::new(segment);
         while scanner.position < next_header.previous_end {
-            match scanner.step() {
+            match scanner.peek() {
                 ParsedRecord::Record(record) => {
                     self.add_record(number, segment, &mut scanner, record)?
                 }
@@ -323,7 +323,7 @@ impl<'a> Reader<'a> {
     fn read_active(&mut self, number: usize, segment: &Segment) -> Result<ScanResult, Error> {
         let mut scanner = SegmentScanner::new(segment);
         loop {
-            match scanner.step() {
+            match scanner.peek() {
                 ParsedRecord::Record(record) => {
                     self.add_record(number, segment, &mut scanner, record)?
                 }
@@ -523,11 +523,11 @@ impl<'a> SegmentScanner<'a> {
     }
 
     /// Parses the record at the current position, without moving past it.
-    fn step(&self) -> ParsedRecord {
+    fn peek(&self) -> ParsedRecord {
         record::read(&self.segment.bytes, self.position, self.seed, self.chain)
     }
 
-    /// Moves past a record that `step` has returned.
+    /// Moves past a record that `peek` has returned.
     fn advance(&mut self, record: &Record) {
         self.end = record.end;
         self.position = record::next_header_offset(record.end);

@@ -1,4 +1,8 @@
 //! Applying of committed entries, and the replies to their callers.
+//!
+//! The entries come from raft's `Ready`. `Stores::apply` checks alarms, permissions and quota, and calls the store of the
+//! request: for a put, `Store::put_within` in `mvcc/src/store.rs`. The replies become `Actions::replies`, which the server's
+//! raft loop delivers to the connection threads by their tokens.
 use prost::Message as _;
 use quorate_backend::{Applied as AppliedPoint, ApplyTxn, Table};
 use quorate_proto::etcdserverpb as pb;

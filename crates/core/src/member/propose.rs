@@ -1,4 +1,8 @@
 //! Proposals: admission, encoding, waiters and timeouts.
+//!
+//! `Member::handle_submissions` calls `prepare_proposal` for each write of a batch, and then `propose`. Raft appends the
+//! entries, or forwards them to the leader. Its next `Ready` becomes `Actions::persist` and `Actions::send`, which the server's
+//! raft loop performs. The waiter stays until `apply_committed.rs` finds the request's id in a committed entry.
 use std::collections::BTreeSet;
 
 use bytes::Bytes;

@@ -120,7 +120,7 @@ fn alarm_stays_until_a_tenth_of_the_quota_is_free() {
     let mut harness = full(small_quota());
     delete(&mut harness, 4);
     assert_eq!(settle(&mut harness), (true, true));
-    assert!(harness.member.quota().has_room(1_000));
+    assert!(harness.member.quota().check_room(1_000));
     delete(&mut harness, 15);
     assert_eq!(settle(&mut harness), (false, true));
 }

@@ -90,3 +90,10 @@ fn former_names_compare_members_too() {
         Cluster::member_context(&member)
     );
 }
+
+#[test]
+fn former_name_checks_the_quota_too() {
+    let harness = started();
+    assert!(harness.member.quota().has_room(1));
+    assert!(!harness.member.quota().has_room(i64::MAX));
+}

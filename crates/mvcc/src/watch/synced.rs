@@ -1,3 +1,8 @@
+//! Delivery of new events to the watchers that have all earlier ones.
+//!
+//! `WatchHub::advance` calls `step_synced`. It finds the watchers of each event by their key ranges, encodes the event once for
+//! all of them, and queues a response on each watcher's stream. The owner of the hub takes the responses from there
+//! (`rpc/src/service/watch.rs`).
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

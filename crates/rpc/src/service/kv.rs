@@ -1,4 +1,8 @@
 //! The service `KV`.
+//!
+//! The connection's task calls these functions with the bytes of a request, and sends the response that they return. A write
+//! ends in [`replicate`]: `Context::propose` lets it wait for admission, and submits it with a token. The raft loop
+//! (`server/src/raft_loop.rs`) gets it in a batch. Its result comes back with that token, and ends `wait_for_proposal`.
 mod read;
 
 use std::rc::Rc;
@@ -104,7 +108,7 @@ fn raise_alarm_and_reject(context: &Rc<Context>) -> UnaryResponse {
 
 /// Returns true if a request of this cost exceeds the quota.
 pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
-    !context.stores().quota.has_room(cost_bytes)
+    !context.stores().quota.check_room(cost_bytes)
 }
 
 /// Rejects a request that exceeds the quota, as [`put`] and [`txn`] do.

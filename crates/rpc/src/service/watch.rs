@@ -1,4 +1,7 @@
 //! The Watch service: creates and cancels watchers, and sends their events.
+//!
+//! The watch driver wakes a stream for which the hub has queued responses. `send` takes them, adds the header, and hands them
+//! to the connection, as long as the client reads.
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::rc::Rc;

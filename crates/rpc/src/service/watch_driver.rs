@@ -1,4 +1,8 @@
 //! Driver of a connection thread's watch hub, and the streams that wait for it.
+//!
+//! The thread calls [`WatchDriver::advance`] when the raft loop has published new revisions. Each step of the hub reads the
+//! event log, and queues responses for the streams of the matching watchers (`mvcc/src/watch/synced.rs`). The streams that are
+//! woken send them (`watch.rs`).
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future as _;

@@ -106,3 +106,11 @@ fn former_names_measure_too() {
     let lowered = runtime.spawn_blocking(give_way);
     runtime.block_on(lowered).unwrap();
 }
+
+#[test]
+fn former_names_throttle_background_work_too() {
+    let member = crate::member::TestMember::start();
+    let mut pace = quorate_rpc::Pace::new(member.handles.view.clone());
+    assert_eq!(pace.pause(Duration::from_millis(1)), Duration::ZERO);
+    assert!((0..1_000).any(|_| pace.is_member_idle()));
+}

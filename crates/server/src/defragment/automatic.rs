@@ -48,7 +48,7 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
         let mut throttle = Throttle::new(handles.view.clone());
         let mut reader_pauses = 0..READER_PAUSES_MAX;
         let between_steps = |job: &mut DefragmentJob, worked| {
-            job.set_step_bytes(match throttle.is_member_idle() {
+            job.set_step_bytes(match throttle.check_member_idle() {
                 true => IDLE_STEP_BYTES,
                 false => DefragmentOptions::default().step_bytes,
             });
@@ -136,7 +136,7 @@ impl Defragmenter {
             .saturating_sub(in_use_bytes + self.overhead_bytes);
         let is_old = backend.format_version() < FORMAT_VERSION;
         let room_bytes = in_use_bytes + in_use_bytes / 2 + RESERVE_BYTES;
-        let divisor = if self.check_space(room_bytes).is_some() {
+        let divisor = if self.failure_if_less_free(room_bytes).is_some() {
             8
         } else {
             2
@@ -159,7 +159,7 @@ impl Defragmenter {
             ..DefragmentOptions::default()
         })?;
         let (sizes, started) = (backend.sizes(), Instant::now());
-        if let Some(failed) = self.check_space(sizes.in_use_bytes + RESERVE_BYTES) {
+        if let Some(failed) = self.failure_if_less_free(sizes.in_use_bytes + RESERVE_BYTES) {
             return Ok(failed);
         }
         tracing::info!(
@@ -182,7 +182,7 @@ impl Defragmenter {
                 }
             };
             if job.is_copying()
-                && let Some(failed) = self.check_space(RESERVE_BYTES)
+                && let Some(failed) = self.failure_if_less_free(RESERVE_BYTES)
             {
                 return Ok(failed);
             }
@@ -193,7 +193,7 @@ impl Defragmenter {
     }
 
     /// Returns `Outcome::Failed` if the disk is known to have less than `needed_bytes` free, and `None` otherwise.
-    fn check_space(&self, needed_bytes: u64) -> Option<Outcome> {
+    fn failure_if_less_free(&self, needed_bytes: u64) -> Option<Outcome> {
         let free_bytes = self.disk.free_space(&self.path).ok()??.bytes;
         (free_bytes < needed_bytes).then(|| {
             Outcome::Failed(format!(

@@ -84,7 +84,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
         Some(args.tls.clone()),
     )
     .map_err(|e| format!("cannot start the links to other members: {e}"))?;
-    transport.set_connections_max(ConnectionLimits::allocate().peers);
+    transport.set_connections_max(ConnectionLimits::raise_and_divide().peers);
     // Nothing else sets it.
     let _ = shared_transport.set(transport.clone());
     serve(&transport, args.listeners)?;

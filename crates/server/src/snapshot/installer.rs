@@ -1,4 +1,7 @@
 //! Checks and installs received snapshots, and removes what they replace. Slow work runs on separate threads.
+//!
+//! `receive` hands the message to the raft loop. If raft accepts it, the member records it in the log
+//! (`core/src/member/received_snapshot.rs`), and asks for `install`. The restored stores go back to `Member::handle_installed`.
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Receives snapshots. An image is stored as it is; rows from a Quorate member are loaded into a new database while
 //! they arrive.
+//!
+//! The transport calls `create` for a request, `append` for its bytes, and `keep` at its end. It then passes the raft message
+//! and the file to `SnapshotInstaller::receive` (`installer.rs`).
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Database states for outgoing snapshots, which are held until they are read.
+//!
+//! If a follower needs entries that the leader no longer has, raft asks for a snapshot, and the member returns a read
+//! transaction with the message. It waits here until the transport calls `open`, and sends the bytes in a POST request. The
+//! follower's transport passes them to `receiver.rs`.
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;

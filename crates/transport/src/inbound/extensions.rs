@@ -13,7 +13,7 @@ use super::response::{HttpResponse as HttpAnswer, error, method_not_allowed, wit
 use super::route::{check_sender, read_body};
 use crate::headers::{CHECKSUM, checksum_of, checksum_of_request};
 use crate::outbound::{
-    BODY_BYTES_MAX, KINDRED_PREFIX, LEASE_TOPIC, LeaseRequest, LeaseTtl, decode_requests,
+    BODY_BYTES_MAX, EXTENSION_PREFIX, LEASE_TOPIC, LeaseRequest, LeaseTtl, decode_requests,
     encode_responses,
 };
 use crate::shared::Shared;
@@ -37,7 +37,7 @@ pub(super) async fn exchange(shared: &Arc<Shared>, request: Request<Incoming>) -
         return *refused;
     }
     let path = request.uri().path();
-    let topic = path.strip_prefix(KINDRED_PREFIX).unwrap_or_default();
+    let topic = path.strip_prefix(EXTENSION_PREFIX).unwrap_or_default();
     let topic = topic.to_owned();
     let checksum = request.headers().get(CHECKSUM).cloned();
     let body = match read_body(shared, request.into_body(), BODY_BYTES_MAX).await {

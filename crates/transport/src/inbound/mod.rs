@@ -27,9 +27,9 @@ use tokio::sync::watch;
 
 use self::connection_slots::ConnectionSlot;
 use self::response::ResponseBody;
-use crate::io::{DeferEofGuard, TimeoutStream};
 use crate::shared::Shared;
 use crate::timeout::{Timer, timeout};
+use crate::timeout_stream::{DeferEofGuard, TimeoutStream};
 
 /// Default for the maximum number of incoming connections. The process may have fewer file descriptors.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;

@@ -19,8 +19,8 @@ use crate::headers::{
     CLUSTER_ID, CRC32, RAFT_TO, SERVER_FROM, SERVER_VERSION, checksum_in, checksum_of, id_in,
     parse_id, set_checksum, truncate_for_log,
 };
-use crate::io::SharedWriter;
 use crate::shared::Shared;
+use crate::timeout_stream::SharedWriter;
 
 /// Maximum size of a posted message in bytes. POST requests are the fallback for streams; a longer message waits for a stream.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;

@@ -13,7 +13,7 @@ use super::response::{ErrorResponse, HttpResponse, error, not_found, redirect};
 use super::{extensions, handlers, raft, snapshot};
 use crate::Error;
 use crate::headers::{CLUSTER_ID, PEER_URLS, SERVER_FROM, id_in, truncate_for_log};
-use crate::outbound::KINDRED_PREFIX;
+use crate::outbound::EXTENSION_PREFIX;
 use crate::shared::Shared;
 use crate::timeout::timeout;
 use crate::transport::add_remote;
@@ -62,7 +62,7 @@ async fn dispatch(shared: &Arc<Shared>, path: &str, request: Request<Incoming>) 
         "/leases" => handlers::renew_lease(shared, request).await,
         "/leases/internal" => handlers::time_to_live(shared, request).await,
         "/downgrade/enabled" => handlers::downgrade_enabled(shared, &request).await,
-        path if path.starts_with(KINDRED_PREFIX) => extensions::exchange(shared, request).await,
+        path if path.starts_with(EXTENSION_PREFIX) => extensions::exchange(shared, request).await,
         "/version" => handlers::version(shared, &request),
         _ => not_found(),
     }
@@ -86,7 +86,7 @@ fn is_body_read(method: &Method, path: &str) -> bool {
     match path {
         "/raft" | "/raft/snapshot" | "/leases" | "/leases/internal" => method == Method::POST,
         "/members/hashkv" => method == Method::GET,
-        path => path.starts_with(KINDRED_PREFIX),
+        path => path.starts_with(EXTENSION_PREFIX),
     }
 }
 

@@ -15,8 +15,8 @@ use quorate_tls::ClientTls;
 use super::body::RequestBody;
 use super::connect::connect;
 use crate::Error;
-use crate::io::TimeoutStream;
 use crate::timeout::timeout;
+use crate::timeout_stream::TimeoutStream;
 use crate::url::PeerUrl;
 
 /// Maximum idle time of a pooled connection. Peers close it after their read timeout of 5 s.

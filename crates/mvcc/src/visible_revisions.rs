@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 ///
 /// **Invariant:** `compact <= current`; neither ever decreases.
 #[derive(Debug)]
-pub(crate) struct Horizon {
+pub(crate) struct VisibleRevisions {
     current: AtomicI64,
     compact: AtomicI64,
     /// Number of pins by the oldest revision that they protect.
@@ -20,21 +20,21 @@ pub(crate) struct Horizon {
 
 /// Blocks compactions above `compact` as long as it lives.
 #[derive(Debug)]
-pub(crate) struct HorizonPin<'a> {
-    horizon: &'a Horizon,
+pub(crate) struct RevisionPin<'a> {
+    revisions: &'a VisibleRevisions,
     /// Current revision at the time of the pin.
     pub(crate) current: i64,
     /// Compact revision at the time of the pin.
     pub(crate) compact: i64,
 }
 
-impl Horizon {
-    pub(crate) fn new(current: i64, compact: i64) -> Horizon {
+impl VisibleRevisions {
+    pub(crate) fn new(current: i64, compact: i64) -> VisibleRevisions {
         assert!(
             compact <= current,
             "compact revision {compact} lies above {current}"
         );
-        Horizon {
+        VisibleRevisions {
             current: AtomicI64::new(current),
             compact: AtomicI64::new(compact),
             pins: Mutex::default(),
@@ -69,12 +69,12 @@ impl Horizon {
     }
 
     /// Keeps later compactions from removing any revision that is readable now, until the result is dropped.
-    pub(crate) fn pin(&self) -> HorizonPin<'_> {
+    pub(crate) fn pin(&self) -> RevisionPin<'_> {
         let mut pins = self.pins.lock();
         let (current, compact) = (self.current(), self.compact());
         *pins.entry(compact).or_default() += 1;
-        HorizonPin {
-            horizon: self,
+        RevisionPin {
+            revisions: self,
             current,
             compact,
         }
@@ -102,18 +102,18 @@ impl Horizon {
     }
 }
 
-impl HorizonPin<'_> {
+impl RevisionPin<'_> {
     /// Adds a pin at `revision` that outlives this one: it blocks compactions above `revision` until
-    /// [`Horizon::release`] is called with it. The revision must not be below `self.compact`.
+    /// [`VisibleRevisions::release`] is called with it. The revision must not be below `self.compact`.
     pub(crate) fn keep(&self, revision: i64) {
         assert!(revision >= self.compact, "the revision is not protected");
-        *self.horizon.pins.lock().entry(revision).or_default() += 1;
+        *self.revisions.pins.lock().entry(revision).or_default() += 1;
     }
 }
 
-impl Drop for HorizonPin<'_> {
+impl Drop for RevisionPin<'_> {
     fn drop(&mut self) {
-        self.horizon.release(self.compact);
+        self.revisions.release(self.compact);
     }
 }
 
@@ -123,19 +123,19 @@ mod tests {
 
     #[test]
     fn pin_blocks_compactions_above_its_compact_revision() {
-        let horizon = Horizon::new(9, 3);
-        let first = horizon.pin();
-        let second = horizon.pin();
+        let revisions = VisibleRevisions::new(9, 3);
+        let first = revisions.pin();
+        let second = revisions.pin();
         assert_eq!((first.current, first.compact), (9, 3));
-        horizon.publish(10, 5);
-        assert!(horizon.is_pinned_below(5));
+        revisions.publish(10, 5);
+        assert!(revisions.is_pinned_below(5));
         drop(first);
-        assert!(horizon.is_pinned_below(5));
-        let third = horizon.pin();
+        assert!(revisions.is_pinned_below(5));
+        let third = revisions.pin();
         drop(second);
-        assert!(!horizon.is_pinned_below(5));
-        assert!(horizon.is_pinned_below(6));
+        assert!(!revisions.is_pinned_below(5));
+        assert!(revisions.is_pinned_below(6));
         drop(third);
-        assert!(!horizon.is_pinned_below(6));
+        assert!(!revisions.is_pinned_below(6));
     }
 }

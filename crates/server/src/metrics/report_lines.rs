@@ -1,102 +1,14 @@
-//! Metrics, log lines about slow calls, and the metrics listeners.
+//! Log lines for slow calls, health checks and other reports of the API server.
 use std::net::SocketAddr;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_core::{Handles, Stopwatch};
-use quorate_net::Listener;
-use quorate_proto::TXN_STACK_BYTES;
-use quorate_rpc::{
-    HealthReport, MetricsListener, MetricsOptions, Registry, Report, ServiceOptions, Stop,
-    TextEncoder,
-};
+use quorate_rpc::{HealthReport, Report};
 
-use crate::config::{self, Config, GoDuration, MetricsLevel as MetricsFlag};
-use crate::connection_limits::ConnectionLimits;
-use crate::connection_threads::ServiceParts;
-use crate::log::{Level, Logger, Record};
-use crate::metrics::{Metrics, ProcessSource, open_file_limit, stopwatch_ns};
-use crate::version;
-
-/// Creates the registry of all metrics. `threads` is the number of threads that serve requests.
-pub(crate) fn registry(
-    config: &Config,
-    logger: &Logger,
-    metrics: &Metrics,
-    handles: &Handles,
-    threads: usize,
-) -> Registry {
-    let sink = logger.clone();
-    let metrics_options = MetricsOptions {
-        times_calls: config.metrics == MetricsFlag::Extensive,
-        reports_calls: config.log.level == Level::Debug,
-        slow_call: config.warning_unary_request_duration,
-        slow_read: config.warning_apply_duration,
-        reporter: Box::new(move |report| {
-            if let Some(record) = report_record(report) {
-                sink.write(&record);
-            }
-        }),
-    };
-    let mut registry = Registry::with_options(threads, metrics_options);
-    let metrics = metrics.clone();
-    registry.add_source(move |text| metrics.render(text));
-    let version = version::ETCD_VERSION.to_owned();
-    registry.add_source(quorate_rpc::member_source(handles.clone(), version));
-    let process = ProcessSource::new();
-    registry.add_source(move |text| process.render(text));
-    let gates = config.feature_gates.clone();
-    registry.add_source(move |text: &mut TextEncoder| {
-        text.etcd_metric("etcd_server_feature_enabled");
-        for (name, stage, is_enabled) in gates.stages() {
-            text.sample(&[("name", name), ("stage", stage)], u64::from(is_enabled));
-        }
-    });
-    add_debug_vars(&mut registry, handles.clone());
-    registry
-}
-
-/// Adds the variables of `/debug/vars`. Source: etcd v3.7.1 server/etcdserver/raft.go, metrics.go; Go's expvar.
-fn add_debug_vars(registry: &mut Registry, handles: Handles) {
-    registry.add_variable("cmdline", || {
-        let args: Vec<String> = std::env::args_os()
-            .map(|arg| arg.to_string_lossy().into_owned())
-            .collect();
-        serde_json::Value::from(config::redact_args(&args)).to_string()
-    });
-    registry.add_variable("file_descriptor_limit", || open_file_limit().to_string());
-    // There is no garbage collector. The metrics show the memory.
-    registry.add_variable("memstats", || "{}".to_owned());
-    registry.add_variable("raft.status", move || {
-        let view = &handles.view;
-        let state = if view.leader() == view.member_id() {
-            "StateLeader"
-        } else {
-            "StateFollower"
-        };
-        serde_json::json!({
-            "id": view.member_id().to_string(),
-            "term": view.term(),
-            "commit": view.committed(),
-            "lead": view.leader().to_string(),
-            "raftState": state,
-            "applied": view.applied(),
-        })
-        .to_string()
-    });
-}
-
-/// Returns the clock with which a member measures its own work.
-pub(crate) fn stopwatch(config: &Config) -> Stopwatch {
-    let slow = config.warning_apply_duration.as_nanos();
-    Stopwatch {
-        now_ns: stopwatch_ns,
-        slow_apply_ns: u64::try_from(slow).unwrap_or(u64::MAX),
-    }
-}
+use crate::config::GoDuration;
+use crate::log::{Level, Record};
 
 /// Returns the log line for a report. Source: etcd v3.7.1 server/etcdserver/txn/util.go, v3rpc/interceptor.go.
-fn report_record(report: Report) -> Option<Record> {
+pub(super) fn report_record(report: Report) -> Option<Record> {
     Some(match report {
         Report::SlowCall {
             took,
@@ -240,52 +152,6 @@ fn start_time_micros(took: Duration) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let started = now.unwrap_or_default().saturating_sub(took);
     u64::try_from(started.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The running metrics listeners.
-pub(crate) struct MetricsServer {
-    stop: Stop,
-    thread: JoinHandle<()>,
-}
-
-impl MetricsServer {
-    /// Serves metrics and health on the listeners, on a separate thread. Returns `None` if there are no listeners.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the sockets or the thread cannot be created.
-    pub(crate) fn start(
-        listeners: Vec<Listener>,
-        parts: &ServiceParts,
-        options: ServiceOptions,
-    ) -> std::io::Result<Option<Self>> {
-        if listeners.is_empty() {
-            return Ok(None);
-        }
-        for listener in &listeners {
-            tracing::info!(address = listener.address(), "serving metrics");
-        }
-        let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
-        listener_server.set_connections_max(ConnectionLimits::allocate().metrics);
-        let (thread, parts) = (parts.threads, parts.clone());
-        let serve = move || {
-            let services = || parts.services(thread, options);
-            if let Err(e) = listener_server.run(services) {
-                tracing::error!(error = %e, "the metrics listener ended");
-            }
-        };
-        let thread = thread::Builder::new()
-            .name("metrics".to_owned())
-            .stack_size(TXN_STACK_BYTES)
-            .spawn(serve)?;
-        Ok(Some(Self { stop, thread }))
-    }
-
-    /// Closes the listeners and waits for the thread.
-    pub(crate) fn close(self) {
-        self.stop.stop();
-        let _ = self.thread.join();
-    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,86 @@
+//! Registry of all metrics and debug variables of a member.
+use quorate_core::{Handles, Stopwatch};
+use quorate_rpc::{MetricsOptions, Registry, TextEncoder};
+
+use super::report_lines::report_record;
+use super::{Metrics, ProcessSource, open_file_limit, stopwatch_ns};
+use crate::config::{self, Config, MetricsLevel as MetricsFlag};
+use crate::log::{Level, Logger};
+use crate::version;
+
+/// Creates the registry of all metrics. `threads` is the number of threads that serve requests.
+pub(crate) fn registry(
+    config: &Config,
+    logger: &Logger,
+    metrics: &Metrics,
+    handles: &Handles,
+    threads: usize,
+) -> Registry {
+    let sink = logger.clone();
+    let metrics_options = MetricsOptions {
+        times_calls: config.metrics == MetricsFlag::Extensive,
+        reports_calls: config.log.level == Level::Debug,
+        slow_call: config.warning_unary_request_duration,
+        slow_read: config.warning_apply_duration,
+        reporter: Box::new(move |report| {
+            if let Some(record) = report_record(report) {
+                sink.write(&record);
+            }
+        }),
+    };
+    let mut registry = Registry::with_options(threads, metrics_options);
+    let metrics = metrics.clone();
+    registry.add_source(move |text| metrics.render(text));
+    let version = version::ETCD_VERSION.to_owned();
+    registry.add_source(quorate_rpc::member_source(handles.clone(), version));
+    let process = ProcessSource::new();
+    registry.add_source(move |text| process.render(text));
+    let gates = config.feature_gates.clone();
+    registry.add_source(move |text: &mut TextEncoder| {
+        text.etcd_metric("etcd_server_feature_enabled");
+        for (name, stage, is_enabled) in gates.stages() {
+            text.sample(&[("name", name), ("stage", stage)], u64::from(is_enabled));
+        }
+    });
+    add_debug_vars(&mut registry, handles.clone());
+    registry
+}
+
+/// Adds the variables of `/debug/vars`. Source: etcd v3.7.1 server/etcdserver/raft.go, metrics.go; Go's expvar.
+fn add_debug_vars(registry: &mut Registry, handles: Handles) {
+    registry.add_variable("cmdline", || {
+        let args: Vec<String> = std::env::args_os()
+            .map(|arg| arg.to_string_lossy().into_owned())
+            .collect();
+        serde_json::Value::from(config::redact_args(&args)).to_string()
+    });
+    registry.add_variable("file_descriptor_limit", || open_file_limit().to_string());
+    // There is no garbage collector. The metrics show the memory.
+    registry.add_variable("memstats", || "{}".to_owned());
+    registry.add_variable("raft.status", move || {
+        let view = &handles.view;
+        let state = if view.leader() == view.member_id() {
+            "StateLeader"
+        } else {
+            "StateFollower"
+        };
+        serde_json::json!({
+            "id": view.member_id().to_string(),
+            "term": view.term(),
+            "commit": view.committed(),
+            "lead": view.leader().to_string(),
+            "raftState": state,
+            "applied": view.applied(),
+        })
+        .to_string()
+    });
+}
+
+/// Returns the clock with which a member measures its own work.
+pub(crate) fn stopwatch(config: &Config) -> Stopwatch {
+    let slow = config.warning_apply_duration.as_nanos();
+    Stopwatch {
+        now_ns: stopwatch_ns,
+        slow_apply_ns: u64::try_from(slow).unwrap_or(u64::MAX),
+    }
+}

@@ -1,0 +1,55 @@
+//! Thread that serves `listen-metrics-urls`.
+use std::thread::{self, JoinHandle};
+
+use quorate_net::Listener;
+use quorate_proto::TXN_STACK_BYTES;
+use quorate_rpc::{MetricsListener, ServiceOptions, Stop};
+
+use crate::connection_limits::ConnectionLimits;
+use crate::connection_threads::ServiceParts;
+
+/// The running metrics listeners.
+pub(crate) struct MetricsServer {
+    stop: Stop,
+    thread: JoinHandle<()>,
+}
+
+impl MetricsServer {
+    /// Serves metrics and health on the listeners, on a separate thread. Returns `None` if there are no listeners.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the sockets or the thread cannot be created.
+    pub(crate) fn start(
+        listeners: Vec<Listener>,
+        parts: &ServiceParts,
+        options: ServiceOptions,
+    ) -> std::io::Result<Option<Self>> {
+        if listeners.is_empty() {
+            return Ok(None);
+        }
+        for listener in &listeners {
+            tracing::info!(address = listener.address(), "serving metrics");
+        }
+        let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
+        listener_server.set_connections_max(ConnectionLimits::raise_and_divide().metrics);
+        let (thread, parts) = (parts.threads, parts.clone());
+        let serve = move || {
+            let services = || parts.services(thread, options);
+            if let Err(e) = listener_server.run(services) {
+                tracing::error!(error = %e, "the metrics listener ended");
+            }
+        };
+        let thread = thread::Builder::new()
+            .name("metrics".to_owned())
+            .stack_size(TXN_STACK_BYTES)
+            .spawn(serve)?;
+        Ok(Some(Self { stop, thread }))
+    }
+
+    /// Closes the listeners and waits for the thread.
+    pub(crate) fn close(self) {
+        self.stop.stop();
+        let _ = self.thread.join();
+    }
+}

@@ -1,3 +1,5 @@
+//! Kinds of requests, and the permissions that each needs before it is proposed and when it is applied.
+
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;

@@ -1,3 +1,5 @@
+//! Two versions of the auth state, so that a change need not copy all users and roles.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,3 +1,5 @@
+//! Identity of the caller of a request.
+
 /// The caller of a request: a user, and the auth revision at which the user was authenticated.
 ///
 /// A log entry contains the identity of its caller, so that every member checks the same one.

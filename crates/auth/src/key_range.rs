@@ -1,3 +1,5 @@
+//! Key ranges of requests and permissions, and the order of their bounds.
+
 use std::borrow::Cow;
 
 /// A range of keys, as in requests and permissions.

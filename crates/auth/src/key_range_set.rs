@@ -1,3 +1,5 @@
+//! Merged key ranges of permissions, and the check that they cover a requested range.
+
 use quorate_proto::authpb::Permission;
 
 use crate::KeyRange;

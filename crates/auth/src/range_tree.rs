@@ -1,3 +1,5 @@
+//! Interval tree of a user's permissions, which gives etcd's result also for invalid ranges.
+
 use std::cmp::Ordering;
 
 use crate::KeyRange;

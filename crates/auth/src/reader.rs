@@ -1,3 +1,5 @@
+//! Checks of tokens, passwords and permissions from any thread, against the published auth state.
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

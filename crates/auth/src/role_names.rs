@@ -1,3 +1,5 @@
+//! Sorted set of a user's role names, kept in their Protobuf encoding.
+
 use std::fmt;
 
 /// The names of a user's roles, encoded as in the user's row.

@@ -1,3 +1,5 @@
+//! Users, roles and the auth revision in memory, and their loading from the backend.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;

@@ -1,3 +1,5 @@
+//! The writer of the auth store: restore, publishing to readers, turning authentication on and off, and logins.
+
 use std::fmt;
 use std::sync::Arc;
 

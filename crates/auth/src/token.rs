@@ -1,3 +1,5 @@
+//! Kinds of tokens, and the format and the table of simple tokens.
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,3 +1,5 @@
+//! Reverse index of role grants: the users of each role.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

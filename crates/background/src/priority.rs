@@ -1,3 +1,5 @@
+//! Lower scheduling priority for background threads.
+
 use rustix::process::getpriority_process;
 
 /// Nice value of background threads. If other threads need the processors, such a thread gets about a tenth of one.

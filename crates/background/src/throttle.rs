@@ -1,3 +1,5 @@
+//! Pauses of background work while the member's writes are slow.
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,3 +1,5 @@
+//! Index between leases and their keys, and snapshots of these keys.
+
 use std::hash::BuildHasher as _;
 
 use bytes::Bytes;

@@ -1,3 +1,5 @@
+//! A sparse array in copy-on-write chunks.
+
 use std::sync::Arc;
 
 /// Values by slot number, in chunks that are allocated when they are first written. A slot has the default value until then.

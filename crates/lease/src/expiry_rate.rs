@@ -1,3 +1,5 @@
+//! Limit on the rate at which leases expire after a change of leader.
+
 /// Returns the delay for the end of each lease after a change of leader, so that not too many leases end at once.
 ///
 /// **Shape**: `remaining_ms` ascends. The result has one delay for each entry, in the same order. If more than `per_second`

@@ -1,3 +1,5 @@
+//! The lessor and its options: grant, revocation, renewal, expiry and checkpoints of leases.
+
 use std::num::NonZeroU32;
 use std::ops::Bound;
 

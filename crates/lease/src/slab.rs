@@ -1,3 +1,5 @@
+//! A slab with 32-bit slot numbers, whose clones share their memory.
+
 use crate::chunks::Chunks;
 
 /// Storage of values under small, stable slot numbers. Slots are reused after removal.

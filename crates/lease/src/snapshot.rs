@@ -1,3 +1,5 @@
+//! Snapshot of the leases in memory, for listing them on another thread.
+
 use quorate_proto::LeaseId;
 
 use crate::record;

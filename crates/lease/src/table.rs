@@ -1,3 +1,5 @@
+//! Table of the leases in memory, with a hash index by id.
+
 use std::hash::BuildHasher as _;
 use std::num::NonZeroU32;
 

@@ -1,3 +1,5 @@
+//! Timer wheel for the expiry and the checkpoints of leases.
+
 use crate::chunks::Chunks;
 use crate::slab::NIL;
 

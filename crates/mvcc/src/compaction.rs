@@ -1,3 +1,5 @@
+//! The job that removes compacted revisions from the index and the backend, and the stored compact revisions.
+
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

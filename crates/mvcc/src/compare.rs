@@ -1,3 +1,5 @@
+//! Evaluation of the compares of a transaction.
+
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 

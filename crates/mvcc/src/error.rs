@@ -1,3 +1,5 @@
+//! The error type of this crate.
+
 use std::fmt;
 
 /// Errors of the store, grouped by the action that the caller should take.

@@ -1,3 +1,5 @@
+//! Events: the puts and deletions of keys, grouped by revision.
+
 use bytes::Bytes;
 use quorate_backend::Revision;
 

@@ -1,3 +1,5 @@
+//! Bounded buffer of recent events in memory, between the store and the watch hubs.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

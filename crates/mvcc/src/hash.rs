@@ -1,3 +1,5 @@
+//! Hashes for `Hash` and `HashKV`, computed as in etcd, and the hashes of recent compactions.
+
 use std::ops::{Bound, ControlFlow};
 
 use parking_lot::Mutex;

@@ -1,3 +1,5 @@
+//! Union of key ranges, as disjoint intervals.
+
 use std::collections::BTreeMap;
 
 use crate::KeyRange;

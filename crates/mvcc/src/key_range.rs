@@ -1,3 +1,5 @@
+//! Key ranges, as given by `key` and `range_end` in a request.
+
 use std::ops::Bound;
 
 use bytes::Bytes;

@@ -1,3 +1,5 @@
+//! Options of the store, and their defaults.
+
 /// Limits of a store. The defaults are for production. The simulator uses small limits, so that edge cases are common.
 #[derive(Clone, Debug)]
 pub struct Options {

@@ -1,3 +1,5 @@
+//! Reads at a pinned revision, which compaction keeps until they end.
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

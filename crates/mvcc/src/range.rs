@@ -1,3 +1,5 @@
+//! Execution of a range request: fetching, filtering, sorting and limiting its keys.
+
 use std::cell::Cell;
 use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};

@@ -1,3 +1,5 @@
+//! Cursor that returns the result of a pinned range in batches, in the requested order.
+
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 

@@ -1,3 +1,5 @@
+//! Reading of a range in chunks, for `RangeStream`.
+
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 

@@ -1,3 +1,5 @@
+//! The reader of the key-value store: ranges, read-only transactions, hashes and past events.
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -1,3 +1,5 @@
+//! Encoding and parsing of stored `mvccpb.KeyValue` records.
+
 use std::ops::Range;
 
 use bytes::Bytes;

@@ -1,3 +1,5 @@
+//! Restore of the key index and the store's revisions from the backend's rows.
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;

@@ -1,3 +1,5 @@
+//! State common to the writer and the readers, and the retry of a read that a compaction overtakes.
+
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 

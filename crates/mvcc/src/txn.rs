@@ -1,3 +1,5 @@
+//! Transactions: their results, the choice of branches, the checks before they run, and the execution of read-only ones.
+
 use std::collections::BTreeSet;
 use std::ops::Bound;
 

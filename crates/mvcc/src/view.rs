@@ -1,3 +1,5 @@
+//! Access of one read to the index and the records, within its limit of keys and memory.
+
 use std::cell::Cell;
 use std::ops::ControlFlow;
 

@@ -1,3 +1,5 @@
+//! The published current and compact revisions, and the pins that delay compaction.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 

@@ -1,3 +1,5 @@
+//! Limit on the data that is read for the response to a write, and estimates of its size.
+
 use quorate_proto::etcdserverpb::compare::CompareTarget;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, TxnRequest};

@@ -1,3 +1,5 @@
+//! Major and minor versions of etcd: parsing, order and the target of a downgrade.
+
 use std::fmt;
 
 /// Version of a member, of the cluster or of stored data, without its patch number, which does not matter between members.

@@ -1,3 +1,5 @@
+//! The SplitMix64 pseudorandom number generator.
+
 /// Random number generator with 64 bits of state. It is fast and not for secrets.
 ///
 /// Source: Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014.

@@ -1,3 +1,5 @@
+//! Responses and errors that the model gives for requests.
+
 use quorate_proto::authpb::Permission;
 use quorate_proto::mvccpb::KeyValue;
 

@@ -1,3 +1,5 @@
+//! The model's own key ranges, with etcd's rules for `range_end`.
+
 use bytes::Bytes;
 
 /// Key range of a request: one key, all keys up to an end, or all keys from one on.

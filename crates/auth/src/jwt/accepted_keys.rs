@@ -1,3 +1,5 @@
+//! Rotation of JWT keys: the current ones, and the next and former ones whose tokens are also accepted.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,3 +1,5 @@
+//! Operations of the key index: lookups, writes, walks over ranges, compaction and restore.
+
 use std::ops::{Bound, ControlFlow};
 
 use quorate_backend::Revision;

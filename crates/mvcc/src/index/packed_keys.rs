@@ -1,3 +1,5 @@
+//! Prefix-compressed keys of a node of the B+tree.
+
 use std::cmp::Ordering;
 
 /// Sorted, distinct keys in one allocation. Their common prefix is stored once.

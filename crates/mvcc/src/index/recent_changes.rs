@@ -1,3 +1,5 @@
+//! Recently created and deleted keys, for counting the keys of a range at an earlier revision.
+
 use std::ops::Range;
 
 use crate::KeyRange;

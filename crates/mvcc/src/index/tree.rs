@@ -1,3 +1,5 @@
+//! The B+tree of the key index, with counts of live keys.
+
 use std::ops::ControlFlow;
 
 use super::packed_keys::{KeyParts, PackedKeys, grow, shrink_if_sparse};

@@ -1,3 +1,5 @@
+//! History of one key in the index: its revisions, generations and tombstones.
+
 use std::num::NonZeroU32;
 
 use quorate_backend::Revision;

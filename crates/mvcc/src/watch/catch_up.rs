@@ -1,3 +1,5 @@
+//! Delivery of past events to unsynced watchers, from the event log or the backend.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,3 +1,5 @@
+//! Protobuf encoding of watch events in batches, and the splitting of a batch into fragments.
+
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};

@@ -1,3 +1,5 @@
+//! The trait through which a hub reads events, and caches of past events and previous key-values.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,3 +1,5 @@
+//! The watch hub and its public methods: streams, requests of clients, timers and responses.
+
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 

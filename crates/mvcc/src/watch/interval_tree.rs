@@ -1,3 +1,5 @@
+//! Interval tree that finds the watched ranges that contain a key.
+
 use std::cmp::Ordering;
 
 use quorate_random::SplitMix64;

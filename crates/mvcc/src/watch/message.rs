@@ -1,3 +1,5 @@
+//! Requests, responses and ids of watch streams.
+
 use std::borrow::Cow;
 
 use bytes::Bytes;

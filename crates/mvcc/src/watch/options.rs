@@ -1,3 +1,5 @@
+//! Options of a watch hub, and their defaults.
+
 /// Limits and intervals of a [`WatchHub`](crate::WatchHub). The defaults are for production. Tests use small limits, so that edge
 /// cases are common.
 #[derive(Clone, Debug)]

@@ -1,3 +1,5 @@
+//! Compact copy of a watched key range, stored inline if it is short.
+
 use std::ops::Bound;
 
 use crate::KeyRange;

@@ -1,3 +1,5 @@
+//! Progress notifications, both periodic and requested.
+
 use std::ops::Bound;
 
 use super::history::History;

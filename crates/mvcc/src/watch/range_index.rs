@@ -1,3 +1,5 @@
+//! Lookup of watched ranges by key: hash tables for single keys, and an interval tree for the others.
+
 use std::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashTable};

@@ -1,3 +1,5 @@
+//! A slab that grows and shrinks in chunks, for the watchers, groups and streams of a hub.
+
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 

@@ -1,3 +1,5 @@
+//! Watch streams and their bounded queues of responses.
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::encode::EventBatch;

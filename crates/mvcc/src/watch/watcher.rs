@@ -1,3 +1,5 @@
+//! Fields and states of a watcher.
+
 use super::watcher_group::WatchFilter;
 
 /// A watcher on a stream.

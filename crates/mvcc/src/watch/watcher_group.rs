@@ -1,3 +1,5 @@
+//! Groups of watchers with the same range and filter, which share their encoded events.
+
 use super::interval_tree::Ranges;
 use super::packed_range::PackedRange;
 use super::range_index::RangeIndex;

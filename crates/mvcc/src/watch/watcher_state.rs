@@ -1,3 +1,5 @@
+//! Transitions between the states of a watcher.
+
 use super::history::History;
 use super::hub::WatchHub;
 use super::watcher::State;

@@ -74,7 +74,8 @@ pub struct Bounds {
     /// Number of committed but unapplied entries above which new requests are rejected. Source: etcd v3.7.1
     /// maxGapBetweenApplyAndCommitIndex.
     pub apply_gap: u64,
-    /// Multiple of [`Config::flush_bytes`]. While more bytes than that are unflushed, new proposals wait.
+    /// Multiple of [`Config::flush_bytes`]. While more bytes than that are unflushed, new proposals wait,
+    /// up to a quarter of `uncommitted_bytes`.
     pub unflushed_flushes: u64,
     /// Maximum size of uncommitted entries, in bytes. Further proposals are rejected. At least [`Config::batch_bytes`].
     pub uncommitted_bytes: u64,

@@ -33,7 +33,7 @@ pub enum Error {
     TimeoutConnectionLost,
     /// The applied index did not catch up in time.
     TimeoutWaitApplied,
-    /// No leader accepted the proposal before its deadline.
+    /// The proposal waited for a leader or for a flush until its deadline. It is never applied.
     DeadlineExceeded,
     /// No leader is known.
     NoLeader,

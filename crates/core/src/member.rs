@@ -27,6 +27,7 @@ use self::quota_monitor::QuotaMonitor;
 use self::raft_start::{raft_config, start_raft};
 use self::received_snapshot::ReceivedSnapshot;
 use self::removal::PendingRemovals;
+use self::stalled_writes::StalledWrites;
 use crate::actions::Actions;
 use crate::apply::Stores;
 use crate::auto_compaction::AutoCompactor;
@@ -72,6 +73,7 @@ mod reads;
 mod ready;
 mod received_snapshot;
 mod removal;
+mod stalled_writes;
 
 pub use lease_lists::ListJob;
 pub use measure::Stopwatch;
@@ -102,6 +104,7 @@ pub struct Member {
     data_loss: DataLossDetector,
     waiters: Waiters,
     pending_proposals: PendingProposals,
+    stalled_writes: StalledWrites,
     /// True if the backend flushes too slowly, so that new proposals wait.
     is_write_stalled: bool,
     /// True if lease revocations are accepted up to a larger gap of unapplied entries.
@@ -210,6 +213,7 @@ impl Member {
             data_loss: DataLossDetector::new(log.hard_state.term),
             waiters: Waiters::default(),
             pending_proposals: PendingProposals::default(),
+            stalled_writes: StalledWrites::default(),
             is_write_stalled: false,
             has_priority_requests: false,
             read_index_queue: ReadIndexQueue::default(),

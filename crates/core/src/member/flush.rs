@@ -72,7 +72,7 @@ impl Member {
         self.flush.is_running = false;
         self.start_compaction();
         self.snapshot_when_due();
-        if self.pending_proposals.own_len() > 0 {
+        if !self.stalled_writes.is_empty() {
             self.flush_when_due();
             self.process_ready();
         }

@@ -62,7 +62,7 @@ impl Member {
             ("proposals", self.waiters.len()),
             (
                 "proposals that no leader has taken",
-                self.pending_proposals.own_len(),
+                self.pending_proposals.own_len() + self.stalled_writes.len(),
             ),
             (
                 "proposals of others",

@@ -1,4 +1,4 @@
-//! Proposals that wait for a leader or for a flush.
+//! Proposals that wait for a leader.
 use raft::eraftpb::{Entry, EntryType};
 
 use crate::waiters::Waiters;
@@ -7,8 +7,7 @@ use crate::{envelope, message_validation};
 /// Approximate size of an entry in addition to its data, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 100;
 
-/// Proposals that arrived while there was no leader, or during a leader transfer. They wait for the next leader. Those
-/// of this member also wait here while too much is unflushed.
+/// Proposals that arrived while there was no leader, or during a leader transfer. They wait for the next leader.
 #[derive(Debug, Default)]
 pub(super) struct PendingProposals {
     /// Proposals of this member.

@@ -25,6 +25,10 @@ const DECODED_TXN_BYTES_MAX: usize = 64 << 10;
 /// v3.7.1 v3_server.go maxPriorityGap.
 const PRIORITY_GAP_FACTOR: u64 = 2;
 
+/// Divisor of [`Bounds::uncommitted_bytes`](crate::Bounds::uncommitted_bytes). The quotient is the size of the writes that
+/// may wait for a flush, so that raft accepts all of them afterwards.
+const STALLED_DIVISOR: u64 = 4;
+
 /// Removes the proposals that a later submission of the same batch cancels.
 pub(super) fn without_cancelled_proposals(mut submissions: Vec<Submission>) -> Vec<Submission> {
     let is_cancel = |submission: &Submission| matches!(submission, Submission::Cancel { .. });
@@ -75,14 +79,16 @@ impl Member {
             _ => bounds.apply_gap,
         };
         let is_full = gap > gap_max || self.waiters.len() >= bounds.waiters;
-        if is_full {
-            return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
-        }
         // These requests are small, and free space or report its lack.
         let is_relief = matches!(
             request,
             Request::Compaction(_) | Request::LeaseRevoke(_) | Request::Alarm(_)
         );
+        let must_wait = self.is_write_stalled && !is_relief;
+        let stalled_max = bounds.uncommitted_bytes / STALLED_DIVISOR;
+        if is_full || must_wait && self.stalled_writes.bytes() as u64 > stalled_max {
+            return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
+        }
         let id = self.ids.next();
         if let Request::LeaseGrant(grant) = &mut request
             && grant.id == 0
@@ -107,8 +113,8 @@ impl Member {
                 data,
             },
         );
-        if self.is_write_stalled && !is_relief {
-            self.pending_proposals.add([entry]);
+        if must_wait {
+            self.stalled_writes.push(entry);
         } else {
             entries.push(entry);
         }
@@ -281,7 +287,7 @@ impl Member {
             .add_forwarded(entries, ends_ms, bytes_max);
     }
 
-    /// Proposes the entries that waited for a leader or for a flush.
+    /// Proposes the entries that waited for a leader.
     pub(super) fn propose_pending(&mut self) {
         if self.is_leadership_moving() {
             return;
@@ -293,19 +299,26 @@ impl Member {
                 let _ = self.step_proposal(entries);
             }
         }
-        if self.pending_proposals.own_len() == 0 || self.is_flush_behind() {
-            return;
-        }
         // Proposals that already have a result must not be applied later.
         let entries = self.pending_proposals.take_awaited(&self.waiters);
         self.propose(entries);
+    }
+
+    /// Proposes the next batch of the writes that waited for a flush, if it has caught up.
+    pub(super) fn propose_stalled(&mut self) {
+        if !self.stalled_writes.is_empty() && !self.is_flush_behind() {
+            let bytes_max = self.config.bounds.proposed_bytes;
+            let entries = self.stalled_writes.take_awaited(&self.waiters, bytes_max);
+            self.propose(entries);
+        }
     }
 
     /// Fails all waiters whose deadline is over. Source: etcd v3.7.1 server.go parseProposeCtxErr.
     pub(super) fn expire_waiters(&mut self) {
         let expired = self.waiters.expire(self.now_ms);
         if !expired.is_empty() {
-            let unproposed: BTreeSet<u64> = self.pending_proposals.ids().collect();
+            let pending = self.pending_proposals.ids();
+            let unproposed: BTreeSet<u64> = pending.chain(self.stalled_writes.ids()).collect();
             for (deadline, waiter) in expired {
                 let is_unproposed = unproposed.contains(&deadline.id);
                 self.finish_own_request_timer(deadline.id, !is_unproposed);
@@ -321,6 +334,7 @@ impl Member {
         // Cancelled proposals are no longer pending.
         self.shared_status.set_pending(self.waiters.len() as u64);
         self.pending_proposals.retain_awaited(&self.waiters);
+        self.stalled_writes.retain_awaited(&self.waiters);
     }
 
     /// Returns the timeout error of a request. It tells whether the request may have been lost with the previous leader

@@ -31,6 +31,7 @@ impl Member {
                 return self.update_raft_status();
             }
             self.request_leadership_confirmation();
+            self.propose_stalled();
             self.propose_pending();
             self.propose_self_removal();
             self.step_pending_read_index();

@@ -1,4 +1,5 @@
 //! Tests of the requests that a member accepts while it is busy.
+use quorate_backend::FlushJob;
 use quorate_core::{Bounds, Config, Error, Proposal, Request, Submission, SubmitResult, Token};
 use quorate_proto::etcdserverpb::{CompactionRequest, LeaseRevokeRequest};
 use quorate_proto::raftpb::{Entry, Message, MessageType};
@@ -63,10 +64,12 @@ fn only_lease_revocations_are_accepted_up_to_twice_the_gap() {
     assert!(is_rejected(true, APPLY_GAP + 1, put("a", "1", 0)));
 }
 
-#[test]
-fn only_compactions_and_revocations_do_not_wait_while_the_flush_is_behind() {
+/// Returns a member whose flush is behind, and that flush.
+fn stalled(bounds: Bounds) -> (Harness, FlushJob) {
     let mut harness = Harness::with(Config {
         flush_bytes: 1,
+        max_request_bytes: 2 << 20,
+        bounds,
         ..config()
     });
     harness.sync();
@@ -75,12 +78,41 @@ fn only_compactions_and_revocations_do_not_wait_while_the_flush_is_behind() {
     let batches = std::mem::take(&mut harness.unsynced);
     let synced = harness.append(&batches);
     harness.member.handle_synced(&synced);
+    let flush = harness.member.take_actions().flush.unwrap();
+    (harness, flush)
+}
+
+#[test]
+fn writes_that_wait_for_a_flush_are_limited_and_logged_in_small_batches() {
+    let (mut harness, flush) = stalled(Bounds {
+        uncommitted_bytes: 16 << 20,
+        proposed_bytes: 1 << 20,
+        ..Bounds::default()
+    });
+    let value = "1".repeat(1 << 20);
+    let puts = (100..106).map(|token| proposal_with(Token(token), put("b", &value, 0)));
+    harness.member.handle_submissions(puts.collect());
+    let refused = harness.member.take_actions().replies;
+    let tokens: Vec<u64> = refused.iter().map(|(token, _)| token.0).collect();
+    assert_eq!(tokens, [104, 105]);
+    let cancel = Submission::Cancel { token: Token(101) };
+    harness.member.handle_submissions(vec![cancel]);
+
+    flush.run().unwrap();
+    harness.member.handle_flushed();
+    let batches = harness.member.take_actions().persist;
+    let entries: Vec<usize> = batches.iter().map(|batch| batch.entries.len()).collect();
+    assert_eq!(entries, [1, 1, 1]);
+}
+
+#[test]
+fn only_compactions_and_revocations_do_not_wait_while_the_flush_is_behind() {
+    let (mut harness, flush) = stalled(Bounds::default());
     let requests = [
         put("b", "1", 0),
         Request::Compaction(CompactionRequest::default()),
         Request::LeaseRevoke(LeaseRevokeRequest { id: 1 }),
     ];
-    let flush = harness.member.take_actions().flush.unwrap();
     let mut token = 100;
     let is_logged = requests.map(|request| {
         token += 1;

@@ -1,0 +1,64 @@
+//! Writes that wait for a flush of the backend.
+use std::collections::VecDeque;
+
+use raft::eraftpb::Entry;
+
+use super::pending_proposals::request_id;
+use crate::waiters::Waiters;
+
+/// Entries of clients that arrived while too much was unflushed, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct StalledWrites {
+    entries: VecDeque<Entry>,
+    /// Size of the data of all entries.
+    bytes: usize,
+}
+
+impl StalledWrites {
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.bytes += entry.data.len();
+        self.entries.push_back(entry);
+    }
+
+    /// Returns the request ids of the entries.
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.entries.iter().map(id)
+    }
+
+    /// Drops the entries that nobody waits for. Their callers may have been told that they were not applied.
+    pub(super) fn retain_awaited(&mut self, waiters: &Waiters) {
+        self.entries.retain(|entry| waiters.contains(id(entry)));
+        self.bytes = self.entries.iter().map(|entry| entry.data.len()).sum();
+    }
+
+    /// Removes and returns the oldest entries that a waiter still needs, until they exceed `bytes_max`.
+    pub(super) fn take_awaited(&mut self, waiters: &Waiters, bytes_max: usize) -> Vec<Entry> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while bytes <= bytes_max
+            && let Some(entry) = self.entries.pop_front()
+        {
+            self.bytes -= entry.data.len();
+            if waiters.contains(id(&entry)) {
+                bytes += entry.data.len();
+                taken.push(entry);
+            }
+        }
+        taken
+    }
+}
+
+fn id(entry: &Entry) -> u64 {
+    request_id(entry.get_entry_type(), &entry.data)
+}

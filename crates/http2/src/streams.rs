@@ -1,6 +1,9 @@
 //! Open streams of a connection, by their ids.
 use std::collections::VecDeque;
 
+/// Number of entries for which memory is kept, however few streams are open.
+const KEPT_ENTRIES: usize = 128;
+
 /// Map of streams that allocates only when it grows. A peer opens streams with ascending ids, so they are appended to a
 /// sorted list. A closed stream leaves a gap until the list is compacted.
 #[derive(Debug)]
@@ -54,6 +57,9 @@ impl<S> Streams<S> {
         if self.entries.len() > 2 * self.len {
             self.entries.retain(|(_, stream)| stream.is_some());
         }
+        if self.entries.capacity() > KEPT_ENTRIES.max(4 * self.entries.len()) {
+            self.entries.shrink_to(2 * self.entries.len());
+        }
         Some(stream)
     }
 
@@ -87,6 +93,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn memory_of_closed_streams_is_freed() {
+        let mut streams = Streams::new();
+        (1..10_000).for_each(|id| streams.push(id, ()));
+        assert!((2..10_000).all(|id| streams.remove(id).is_some()));
+        assert!(streams.entries.capacity() <= KEPT_ENTRIES);
+    }
 
     proptest! {
         #[test]

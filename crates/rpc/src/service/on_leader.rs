@@ -29,48 +29,29 @@ pub(super) async fn run_on_leader<T>(
     may_repeat: bool,
 ) -> Result<Result<T, LeaderError>, Status> {
     let ends_ms = context.now_ms() + context.request_timeout_ms();
-    // The first attempt needs no timer, since the raft loop has the same time limit.
-    let failure = match read(context.raft_client.submit(&ask).await) {
-        Ok(answer) => return Ok(Ok(answer)),
-        Err(failure) => failure,
-    };
-    let left = move || Duration::from_millis(ends_ms.saturating_sub(context.now_ms()));
-    if may_repeat && left().is_zero() {
-        return Err(timeout_status(context.handles.view.leader()));
-    }
-    let mut leader = other_leader(failure)?;
-    // The box keeps the future small for requests that the first attempt answers.
-    Box::pin(async move {
-        loop {
-            if left().is_zero() {
-                return Err(timeout_status(leader));
-            }
-            let send = |client: &dyn LeaderClient| forward(client, leader, left());
-            if let Some(answer) = try_forward(context, leader, send, may_repeat).await {
-                return Ok(answer);
-            }
-            let submitted = context.raft_client.submit(&ask);
-            let outcome = match may_repeat {
-                // A new leader may have to wait for other members, so the remaining time limits this too.
-                true => tokio::time::timeout(left(), submitted)
-                    .await
-                    .map_err(|_| timeout_status(context.handles.view.leader()))?,
-                false => submitted.await,
-            };
-            match read(outcome) {
-                Ok(answer) => return Ok(Ok(answer)),
-                Err(failure) => leader = other_leader(failure)?,
-            }
+    let left = || Duration::from_millis(ends_ms.saturating_sub(context.now_ms()));
+    loop {
+        let submitted = context.raft_client.submit(&ask);
+        let outcome = match may_repeat {
+            // A new leader may have to wait for other members, so the remaining time limits this too.
+            true => tokio::time::timeout(left(), submitted)
+                .await
+                .map_err(|_| timeout_status(context.handles.view.leader()))?,
+            false => submitted.await,
+        };
+        let leader = match read(outcome) {
+            Ok(answer) => return Ok(Ok(answer)),
+            Err(SubmitResult::Failed(Error::NotLeader { leader })) => leader,
+            Err(other) => return Err(unexpected_result_status(other)),
+        };
+        if left().is_zero() {
+            return Err(timeout_status(leader));
         }
-    })
-    .await
-}
-
-/// Returns the leader that a failed attempt names, which is 0 if there is none. Fails for any other failure.
-fn other_leader(failure: SubmitResult) -> Result<MemberId, Status> {
-    match failure {
-        SubmitResult::Failed(Error::NotLeader { leader }) => Ok(leader),
-        other => Err(unexpected_result_status(other)),
+        let send = |client: &dyn LeaderClient| forward(client, leader, left());
+        // The box keeps the future small for the requests that this member answers.
+        if let Some(answer) = Box::pin(try_forward(context, leader, send, may_repeat)).await {
+            return Ok(answer);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_proto::LeaseId;
 use crate::double_buffer::DoubleBuffer;
 use crate::reader::Shared;
 use crate::state::{ROOT, State, User};
-use crate::users_by_role::Holders;
+use crate::users_by_role::UsersByRole;
 use crate::{
     Access, AuthReader, Error, Identity, Operation, Stage, TokenProvider, authorize, record,
 };
@@ -23,7 +23,7 @@ use crate::{
 /// Source: etcd v3.7.1 `server/auth/store.go`.
 pub struct AuthStore {
     pub(crate) state: DoubleBuffer,
-    pub(crate) holders: Holders,
+    pub(crate) holders: UsersByRole,
     pub(crate) shared: Arc<Shared>,
     options: Options,
 }
@@ -66,7 +66,7 @@ impl AuthStore {
         let state = Arc::new(state);
         Ok(AuthStore {
             shared: Arc::new(Shared::new(Arc::clone(&state), options)),
-            holders: Holders::new(&state.users),
+            holders: UsersByRole::new(&state.users),
             state: DoubleBuffer::new(state),
             options,
         })

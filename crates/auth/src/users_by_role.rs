@@ -7,12 +7,12 @@ use crate::state::User;
 
 /// Index from each role to the users who have it.
 #[derive(Debug, Default)]
-pub(crate) struct Holders {
+pub(crate) struct UsersByRole {
     /// **Invariant:** every role in the map has at least one user.
     by_role: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Holders {
+impl UsersByRole {
     pub(crate) fn new(users: &BTreeMap<String, Arc<User>>) -> Self {
         let mut holders = Self::default();
         for (name, user) in users {

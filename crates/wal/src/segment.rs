@@ -227,7 +227,7 @@ impl PrepareJob {
         let opened = self.disk.open_direct(&self.path, OpenMode::CreateOrOpen);
         let file = opened.map_err(io_context("create", &self.path))?;
         // Zeros overwrite existing blocks in place. Freeing them first could stall all writes to the device if the file system
-        // reports freed blocks to it.
+        // reports freed blocks to it. Large appends free as many blocks with each release anyway.
         let kept = if self.only_reserves { 0 } else { self.len };
         if file.len().map_err(io_context("size", &self.path))? > kept {
             file.set_len(kept).map_err(io_context("cut", &self.path))?;

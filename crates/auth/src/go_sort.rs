@@ -121,7 +121,7 @@ mod tests {
 
     /// Lists sorted by Go 1.26. Each line has the keys before the grant, the key of the added permission, and the order after
     /// it. In the order, each permission is named by its position before the sort, with the letters of [`NAMES`].
-    const RECORDED: &str = include_str!("order/recorded.txt");
+    const RECORDED: &str = include_str!("go_sort/recorded.txt");
     const NAMES: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
     #[test]

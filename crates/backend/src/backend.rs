@@ -1,6 +1,5 @@
 //! The backend: tables in a file, and applied batches that are not flushed yet.
 
-use crate::accounting::{Sizes, database_bytes};
 use crate::apply::ApplyTxn;
 use crate::error::Error;
 use crate::flush::FlushJob;
@@ -11,6 +10,7 @@ use crate::pages::io_error;
 use crate::read::{MemtableView, ReadTxn};
 use crate::redb_file::{Opened, RedbFile, Snapshot};
 use crate::revision::{Revision, RevisionRow};
+use crate::size_accounting::{Sizes, database_bytes};
 use crate::state::{Applied, StateRow};
 use crate::table::Table;
 use crate::value_cache::ValueCache;

@@ -135,8 +135,8 @@ mod flush;
 mod maintenance;
 mod read;
 
-mod accounting;
 mod memtable;
+mod size_accounting;
 mod state;
 mod value_cache;
 
@@ -156,7 +156,6 @@ pub mod fuzz;
 pub use bytes;
 pub use quorate_disk;
 
-pub use accounting::Sizes;
 pub use apply::ApplyTxn;
 pub use backend::{
     Backend, COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
@@ -168,6 +167,7 @@ pub use options::{Identity, Options, PAGE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES
 pub use read::ReadTxn;
 pub use renamed::*;
 pub use revision::{Revision, RevisionKey, RevisionRow};
+pub use size_accounting::Sizes;
 pub use state::Applied;
 pub use superblock::FORMAT_VERSION;
 pub use table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table, TableRow};

@@ -1,7 +1,7 @@
 //! Applied rows that are not in the file yet.
 
-use crate::accounting::row_cost;
 use crate::revision::{Revision, RevisionRow};
+use crate::size_accounting::row_cost;
 use crate::table::Table;
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};

@@ -1,12 +1,12 @@
 //! The database file. Only this module and [`crate::pages`] use redb.
 
-use crate::accounting::{database_bytes, row_cost};
 use crate::error::Error;
 use crate::maintenance::MaintenanceWork;
 use crate::memtable::{Memtable, MemtableData};
 use crate::options::Options;
 use crate::pages::{PagedFile, RedbStorage, corrupt, io_error};
 use crate::revision::Revision;
+use crate::size_accounting::{database_bytes, row_cost};
 use crate::state::{Applied, StateRow};
 use crate::superblock::CHUNKS_VERSION;
 use crate::table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table};

@@ -17,7 +17,7 @@ use crate::member_config::{self, Config};
 use crate::url::Url;
 use crate::version;
 use crate::{
-    flag_support, flag_table, help, log_options, peer_connections, secrets, validate, yaml,
+    flag_table, help, ignored_flags, log_options, peer_connections, secrets, validate, yaml,
 };
 
 /// Result of loading the configuration.
@@ -261,7 +261,7 @@ fn check(
             notices.push(Record::new(Level::Warn, *warning));
         }
     }
-    flag_support::warn_about_ignored(flags, notices);
+    ignored_flags::warn_about_ignored(flags, notices);
     advertise_default_host(flags, notices);
     peer_connections::raise_timeouts_and_log(flags, from_file, notices);
     warn_about_unusual_values(flags, notices);

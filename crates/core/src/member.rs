@@ -22,7 +22,7 @@ use self::peer_messages::LastRejection;
 use self::pending_proposals::PendingProposals;
 use self::pending_syncs::PendingSyncs;
 use self::propose::without_cancelled_proposals;
-use self::publish::PublishState;
+use self::publish_attributes::PublishState;
 use self::quota_monitor::QuotaMonitor;
 use self::raft_start::{raft_config, start_raft};
 use self::received_snapshot::ReceivedSnapshot;
@@ -58,15 +58,15 @@ mod leadership;
 mod lease_lists;
 mod leases;
 mod log_snapshots;
-mod measure;
 mod member_changes;
+mod metrics;
 mod outgoing_snapshots;
 mod pause_detection;
 mod peer_messages;
 mod pending_proposals;
 mod pending_syncs;
 mod propose;
-mod publish;
+mod publish_attributes;
 mod quota_monitor;
 mod raft_start;
 mod reads;
@@ -76,7 +76,7 @@ mod removal;
 mod stalled_writes;
 
 pub use lease_lists::ListJob;
-pub use measure::Stopwatch;
+pub use metrics::Stopwatch;
 pub use raft_start::RecoveredLog;
 pub use received_snapshot::update_snapshot_metadata;
 
@@ -131,7 +131,7 @@ pub struct Member {
     log_snapshots: LogSnapshots,
     auto_compactor: AutoCompactor,
     actions: Actions,
-    request_timer: measure::RequestTimer,
+    request_timer: metrics::RequestTimer,
     /// True after a fatal error. The member then does nothing more, and a restart recovers it.
     has_failed: bool,
 }
@@ -233,7 +233,7 @@ impl Member {
             compactions: Compactions::default(),
             log_snapshots: LogSnapshots::new(base.index, log_bytes),
             actions: Actions::default(),
-            request_timer: measure::RequestTimer::default(),
+            request_timer: metrics::RequestTimer::default(),
             has_failed: false,
         };
         member.start();

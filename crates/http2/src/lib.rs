@@ -36,8 +36,8 @@ mod error;
 
 mod frame;
 mod head;
+mod header_cache;
 mod hpack;
-mod known_heads;
 mod output;
 mod queue;
 mod stream;

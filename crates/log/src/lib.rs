@@ -15,7 +15,6 @@
 //! assert!(logger.flush());
 //! ```
 
-mod backups;
 mod caller;
 mod credentials;
 mod encode;
@@ -27,6 +26,7 @@ mod options;
 mod panics;
 mod record;
 mod renamed;
+mod rotated_files;
 mod rotation;
 mod sampler;
 mod subscriber;

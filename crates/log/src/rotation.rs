@@ -13,8 +13,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_disk::{Disk, RealDisk};
 
-use crate::backups::Backups;
 use crate::options::OutputOptions;
+use crate::rotated_files::Backups;
 
 /// Mode of a new file, and mode of new directories above it.
 const FILE_MODE: u32 = 0o600;
@@ -153,7 +153,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::backups::MICROS_PER_DAY;
+    use crate::rotated_files::MICROS_PER_DAY;
 
     /// Returns a time that is a day later at each call.
     fn next_day() -> u64 {

@@ -13,8 +13,8 @@ use crate::config::GoDuration;
 mod disk;
 mod process;
 mod registry;
-mod report_lines;
 mod server;
+mod slow_call_log;
 
 pub(crate) use registry::{registry, stopwatch};
 pub(crate) use server::MetricsServer;

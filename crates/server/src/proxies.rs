@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use quorate_proxy::{Command, Parsed};
 
 use crate::log::{Logger, Options};
-use crate::{readiness, signals};
+use crate::{sd_notify, signals};
 
 /// Runs a proxy if the arguments after the name of the program ask for one; otherwise returns `None`. Calls `on_log_start` once
 /// the log is installed. A signal ends the process at once, as in etcd: a proxy has nothing to save.
@@ -33,7 +33,7 @@ fn start(command: Command, on_log_start: impl FnOnce()) -> Result<(), String> {
     logger.install();
     on_log_start();
     signals::watch(&logger, || {}).map_err(|error| error.to_string())?;
-    let Err(reason) = command.run(&logger, readiness::notify_systemd);
+    let Err(reason) = command.run(&logger, sd_notify::notify_systemd);
     logger.flush();
     Err(reason)
 }

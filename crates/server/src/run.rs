@@ -36,9 +36,9 @@ use crate::peers::{self, PeerLeaderClient};
 use crate::queue::{Event, Queue};
 use crate::raft_logger::RaftLogger;
 use crate::raft_loop::{ExitReason, RaftLoop, SharedRaftLoop};
-use crate::readiness;
 use crate::recovery;
 use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
+use crate::sd_notify;
 use crate::signals;
 use crate::snapshot::SnapshotInstaller;
 use crate::startup_log;
@@ -239,7 +239,7 @@ fn run_main_loop(
                 tracing::info!("ready to serve client requests");
                 if let Some(server) = bound.take() {
                     serving = Some(start_connection_threads(config, server, parts));
-                    readiness::notify_systemd();
+                    sd_notify::notify_systemd();
                 }
             }
             Ok(MainEvent::Signal) => {

@@ -13,8 +13,8 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use crate::certificate::{Certificate, Usage};
 use crate::error::Error;
 use crate::files::Files;
+use crate::reloading::Watched;
 use crate::validity::Validity;
-use crate::watched::Watched;
 
 /// Largest number of signatures that are checked for one chain. Source: Go 1.26 crypto/x509/verify.go `maxChainSignatureChecks`.
 const SIGNATURE_CHECKS_MAX: usize = 100;

@@ -9,11 +9,11 @@ use crate::cipher_suites::provider;
 use crate::error::Error;
 use crate::identity::Identity;
 use crate::options::TlsOptions;
+use crate::reloading::Watched;
 use crate::revocations::Revocations;
 use crate::validity::Validity;
 use crate::verified_chains::VerifiedChains;
 use crate::verifier::Verifier;
-use crate::watched::Watched;
 
 /// Contents of the files at one moment. Each part is reloaded by itself, so a broken one does not hold back the others.
 #[derive(Debug)]

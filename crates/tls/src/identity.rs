@@ -11,8 +11,8 @@ use x509_cert::spki::SubjectPublicKeyInfoRef;
 use crate::certificate::Certificate;
 use crate::error::Error;
 use crate::files::Files;
+use crate::reloading::Watched;
 use crate::validity::Validity;
-use crate::watched::Watched;
 
 /// The certificate of this side with its private key.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use x509_cert::der::{self, Decode as _, Tag, Tagged as _};
 use crate::certificate::{Certificate, elements};
 use crate::error::Error;
 use crate::files::Files;
-use crate::watched::Watched;
+use crate::reloading::Watched;
 
 /// Serial numbers of revoked certificates, without leading zeros. As in etcd, the issuer, the signature and the dates of a list do
 /// not count.

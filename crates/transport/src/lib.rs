@@ -117,7 +117,6 @@
 //! # }
 //! ```
 
-mod budget;
 mod codec;
 mod config;
 mod error;
@@ -128,6 +127,7 @@ mod image_directory;
 mod inbound;
 mod json;
 mod log_rate_limiter;
+mod memory_budget;
 mod metrics;
 mod outbound;
 mod peer;

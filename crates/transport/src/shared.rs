@@ -9,10 +9,10 @@ use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
-use crate::budget::Budget;
 use crate::headers::Identity;
 use crate::inbound::{CONNECTIONS_MAX, ConnectionSlots, INCOMING_SNAPSHOTS_MAX};
 use crate::log_rate_limiter::LogRateLimiter;
+use crate::memory_budget::Budget;
 use crate::metrics::Registry;
 use crate::outbound::{DialOptions, Pool};
 use crate::peer::{Peer, Remote};

@@ -3,10 +3,10 @@
 use super::file_writer::{ChangedRows, FileWriter, PoisonGuard};
 use super::replaced_file::ReplacedFile;
 use super::{Backend, Shared};
-use crate::accounting::Sizes;
 use crate::error::Error;
 use crate::pages::{corrupt, io_error};
 use crate::redb_file::{RedbFile, Snapshot};
+use crate::size_accounting::Sizes;
 use crate::state::StateRow;
 use crate::superblock::FORMAT_VERSION;
 use crate::table::{Table, TableRow, is_consistent_index_key};

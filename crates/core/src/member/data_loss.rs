@@ -32,7 +32,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
-use super::publish::PublishState;
+use super::publish_attributes::PublishState;
 use crate::actions::LogEvent;
 use crate::message_validation::RejectReason;
 

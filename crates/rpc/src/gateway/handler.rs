@@ -19,7 +19,7 @@ use super::{
     ClientConnection, HttpBody, JsonRequests, PendingResponses, RequestBody, SharedIo, WebSocket,
     WebSocketCall, routes,
 };
-use crate::http2::slow;
+use crate::http2::slow_calls;
 use crate::metadata::Metadata;
 use crate::method::{Method, MethodKind};
 use crate::send_buffer::ByteBudget;
@@ -181,7 +181,7 @@ impl<S: Service> Gateway<S> {
                 .await?
                 .unwrap_or_default();
             poll_fn(|cx| requests.poll_message(cx)).await?;
-            let kept = if slow::keeps_request(method) {
+            let kept = if slow_calls::keeps_request(method) {
                 request.clone()
             } else {
                 Bytes::new()
@@ -189,7 +189,7 @@ impl<S: Service> Gateway<S> {
             let result = service.unary(method, metadata, request).wait().await;
             if let Some(took) = record.end(&result) {
                 let metrics = &record.thread().metrics;
-                slow::report(metrics, took, info.remote, (method, &kept), &result);
+                slow_calls::report(metrics, took, info.remote, (method, &kept), &result);
             }
             let mut message = result?.check_size()?;
             let pieces = message.take_remainder().map(|remainder| remainder.start());

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
-use super::{MessageStream, ResponseWriter, slow};
+use super::{MessageStream, ResponseWriter, slow_calls};
 use crate::client_certificate::{ClientCertificate, with_certificate};
 use crate::connection_info::{CallOrigin, ConnectionInfo};
 use crate::deadline::Deadline;
@@ -228,7 +228,7 @@ impl<S: Service> Unary<S> {
 
     /// Passes the request to the service, with the call's certificate, trace context and origin set for the thread.
     fn handle(&mut self, body: Bytes) -> UnaryResponse {
-        if slow::keeps_request(self.method) {
+        if slow_calls::keeps_request(self.method) {
             self.request = body.clone();
         }
         let metadata = std::mem::take(&mut self.metadata);
@@ -247,7 +247,7 @@ impl<S: Service> Unary<S> {
         if let Some(took) = self.context.record_end(self.method, self.started) {
             let CallContext { thread, client, .. } = &self.context;
             let call = (self.method, &self.request);
-            slow::report(&thread.metrics, took, client.remote, call, &result);
+            slow_calls::report(&thread.metrics, took, client.remote, call, &result);
         }
         let sent = result
             .and_then(Message::check_size)

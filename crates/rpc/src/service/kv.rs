@@ -1,7 +1,7 @@
 //! The service `KV`.
 //!
 //! The connection's task calls these functions with the bytes of a request, and sends the response that they return. A write
-//! ends in [`replicate`]: `Context::propose` lets it wait for admission, and submits it with a token. The raft loop
+//! ends in [`replicate`]: `Context::propose` (`proposal.rs`) lets it wait for admission, and submits it with a token. The raft loop
 //! (`server/src/raft_loop.rs`) gets it in a batch. Its result comes back with that token, and ends `wait_for_proposal`.
 mod read;
 

@@ -4,7 +4,6 @@ mod cluster;
 mod context;
 mod credentials;
 mod defragment;
-mod driver;
 mod election;
 mod health;
 mod http_endpoints;
@@ -21,6 +20,7 @@ mod range_stream;
 mod read_metrics;
 mod reflection;
 mod snapshot;
+mod thread_task;
 mod v2;
 mod watch;
 mod watch_driver;
@@ -76,7 +76,7 @@ impl Services {
         options: ServiceOptions,
     ) -> Self {
         let context = Context::new(thread, handles, mailboxes, registry, clock, options);
-        tokio::task::spawn_local(driver::run(context.clone()));
+        tokio::task::spawn_local(thread_task::run(context.clone()));
         Self {
             context,
             has_client_cert_auth: false,

@@ -2,7 +2,7 @@
 use quorate_core::{Handles, Stopwatch};
 use quorate_rpc::{MetricsOptions, Registry, TextEncoder};
 
-use super::report_lines::report_record;
+use super::slow_call_log::report_record;
 use super::{Metrics, ProcessSource, open_file_limit, stopwatch_ns};
 use crate::config::{self, Config, MetricsLevel as MetricsFlag};
 use crate::log::{Level, Logger};

@@ -5,7 +5,7 @@
 //! | the leader's member returns a read transaction with the message | [`sender`] holds it | `engine` |
 //! | it is encoded with pauses, as rows for a Quorate member and as an image for a member of etcd | [`sender`], for the transport | `image` |
 //! | rows are loaded into a new database while they arrive; an image is stored as it is | [`receiver`], for the transport | blocking pool, `fill` |
-//! | the file gets its final name, and the message gets the position of the received state | [`SnapshotInstaller::receive`] | blocking pool |
+//! | the file is synced and named; then the message gets the position of the received state | [`receiver`], [`SnapshotInstaller::receive`] | blocking pool |
 //! | raft accepts the snapshot, and its mark is written to the log | `core/src/member/received_snapshot.rs` | `engine`, `wal` |
 //! | the file replaces the database, and all stores are restored from it | [`SnapshotInstaller::install`] | `install` |
 //! | the member replaces its stores, and the old ones are closed | [`SnapshotInstaller::finish_install`] | `engine`, `close` |

@@ -211,7 +211,7 @@ mod tests {
         let output = Command::new(std::env::current_exe().unwrap())
             .args([
                 "--exact",
-                "backups::tests::names_have_time_in_utc_or_local_zone",
+                "rotated_files::tests::names_have_time_in_utc_or_local_zone",
             ])
             .env("TZ", ZONE)
             .output()

@@ -61,7 +61,7 @@ impl RunningCall {
             Poll::Ready(end) => end,
             Poll::Pending => match self.end.as_mut().poll(cx) {
                 Poll::Ready(status) => Err(status),
-                // A client that closes its side before is noticed by the reader of the body.
+                // Until the request's body has ended, its reader notices a client that closes the connection.
                 Poll::Pending
                     if self.record.is_body_ended.get() && self.client.poll_end(cx).is_ready() =>
                 {
@@ -123,7 +123,7 @@ impl CallBody {
         }
     }
 
-    /// Runs the call until it has a response or ends. Returns its status if it fails before the first response.
+    /// Runs the call until it has a response or ends. Returns an error only if the call fails before its first response.
     pub(super) fn poll_begin(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
         if let Some(call) = &mut self.call {
             match call.poll(cx) {
@@ -141,7 +141,7 @@ impl CallBody {
         }
     }
 
-    /// Returns true if there is no response and will be none.
+    /// Returns true if the call has ended, and all its responses and its error have been converted to JSON.
     pub(super) fn is_finished(&self, cx: &Context<'_>) -> bool {
         self.call.is_none()
             && self.writer.is_none()
@@ -150,8 +150,8 @@ impl CallBody {
             && self.error.is_none()
     }
 
-    /// Returns the whole JSON text if the call has ended and the text fits one part. Returns `None` if the body must be
-    /// streamed.
+    /// Converts the pending responses. Returns the whole JSON text if the call has ended and the text fits one part, or
+    /// `None` if the body must be streamed. Fails if a response is malformed.
     pub(super) fn take_short_text(
         &mut self,
         cx: &Context<'_>,
@@ -190,7 +190,7 @@ impl CallBody {
         Poll::Ready((!text.is_empty()).then_some(Ok(text)))
     }
 
-    /// Converts pending responses to JSON in `text`, until none is left or `text` must be sent.
+    /// Converts pending responses, and then the call's error, to JSON in `text`, until nothing is left or `text` must be sent.
     fn write(&mut self) -> Result<(), Malformed> {
         while !self.is_part_complete {
             if self.current.is_none() {

@@ -60,7 +60,7 @@ impl<T> SharedIo<T> {
         self.0.borrow_mut().poll_fill(cx)
     }
 
-    /// Returns the number of bytes that were read since the last call.
+    /// Returns the number of bytes that were read since the last call, without those that were read ahead.
     pub(super) fn take_read_bytes(&self) -> usize {
         std::mem::take(&mut self.0.borrow_mut().read_bytes)
     }
@@ -206,7 +206,8 @@ impl ClientConnection {
         &self.unsent
     }
 
-    /// Becomes ready when the client has closed its side of the connection.
+    /// Becomes ready when the client has closed its side of the connection. Stays pending for an HTTP/2 stream or a
+    /// websocket, whose owner notices the end, and while `AHEAD_BYTES` of further input are unread.
     ///
     /// Source: Go 1.26 net/http/server.go `backgroundRead`, which then cancels the request.
     pub(crate) fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {

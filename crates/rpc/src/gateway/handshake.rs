@@ -111,8 +111,8 @@ fn protocols(headers: &HeaderMap) -> &str {
     value.and_then(|value| value.to_str().ok()).unwrap_or("")
 }
 
-/// Returns the token in the cookie `token`, or else the one after the protocol `Bearer`. Other protocols mean an empty
-/// token.
+/// Returns the token in the cookie `token`, or else the one after `Bearer,` in `Sec-WebSocket-Protocol`. Returns an
+/// empty token if that field has other protocols, and `None` without the cookie and the field.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let cookie = items(headers, &COOKIE, b';')
         .find_map(|cookie| std::str::from_utf8(cookie.strip_prefix(b"token=")?).ok());

@@ -55,7 +55,7 @@ pub(crate) fn read_message(
     }
 }
 
-/// Returns the text of an error, with its position where protobuf-go has it.
+/// Returns the text of a JSON error in the form of protobuf-go: `proto: (line 1:2): ...`, or `unexpected EOF`.
 fn describe(error: &serde_json::Error) -> String {
     if error.classify() == Category::Eof {
         return "unexpected EOF".to_owned();
@@ -162,7 +162,8 @@ impl<'de> DeserializeSeed<'de> for FieldSeed<'_> {
 }
 
 impl FieldSeed<'_> {
-    /// Encodes a scalar as the value of the field. Returns false, which means that the value is not `null`.
+    /// Encodes a scalar as the value of the field, and fails if the field is a list or has another type. Always returns
+    /// false, which means that the value is not `null`.
     fn single<E: Error>(self, value: Value<'_>) -> Result<bool, E> {
         if self.field.is_repeated {
             return Err(E::custom(format_args!("unexpected token {value}")));
@@ -372,7 +373,8 @@ fn sign_extend(value: i32) -> u64 {
     i64::from(value).cast_unsigned()
 }
 
-/// Returns a value as an integer: a number without a fraction, or a string that contains one.
+/// Converts a number, or a string that contains one, to an integer. Returns `None` for any other value, or if the
+/// number has a fraction or does not fit `T`.
 fn integer<T: TryFrom<i128>>(value: &Value<'_>) -> Option<T> {
     let whole = match value {
         Value::Integer(value) => *value,

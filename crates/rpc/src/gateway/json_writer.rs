@@ -189,6 +189,7 @@ fn put(out: &mut String, text: impl Display) {
     let _ = write!(out, "{text}");
 }
 
+/// Writes the varint `value` as JSON for its type: a boolean, a number, a string for 64 bits, or the name of an enum value.
 fn write_number(field_type: FieldType, value: u64, out: &mut String) -> Result<(), Malformed> {
     // As Protobuf demands, only the low bits of a short number count.
     let [a, b, c, d, ..] = value.to_le_bytes();

@@ -20,7 +20,7 @@ pub(super) fn collect_metadata(headers: &HeaderMap) -> Metadata {
     })
 }
 
-/// Returns the time limit of a call, if its request has one.
+/// Returns the time limit in the header field `Grpc-Timeout`, or `None` if the field is missing, empty or zero.
 ///
 /// # Errors
 ///

@@ -57,7 +57,7 @@ impl ObjectSplitter {
         None
     }
 
-    /// Returns all buffered bytes.
+    /// Removes and returns all buffered bytes, and resets the splitter.
     pub(crate) fn take_rest(&mut self) -> Bytes {
         std::mem::take(self).buffer.freeze()
     }

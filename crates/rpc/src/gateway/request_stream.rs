@@ -71,7 +71,8 @@ impl JsonRequests {
         Poll::Ready(Ok(None))
     }
 
-    /// Adds more data of the body to the splitter.
+    /// Adds more data of the body to the splitter, or records the end of the body. Fails if the body breaks off, or if
+    /// this request or all incomplete ones of the thread are too large.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
         match ready!(self.body.poll_data(cx)) {
             None => self.record.is_body_ended.set(true),
@@ -91,7 +92,7 @@ impl JsonRequests {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads the rest of the body, so that the connection can be used again.
+    /// Reads and drops the rest of the body, so that the connection can be used again. Does not wait for a websocket's body.
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.body.end_if_endless();
         while !self.record.is_body_ended.get() {

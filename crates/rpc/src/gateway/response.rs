@@ -11,7 +11,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// Header field that etcd copies from the gRPC response.
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
-/// Creates the response to a call that has responses.
+/// Creates a response with status 200 and the header fields of a JSON body.
 pub(super) fn ok_response(body: HttpBody) -> Response<HttpBody> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();

@@ -193,6 +193,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
             .transpose()
     }
 
+    /// Queues a message as soon as the websocket has room for it, without flushing.
     async fn send(&self, message: Message) -> Result<(), BodyError> {
         let ready = poll_fn(|cx| self.socket.borrow_mut().poll_ready_unpin(cx)).await;
         let sent = ready.and_then(|()| self.socket.borrow_mut().start_send_unpin(message));

@@ -68,10 +68,12 @@ pub(super) struct HealthCounters {
 }
 
 impl HealthCounters {
+    /// Counts a request to `/health` as a success or a failure.
     pub(super) fn count_health(&self, is_ok: bool) {
         self.health[usize::from(is_ok)].fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts a run of a check, and stores its result as the latest one.
     pub(super) fn count_check(&self, check: HealthCheck, is_ok: bool) {
         let at = usize::from(check as u8);
         self.runs[at][usize::from(is_ok)].fetch_add(1, Ordering::Relaxed);

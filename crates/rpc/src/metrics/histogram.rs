@@ -156,7 +156,7 @@ impl<const N: usize> DurationHistogram<N> {
         self.observe_each(time, 1);
     }
 
-    /// Adds `count` observations that take `time` together.
+    /// Adds `count` observations of `time / count` each.
     pub(super) fn observe_each(&self, time: Duration, count: u64) {
         let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let each_ns = ns / count.max(1);

@@ -101,6 +101,7 @@ fn write_identity(handles: &Handles, server_version: &str, text: &mut TextEncode
     }
 }
 
+/// Writes the database's sizes and quota, the revisions, the number of keys, and the counters of applied operations.
 fn write_store(handles: &Handles, text: &mut TextEncoder) {
     let current = handles.live.current();
     let sizes = current.backend.sizes();

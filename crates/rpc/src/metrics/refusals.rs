@@ -29,7 +29,7 @@ pub(super) struct Refusals {
 }
 
 impl ThreadMetrics {
-    /// Counts a refused write.
+    /// Counts a refused write by client and reason, and adds it to the next report.
     pub(crate) fn refused(&self, call: &RefusedCall<'_>) {
         let refusals = &mut *self.refusals.lock();
         let (client, reason) = (Some(call.remote.ip()), call.reason);

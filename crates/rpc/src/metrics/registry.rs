@@ -194,7 +194,8 @@ impl Registry {
         }
     }
 
-    /// Writes the durations of requests. Like etcd, leaves out kinds that were never requested.
+    /// Writes the durations of requests, the counters of reads, and the failures of streams. Like etcd, leaves out
+    /// kinds that were never requested.
     fn write_requests(&self, text: &mut TextEncoder) {
         text.etcd_metric("etcd_server_request_duration_seconds");
         for kind in 0..REQUEST_KINDS {
@@ -232,6 +233,7 @@ impl Registry {
         }
     }
 
+    /// Writes the metrics of watches, and adds the number of tasks to `go_goroutines`.
     fn write_watch(&self, text: &mut TextEncoder) {
         let mut sum = ThreadGauges::default();
         for thread in &self.threads {
@@ -276,6 +278,7 @@ impl Registry {
             .histogram(&[], &self.sum_durations(|t| &t.watch_sends.per_event));
     }
 
+    /// Writes the bytes received from and sent to clients, and the numbers of calls by client API version.
     fn write_network(&self, text: &mut TextEncoder) {
         let received = self.sum(|t| t.bytes_total().0);
         text.etcd_metric("etcd_network_client_grpc_received_bytes_total")

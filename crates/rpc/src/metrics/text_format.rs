@@ -241,6 +241,7 @@ pub(super) fn to_f64(value: u64) -> f64 {
     value as f64
 }
 
+/// Escapes backslashes, quotes and newlines in the value of a label.
 fn escape(value: &str) -> String {
     value
         .replace('\\', "\\\\")

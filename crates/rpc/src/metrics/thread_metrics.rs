@@ -108,7 +108,7 @@ pub(super) fn request_kind_name(kind: usize) -> &'static str {
     match kind {
         kind if kind == ReadKind::Range.kind() => "Range",
         kind if kind == ReadKind::Txn.kind() => "ReadonlyTxn",
-        // This kind has a name here but none in the apply metrics.
+        // The apply metrics call `AuthStatus` "unknown", but the request metrics name it.
         kind if Request::op_name(kind) == "unknown" => "AuthStatus",
         kind => Request::op_name(kind),
     }
@@ -249,7 +249,8 @@ impl ThreadMetrics {
         }
     }
 
-    /// Records the duration of a call. Returns the duration if the call is slow or all calls are reported.
+    /// Records the duration of a call if the option `times_calls` is set. Returns the duration if the call is slow or
+    /// all calls are reported.
     pub(crate) fn call_ended(
         &self,
         method: Method,
@@ -318,7 +319,7 @@ impl ThreadMetrics {
         self.ranges[usize::from(is_ok)].observe(took);
     }
 
-    /// Counts a failed stream. Streams whose caller left do not count as failed.
+    /// Counts a stream that failed while sending (`is_send`) or receiving. Must not be called for a stream whose caller left.
     pub(crate) fn stream_failed(&self, api: StreamApi, is_send: bool) {
         let at = usize::from(api == StreamApi::LeaseKeepAlive);
         self.stream_failures[at][usize::from(is_send)].add(1);

@@ -11,8 +11,8 @@ const SUBGROUPS: u64 = 37;
 /// Most bytes of a key that are searched for its prefix.
 const PREFIX_BYTES_MAX: usize = 128;
 
-/// Returns the cost of a write, or `None` for a request that needs no admission: compactions, alarms, and those of the
-/// auth service.
+/// Returns the cost of a write, from its operations and bytes. Returns `None` for a request that needs no admission,
+/// such as a compaction, an alarm, or one of the auth service.
 pub(super) fn cost(proposal: &Proposal) -> Option<u64> {
     let (operations, bytes) = match &proposal.request {
         Request::Put(put) => (1, put.key.len() + put.value.len()),
@@ -28,7 +28,7 @@ pub(super) fn cost(proposal: &Proposal) -> Option<u64> {
     Some(operations * OPERATION_COST + bytes as u64)
 }
 
-/// Returns the number of operations in the longer branch.
+/// Returns the number of operations in the longer branch, including those of nested transactions.
 fn count_operations(txn: &TxnRequest) -> u64 {
     let count = |op: &RequestOp| match &op.request {
         Some(Operation::RequestTxn(nested)) => count_operations(nested),
@@ -65,7 +65,8 @@ pub(super) fn of_key(connection: u64, user: &str, key: &[u8]) -> Flow {
     }
 }
 
-/// Returns a key up to its second slash, such as `/registry/pods/`.
+/// Returns a key up to its second slash, not counting a leading one, such as `/registry/pods/`. With fewer slashes, the
+/// prefix ends at the last one or is empty.
 pub(super) fn prefix(key: &[u8]) -> &[u8] {
     prefixes(key).1
 }
@@ -80,7 +81,8 @@ pub(super) fn key(request: &Request) -> &[u8] {
     }
 }
 
-/// Returns the key of a transaction's first operation, or else of its first comparison.
+/// Returns the key of a transaction's first operation. If there is none or it is a nested transaction, returns the key
+/// of the first comparison, or else an empty key.
 pub(crate) fn first_key_of_txn(txn: &TxnRequest) -> &[u8] {
     let first = txn.success.iter().chain(&txn.failure).next();
     match first.and_then(|op| op.request.as_ref()) {
@@ -92,7 +94,7 @@ pub(crate) fn first_key_of_txn(txn: &TxnRequest) -> &[u8] {
 }
 
 /// Returns a key up to its first and up to its second slash, not counting a leading one: `/registry/` and
-/// `/registry/pods/`. With fewer slashes, the last one is used.
+/// `/registry/pods/`. With one such slash both are the same, and with none both are empty.
 fn prefixes(key: &[u8]) -> (&[u8], &[u8]) {
     let bytes = key.iter().enumerate().take(PREFIX_BYTES_MAX).skip(1);
     let mut ends = bytes.filter_map(|(at, byte)| (*byte == b'/').then_some(at + 1));
@@ -100,7 +102,7 @@ fn prefixes(key: &[u8]) -> (&[u8], &[u8]) {
     (&key[..first], &key[..ends.next().unwrap_or(first)])
 }
 
-/// Returns the FNV-1a hash, mixed once more: it hardly spreads the bits of short texts.
+/// Returns the FNV-1a hash with one more mixing step, because FNV-1a alone spreads the bits of short texts badly.
 fn hash(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325, step);

@@ -30,11 +30,13 @@ impl PassedWrites {
     /// Most flows. The writes of further ones are not counted, so their calls decide.
     const FLOWS_MAX: usize = 16;
 
+    /// Returns the cost that was counted for `flow`, or 0.
     fn cost(&self, flow: Flow) -> u64 {
         let known = self.0.iter().find(|(known, _)| *known == flow);
         known.map_or(0, |(_, cost)| *cost)
     }
 
+    /// Adds the cost of one operation to `flow`. Ignores a new flow if `FLOWS_MAX` are counted already.
     fn add(&mut self, flow: Flow) {
         if let Some((_, cost)) = self.0.iter_mut().find(|(known, _)| *known == flow) {
             *cost += OPERATION_COST;
@@ -45,8 +47,8 @@ impl PassedWrites {
 }
 
 impl RaftClient {
-    /// Submits a proposal as soon as admission allows it, and returns the future of its result. The proposal gets a new
-    /// token, and counts towards the connection of the call that is being polled.
+    /// Submits a proposal as soon as admission allows it, and returns the future of its result, which is an error if admission
+    /// refuses it. The proposal gets a new token, and counts towards the connection of the call that is being polled.
     pub(crate) fn propose(self: &Rc<Self>, now: Instant, mut proposal: Proposal) -> SubmitFuture {
         let Some(cost) = flow::cost(&proposal) else {
             return self.submit(|token| Submission::Propose(Proposal { token, ..proposal }));
@@ -89,8 +91,8 @@ impl RaftClient {
         self.admission.borrow().is_overloaded()
     }
 
-    /// Counts a write as refused if [`RaftClient::propose`] would refuse it at once, and returns whether it did.
-    /// Otherwise adds it to `passed`.
+    /// Returns true, and counts the write as refused, if [`RaftClient::propose`] would refuse it at once behind the
+    /// writes in `passed`. Otherwise adds it to `passed` if other writes wait for admission.
     pub(crate) fn try_shed(&self, write: &WriteSource<'_>, passed: &mut PassedWrites) -> bool {
         let mut admission = self.admission.borrow_mut();
         let checked = check_input_backlog(&mut admission).and_then(|()| {
@@ -107,7 +109,8 @@ impl RaftClient {
             .is_err()
     }
 
-    /// Fails the waiting writes whose deadline has passed. Must be called at every tick of the thread.
+    /// Fails the waiting writes whose deadline has passed, and wakes the driver if others still wait. Must be called at
+    /// every tick of the thread.
     pub(crate) fn tick(&self) {
         self.set_time(Instant::now());
         let expired = self.admission.borrow_mut().sweep();
@@ -181,8 +184,8 @@ impl<'a> WriteSource<'a> {
     }
 }
 
-/// Reports to admission if the current call has waited long to be read. During an overload that refuses the call, unless
-/// its own connection is read in time.
+/// Slows admission down if the current call has waited long to be read. During an overload, fails instead if the call's
+/// own connection sends faster than it is read.
 fn check_input_backlog(admission: &mut Admission<Queued>) -> Result<(), AdmissionError> {
     match InputBacklog::current() {
         InputBacklog::None => Ok(()),

@@ -146,7 +146,8 @@ pub(super) fn handle_replicated_request(
     })
 }
 
-/// Decodes a request, and replaces a password by its hash.
+/// Decodes a request, checks the length of a new name, and replaces a password by its hash. Adding a user or changing a
+/// password fails here already if the caller is not an admin.
 async fn decode_request(
     context: &Context,
     identity: &Identity,
@@ -196,7 +197,7 @@ async fn decode_request(
     })
 }
 
-/// Rejects a password that cannot be hashed, before checking the caller's permission, since etcd hashes first.
+/// Rejects a new password that is too long to be hashed. This comes before the permission check, since etcd hashes first.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `UserAdd`, `UserChangePassword`.
 fn check_password(method: Method, body: &Bytes) -> Result<(), Status> {

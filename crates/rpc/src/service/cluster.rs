@@ -147,7 +147,8 @@ async fn change_members(
     }
 }
 
-/// Rejects peer URLs at which another member responds, however they are written.
+/// Probes the peer URLs of an added or updated member, and fails if another member responds there. URLs that are
+/// written exactly like those of another member pass, since the raft loop rejects them.
 ///
 /// Differs from etcd: etcd would treat that member as two.
 pub(super) async fn reject_urls_in_use(
@@ -203,7 +204,7 @@ pub(super) fn member_promote(
     })
 }
 
-/// Authorizes the caller, and waits until all committed entries are applied.
+/// Checks that the caller may change members, and waits a limited time until all committed entries are applied.
 async fn authorize_promotion(context: &Context, credentials: &Credentials) -> Result<(), Error> {
     let identity = context
         .resolve_identity(credentials)
@@ -219,7 +220,8 @@ async fn authorize_promotion(context: &Context, credentials: &Credentials) -> Re
     caught_up.map_err(|_| Error::TimeoutWaitApplied)
 }
 
-/// Promotes a learner on this member or on the leader, also if the leader changes.
+/// Promotes a learner, and returns the new list of members. Forwards the request if another member leads, and repeats
+/// it until the timeout if the leader is unavailable.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/server.go PromoteMember.
 async fn promote(

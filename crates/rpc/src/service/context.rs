@@ -137,7 +137,7 @@ impl Context {
         let hub = WatchHub::new(current.reader.clone(), watch_options);
         let (intake, stores) = (handles.intake.clone(), handles.live.clone());
         let watch = WatchDriver::new(hub, generation, intake, stores);
-        // The server has one place more than connection threads, for its metrics listeners.
+        // The registry counts one thread more than there are connection threads, for the metrics listeners.
         let threads = registry.threads().saturating_sub(1);
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
         let (queue, metrics) = (handles.intake.clone(), registry.thread(thread));
@@ -211,7 +211,7 @@ impl Context {
         Some(identity.map_err(Status::from))
     }
 
-    /// Identifies the caller as [`Context::try_identity`] does, with an error of the auth store.
+    /// Identifies the caller as [`Context::try_identity`] does, but returns the auth store's error instead of a status.
     fn try_resolve_identity(
         &self,
         credentials: &Credentials,
@@ -228,12 +228,12 @@ impl Context {
         Some(credentials.identify(auth, self.now_ms()))
     }
 
-    /// Identifies the caller. Waits until the token can be checked, as long as the call lasts.
+    /// Identifies the caller. If the token is newer than the applied log, waits for the log, without a time limit of its own.
     pub(crate) async fn identity(&self, credentials: &Credentials) -> Result<Identity, Status> {
         Ok(self.resolve_identity(credentials).await?)
     }
 
-    /// Identifies the caller as [`Context::identity`] does, with an error of the auth store.
+    /// Identifies the caller as [`Context::identity`] does, but returns the auth store's error instead of a status.
     pub(crate) async fn resolve_identity(
         &self,
         credentials: &Credentials,
@@ -249,8 +249,8 @@ impl Context {
         }
     }
 
-    /// Checks the caller's permission before the request is proposed. Not for operations that depend on the keys of a
-    /// lease.
+    /// Checks the caller's permission against the local auth store, before the request is proposed or served. Not for
+    /// operations that depend on the keys of a lease.
     pub(crate) fn authorize(
         &self,
         identity: &Identity,
@@ -317,7 +317,8 @@ impl Context {
         Ok(())
     }
 
-    /// Runs all periodic work that is due.
+    /// Runs the periodic work that is due: deadlines of waiting writes, reports of refusals, timers of the watch hub,
+    /// watchdogs, gauges, and the removal of expired tokens.
     pub(crate) fn tick(&self, now_ms: u64) {
         self.raft_client.tick();
         self.metrics.report_refusals(now_ms);
@@ -359,8 +360,8 @@ impl Context {
         self.now_ms() >= self.commit_watchdog.last_progress_ms.get() + self.request_timeout_ms()
     }
 
-    /// Requests a read index from raft even if this member is the only voter. This also proves that the raft loop
-    /// works.
+    /// Waits for a read index from raft, at most for the timeout of a request, even if this member is the only voter.
+    /// This also proves that the raft loop works.
     pub(crate) async fn read_index_through_raft(&self) -> Result<(), Status> {
         let wait = self
             .raft_client
@@ -397,7 +398,7 @@ impl Context {
     }
 }
 
-/// Converts a result other than the expected one to a status.
+/// Returns the status for the error in `SubmitResult::Failed`. Panics for any other result, which is of the wrong kind.
 pub(crate) fn unexpected_result_status(outcome: SubmitResult) -> Status {
     match outcome {
         SubmitResult::Failed(error) => Status::from(error),

@@ -26,7 +26,7 @@ impl Credentials {
     }
 }
 
-/// Returns the user with the common name of a certificate.
+/// Returns the user with the common name of a certificate, or no user if a JSON gateway has forwarded the call.
 ///
 /// Source: etcd v3.7.1 server/auth/store.go `AuthInfoFromTLS`, also for the texts of the log.
 fn identity_of_certificate(auth: &AuthReader, certificate: &ClientCertificate) -> Identity {

@@ -49,7 +49,7 @@ pub(super) async fn campaign(caller: Caller, body: Bytes) -> Result<Message, Sta
     }))
 }
 
-/// Changes the value of the leader.
+/// Changes the value of the leader key in the request. Fails with "not leader" if that key was deleted.
 pub(super) async fn proclaim(caller: Caller, body: Bytes) -> Result<Message, Status> {
     let request: ProclaimRequest = decode(body)?;
     let leader = request.leader.ok_or(Status::MISSING_LEADER_KEY)?;
@@ -91,7 +91,7 @@ pub(super) async fn resign(caller: Caller, body: Bytes) -> Result<Message, Statu
     }))
 }
 
-/// Returns the key-value of the leader.
+/// Responds with the key-value of the leader, which is the oldest candidate. Fails if the election has no candidate.
 pub(super) async fn leader(caller: Caller, body: Bytes) -> Result<Message, Status> {
     let request: LeaderRequest = decode(body)?;
     let oldest = KeyQueue::new(&request.name).oldest();
@@ -171,7 +171,7 @@ async fn first_put(caller: &Caller, queue: &KeyQueue, revision: i64) -> Option<K
     events(responses.first()?).next()?.kv
 }
 
-/// Sends all changes of the leader's key-value after a revision, until the key is deleted or must be read again.
+/// Sends all changes of the leader's key-value after `revision`, until the key is deleted or the watch is cancelled.
 async fn send_changes(
     caller: &Caller,
     key: Bytes,

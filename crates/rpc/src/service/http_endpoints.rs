@@ -37,7 +37,8 @@ fn error(status: u16, headers: &[(&'static str, &'static str)], text: &str) -> H
     response(status, &headers, format!("{text}\n"))
 }
 
-/// Answers an HTTP/1.1 request.
+/// Answers a request to `/health`, `/livez`, `/readyz`, `/version`, `/metrics` or `/debug/vars`. Redirects a path that
+/// is not clean, and answers any other with 404.
 pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> HttpResponse {
     if let Some(redirection) = redirect(request) {
         return redirection;
@@ -98,7 +99,8 @@ fn version(context: &Context) -> HttpResponse {
     response(200, &[("content-type", "application/json")], body)
 }
 
-/// Reads one key with the member's own permissions, to check that reads work.
+/// Reads one key without a permission check, to test that reads work. Unless `is_serializable`, the log must make
+/// progress and raft must return a read index first. The error is the text of the failure.
 async fn check_read(context: &Context, is_serializable: bool) -> Result<(), String> {
     let begun = Instant::now();
     let request = pb::RangeRequest {
@@ -285,7 +287,7 @@ fn has_query_key(request: &HttpRequest, key: &str) -> bool {
     query_pairs(request).any(|(name, _)| name == key)
 }
 
-/// Returns the non-empty values of a key, in order.
+/// Returns the non-empty values of a query parameter, decoded and in order.
 fn query_values(request: &HttpRequest, key: &str) -> Vec<String> {
     query_pairs(request)
         .filter(|(name, value)| *name == key && !value.is_empty())

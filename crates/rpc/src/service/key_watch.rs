@@ -34,7 +34,7 @@ impl KeyWatch {
         driver.schedule();
     }
 
-    /// Returns the next responses, at least one. Responses to [`KeyWatch::add`] are left out.
+    /// Waits for the next responses, and returns at least one. Leaves out those that only confirm a [`KeyWatch::add`].
     ///
     /// # Cancel safety
     ///

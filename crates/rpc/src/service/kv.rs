@@ -27,12 +27,12 @@ use crate::message::Message;
 use crate::service_api::UnaryResponse;
 use crate::status::Status;
 
-/// Returns true if a range request can be answered without a quorum.
+/// Returns true if `body` is a valid range request with `serializable` set, which needs no quorum.
 pub(super) fn is_serializable(body: &Bytes) -> bool {
     decode_ref::<pb::RangeRequest>(body).is_ok_and(|request| request.serializable)
 }
 
-/// Answers a range, at once if nothing has to be waited for.
+/// Handles `Range`. Responds at once if the read is small, and needs to wait neither for a read index nor for its token.
 pub(super) fn range(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -76,7 +76,7 @@ fn read_range(
     read_inline_or_on_pool(context, begun, (permitted, identity), request)
 }
 
-/// Rejects a request that exceeds the quota, after raising the `NOSPACE` alarm.
+/// Rejects a request that exceeds the quota. First raises this member's `NOSPACE` alarm, unless it is active already.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/quota.go.
 fn raise_alarm_and_reject(context: &Rc<Context>) -> UnaryResponse {
@@ -111,7 +111,7 @@ pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
     !context.stores().quota.check_room(cost_bytes)
 }
 
-/// Rejects a request that exceeds the quota, as [`put`] and [`txn`] do.
+/// Raises the `NOSPACE` alarm and rejects a request that exceeds the quota, as [`put`] and [`txn`] do.
 pub(super) fn reject_over_quota(context: &Rc<Context>) -> UnaryResponse {
     raise_alarm_and_reject(context)
 }
@@ -196,8 +196,8 @@ async fn reserve_response_memory(
     permit.map(Some).ok_or(Status::ANSWER_WOULD_BE_TOO_LARGE)
 }
 
-/// Reserves as much memory as the response to a write would need now. Returns `None` if the raft loop does not allow a
-/// response of that size.
+/// Reserves as much memory as the response to a write would need now. Returns `None` if the response would exceed
+/// `response_limit`, the largest that the raft loop creates.
 async fn measure_and_reserve(
     context: &Rc<Context>,
     request: &Arc<pb::TxnRequest>,

@@ -95,7 +95,7 @@ pub(super) async fn keep_alive(
         status
     };
     let mut renewals = FuturesOrdered::new();
-    // The stream ends in this way after the responses to the requests before.
+    // Set when the requests end or fail. It is returned after the pending renewals have been answered.
     let mut end = None;
     loop {
         tokio::select! {
@@ -113,6 +113,7 @@ pub(super) async fn keep_alive(
     }
 }
 
+/// Decodes and authorizes one keep-alive request, renews its lease, and encodes the response.
 async fn answer_keep_alive(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -133,6 +134,7 @@ async fn answer_keep_alive(
     }))
 }
 
+/// Checks the caller's permission for the keys of a lease. Also fails if the auth store changes during the check.
 async fn authorize_renewal(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -157,7 +159,7 @@ async fn renew(context: &Context, id: LeaseId) -> Result<i64, Status> {
         |leader, to, left| leader.renew_lease(to, id, left),
         true,
     );
-    // The lease does not exist: requests that failed for another reason were repeated.
+    // An error of the leader means that the lease does not exist: after other errors the request was repeated.
     Ok(renewed.await?.unwrap_or(0))
 }
 
@@ -231,6 +233,7 @@ pub(super) fn time_to_live(
     })
 }
 
+/// Handles `LeaseLeases`: lists the ids of all leases. The caller needs the permission for the keys of all of them.
 pub(super) fn leases(context: &Rc<Context>, credentials: Credentials) -> UnaryResponse {
     /// Placeholder for all leases.
     const ALL: LeaseId = LeaseId(0);

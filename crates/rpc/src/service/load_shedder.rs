@@ -67,7 +67,8 @@ impl LoadShedder {
         Some(self.context.try_identity(&credentials)?.ok()?.username)
     }
 
-    /// Refuses a request if it is a write that admission would refuse on arrival, and returns whether it did.
+    /// Returns true, and counts the refusal, if `message` is a write that admission would refuse on arrival. The caller
+    /// must then send the error.
     pub(crate) fn try_refuse(
         &mut self,
         origin: CallOrigin,
@@ -86,7 +87,8 @@ impl LoadShedder {
     }
 }
 
-/// Returns the first key of an encoded request, or `None` if the request writes nothing or is malformed.
+/// Returns the first key of an encoded put, delete or writing transaction. Returns `None` for any other or a malformed
+/// request, and for a put or delete that does not begin with its key.
 fn key_of_write(method: Method, message: &[u8]) -> Option<Cow<'_, [u8]>> {
     match method {
         Method::KvPut | Method::KvDeleteRange => leading_key(message).map(Cow::from),

@@ -8,7 +8,8 @@ use super::lock_queue::Caller;
 use crate::message::Message;
 use crate::status::Status;
 
-/// Waits until the lease holds the lock. Returns at once if it holds it already.
+/// Handles `Lock`: waits until the request's lease holds the lock, and responds with its key. Grants a lease if the
+/// request has none. Fails if the key is deleted during the wait, for example with its lease.
 pub(super) async fn lock(caller: Caller, body: Bytes) -> Result<Message, Status> {
     let request: LockRequest = decode(body)?;
     let lease = caller.lease(request.lease).await?;

@@ -82,8 +82,8 @@ impl Caller {
         Ok(granted.id)
     }
 
-    /// Adds the key of a lease to the waiters of a lock or election, unless it exists. Returns the key and its
-    /// position.
+    /// Adds the key of a lease to the waiters of a lock or election, unless it exists. The result has the key, whether
+    /// it is the oldest one, and its value if it existed.
     pub(super) async fn add_key(
         &self,
         queue: &KeyQueue,
@@ -145,8 +145,8 @@ impl Caller {
     }
 }
 
-/// Returns the error of a request with its text but without its code, as etcd's services report it. Only the errors of
-/// a call that has ended keep their codes.
+/// Changes the code of a status to `Unknown` and keeps its text, as etcd's lock and election services do. Only
+/// "context canceled" and "context deadline exceeded" keep their codes.
 fn without_code(status: Status) -> Status {
     if status == Status::CONTEXT_CANCELED || status == Status::CONTEXT_DEADLINE_EXCEEDED {
         return status;

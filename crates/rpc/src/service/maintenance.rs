@@ -142,7 +142,8 @@ pub(super) fn hash_kv(
     })
 }
 
-/// Waits up to a second for a compaction at exactly this revision, since it stores the requested hash when it ends.
+/// Waits up to a second for the end of a running compaction at exactly `revision`, since it then stores the requested
+/// hash. Returns at once if there is none.
 async fn wait_for_compaction(context: &Context, revision: i64) {
     const POLL_INTERVAL: Duration = Duration::from_millis(2);
     const POLLS_MAX: u32 = 500;

@@ -118,8 +118,8 @@ impl Services {
         }
     }
 
-    /// Counts a call, and rejects it if this member is a learner that may not answer it, if its API version is invalid,
-    /// or if it requires a leader and there is none.
+    /// Rejects a call if this member is a learner that may not answer it, if its API version is invalid, or if it
+    /// requires a leader and there is none. Except in the first two cases, counts the call by its API version.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go.
     fn admit(

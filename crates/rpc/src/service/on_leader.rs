@@ -1,4 +1,4 @@
-//! Requests that only the leader can answer, and that need no log entry.
+//! Requests that only the leader can answer: renewals and TTLs of leases, and promotions of learners.
 use std::time::Duration;
 
 use quorate_core::{Error, Submission, SubmitResult, Token};
@@ -55,6 +55,7 @@ pub(super) async fn run_on_leader<T>(
     }
 }
 
+/// Returns the status for a request whose time is over: "no leader" if `leader` is 0, and a timeout otherwise.
 fn timeout_status(leader: MemberId) -> Status {
     match leader.0 {
         0 => Status::NO_LEADER,
@@ -62,7 +63,8 @@ fn timeout_status(leader: MemberId) -> Status {
     }
 }
 
-/// Sends a request to the leader, and returns its response. Returns `None` when it is time for the next attempt.
+/// Sends a request to `leader`, and returns its response or rejection. Returns `None` after a pause if the leader is
+/// unknown, unavailable or this member, and, with `may_repeat`, as soon as another member leads.
 async fn try_forward<T>(
     context: &Context,
     leader: MemberId,
@@ -86,7 +88,7 @@ async fn try_forward<T>(
     None
 }
 
-/// Waits until another member is the leader.
+/// Waits until a leader other than `leader` is known.
 async fn wait_for_new_leader(context: &Context, leader: MemberId) {
     loop {
         tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;

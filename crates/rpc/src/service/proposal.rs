@@ -43,7 +43,7 @@ impl Context {
         PendingProposal { op, started, wait }
     }
 
-    /// Waits for the result of a proposed request.
+    /// Waits for the result of a proposed request, and records its duration unless it was refused with "too many requests".
     pub(crate) async fn wait_for_proposal(
         &self,
         proposal: PendingProposal,

@@ -15,7 +15,8 @@ use crate::message::Message;
 use crate::service_api::{RequestStream, ResponseSink};
 use crate::status::Status;
 
-/// Streams a range.
+/// Handles `RangeStream`: sends a range in chunks, as fast as the client reads them. Fails after the last chunk if the
+/// auth store has changed meanwhile.
 pub(super) async fn serve(
     context: Rc<Context>,
     credentials: Credentials,

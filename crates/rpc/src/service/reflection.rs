@@ -118,7 +118,8 @@ impl Index {
         );
     }
 
-    /// Returns a file and all its dependencies, the file first.
+    /// Returns the encoded descriptors of a file and of all its known dependencies, the file first. Returns `None` for
+    /// an unknown file.
     fn with_dependencies(&self, name: &str) -> Option<Vec<Bytes>> {
         let mut order = vec![name];
         let mut seen = BTreeSet::from([name]);

@@ -32,7 +32,7 @@ struct OutgoingSnapshot {
     version: String,
 }
 
-/// Sends the image in messages of equal size, then its hash.
+/// Handles `Snapshot`: sends the database as a bbolt image in messages of up to `CHUNK_BYTES`, then the hash of the image.
 ///
 /// Creates no messages before the client has room for them, and reads nothing on the connection thread.
 pub(super) async fn serve(

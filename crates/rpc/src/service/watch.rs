@@ -79,8 +79,8 @@ pub(super) async fn serve(
 
 /// Waits until the runtime has polled its sockets.
 ///
-/// `yield_now` alone would end when the driver of the hub wakes this task, which it does after every request. It lasts in a task
-/// of its own.
+/// `yield_now` alone would end when the driver of the hub wakes this task, which it does after every request. So it runs in a
+/// task of its own, which nothing else wakes.
 async fn yield_to_sockets() {
     // The task fails only if the runtime shuts down.
     let _ = tokio::spawn(tokio::task::yield_now()).await;
@@ -158,7 +158,8 @@ impl Stream {
         Ok(true)
     }
 
-    /// Counts a failed stream, unless its caller left, and returns the status of the stream.
+    /// Counts a failed stream, unless its caller left. Returns `status`, or etcd's status of a cancelled watch if the
+    /// caller left.
     fn record_failure(&self, is_send: bool, status: Status) -> Status {
         if status.code() != Code::Canceled {
             self.context
@@ -275,7 +276,8 @@ fn count(responses: &[WatchResponse]) -> WatchSendCounts {
     sent
 }
 
-/// Returns the status to report for a rejected watcher. All errors except three are reported as a denied permission.
+/// Returns the status to report for a rejected watcher: `status` for an invalid token, an old auth revision or an empty
+/// user, and "permission denied" for all other errors.
 fn cancel_reason(status: Status) -> Status {
     let named = [
         Status::INVALID_AUTH_TOKEN,

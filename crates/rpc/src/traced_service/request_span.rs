@@ -26,7 +26,8 @@ pub(super) struct RequestSpan {
 }
 
 impl RequestSpan {
-    /// Starts the span; `None` for other methods, and for a message that cannot be decoded.
+    /// Starts the span of a request as a child of `call`. Returns `None` if the message cannot be decoded, or if the
+    /// method is neither of the service KV nor a grant, revocation or renewal of a lease.
     pub(super) fn start(call: &Span, method: Method, body: &Bytes) -> Option<Self> {
         let (span, is_write) = match method {
             Method::KvRange => (range(call, &decode(body).ok()?, false), false),
@@ -63,7 +64,7 @@ impl RequestSpan {
         })
     }
 
-    /// Records that the service has taken the request, and responds later.
+    /// Records that the service has accepted the request and responds later. For a write, adds the event "Send raft proposal".
     pub(super) fn mark_accepted(&mut self) {
         self.is_accepted = true;
         if self.is_write {
@@ -97,7 +98,8 @@ impl RequestSpan {
     }
 }
 
-/// Returns false for the errors of a proposal that was not applied, or whose result has not arrived.
+/// Returns true if the error comes from applying a proposal, judged by its code. Returns false if the proposal was not
+/// applied, or its result has not arrived.
 fn is_result_of_apply(status: &Status) -> bool {
     use Code::{Canceled, DeadlineExceeded, Unauthenticated, Unavailable, Unknown};
     !matches!(
@@ -139,6 +141,7 @@ fn delete_range(call: &Span, request: &pb::DeleteRangeRequest) -> Span {
     span
 }
 
+/// Starts the span of a transaction as a child of `call`, with its first keys and its numbers of comparisons and operations.
 fn txn(call: &Span, request: &pb::TxnRequest, is_read_only: bool) -> Span {
     let operations = || request.success.iter().filter_map(|op| op.request.as_ref());
     let described = operations().map(|operation| match operation {
@@ -182,6 +185,7 @@ fn compact(call: &Span, request: &pb::CompactionRequest) -> Span {
     span
 }
 
+/// Starts the span `name` for a request about the lease `id`, as a child of `call`.
 fn lease(call: &Span, name: &str, id: i64) -> Span {
     let mut span = call.child(SCOPE, name);
     span.set_int("id", id);

@@ -160,7 +160,7 @@ async fn read_large<R: ReadRequest>(
     step_on_pool(move || Ok(request.encode_large(read, &header))).await
 }
 
-/// Returns `value`, the result of a read, if the caller's permissions are still valid.
+/// Returns `value`, the result of a read. Fails if the auth store has changed since the caller was identified.
 fn recheck_auth<T>(context: &Context, identity: &Identity, value: T) -> Result<T, Status> {
     context.auth().recheck(identity)?;
     Ok(value)

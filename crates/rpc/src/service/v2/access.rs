@@ -50,6 +50,7 @@ pub(super) fn denied_by_v3() -> Error {
     Error::key(ErrorCode::Unauthorized, cause)
 }
 
+/// Returns the error for a request whose v2 credentials are wrong or lack the permission.
 fn denied() -> Error {
     Error::key(ErrorCode::Unauthorized, "Insufficient credentials")
 }
@@ -108,7 +109,8 @@ impl Api {
         is_allowed.then_some(()).ok_or_else(denied)
     }
 
-    /// Returns the user of a request, or `None` for a guest.
+    /// Returns the v2 user of a request by basic authentication, or else by its client certificate. Returns `None` for
+    /// a guest, and fails if the header `Authorization` is malformed or has a wrong name or password.
     async fn identify(&self, exchange: &Exchange<'_>) -> Result<Option<User>, Error> {
         let header = exchange.head.headers.get(AUTHORIZATION);
         let Some(header) = header.filter(|header| !header.is_empty()) else {
@@ -118,7 +120,7 @@ impl Api {
         };
         let (name, password) = basic_credentials(header.as_bytes()).ok_or_else(denied)?;
         let user = self.read(|tree| tree.user(&name))?.ok_or_else(denied)?;
-        // The hash has a salt that no client knows.
+        // The stored hash salts the digest: no client knows the salt in it.
         let digest = Sha1::new()
             .chain_update(&user.password)
             .chain_update(&password);
@@ -141,7 +143,7 @@ impl Api {
     }
 }
 
-/// Returns the name and the password in the header `Authorization`.
+/// Returns the name and the password in the header `Authorization`, or `None` if it is not valid basic authentication.
 fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
     let decoded = STANDARD
@@ -152,8 +154,8 @@ fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Logs a warning whenever the settings of v2 and v3 authentication begin to contradict each other, until the member
-/// stops.
+/// Logs a warning if only one of v2 and v3 authentication is on, or if the v2 API may not read its keys. Checks
+/// periodically until the member stops, and warns again only after a change.
 pub(super) async fn warn_of_weak_settings(api: Rc<Api>) {
     let mut last = None;
     while api.context.is_serving() {

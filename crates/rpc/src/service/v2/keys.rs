@@ -57,6 +57,7 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
     }
 }
 
+/// Parses a request for `path` from its method, its query and, for a PUT or POST, the form in its body.
 async fn parse(exchange: &mut Exchange<'_>, path: &[u8]) -> Result<KeyRequest, Error> {
     let mut form = Bytes::new();
     if matches!(exchange.method(), "PUT" | "POST") && is_form(exchange.content_type())? {

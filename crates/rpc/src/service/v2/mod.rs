@@ -168,7 +168,7 @@ impl Api {
         Tree::read(&self.shared.layout, &self.context.reader(), read)
     }
 
-    /// Changes the transaction of a removal so that it needs no space, if the store has none.
+    /// Takes the puts out of the transaction of a removal if it would exceed the quota, or if there is a `NOSPACE` alarm.
     fn fit_to_quota(&self, plan: &Plan, txn: &mut TxnRequest) {
         let alarms = self.context.handles.view.alarms();
         let has_alarm = alarms
@@ -179,7 +179,8 @@ impl Api {
         }
     }
 
-    /// Replicates a transaction. Afterwards the local tree has all writes that were acknowledged before this call.
+    /// Replicates a transaction, or raises the `NOSPACE` alarm and fails if it exceeds the quota. After a success, the
+    /// local tree has all writes that were acknowledged before this call.
     async fn replicate(&self, identity: Identity, txn: TxnRequest) -> Result<TxnResult, Status> {
         let context = &self.context;
         let cost_bytes = txn_cost(&txn);

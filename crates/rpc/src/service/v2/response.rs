@@ -48,6 +48,7 @@ pub(super) fn json(status: u16, body: HttpBody) -> Reply {
     with_type(status, "application/json", body)
 }
 
+/// Returns an error response with `text` as plain text.
 pub(super) fn plain(status: u16, text: &str) -> Reply {
     http1::respond(plain_error(status, text), false)
 }
@@ -93,7 +94,7 @@ pub(super) fn moved(head: &Parts, path: &[u8]) -> Reply {
     reply
 }
 
-/// Returns an error of an endpoint other than `/v2/keys`.
+/// Returns the JSON response for an error of an endpoint other than `/v2/keys`.
 pub(super) fn error(error: &Error) -> Reply {
     json(error.status(), HttpBody::full(error.to_json()))
 }
@@ -104,7 +105,7 @@ pub(super) fn with_cluster_id(view: &MemberStatus, mut reply: Reply) -> Reply {
     reply
 }
 
-/// Returns an error of `/v2/keys`.
+/// Returns the JSON response for an error of `/v2/keys`, with the cluster id and the tree's index in its header.
 pub(super) fn key_error(view: &MemberStatus, client: &ClientConnection, error: &Error) -> Reply {
     let mut reply = with_cluster_id(view, json(error.status(), body(client, error.to_json())));
     reply
@@ -128,7 +129,7 @@ pub(super) fn key_success(view: &MemberStatus, status: u16, index: u64, body: Ht
     reply
 }
 
-/// Formats a number of 64 bits.
+/// Turns a formatted number of at most 20 digits into the value of a header field.
 fn number(digits: Arguments<'_>) -> HeaderValue {
     let mut text = Cursor::new([0; 20]);
     text.write_fmt(digits)

@@ -23,7 +23,7 @@ pub(super) struct Watchers {
     wakers: BTreeMap<WatcherId, Waker>,
 }
 
-/// Adds a watcher, and returns the response whose body has its events.
+/// Adds a watcher, and returns the response whose body has its events. Fails if the process has `WATCHERS_MAX` already.
 pub(super) async fn begin(
     api: &Rc<Api>,
     client: &ClientConnection,
@@ -64,7 +64,8 @@ pub(super) async fn begin(
     ))
 }
 
-/// Wakes the watchers that new revisions concern, and all of them when the member stops.
+/// Advances the thread's v2 watch hub after each new revision, and wakes the watchers that have output. Runs until the
+/// member stops, and then wakes all watchers.
 pub(super) async fn deliver(api: Rc<Api>) {
     let context = &api.context;
     while context.is_serving() {

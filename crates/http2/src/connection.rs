@@ -167,6 +167,7 @@ impl<B: Buf> Connection<B> {
         self.receive_with(input, Some(refusal))
     }
 
+    /// Processes all complete frames in `input`, and sends a GOAWAY frame if the peer violates the protocol.
     fn receive_with(
         &mut self,
         input: &mut BytesMut,
@@ -256,7 +257,7 @@ impl<B: Buf> Connection<B> {
         self.is_closing && self.streams.is_empty() && self.output.is_empty()
     }
 
-    /// Returns the bytes to write to the socket.
+    /// Moves queued response data to the output as far as the limits allow, and returns the bytes to write to the socket.
     pub fn output(&mut self) -> &mut Output<B> {
         // The responses to control frames cannot be longer than the whole output.
         self.control_bytes = self.control_bytes.min(self.output.len());
@@ -317,6 +318,7 @@ impl<B: Buf> Connection<B> {
         self.output.push_frame(kind::GOAWAY, 0, 0, &payload);
     }
 
+    /// Sends the first SETTINGS frame, and grows the connection's receive window to its configured size.
     fn send_settings(&mut self) {
         let list_max = u32::try_from(self.config.header_list_max_bytes).unwrap_or(u32::MAX);
         let mut payload = Vec::with_capacity(18);
@@ -332,6 +334,7 @@ impl<B: Buf> Connection<B> {
         self.grow_connection_window(self.config.connection_window_bytes);
     }
 
+    /// Grows the connection's receive window to `size` and sends a WINDOW_UPDATE frame, unless it is that large already.
     fn grow_connection_window(&mut self, size: u32) {
         let increment = self.window.grow(size);
         if increment > 0 {
@@ -370,7 +373,7 @@ impl<B: Buf> Connection<B> {
     fn remove_stream(&mut self, id: u32) {
         if let Some(mut stream) = self.streams.remove(id) {
             stream.wake();
-            // Ids of streams that a peer without a connection window resets would stay otherwise.
+            // The send queue is not emptied while the connection's window is 0, so the ids of reset streams would pile up.
             if stream.is_queued && self.send_queue.len() > 2 * self.streams.len() + 64 {
                 let streams = &self.streams;
                 self.send_queue.retain(|id| streams.contains(*id));

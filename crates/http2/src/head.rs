@@ -90,6 +90,7 @@ impl RequestHead {
     }
 }
 
+/// Returns the value of the first `content-length` field, or `None` if there is none. Fails if it is not a number.
 fn content_length(fields: &[Field]) -> Result<Option<u64>, &'static str> {
     let Some(field) = fields.iter().find(|f| &f.name[..] == b"content-length") else {
         return Ok(None);

@@ -20,7 +20,7 @@ pub(crate) struct KnownHeads {
 }
 
 impl KnownHeads {
-    /// Returns the header of a block, if it is in the cache.
+    /// Returns the cached header of a block. Returns `None` if there is none for this version of the decoder's table.
     pub(crate) fn get(&self, block: &[u8], table_version: u64) -> Option<Arc<RequestHead>> {
         if self.table_version != table_version {
             return None;
@@ -29,7 +29,8 @@ impl KnownHeads {
         Some(known.1.clone())
     }
 
-    /// Adds the header of a block that did not change the table.
+    /// Caches the header of a block that did not change the decoder's table, unless the block is long. Drops the headers of
+    /// another table version, and the oldest one if the cache is full.
     pub(crate) fn insert(&mut self, block: &[u8], table_version: u64, head: &Arc<RequestHead>) {
         if self.table_version != table_version {
             self.heads.clear();

@@ -121,7 +121,7 @@ impl<B> Output<B> {
         self.push_copied(payload);
     }
 
-    /// Appends a PING ack.
+    /// Appends a PING ack. Unlike other frames, it does not make the output urgent.
     pub(crate) fn push_ping_ack(&mut self, payload: &[u8]) {
         let is_urgent = self.is_urgent;
         self.push_frame(
@@ -196,6 +196,7 @@ impl<B> Output<B> {
         self.len += bytes.len();
     }
 
+    /// Appends bytes without copying them.
     fn push_shared(&mut self, bytes: Bytes) {
         if !self.tail.is_empty() {
             let copied = self.tail.split().freeze();

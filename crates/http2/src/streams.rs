@@ -69,13 +69,14 @@ impl<S> Streams<S> {
         entries.filter_map(|(id, stream)| Some((*id, stream.as_mut()?)))
     }
 
-    /// Frees the memory for further streams, if that is most of the memory.
+    /// Frees the unused capacity of the list, if that is more than half of its capacity.
     pub(crate) fn shrink(&mut self) {
         if self.entries.capacity() > 2 * self.entries.len() {
             self.entries.shrink_to_fit();
         }
     }
 
+    /// Returns the index of the entry with this id, which may be the gap of a closed stream.
     fn position(&self, id: u32) -> Option<usize> {
         // Clients use every odd number, so a recent stream is found without a search.
         let from_end = usize::try_from(self.entries.back()?.0.checked_sub(id)? / 2).ok()?;

@@ -28,7 +28,7 @@ impl WindowBudget {
         self.left_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes up to `wanted` bytes, and returns the number taken.
+    /// Takes up to `wanted` bytes, but at most an eighth of the remaining budget. Returns the number taken.
     pub(crate) fn take(&self, wanted: u32) -> u32 {
         let granted = |left: usize| u32::try_from(left / GRANT_DIVISOR).unwrap_or(u32::MAX);
         let subtract_granted = |left| Some(left - wanted.min(granted(left)) as usize);

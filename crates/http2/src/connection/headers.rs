@@ -121,7 +121,8 @@ impl<B: Buf> Connection<B> {
         Ok(head)
     }
 
-    /// Opens a stream for a request, or rejects it. `is_end` is true if the request has no body.
+    /// Opens a stream for a request, or rejects it. Ignores it if the connection is closing. `is_end` is true if the request
+    /// has no body.
     pub(super) fn open_stream(
         &mut self,
         id: u32,
@@ -158,7 +159,8 @@ impl<B: Buf> Connection<B> {
         let _ = self.send_header(StreamId(id), fields, true);
     }
 
-    /// Handles a header block for a stream that was opened before. It must be valid trailers that end the request.
+    /// Handles a header block for a stream that was opened before. Valid trailers end the request; their fields are dropped.
+    /// Any other block resets the stream, or is an error of the connection if the request has already ended.
     fn receive_trailers(&mut self, id: u32, is_end: bool, fields: &[Field]) -> Result<(), Error> {
         let Some(stream) = self.streams.get_mut(id) else {
             if self.is_closed_for_peer(id) {

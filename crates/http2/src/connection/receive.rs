@@ -30,6 +30,7 @@ const PIECES_MAX: usize = 64 * 1024;
 const COALESCED_BYTES_MAX: usize = 1_024;
 
 impl<B: Buf> Connection<B> {
+    /// Consumes the client's preface and all complete frames in `input`, and handles them. Stops at the first error.
     pub(super) fn receive_frames(
         &mut self,
         input: &mut BytesMut,
@@ -83,7 +84,8 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Handles one frame, whose payload is at the beginning of `input`.
+    /// Handles one frame, and consumes its payload from the beginning of `input`. Also fails if the peer has sent too many
+    /// control frames.
     fn receive_frame(&mut self, header: FrameHeader, input: &mut BytesMut) -> Result<(), Error> {
         if header.kind == kind::DATA {
             let payload = input.split_to(header.len).freeze();
@@ -247,6 +249,8 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
+    /// Acknowledges a ping of the peer. The ack of a measuring ping may grow the windows, and that of a shutdown's ping sends
+    /// the last GOAWAY frame.
     fn receive_ping(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         if header.stream_id != 0 {
             return Err(Error::protocol("PING on a stream"));
@@ -319,6 +323,8 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
+    /// Handles a RST_STREAM frame: removes the stream. Fails if the peer resets too many requests in a row before they are
+    /// accepted.
     fn receive_reset(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         if payload.len() != 4 {
             return Err(Error::frame_size("RST_STREAM has four bytes"));
@@ -336,7 +342,7 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Rejects frames for streams that the peer has not opened.
+    /// Fails if `id` is 0 or above that of the last stream that the peer opened. A closed stream passes.
     fn check_is_opened(&self, id: u32) -> Result<(), Error> {
         if id == 0 || id > self.last_stream_id {
             return Err(Error::protocol("a frame for a stream that is not open"));
@@ -345,7 +351,8 @@ impl<B: Buf> Connection<B> {
     }
 }
 
-/// Counts received data against the limits of its stream. Returns the error code for the peer if the data exceeds them.
+/// Counts a DATA frame against its stream's window and content length, and records the end of the request. Returns the code
+/// with which to reset the stream if the frame breaks a limit or comes after the end.
 fn count_data<B>(
     stream: &mut Stream<B>,
     payload_len: u32,

@@ -46,7 +46,7 @@ impl<B: Buf> Connection<B> {
         ActiveRefusal { rule, block }: &mut ActiveRefusal<'_>,
     ) -> Result<bool, Error> {
         let Some(body) = self.body_of_short_request(header, input) else {
-            // The frame may change the encoder.
+            // The frame may change the encoder's table, which makes the cached response invalid.
             block.clear();
             return Ok(false);
         };
@@ -70,7 +70,7 @@ impl<B: Buf> Connection<B> {
         Ok(true)
     }
 
-    /// Sends a response that is only a header. `block` is its encoding for the stream before, or empty.
+    /// Sends `response` as a header that ends the stream. `block` caches its encoding between calls, and is empty at first.
     fn send_refusal(&mut self, id: u32, response: &[(&str, &[u8])], block: &mut Vec<u8>) {
         // With one byte for each field the block only refers to the table, so it can be repeated.
         if block.len() != response.len() {

@@ -98,7 +98,7 @@ impl<B: Buf> Connection<B> {
         }
     }
 
-    /// Ends a response with its trailers, or with an empty DATA frame if there are none.
+    /// Ends a response with its trailers, or with an empty DATA frame if there are none, and closes the stream.
     fn send_last_frame<'v>(
         &mut self,
         id: u32,
@@ -176,8 +176,8 @@ impl<B: Buf> Connection<B> {
         }
     }
 
-    /// Sends one DATA frame of a stream's queued data. Queues the stream again if it has more, or else sends any
-    /// trailers.
+    /// Sends one DATA frame of a stream's queued data, if the windows allow it. Queues the stream again if it has more, or
+    /// else ends the response if its end is waiting.
     fn send_frame(&mut self, id: u32) {
         let Some(stream) = self.streams.get_mut(id) else {
             return;

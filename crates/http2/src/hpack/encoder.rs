@@ -59,6 +59,8 @@ impl Encoder {
         }
     }
 
+    /// Appends a field as an index if a table has it. Otherwise appends it as a literal, and adds it to the dynamic table if
+    /// its value is short.
     fn encode_field(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
         // The dynamic table is searched first. It is shorter than the static one, and has most fields.
         let is_known = |(n, v): &(&str, &str)| *n == name && v.as_bytes() == value;

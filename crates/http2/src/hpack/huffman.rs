@@ -106,7 +106,8 @@ pub(super) fn decode(encoded: &[u8], max: usize) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns the byte whose code is at the beginning of the window, and the length of that code in bits.
+/// Returns the byte whose code is in the highest bits of `window`, and the length of that code in bits. Returns `None` for
+/// the end-of-string code.
 fn next_byte(window: u64) -> Option<(u8, usize)> {
     for length in LENGTH_MIN..=LENGTH_MAX {
         let codes = &CODE.by_length[length];

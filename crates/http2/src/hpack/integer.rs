@@ -3,7 +3,8 @@
 /// Most bytes after the first one. No table size, index or length needs more.
 const CONTINUATION_BYTES_MAX: u32 = 4;
 
-/// Decodes an integer that begins in the lower `prefix_bits` of the first byte. Returns it with the remaining bytes.
+/// Decodes an integer that begins in the lower `prefix_bits` of the first byte. Returns it with the remaining bytes, or
+/// `None` if it is incomplete or too long.
 pub(super) fn decode(bytes: &[u8], prefix_bits: u32) -> Option<(usize, &[u8])> {
     let (first, mut rest) = bytes.split_first()?;
     let mask = (1_usize << prefix_bits) - 1;

@@ -50,7 +50,7 @@ impl Incoming {
     }
 
     /// Registers the socket with the current runtime, and performs the TLS handshake if there is one. Returns `None` if the
-    /// connection is rejected or lost; a rejection is logged.
+    /// registration or the handshake fails; a failed handshake is logged.
     ///
     /// # Cancel safety
     ///
@@ -65,14 +65,14 @@ impl Incoming {
     }
 }
 
-/// Registers a socket, and sets the options that etcd sets on every TCP connection.
+/// Registers a socket with the current runtime. On a TCP socket, also sets `TCP_NODELAY` and keep-alive, as etcd does.
 ///
 /// Source: etcd v3.7.1 client/pkg/transport/keepalive_listener.go; interval and count are Go's defaults.
 fn register(socket: OwnedFd, is_tcp: bool) -> io::Result<Socket> {
     if !is_tcp {
         return UnixStream::from_std(socket.into()).map(Socket::Unix);
     }
-    // A socket that rejects an option can still be served, or fails again then.
+    // Errors are ignored: the socket works without these options, and a broken one fails at its first read.
     let _ = sockopt::set_tcp_nodelay(&socket, true);
     let _ = sockopt::set_socket_keepalive(&socket, true);
     let _ = sockopt::set_tcp_keepidle(&socket, TCP_KEEPALIVE_IDLE);

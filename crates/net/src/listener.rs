@@ -106,7 +106,8 @@ impl Listener {
         !matches!(self.security, Security::Tls(_))
     }
 
-    /// Returns the address with the port that the system has chosen, or the path of a Unix socket.
+    /// Returns the address with the port that the system has chosen, or the path of a Unix socket. Returns an empty text if
+    /// the system cannot tell.
     #[must_use]
     pub fn address(&self) -> String {
         let Ok(address) = net::getsockname(&self.socket) else {
@@ -155,6 +156,7 @@ impl Listener {
     }
 }
 
+/// Creates a TCP socket that listens on `address`. One for IPv6 also accepts IPv4.
 fn bind(address: SocketAddr, options: SocketOptions) -> io::Result<OwnedFd> {
     let family = match address {
         SocketAddr::V4(_) => AddressFamily::INET,

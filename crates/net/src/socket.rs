@@ -28,7 +28,7 @@ macro_rules! with_socket {
 }
 
 impl Socket {
-    /// Waits for the first byte and returns it without consuming it.
+    /// Waits for the first byte and returns it without consuming it. Fails with `UnexpectedEof` if the peer closes before.
     ///
     /// # Cancel safety
     ///

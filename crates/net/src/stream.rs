@@ -107,7 +107,7 @@ fn try_write_tls<Side>(
         match session.write_tls(&mut socket) {
             Ok(1..) => {}
             Err(error) if taken == 0 => return Err(error),
-            // The bytes are taken. An error occurs again at the flush.
+            // The session has taken the bytes, so the write succeeds. The next flush reports a lasting error.
             _ => break,
         }
     }

@@ -250,7 +250,8 @@ impl ConnectionThread {
         Ok(())
     }
 
-    /// Serves each socket of this thread in a task of its own. After the stop, waits for the connections to close.
+    /// Starts the tick and, on the first thread, the accepting of connections. Serves each socket of this thread in a task of
+    /// its own. After the stop, stops the service and waits at most `drain_ms` for the connections to close.
     async fn serve<S: Service>(mut self, thread: Rc<ThreadState>, service: Rc<S>) {
         tokio::task::spawn_local(tick(thread.clone(), service.clone()));
         if let Some(acceptor) = self.acceptor.take() {
@@ -307,8 +308,8 @@ async fn drain(thread: &Rc<ThreadState>) {
     }
 }
 
-/// Performs the TLS handshake of a connection if it has one, detects its protocol, and serves it. Until the protocol is known, the
-/// connection may be closed to make room for another.
+/// Performs the TLS handshake of a connection if it has one, detects its protocol, and serves it if `traffic` allows that
+/// protocol. Until the protocol is known, the connection may be closed to make room for another.
 ///
 /// # Cancel safety
 ///
@@ -375,7 +376,8 @@ impl Acceptor {
     }
 }
 
-/// Accepts connections forever and distributes them to the threads in turn.
+/// Accepts connections forever and distributes them to the threads in turn. At the connection limit it waits, and closes old
+/// connections whose protocol is not known yet. Returns at once if the listener cannot be registered.
 async fn accept(
     listener: Listener,
     traffic: Traffic,

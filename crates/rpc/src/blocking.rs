@@ -78,7 +78,8 @@ async fn run_with_permit<T: Send + 'static>(
     .map_err(|_| Status::STOPPED)
 }
 
-/// Runs one step of a large read on the blocking pool.
+/// Runs one step of a large read on the blocking pool, after waiting for a read permit. Fails with "too many requests" if
+/// that wait takes half of the call's remaining time.
 pub(crate) async fn step_on_pool<T: Send + 'static>(
     step: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Status> {
@@ -88,8 +89,8 @@ pub(crate) async fn step_on_pool<T: Send + 'static>(
     })
 }
 
-/// Runs `read`, which returns an encoded response and any extra value, on the blocking pool. Waits while memory is low.
-/// The memory stays reserved until the response is sent.
+/// Runs `read`, which returns an encoded response and any extra value, on the blocking pool. Waits while memory is low, and
+/// repeats the read with a higher limit if it is too large. The memory stays reserved until the response is sent.
 pub(crate) async fn read_on_pool<M: Send + 'static>(
     read: impl Fn(ReadLimit) -> Result<(Message, M), Error> + Send + 'static,
 ) -> Result<(Message, M), Status> {

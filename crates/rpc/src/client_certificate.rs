@@ -19,7 +19,8 @@ pub(crate) struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// Returns the certificate for the call that is being started.
+    /// Takes the certificate of the call that is being started. Returns `None` if the call has none, or if it was taken
+    /// before.
     pub(crate) fn take_current() -> Option<Self> {
         CURRENT.take()
     }

@@ -102,7 +102,8 @@ impl<S: Service> ClientHttp<S> {
         &self.gateway
     }
 
-    /// Answers a request.
+    /// Checks the host of a request, and passes it to the v2 API, the JSON gateway or the service. Answers `OPTIONS` and
+    /// redirects itself, and adds the CORS header fields.
     ///
     /// Source: etcd v3.7.1 server/embed/serve.go `accessController.ServeHTTP`.
     pub(crate) async fn respond(
@@ -181,7 +182,7 @@ impl<S: Service> ClientHttp<S> {
         redirect(request)
     }
 
-    /// Adds the header fields that allow the origin of the request, if it is allowed.
+    /// Adds the CORS header fields to the response if all origins are allowed, or if that of the request is.
     fn allow_origin(&self, request: &HeaderMap, response: &mut HeaderMap) {
         let any = HeaderValue::from_static("*");
         let is_any = allows(&self.options.cors, "*");
@@ -228,7 +229,7 @@ fn unknown_host(host: &str) -> HttpResponse {
     plain_error(421, &text)
 }
 
-/// Returns an error as a line of text.
+/// Returns a response with this status, whose body is `text` as one line of plain text.
 ///
 /// Source: Go 1.26 net/http/server.go `Error`.
 pub(crate) fn plain_error(status: u16, text: &str) -> HttpResponse {

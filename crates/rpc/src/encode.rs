@@ -123,7 +123,8 @@ impl RangeParts<'_> {
             + number_len(unsigned(self.count))
     }
 
-    /// Begins a message of `body_len` bytes that contains these fields.
+    /// Returns a builder with capacity for these fields, in which a message of `body_len` bytes is begun. Writes no field
+    /// yet.
     fn begin_message(&self, body_len: usize) -> MessageBuilder {
         let mut out =
             MessageBuilder::with_shared(body_len, FIXED_BYTES, self.kvs.iter().map(Bytes::len));
@@ -286,6 +287,7 @@ fn range_parts<'a>(header: &'a ResponseHeader, range: &'a RangeResult) -> RangeP
     }
 }
 
+/// Writes the fields of a `TxnResponse`. `lengths` must have measured the same responses before.
 fn write_txn_body(
     out: &mut MessageBuilder,
     lengths: &mut Lengths,

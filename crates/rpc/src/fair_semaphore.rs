@@ -78,7 +78,8 @@ impl FairSemaphore {
         }
     }
 
-    /// Charges a connection for a permit, and passes the permit to the next call.
+    /// Charges a connection for the time that it held a permit. Passes the permit to the next waiting call, or frees it if
+    /// none waits.
     fn release(&'static self, connection: u64, held: Duration) {
         let state = &mut *self.0.lock();
         if let Some(queue) = &mut state.queue {

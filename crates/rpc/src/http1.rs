@@ -51,8 +51,8 @@ const LINGER: Duration = Duration::from_millis(500);
 /// Path with the only long response, which is compressed for clients that prefer it.
 const COMPRESSED_PATH: &str = "/metrics";
 
-/// Serves a connection of a client, with the JSON gateway, until it ends. If `stop` becomes true, it ends after the
-/// request in progress.
+/// Serves an HTTP/1.1 connection of a client, with the JSON gateway and its websockets, until it ends or is closed for
+/// reading too slowly. If `stop` becomes true, it ends after the request in progress.
 ///
 /// # Cancel safety
 ///
@@ -97,7 +97,8 @@ pub(crate) async fn serve_client<S, T>(
     }
 }
 
-/// Serves a connection without the JSON gateway, as [`serve_client`] does.
+/// Serves an HTTP/1.1 connection by passing each request to `service`, without the JSON gateway or access rules. If `stop`
+/// becomes true, it ends after the request in progress.
 ///
 /// # Cancel safety
 ///
@@ -160,8 +161,8 @@ where
     }
 }
 
-/// Lets hyper serve a connection until it ends or only waits. Returns the bytes that hyper has read ahead, and the
-/// awaited event unless the connection has ended. Returns `None` after an error.
+/// Lets hyper serve a connection until it ends, or only waits for the next request or chunk. Returns the bytes that hyper has
+/// read ahead, and the awaited event unless hyper has finished. Returns `None` after an error.
 async fn run_hyper<T, F>(
     io: SharedIo<T>,
     answer: &impl Fn(hyper::Request<RequestBody>) -> F,
@@ -289,7 +290,7 @@ fn bad_request(text: &'static str) -> HttpResponse {
     }
 }
 
-/// Returns true if the response may be compressed: it is long, and the client prefers that.
+/// Returns true if the request is for `/metrics`, the only long response, and the client prefers gzip.
 pub(crate) fn may_compress(head: &Parts) -> bool {
     head.uri.path() == COMPRESSED_PATH && prefers_gzip(&head.headers)
 }

@@ -205,6 +205,7 @@ impl LargeRead {
     }
 }
 
+/// Returns the approximate memory of key-values, with their overhead.
 fn memory_bytes(kvs: &[Bytes]) -> usize {
     kvs.iter().map(|kv| kv.len() + KV_OVERHEAD_BYTES).sum()
 }

@@ -53,7 +53,7 @@ pub trait LeaderClient: Send + Sync {
     /// Renews a lease and returns its TTL in seconds.
     fn renew_lease(&self, leader: MemberId, id: LeaseId, timeout: Duration) -> LeaderFuture<i64>;
 
-    /// Returns the TTL of a lease, and its keys if `keys` is true.
+    /// Asks the leader for the remaining and the granted TTL of a lease, and for its keys if `keys` is true.
     fn time_to_live(
         &self,
         leader: MemberId,

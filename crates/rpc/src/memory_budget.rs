@@ -68,11 +68,12 @@ impl ConnectionUsage {
         self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    /// Returns the total number of bytes of large responses that the connection has sent; wraps around.
     pub(crate) fn sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// Returns true if the connection may reserve `kib` more.
+    /// Returns true if the connection may reserve `kib` more: it stays within its limit, or uses less than half of it so far.
     fn allows(&self, kib: u32) -> bool {
         let taken = self.reserved_kib.load(Ordering::Relaxed);
         taken.saturating_add(kib) <= CONNECTION_KIB_MAX || taken < CONNECTION_KIB_MAX / 2
@@ -99,6 +100,7 @@ pub(crate) struct MemoryPermit {
 }
 
 impl MemoryPermit {
+    /// Wraps a permit of the process's budget, and counts its memory in the connection's `usage`.
     fn new(permit: SemaphorePermit<'static>, usage: Arc<ConnectionUsage>) -> Self {
         let taken_kib = u32::try_from(permit.num_permits()).unwrap_or(BUDGET_KIB);
         usage.reserved_kib.fetch_add(taken_kib, Ordering::Relaxed);
@@ -151,7 +153,8 @@ impl Drop for MemoryPermit {
     }
 }
 
-/// Reserves memory for a response that exists already, or returns `None` if too little is free.
+/// Reserves memory for a response that exists already, or returns `None` if too little is free in the process. It counts in
+/// `usage`, but the connection's limit is not checked.
 pub(crate) fn try_reserve(bytes: usize, usage: &Arc<ConnectionUsage>) -> Option<MemoryPermit> {
     let permit = BUDGET.try_acquire_many(kib(bytes)).ok()?;
     Some(MemoryPermit::new(permit, usage.clone()))

@@ -55,7 +55,7 @@ impl MessageChunk {
         usize::from(self.own_len) + self.shared.len()
     }
 
-    /// Returns the first `len` bytes without copying them, or `None` if they are not all in the shared bytes.
+    /// Returns the first `len` bytes without copying them. Returns `None` if the chunk has own bytes, or is shorter.
     pub(crate) fn slice(&self, len: usize) -> Option<Bytes> {
         (self.own_len == 0 && len <= self.shared.len()).then(|| self.shared.slice(..len))
     }
@@ -326,7 +326,7 @@ impl MessageBuilder {
         }
     }
 
-    /// Finishes the last message.
+    /// Returns all appended messages as one `Message`.
     ///
     /// # Panics
     ///
@@ -360,7 +360,7 @@ impl MessageBuilder {
         self.buf.into()
     }
 
-    /// Returns the number of bytes to copy for a shared field of `len` bytes.
+    /// Returns the buffer capacity that `len` shared bytes need: `len` if they are short enough to be copied, otherwise 0.
     pub(crate) fn copied_len(len: usize) -> usize {
         if len <= COPY_MAX_BYTES { len } else { 0 }
     }

@@ -70,7 +70,7 @@ impl MessageReader {
         self.body.len()
     }
 
-    /// Returns true if the received data ends with a complete message.
+    /// Returns true if no received bytes are left over: all belong to messages that were returned.
     pub(crate) fn is_between_messages(&self) -> bool {
         self.prefix_len == 0 && self.rest.is_empty()
     }

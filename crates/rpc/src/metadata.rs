@@ -149,6 +149,7 @@ pub(crate) fn decode_grpc_message(encoded: &[u8]) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
+/// Parses exactly two hexadecimal digits; `None` for any other input.
 fn hex_byte(digits: &[u8]) -> Option<u8> {
     let nibble = |b: &u8| {
         char::from(*b)

@@ -134,7 +134,8 @@ impl OpenConnections {
     }
 }
 
-/// Accepts connections forever.
+/// Accepts connections forever, and serves each in a task of its own. At the connection limit, or if accepting fails, closes
+/// the oldest. Returns at once if the listener cannot be registered.
 async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenConnections>) {
     let Ok(listener) = listener.register() else {
         return;

@@ -143,7 +143,8 @@ enum Source {
     Snapshot(fn() -> io::Result<Profile>),
 }
 
-/// Records a profile as the parameters `seconds` and `debug` ask, and returns it. A stop of the server ends it.
+/// Records a profile as the parameters `seconds` and `debug` ask, and returns the HTTP response. A stop of the server ends
+/// the recording, with status 503.
 async fn serve_profile(
     source: Source,
     request: HttpRequest,
@@ -197,7 +198,8 @@ async fn serve_profile(
     }
 }
 
-/// Records and encodes a profile. Dropping the future ends the recording.
+/// Records and encodes a profile. For a snapshot, a `duration` above zero gives the change during that time. Fails if too
+/// many profiles are being recorded. Dropping the future ends the recording.
 async fn record(
     source: Source,
     duration: Duration,

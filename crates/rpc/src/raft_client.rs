@@ -115,6 +115,7 @@ impl ReplySink for Mailboxes {
         }
     }
 
+    /// Records in each inbox that new state was published. Wakes only the threads that have watch streams.
     fn published(&mut self) {
         for mailbox in &*self.0 {
             let was_published = mailbox.published.swap(true, Ordering::SeqCst);
@@ -258,7 +259,8 @@ impl RaftClient {
     }
 
     /// Queues the submission that `build` creates for a new token, and returns the future of its result. The next
-    /// [`RaftClient::exchange_batches`] sends it together with all others of the thread.
+    /// [`RaftClient::exchange_batches`] sends it together with all others of the thread. If too many requests wait, nothing
+    /// is queued and the future fails with "too many requests".
     pub(crate) fn submit(self: &Rc<Self>, build: impl FnOnce(Token) -> Submission) -> SubmitFuture {
         let token = self.waiters.borrow_mut().acquire(self.thread);
         if let Some(token) = token {
@@ -274,7 +276,8 @@ impl RaftClient {
         SubmitFuture { client, token }
     }
 
-    /// Ends a request whose caller is gone. The raft loop never sees one that still waits for admission.
+    /// Frees the slot of a request whose caller is gone, and queues its cancellation for the raft loop. A request that still
+    /// waits for admission is only removed, since the raft loop has not seen it.
     fn cancel(&self, token: Token) {
         let mut waiters = self.waiters.borrow_mut();
         let stage = waiters.replace_stage(token, Stage::Submitted);

@@ -3,7 +3,8 @@ use quorate_go_std::path;
 
 use crate::service_api::{HttpRequest, HttpResponse};
 
-/// Returns the redirect for a path with empty segments, `.` or `..`. Returns `None` if the path is clean.
+/// Returns the redirect for a path with empty segments, `.` or `..`. Returns `None` if the path is clean, or the method is
+/// `CONNECT`.
 ///
 /// Source: Go 1.26 net/http/server.go `ServeMux.findHandler`, `cleanPath`, `Redirect`.
 pub(crate) fn redirect(request: &HttpRequest) -> Option<HttpResponse> {

@@ -53,6 +53,7 @@ pub(crate) struct ByteBudget {
 }
 
 impl ByteBudget {
+    /// Creates a budget without limits of its own.
     pub(crate) fn new(parent: Option<Rc<ByteBudget>>) -> Rc<Self> {
         Self::with_limits(parent, BudgetLimits::NONE)
     }
@@ -106,6 +107,7 @@ impl ByteBudget {
         self.sent.get()
     }
 
+    /// Adds to the total of sent bytes, here and in all parents. Does not release them.
     fn count_sent(&self, bytes: usize) {
         self.sent.set(self.sent.get().wrapping_add(bytes as u64));
         if let Some(parent) = &self.parent {
@@ -113,7 +115,8 @@ impl ByteBudget {
         }
     }
 
-    /// Returns true if the unsent bytes have exceeded the hard limit at any time.
+    /// Returns true if the bytes without reserved memory have ever exceeded the hard limit, or `FAIR_SHARE_BYTES` while the
+    /// parent was above its hard limit.
     pub(crate) fn has_exceeded_hard_limit(&self) -> bool {
         self.is_over_hard_limit.get()
     }
@@ -216,8 +219,8 @@ impl ByteBudget {
         self.wake_paused_children();
     }
 
-    /// Wakes the children that wait until this budget is no longer paused. The pause ends well below the limit at which
-    /// it began. Otherwise all children would be woken again and again in vain.
+    /// Wakes the waiting children if this budget is empty, or is not paused and at most half full. With the full soft limit
+    /// as the threshold, all children would be woken again and again in vain.
     fn wake_paused_children(&self) {
         if self.paused_children.borrow().is_empty() {
             return;

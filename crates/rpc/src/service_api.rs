@@ -100,7 +100,7 @@ pub trait Service: 'static {
         outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>>;
 
-    /// Answers an HTTP/1.1 request.
+    /// Answers an HTTP request that is not for gRPC, the JSON gateway or the v2 API, such as one for health or metrics.
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse>;
 
     /// Returns the v2 API, if it is served. A service that wraps another one must return that one's.
@@ -184,7 +184,7 @@ impl RequestStream {
         next
     }
 
-    /// Returns the only message of a call that must have exactly one.
+    /// Waits for the end of the requests, and returns the only message. Fails if the caller sends none, or more than one.
     ///
     /// # Errors
     ///
@@ -275,7 +275,8 @@ impl ResponseSink {
         self.budget.is_empty_within_limits()
     }
 
-    /// Sends a message without waiting for the caller to read earlier ones.
+    /// Sends a message without waiting for the caller to read earlier ones. A part that is still in the store is read on this
+    /// thread.
     ///
     /// # Errors
     ///

@@ -71,8 +71,8 @@ impl ThreadState {
         })
     }
 
-    /// Advances the coarse clock and wakes calls whose deadline has passed. Also flushes delayed PING acks and inspects
-    /// the connections if that is due.
+    /// Advances the coarse clock and wakes calls whose deadline has passed. Also flushes delayed PING acks and inspects the
+    /// connections if that is due. After a pause of the process, restarts the timeouts of the clients.
     pub(crate) fn tick(&self) {
         let now_ms = self.clock.now_ms();
         if now_ms > self.now_ms.replace(now_ms) + TICK_DELAY_MAX_MS {
@@ -140,7 +140,8 @@ impl ThreadState {
         self.is_draining.get()
     }
 
-    /// Makes all connections reject new calls and close after their last call in progress.
+    /// Marks the thread as shutting down. Each HTTP/2 connection ends its bidirectional streams, asks its client to start no
+    /// new calls, and closes after its last call.
     pub(crate) fn drain(&self) {
         self.is_draining.set(true);
         for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {

@@ -30,8 +30,9 @@ impl TraceHeaders {
         }))
     }
 
-    /// Returns the trace context of the call for which [`Service::unary`](crate::Service::unary) or
-    /// [`Service::stream`](crate::Service::stream) is running. Their futures cannot get it.
+    /// Takes the trace context of the call for which [`Service::unary`](crate::Service::unary) or
+    /// [`Service::stream`](crate::Service::stream) is running. Returns `None` if the call has none, if it was taken before,
+    /// and in the futures of those methods.
     pub fn take_current() -> Option<Box<Self>> {
         CURRENT.take()
     }

@@ -71,7 +71,7 @@ impl<S> TracedService<S> {
         if let Some(port) = self.port {
             span.set_int("server.port", port.into());
         }
-        // This stays if the call is dropped before its end.
+        // The end of the call replaces this status, so it remains only if the call is dropped before.
         span.set_text(STATUS_KEY, code_name(Code::Canceled).as_bytes());
         Some(CallSpan(span))
     }

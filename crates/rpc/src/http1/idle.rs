@@ -51,7 +51,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Records the start of a request, and observes its body.
+    /// Records the start of a request. Returns the request with a body that records when it is read to its end.
     pub(super) fn begin(self: &Rc<Self>, request: Request<Incoming>) -> Request<RequestBody> {
         let headers = request.headers();
         let options = headers.get_all(CONNECTION).iter();
@@ -125,7 +125,7 @@ impl Body for ObservedRequest {
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if matches!(frame, Some(Err(_))) {
-            // The end that follows an error is not that of the request.
+            // A body also ends after an error. The changed number keeps that end from marking the request as read.
             self.number = self.number.wrapping_sub(1);
         }
         let is_end = frame.is_none() || self.body.is_end_stream();

@@ -65,7 +65,7 @@ pub(crate) struct CallContext {
 }
 
 impl CallContext {
-    /// Returns the start time of the call.
+    /// Returns the current time, as the start from which the metrics measure the call's duration.
     fn start_time(&self) -> CallStart {
         self.thread.metrics.call_started(self.thread.now_ms.get())
     }
@@ -147,7 +147,8 @@ impl<S: Service> Unary<S> {
         }
     }
 
-    /// Completes the call if its request has arrived and the service responds at once.
+    /// Polls a new call for the first time. Ready if it has ended: its request has arrived or failed, and the whole response
+    /// could be sent at once.
     pub(super) fn poll_now(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let result = ready!(self.poll_receive(cx));
         self.respond(cx, result)
@@ -206,7 +207,8 @@ impl<S: Service> Unary<S> {
         Poll::Ready(())
     }
 
-    /// Waits for the request and passes it to the service. Ready if the service responds at once.
+    /// Waits until the connection is not paused and the request has arrived, and passes it to the service. Ready if the
+    /// request cannot be read or the service responds at once. Otherwise stores the service's future in `step`.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Status>> {
         let Step::Receiving(inbound) = &mut self.step else {
             return Poll::Pending;
@@ -240,7 +242,8 @@ impl<S: Service> Unary<S> {
         })
     }
 
-    /// Records the call's duration and sends its result. Ready unless parts of a large response remain to be sent.
+    /// Records the call's duration, reports it if it was slow, and sends its result. Ready unless parts of a large response
+    /// remain to be sent.
     fn respond(&mut self, cx: &mut Context<'_>, result: Result<Message, Status>) -> Poll<()> {
         // Drops the handler before the response is sent.
         self.step = Step::Done;
@@ -291,7 +294,7 @@ impl Stream {
         }
     }
 
-    /// Ends the call if it is a bidirectional stream.
+    /// Ends the call with "server stopped" if it is a bidirectional stream.
     fn stop(&mut self) {
         if self.method.kind() == MethodKind::BidiStream && self.handler.take().is_some() {
             let _ = self.context.record_end(self.method, self.started);

@@ -19,6 +19,7 @@ const WINDOW_BUDGET_BYTES: usize = 512 * 1024 * 1024;
 static WINDOW_BUDGET: LazyLock<Arc<WindowBudget>> =
     LazyLock::new(|| Arc::new(WindowBudget::new(WINDOW_BUDGET_BYTES)));
 
+/// Returns the HTTP/2 limits for a client's connection. All connections of the process share one window budget.
 pub(super) fn config(options: &Options) -> Config {
     Config {
         streams_max: options.max_concurrent_streams.min(STREAMS_MAX),

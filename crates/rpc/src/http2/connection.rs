@@ -108,7 +108,8 @@ pub(crate) struct Connection<S, T> {
 }
 
 impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
-    /// Waits for the client's connection preface. Returns `None` if the client closes the connection before.
+    /// Waits for the client's connection preface, creates the connection and registers it with the thread. Returns `None` if
+    /// a read fails or the client closes the connection before.
     ///
     /// # Cancel safety
     ///
@@ -195,6 +196,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         self.poll_close(cx)
     }
 
+    /// Marks the connection as closing, leaves the queue of busy connections, and starts the time limit for the close.
     fn begin_close(&mut self) {
         self.is_closing = true;
         self.turns.leave();
@@ -244,7 +246,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         true
     }
 
-    /// Reads requests, and starts their calls.
+    /// Reads requests and starts their calls, as many as the connection's turn allows. Holds calls back while too many
+    /// responses are unread. Ready when the connection must end.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         let turn = ready!(self.turns.poll_turn(cx));
         let (starts_max, reads_max) = match turn {
@@ -298,7 +301,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         Poll::Pending
     }
 
-    /// Reads once, and handles the received frames.
+    /// Reads once, and handles the received frames. Fails if the client is gone, or if the frames end the connection.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         READ_BUFFER.with_borrow_mut(|buffer| {
             buffer.clear();
@@ -319,7 +322,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         let now_ms = self.thread.now_ms.get();
         self.state.set_last_read(now_ms);
         let mut http2 = self.http2.http2();
-        // The output has a GOAWAY frame with the reason.
+        // After a protocol violation, the output already has a GOAWAY frame with the error code.
         let received = match self.service.load_shedder() {
             None => http2.receive(input),
             Some(shedder) => {
@@ -347,6 +350,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         flushed
     }
 
+    /// Writes the output to the socket and flushes it. Ready once all is written. Yields after `WRITE_BYTES_MAX`.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut http2 = self.http2.http2();
         let mut total = 0;
@@ -402,6 +406,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         self.calls.push(Call::Http(Box::pin(request)));
     }
 
+    /// Starts a gRPC call, or rejects it: for an invalid header, too many calls, or a bidirectional stream during a shutdown.
     fn start_grpc(&mut self, cx: &mut Context<'_>, stream: StreamHandle, head: &RequestHead) {
         let accepted = match validate_headers(head) {
             Ok(accepted) => accepted,

@@ -168,7 +168,8 @@ impl ConnectionState {
         self.task.wake();
     }
 
-    /// Restarts all timeouts of the client. After a pause of this process, its frames may have arrived and not been read.
+    /// Restarts the timeouts for the ack of a ping and for slow reading. After a pause of this process, the client's frames
+    /// may have arrived and not been read.
     pub(crate) fn restart_timeouts(&self, now_ms: u64) {
         let last_read_ms = self.last_read_ms.get();
         if self
@@ -182,7 +183,8 @@ impl ConnectionState {
         self.paced_ms.set(now_ms);
     }
 
-    /// Returns whether the client has read nothing for `stall_ms` although responses wait.
+    /// Records whether the client has read since the last call. Returns true if it has read nothing for `stall_ms` although
+    /// responses wait.
     fn check_stalled(&self, now_ms: u64, options: &Options) -> bool {
         let sent = self.unsent.sent();
         if self.unsent.bytes() == 0 || sent != self.sent.replace(sent) {

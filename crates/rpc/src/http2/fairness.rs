@@ -36,7 +36,8 @@ pub(crate) enum InputBacklog {
 }
 
 impl InputBacklog {
-    /// Returns the backlog from which the call that is being started comes.
+    /// Returns the backlog that was found at the start of the current connection's turn, or `InputBacklog::None` outside a
+    /// turn.
     pub(crate) fn current() -> Self {
         BACKLOG.get()
     }

@@ -28,7 +28,7 @@ use crate::thread_state::ThreadState;
 /// such as curl 7.88, then drop the response.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// Returns true if a connection serves other requests than gRPC.
+/// Returns true if an HTTP/2 connection serves other requests than gRPC: it has TLS, and its listener is not only for gRPC.
 pub(super) fn serves_http(client: &ConnectionInfo) -> bool {
     client.is_tls && client.traffic != Traffic::Grpc
 }
@@ -78,7 +78,8 @@ pub(super) async fn serve<S: Service>(
     }
 }
 
-/// Converts a request. Returns `None` if its method or path is malformed.
+/// Converts the header and the stream of a request to hyper's type. Returns `None` if hyper rejects its method, path or
+/// header fields.
 fn to_request(head: &RequestHead, stream: &StreamHandle) -> Option<Request<RequestBody>> {
     let mut request = Request::new(RequestBody::new(StreamBody(stream.clone())));
     *request.method_mut() = hyper::Method::from_bytes(&head.method).ok()?;
@@ -121,7 +122,8 @@ struct BodyWriter<'a> {
 }
 
 impl BodyWriter<'_> {
-    /// Sends the header and the body of a response. `is_head` is true for a HEAD request, which gets no body.
+    /// Sends the header and the body of a response, and resets the stream if the body fails. Waits at most `LINGER` for the
+    /// end of the request before it ends the response. `is_head` is true for a HEAD request, which gets no body.
     async fn send(&self, response: Response<HttpBody>, is_head: bool) -> Result<(), StreamClosed> {
         let (head, mut body) = response.into_parts();
         let length = body.size_hint().exact().map(|length| length.to_string());
@@ -158,8 +160,8 @@ impl BodyWriter<'_> {
         while let Some(Ok(_)) = poll_fn(|cx| self.stream.poll_data(cx)).await {}
     }
 
-    /// Becomes ready when the stream has room for more. A paused connection must not stop it: the messages that the
-    /// body is made from may be the reason for the pause.
+    /// Becomes ready when this stream has fewer than `max_bytes` unsent. It ignores a pause of the connection: the messages
+    /// that the body is made from may be the reason for the pause.
     fn poll_room(&self, cx: &Context<'_>) -> Poll<()> {
         if self.unsent.bytes() < self.max_bytes.max(1) {
             return Poll::Ready(());

@@ -41,7 +41,8 @@ impl MessageStream {
         }
     }
 
-    /// Returns the next message, or `None` after the last.
+    /// Returns the next message, or `None` after the last. Fails if a message is malformed, too large or truncated, if the
+    /// stream is closed, or if the incomplete messages of the thread exceed their limit.
     pub(crate) fn poll_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -72,7 +73,7 @@ impl MessageStream {
         }
     }
 
-    /// Returns the message of a unary call, and ignores the data after it.
+    /// Returns the message of a unary call, and ignores the data after it. Fails with "EOF" if the request has no message.
     ///
     /// Source: grpc-go v1.82.1 server.go `processUnaryRPC`, which responds as soon as it has the first message.
     pub(crate) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {

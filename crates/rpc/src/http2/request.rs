@@ -119,6 +119,7 @@ pub(super) fn certificate(
     })
 }
 
+/// Returns the method for a request's path. Fails with `Unimplemented` if the path is malformed or unknown.
 fn find_method(path: &[u8]) -> Result<Method, Status> {
     let malformed = |path: &str| {
         let text = format!("malformed method name: {path:?}");
@@ -159,7 +160,8 @@ fn content_type(request_type: &[u8]) -> Option<Bytes> {
     }
 }
 
-/// Returns whether messages may be compressed. Like etcd, this server supports only gzip.
+/// Returns true if the `grpc-encoding` is gzip, and false if it is missing, empty or `identity`. Fails for any other: like
+/// etcd, this server supports only gzip.
 ///
 /// Differs from etcd: etcd also compresses the responses to such a call.
 fn parse_encoding(name: Option<&[u8]>) -> Result<bool, Status> {

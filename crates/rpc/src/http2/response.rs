@@ -58,7 +58,8 @@ impl ResponseWriter {
         }
     }
 
-    /// Sends one message. The header is sent before the first one.
+    /// Sends a message, which counts in `budget` until it is written. The header is sent before the first one. Fails with
+    /// "context canceled" if the stream is closed.
     pub(crate) fn send(&mut self, message: Message, budget: &Rc<ByteBudget>) -> Result<(), Status> {
         if self.state == SendState::Closed {
             return Err(Status::CONTEXT_CANCELED);
@@ -102,7 +103,7 @@ impl ResponseWriter {
         };
     }
 
-    /// Becomes ready when the client has reset the stream.
+    /// Becomes ready when the client has reset the stream, or the call has ended.
     pub(crate) fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
         match self.state {
             SendState::Idle | SendState::Streaming => self.stream.poll_closed(cx),
@@ -131,7 +132,7 @@ impl Drop for ResponseWriter {
     }
 }
 
-/// Calls `send` with the fields for the status of a call.
+/// Calls `send` with the fields `grpc-status` and, for an error, `grpc-message`. No error means the status OK.
 fn with_status<T>(error: Option<&Status>, send: impl FnOnce(&[(&'static str, &[u8])]) -> T) -> T {
     let Some(error) = error else {
         return send(&[(GRPC_STATUS, Code::Ok.text().as_bytes())]);
@@ -143,7 +144,7 @@ fn with_status<T>(error: Option<&Status>, send: impl FnOnce(&[(&'static str, &[u
     ])
 }
 
-/// Sends a response that is only a header.
+/// Sends a whole response as one header that also has the gRPC status, which is OK without `error`.
 pub(super) fn send_trailers_only(
     stream: &StreamHandle,
     http_status: u16,

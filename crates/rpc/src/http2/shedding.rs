@@ -54,8 +54,8 @@ pub(super) fn receive(
     })
 }
 
-/// Returns the method and the user of a valid gRPC request. Returns `None` if the request is left to its call, because it
-/// cannot be a write or gets another response.
+/// Returns the method and the user of a gRPC request that `shedder` may refuse. Returns `None` if the request is invalid, is
+/// not plain `application/grpc`, has a method that is never shed, or if `shedder` finds no user for it.
 fn caller(shedder: &LoadShedder, client: &ConnectionInfo, head: &RequestHead) -> Option<Caller> {
     let accepted = validate_headers(head).ok()?;
     if !LoadShedder::METHODS.contains(&accepted.method)

@@ -24,7 +24,8 @@ pub(crate) fn keeps_request(method: Method) -> bool {
     )
 }
 
-/// Reports a slow call to the log. For methods outside `KV`, the report has no details of the request and response.
+/// Reports a slow call to the log. Only for range, put, delete and transaction does the report have details of the request
+/// and response.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go `logUnaryRequestStats`.
 pub(crate) fn report(
@@ -121,7 +122,8 @@ fn signed(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// Returns a count from the response. It is 0 without a response, and -1 if the response is too large to decode.
+/// Returns the count that `extract` takes from the response. It is 0 without a response, and -1 if the response is too large,
+/// not wholly in memory, or malformed.
 fn count<M: prost::Message + Default>(response: Option<&Message>, extract: fn(M) -> i64) -> i64 {
     response.map_or(0, |answer| decode(answer).map_or(-1, extract))
 }

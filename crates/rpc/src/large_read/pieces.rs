@@ -109,6 +109,7 @@ impl Remainder {
         }
     }
 
+    /// Returns a new reader, positioned at the first of the remaining bytes.
     fn reader(&self) -> PieceReader {
         let cursors = self.read.cursors().into_iter();
         PieceReader {

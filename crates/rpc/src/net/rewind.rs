@@ -29,7 +29,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Rewind<T> {
             return Pin::new(&mut self.io).poll_read(cx, buf);
         }
         let take = self.prefix.len().min(buf.remaining());
-        // This drops the buffer with its last byte.
+        // Taking the last bytes of the prefix also frees its buffer.
         buf.put_slice(&self.prefix.split_to(take));
         Poll::Ready(Ok(()))
     }

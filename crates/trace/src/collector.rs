@@ -176,6 +176,8 @@ pub(crate) fn frame(request: &ExportTraceServiceRequest) -> Bytes {
     body.into()
 }
 
+/// Reads the collector's response to its end. Returns the number of spans that it rejected, with its reason. Fails if the
+/// HTTP or gRPC status is an error, or if the response is too large or malformed.
 async fn read_response(
     response: http::Response<h2::RecvStream>,
 ) -> Result<ExportTracePartialSuccess, Failure> {
@@ -206,6 +208,7 @@ async fn read_response(
     Ok(response.partial_success.unwrap_or_default())
 }
 
+/// Fails unless `fields` has the `grpc-status` 0. The failure is retryable for the `RETRYABLE_CODES`.
 fn check_status(fields: &HeaderMap) -> Result<(), Failure> {
     let text = |name| fields.get(name).and_then(|value| value.to_str().ok());
     match text("grpc-status") {

@@ -49,7 +49,8 @@ fn hex(digits: &[u8]) -> Option<u128> {
     })
 }
 
-/// Returns the `tracestate` for a span: the first entries that fit the limit, or none if one of them is invalid.
+/// Returns the `tracestate` for a span: the first entries of `text` that fit `STATE_BYTES_MAX`. Returns an empty text if it
+/// meets an invalid entry.
 pub(crate) fn trace_state(text: &[u8]) -> String {
     let mut state = String::new();
     let text = std::str::from_utf8(text).unwrap_or("");

@@ -114,6 +114,7 @@ impl BatchSender {
         self.log_drops();
     }
 
+    /// Sends a batch whenever one is full or `BATCH_DELAY` has passed. After the stop, returns once the queue is empty.
     async fn send_until_stopped(&mut self) {
         loop {
             if self.queue.len() < BATCH_SPANS_MAX {
@@ -184,6 +185,7 @@ impl BatchSender {
         }
     }
 
+    /// Logs a failed export, at most once in `REPORT_INTERVAL`.
     fn log_failure(&mut self, error: &str) {
         if begin_log_interval(&mut self.failure_logged_at) {
             tracing::warn!(address = self.address, error, "failed to export spans");

@@ -20,7 +20,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns options with which only requests are traced whose caller traces them.
+    /// Returns options with a sampling rate of 0: a request is traced only if its caller traces it.
     pub fn new(address: &str, service_name: &str) -> Self {
         Self {
             address: address.to_owned(),

@@ -44,6 +44,7 @@ impl Queue {
         self.spans.lock().len()
     }
 
+    /// Removes and returns the oldest spans, at most `BATCH_SPANS_MAX`.
     pub(crate) fn take_batch(&self) -> Vec<Finished> {
         let mut spans = self.spans.lock();
         let count = spans.len().min(BATCH_SPANS_MAX);

@@ -35,14 +35,14 @@ impl Span {
             parent_span_id: self.message.span_id.clone(),
             flags: self.message.flags & !IS_REMOTE,
             kind: otlp::SPAN_KIND_INTERNAL,
-            // The child uses its parent's reading of the wall clock, which may jump.
+            // The time is derived from the parent's start, since the wall clock may have jumped since then.
             start_time_unix_nano: self.now_unix_ns(),
             ..otlp::Span::default()
         };
         Self::new(self.queue.clone(), scope, name, message)
     }
 
-    /// Sets an attribute to a text. Bytes that are not UTF-8 are replaced.
+    /// Sets an attribute to a text, truncated to `TEXT_BYTES_MAX`. Bytes that are not UTF-8 are replaced.
     pub fn set_text(&mut self, key: &str, text: &[u8]) {
         self.set(key, Value::Text(bounded_text(text)));
     }
@@ -130,6 +130,7 @@ impl Span {
         self.message.events.push(event);
     }
 
+    /// Returns the current Unix time as the span's start plus the monotonic time since then, so that it never jumps.
     fn now_unix_ns(&self) -> u64 {
         let elapsed = nanos(self.started.elapsed());
         self.message.start_time_unix_nano.saturating_add(elapsed)

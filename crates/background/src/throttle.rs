@@ -79,8 +79,8 @@ impl TimeShare {
     /// Counts a step of work that took `worked`, and returns the pause that keeps the work within its share of the
     /// time. Short pauses are added up, and returned later as one.
     fn delay_after(&mut self, writes: &WriteLatency, worked: Duration) -> Duration {
-        // At the smallest share the work cannot give way any further. The latency that remains becomes the usual one,
-        // so a heavier load or a slower disk does not hold the work back for good.
+        // At the smallest share, the work cannot be slowed down any further. Writes then count for the usual latency
+        // again, so a heavier load or a slower disk does not slow the work down forever.
         if self.percent > SHARE_PERCENT_MIN {
             writes.mark_disturbed();
         }

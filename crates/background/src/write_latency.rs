@@ -51,7 +51,8 @@ impl WriteLatency {
         }
     }
 
-    /// Counts a write, as slow if it took much longer than usual, and updates the estimate of the usual latency.
+    /// Counts a write, as slow if it took much longer than usual. Updates the estimate of the usual latency, unless
+    /// background work may have delayed the write.
     pub(crate) fn record(&self, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let number = self.writes.fetch_add(1, Relaxed) + 1;

@@ -157,7 +157,7 @@ impl<T> Admission<T> {
         self.window.adjust(self.now_us, busy_us, &self.limits);
     }
 
-    /// Handles a call that has waited long before it was read from its connection.
+    /// Handles a call that has waited long before it was read from its connection, which shows that more are unread.
     ///
     /// Outside an overload, admits only a few calls for a moment, so that the processor reads the unread ones: only
     /// calls in this queue can be counted.
@@ -173,12 +173,14 @@ impl<T> Admission<T> {
         Ok(())
     }
 
-    /// Admits few calls for a moment, so that the processor reads those that wait in their sockets.
+    /// Lowers the limit of the cost in progress for `BACKLOG_US`, so that the processor has time to read the calls that
+    /// wait in their sockets.
     pub fn slow_down_for_input(&mut self) {
         self.input_backlog_until_us = self.now_us + BACKLOG_US;
     }
 
-    /// Admits a call if none waits and there is room. Otherwise the call needs [`Admission::check`] and [`Admission::push`].
+    /// Admits a call if none waits and there is room. Otherwise returns `None`: the call then needs
+    /// [`Admission::check`] and [`Admission::push`].
     pub fn try_admit(&mut self, cost: u64) -> Option<Admitted> {
         let has_room = self.waiting_calls == 0 && self.in_progress() < self.room();
         has_room.then(|| self.admit(cost))
@@ -192,7 +194,8 @@ impl<T> Admission<T> {
         self.check_behind(flow, 0)
     }
 
-    /// Checks a call as [`Admission::check`] does, if calls of its flow with `ahead_cost` have arrived before it and are not pushed yet.
+    /// Checks a call as [`Admission::check`] does. `ahead_cost` is the cost of earlier calls of its flow that are not
+    /// pushed yet; they count as waiting.
     ///
     /// # Errors
     /// Returns the reason if the call is refused.
@@ -235,7 +238,8 @@ impl<T> Admission<T> {
         ticket
     }
 
-    /// Returns the next call that is admitted or refused, or `None` if the remaining ones must wait.
+    /// Removes the next waiting call, and returns its item with the decision: admitted, or refused because it has
+    /// waited too long. Returns `None` if no call waits or there is no room.
     pub fn pop(&mut self) -> Option<(T, Result<Admitted, AdmissionError>)> {
         // A light connection does not wait for the next batch of results.
         let (room, is_light) = (self.room(), self.connections.is_first_light());
@@ -265,7 +269,8 @@ impl<T> Admission<T> {
         Some(call.item)
     }
 
-    /// Handles the result of an admitted call.
+    /// Handles the result of an admitted call. If it was applied, even with an error, its cost no longer counts as in
+    /// progress. Otherwise it is abandoned.
     pub fn handle_result(&mut self, call: Admitted, outcome: &SubmitResult) {
         if has_passed_log(outcome) {
             self.finish(call);
@@ -292,8 +297,9 @@ impl<T> Admission<T> {
         self.expected -= 1;
     }
 
-    /// Runs periodic work if it is due, and returns the calls that are refused as [`AdmissionError::Expired`]. Must be called
-    /// several times in [`AdmissionLimits::wait_us`].
+    /// Removes the waiting calls whose deadline is over, and returns their items, to be refused as
+    /// [`AdmissionError::Expired`]. Also forgets idle flows, and ends an overload if no call has waited lately. Works
+    /// at most once in [`AdmissionLimits::wait_us`], and must be called several times in that period.
     pub fn sweep(&mut self) -> Vec<T> {
         let (now_us, mut expired) = (self.now_us, Vec::new());
         if now_us < self.swept_us + self.limits.wait_us {
@@ -407,7 +413,7 @@ impl<T> Admission<T> {
         let waited_us = self.service_us - call.since_us;
         let is_long = waited_us > self.limits.wait_us;
         let is_too_long = is_long && waited_us > call.wait_max_us;
-        // One caller with a short timeout says nothing about the others.
+        // A call that is late only because its own timeout is short does not start an overload.
         let is_overload = is_long && self.waiting_calls > self.limits.backlog_calls
             || is_too_long && waited_us > 4 * self.limits.wait_us;
         if is_overload && !self.is_overloaded() {

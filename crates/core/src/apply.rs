@@ -72,7 +72,7 @@ pub(crate) struct Effects {
 
 impl Stores {
     /// Applies one request. The checks have the same order as in etcd's chain of appliers: corrupt alarm, capped
-    /// (NOSPACE alarm), auth, quota, backend.
+    /// (NOSPACE alarm), auth, quota, backend. A request that only exceeds the quota is applied, and returns `NoSpace`.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go.
     pub(crate) fn apply(
@@ -231,6 +231,7 @@ impl Stores {
         })
     }
 
+    /// Executes a request about authentication, users or roles. Panics for any other request.
     fn apply_auth(
         &mut self,
         txn: &mut ApplyTxn,

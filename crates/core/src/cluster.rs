@@ -159,7 +159,7 @@ impl Cluster {
         self.removed.iter().copied()
     }
 
-    /// Returns the target version of the current downgrade, as `X.Y.0`.
+    /// Returns the target version of the current downgrade as `X.Y.0`, or `None` if there is no downgrade.
     pub fn downgrade_target(&self) -> Option<String> {
         self.downgrade.map(|target| target.to_string())
     }
@@ -203,7 +203,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Returns the context of the configuration change that adds a member.
+    /// Returns the member as etcd's JSON, which is the context of a configuration change that adds or updates it.
     ///
     /// # Panics
     /// Never panics, because a member is plain data.
@@ -277,6 +277,7 @@ impl Cluster {
         self.members.insert(member.id, member);
     }
 
+    /// Removes a member and its peer URLs from memory, and returns it. Does not mark its id as removed.
     fn remove(&mut self, id: u64) -> Option<Member> {
         let member = self.members.remove(&id)?;
         for url in &member.peer_urls {
@@ -379,7 +380,7 @@ impl Cluster {
         (due != self.storage_version).then_some(due)
     }
 
-    /// Sets the storage version and returns the previous one.
+    /// Stores the storage version, or deletes it if `version` is empty. Returns the previous one.
     pub(crate) fn set_storage_version(&mut self, txn: &mut ApplyTxn, version: &str) -> String {
         if version.is_empty() {
             txn.delete(Table::Meta, STORAGE_VERSION_KEY);
@@ -401,6 +402,7 @@ impl Cluster {
         txn.put(Table::Cluster, DOWNGRADE_KEY, go_json(&info).into());
     }
 
+    /// Writes a known member to the `members` table.
     fn write_member(&self, txn: &mut ApplyTxn, id: u64) {
         let json = go_json(&self.members[&id]);
         txn.put(Table::Members, hex(id).as_bytes(), json.into());
@@ -451,6 +453,7 @@ pub(crate) fn read_table(
     }
 }
 
+/// Reads the value of a row as UTF-8. Returns an empty string if there is no such row.
 fn read_string(txn: &ReadTxn, table: Table, key: &[u8]) -> Result<String, RestoreError> {
     let value = txn.get(table, key)?.unwrap_or_default();
     let corrupt = |_| RestoreError::Corrupt(String::from_utf8_lossy(key).into_owned());

@@ -129,13 +129,14 @@ pub(crate) fn conf_state_json(conf: &ConfState) -> String {
     json + &format!("\"auto_leave\":{}}}", conf.auto_leave)
 }
 
-/// Returns the type of a configuration change, or `None` if this version does not know it. A missing type is the first one.
+/// Returns the type of a configuration change, or `None` if this version does not know it. A missing type means
+/// `ConfChangeAddNode`.
 pub(crate) fn conf_change_type(change: &raftpb::ConfChange) -> Option<raftpb::ConfChangeType> {
     raftpb::ConfChangeType::try_from(change.r#type.unwrap_or(0)).ok()
 }
 
-/// Converts etcd's configuration change for raft. Returns `None` if raft has nothing to do. A rejected change gets
-/// member id 0, so that it has no effect.
+/// Converts etcd's configuration change for raft. Returns `None` for an update of URLs, which raft does not need, and
+/// for an unknown type. A rejected change gets member id 0, so that it has no effect.
 pub(crate) fn conf_change_to_raft(
     change: &raftpb::ConfChange,
     is_rejected: bool,
@@ -213,6 +214,7 @@ pub(crate) fn message_from_raft(mut message: Message) -> raftpb::Message {
     }
 }
 
+/// Converts a received entry for raft. Returns `None` if its type is unknown.
 fn entry_to_raft(entry: raftpb::Entry) -> Option<Entry> {
     let kind = match raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).ok()? {
         raftpb::EntryType::EntryNormal => EntryType::EntryNormal,
@@ -243,6 +245,7 @@ fn entry_from_raft(entry: Entry) -> raftpb::Entry {
     }
 }
 
+/// Converts the position and configuration of a received snapshot for raft, and drops its data.
 fn snapshot_to_raft(snapshot: raftpb::Snapshot) -> Snapshot {
     let metadata = snapshot.metadata.unwrap_or_default();
     let mut to = SnapshotMetadata {

@@ -67,7 +67,8 @@ impl DigestComparison {
     }
 
     /// Decides which members have diverged. `own` and `others` are the digests at [`Self::compare_index`] of this
-    /// member and of the members that responded.
+    /// member and of the members that responded. Without a majority, returns `Agreed` if fewer members responded than
+    /// were compared before.
     pub fn verdict(&self, own: u64, others: impl IntoIterator<Item = (MemberId, u64)>) -> Verdict {
         let mut digests = vec![(self.own, own)];
         digests.extend(others);
@@ -88,8 +89,8 @@ pub struct CorruptionMonitor {
 }
 
 impl CorruptionMonitor {
-    /// Records the result of a comparison. Returns it if enough consecutive comparisons had the same result, so that
-    /// the member must act.
+    /// Records the result of a comparison. Returns it, and restarts the count, if `CONFIRMATIONS` consecutive
+    /// comparisons found the same divergence: the member must act then. Never returns `Agreed`.
     pub fn confirm(&mut self, verdict: Verdict) -> Option<Verdict> {
         if verdict == self.verdict {
             self.times_in_a_row += 1;

@@ -122,6 +122,7 @@ impl RecentDigests {
     }
 }
 
+/// Returns the position of an entry's digest in the ring buffer.
 fn slot(index: u64) -> usize {
     usize::try_from(index % RECENT).expect("small")
 }

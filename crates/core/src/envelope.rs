@@ -12,7 +12,7 @@ const HEADER_FIELD: u32 = 100;
 const WIRE_VARINT: u64 = 0;
 const WIRE_LEN: u64 = 2;
 
-/// Encodes the data of an entry: the request in its field, then the header in field 100.
+/// Encodes the data of an entry: the request in its field and the header in field 100, the lower field number first.
 ///
 /// Uses `raw` as the request's bytes if given, else encodes `request`. The field order is etcd's, so a request from a
 /// Go client produces the same bytes as in etcd. Source: etcd v3.7.1 api/etcdserverpb/raft_internal.proto
@@ -142,7 +142,8 @@ pub(crate) fn downgrade_test_version(data: &[u8]) -> Option<Version> {
     None
 }
 
-/// Splits the first field off a message. Returns its number, its bytes if its length is variable, and the rest of the message.
+/// Splits the first field off a message. Returns its number, its bytes (empty for a varint), and the rest of the
+/// message. Fails if the field is damaged, or is neither a varint nor length-delimited.
 fn split_field(mut data: &[u8]) -> Result<(u64, &[u8], &[u8]), String> {
     let key = prost::encoding::decode_varint(&mut data).map_err(|e| e.to_string())?;
     let value = prost::encoding::decode_varint(&mut data).map_err(|e| e.to_string())?;
@@ -177,6 +178,7 @@ pub(crate) fn peek_id(data: &[u8]) -> u64 {
     header(data).map_or(0, |header| header.id)
 }
 
+/// Returns the encoded header in the data of an entry, or `None` if there is none or the data is damaged.
 fn find_header(mut data: &[u8]) -> Option<&[u8]> {
     while !data.is_empty() {
         let (field, bytes, rest) = split_field(data).ok()?;

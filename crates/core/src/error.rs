@@ -74,7 +74,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns true if only the caller of this member gets this error: the request was applied anyway.
+    /// Returns true for `NoSpace` and `AnswerTooLarge`. The request may have been applied despite them, and other
+    /// members may not get the same error.
     pub(crate) fn is_rejection_after_apply(&self) -> bool {
         matches!(self, Self::NoSpace | Self::AnswerTooLarge)
     }

@@ -94,6 +94,7 @@ impl CurrentStores {
         self.shared.current.read().quota.clone()
     }
 
+    /// Replaces the handles of all stores, and increments the generation.
     pub(crate) fn replace(&self, current: StoreHandles) {
         let old = std::mem::replace(&mut *self.shared.current.write(), current);
         self.shared.generation.fetch_add(1, Ordering::AcqRel);

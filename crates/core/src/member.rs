@@ -143,7 +143,8 @@ impl Member {
     /// Returns an error if raft rejects its configuration or the log.
     ///
     /// # Panics
-    /// Panics if the applied index is outside the log. Recovery rejects that before.
+    /// Panics if the applied index is outside the log, which recovery rejects before, or if a limit in `config.bounds`
+    /// would stop all progress.
     #[expect(
         clippy::too_many_lines,
         reason = "it names each field once, and does little else"
@@ -277,7 +278,8 @@ impl Member {
         self.digests.at(index)
     }
 
-    /// Replies with the digest after an entry, or after the last applied one if the index is 0.
+    /// Replies with the digest after the entry at `index`, or after the last applied one if `index` is 0. The reply has
+    /// no digest if it is unknown, or if this member has lost data.
     fn reply_digest(&mut self, token: Token, index: u64) {
         let index = if index == 0 {
             self.applied.index
@@ -308,7 +310,7 @@ impl Member {
     /// Returns the actions that arose since the last call.
     pub fn take_actions(&mut self) -> Actions {
         let mut actions = std::mem::take(&mut self.actions);
-        // It may have come once more, and been taken.
+        // The same snapshot may have arrived again, and raft may have accepted it. Its files are then still needed.
         let unused = &mut actions.unused_images;
         unused.retain(|index| !self.is_snapshot_wanted(*index));
         actions
@@ -363,7 +365,8 @@ impl Member {
         self.process_ready();
     }
 
-    /// Advances the clock by one tick. `now_ms` is monotonic.
+    /// Sets the clock to the monotonic `now_ms`, ticks raft, and runs the periodic work: timeouts, lease expiry,
+    /// version and quota checks, flushes and snapshots.
     pub fn handle_tick(&mut self, now_ms: u64) {
         self.handle_time(now_ms);
         self.fail_if_database_unreadable();

@@ -124,7 +124,7 @@ impl MemoryLog {
         self.snapshot_at = None;
     }
 
-    /// Sets the index up to which the stores have applied entries, or `None` while they apply more.
+    /// Sets the position of snapshots for followers: the last applied entry, or `None` while the stores apply more.
     ///
     /// **Invariant:** the configuration is the one at that position.
     pub(crate) fn set_snapshot_at(&mut self, applied: Option<EntryId>) {

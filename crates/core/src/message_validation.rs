@@ -63,7 +63,8 @@ impl fmt::Display for RejectReason {
     }
 }
 
-/// Checks a message without raft's state. Returns its type.
+/// Checks the receiver, sender, type, term and contents of a message, as far as that needs no state of raft. Returns
+/// its type.
 pub(crate) fn validate(
     message: &Message,
     own: MemberId,
@@ -118,6 +119,7 @@ pub(crate) fn validate(
     Ok(kind)
 }
 
+/// Returns `BadTerm` unless `is_valid`.
 fn check_term(is_valid: bool) -> Result<(), RejectReason> {
     if is_valid {
         Ok(())

@@ -213,6 +213,7 @@ impl OpCounts {
         self.ranges += u64::from(request.prev_kv);
     }
 
+    /// Adds the compares of a transaction, and the operations of the branch that ran, including nested transactions.
     fn add_txn(&mut self, request: &pb::TxnRequest, succeeded: bool, responses: &[OpResult]) {
         self.ranges += request.compare.len() as u64;
         let branch = if succeeded {

@@ -30,7 +30,8 @@ impl PromotionMetrics {
         }
     }
 
-    /// Records a promotion that failed, in the member or before it was submitted.
+    /// Counts a promotion that failed, in the member or before it was submitted, by its reason. `NotLeader` is not
+    /// counted.
     pub fn record_failure(&self, error: &Error) {
         if matches!(error, Error::NotLeader { .. }) {
             return;

@@ -92,7 +92,7 @@ impl ReadIndexQueue {
         self.active_tokens.remove(&token.0);
     }
 
-    /// Keeps only callers that have not cancelled, and removes their tokens.
+    /// Returns those of `waiting` whose callers have not cancelled, and removes their tokens from `active_tokens`.
     fn take_active(&mut self, mut waiting: Vec<WaitingRead>) -> Vec<WaitingRead> {
         waiting.retain(|w| self.active_tokens.remove(&w.token.0));
         waiting
@@ -142,7 +142,8 @@ impl ReadIndexQueue {
         ids.iter().rev().nth(1).copied()
     }
 
-    /// Handles raft's response to a ReadIndex request. Ignores it if the request does not belong to the current batch.
+    /// Handles raft's response to ReadIndex request `id`: the current batch now waits until `index` is applied. Ignores
+    /// a request that does not belong to the current batch.
     pub(crate) fn confirm(&mut self, id: u64, index: u64) {
         if !self.current.as_ref().is_some_and(|r| r.ids.contains(&id)) {
             return;

@@ -38,7 +38,7 @@ impl ActivePeers {
         members.filter(is_connected).count()
     }
 
-    /// Returns the member with the oldest active connection.
+    /// Returns the one of `ids` with the oldest active connection, or `None` if none of them is connected.
     pub(crate) fn longest_connected(
         &self,
         ids: impl Iterator<Item = MemberId>,
@@ -120,7 +120,8 @@ impl ReconfigState<'_> {
         }
     }
 
-    /// Checks that enough voters have started and are connected to keep a quorum without this member.
+    /// Checks that enough voters have started and are connected to keep a quorum after member `id` is removed. A
+    /// learner may always be removed.
     fn may_remove(&self, id: MemberId) -> Result<(), Error> {
         if self.cluster.member(id.0).is_some_and(|m| m.is_learner) {
             return Ok(());

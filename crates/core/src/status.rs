@@ -218,6 +218,7 @@ impl MemberStatus {
             .any(|m| m.id == self.member_id.0 && m.is_learner)
     }
 
+    /// Sets term, leader, last index and commit index. Counts a change of the leader.
     pub(crate) fn set_raft(&self, term: u64, leader: MemberId, appended: u64, committed: u64) {
         self.appended.store(appended, Ordering::Release);
         self.term.store(term, Ordering::Release);
@@ -271,6 +272,7 @@ impl MemberStatus {
         *self.quota_usage.write() = Some(usage);
     }
 
+    /// Copies the members, the removed ids, the versions and the downgrade target from `cluster`.
     pub(crate) fn set_cluster(&self, cluster: &Cluster) {
         let mut details = self.details.write();
         details.members = Arc::new(cluster.to_wire());

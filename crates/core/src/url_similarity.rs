@@ -32,6 +32,8 @@ pub(crate) fn compare(a: &str, b: &str) -> UrlSimilarity {
     }
 }
 
+/// Returns the host and port of a URL in a uniform spelling, with the scheme's default port if it has none. The path of
+/// a Unix socket counts as the host.
 fn parse_host_port(url: &str) -> HostPort {
     let (scheme, rest) = url.trim().split_once("://").unwrap_or(("", url));
     let scheme = scheme.to_ascii_lowercase();

@@ -139,8 +139,8 @@ impl Waiters {
         Some(waiter)
     }
 
-    /// Removes and returns the waiter for an entry. Rarely, two members use the same request id, so the entry must be
-    /// the waiter's own.
+    /// Removes and returns the waiter for a normal entry with request id `id`. Rarely, two members use the same request
+    /// id. So it returns `None` if the waiter is for a member change, or for a client's request with other data.
     pub(crate) fn take_for_entry(&mut self, id: u64, entry: &Bytes) -> Option<Waiter> {
         let is_match = match self.by_id.get(&id)? {
             Waiter::Client { data, .. } => data.as_ptr() == entry.as_ptr() || data == entry,
@@ -175,7 +175,8 @@ impl Waiters {
         self.by_id.get(&id).is_some_and(|w| w.caller().is_some())
     }
 
-    /// Notes that the changes of members that are waited for may have been lost, those with ids up to `last`.
+    /// Marks the pending member changes with request ids up to `last` as possibly lost, so that `take_retry` returns
+    /// one.
     pub(crate) fn mark_conf_changes_lost(&mut self, last: u64) {
         self.maybe_lost_until_id = Some(last);
     }

@@ -66,7 +66,7 @@ impl<V: Default> FairQueue<V> {
         let turn_cost = self.turn_cost();
         let flow = self.flows.entry(key).or_default();
         if flow.position.is_none() {
-            // A flow saves nothing up while it is idle.
+            // A flow earns no credit for the time in which it was idle.
             flow.served = flow.served.max(self.virtual_time);
             let light_end = self.virtual_time + turn_cost.div_ceil(2);
             let start = (flow.served >= light_end).then_some(flow.served);

@@ -39,6 +39,7 @@ struct Round {
 }
 
 impl Window {
+    /// Creates a window of the smallest size.
     pub(super) fn new(limits: &AdmissionLimits) -> Self {
         Self {
             cost: limits.window_min,

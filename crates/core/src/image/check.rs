@@ -42,7 +42,7 @@ pub fn check_image(image: &ImageReader) -> Result<SnapshotInfo, ImageError> {
     Ok(info)
 }
 
-/// Returns the tables in an image, ordered by name.
+/// Returns the tables in an image, ordered by name. Fails if the image has an unknown bucket.
 pub(super) fn tables(image: &ImageReader) -> Result<Vec<Table>, ImageError> {
     image
         .buckets()

@@ -46,14 +46,15 @@ pub enum ImageError {
     Wal(quorate_wal::Error),
 }
 
-/// Adds the path of a file to an I/O error.
+/// Returns a function for `map_err` that adds `path` to an I/O error.
 pub(super) fn io_error_at(path: &Path) -> impl FnOnce(io::Error) -> ImageError + use<> {
     let path = path.to_owned();
     |source| ImageError::Io { path, source }
 }
 
 impl ImageError {
-    /// Returns true if the source database cannot be read. It stays unreadable until it is opened again.
+    /// Returns true if the error comes from the database. A database that cannot be read stays unreadable until it is
+    /// opened again.
     #[must_use]
     pub fn is_backend_error(&self) -> bool {
         matches!(self, Self::Backend(_))

@@ -154,6 +154,7 @@ impl BboltSizer {
         Self::new_with(txn, true)
     }
 
+    /// Creates the sizer. `digest` is true if the image should contain the running digest.
     fn new_with(txn: ReadTxn, digest: bool) -> Self {
         Self {
             txn,
@@ -302,7 +303,8 @@ impl TableCursor {
         }
     }
 
-    /// Passes some rows to the sink. Returns false if there are no more tables.
+    /// Passes the next rows of the current table to the sink, or moves on to the next table. Returns false if all
+    /// tables are done.
     pub(super) fn step(
         &mut self,
         txn: &ReadTxn,

@@ -133,7 +133,8 @@ type RowIter<'a> =
     Box<dyn Iterator<Item = Result<(Bytes, Bytes), quorate_snap::Error>> + Send + 'a>;
 
 impl BatchReader<'_> {
-    /// Returns the next batch, or `None` if there are no more rows.
+    /// Checks the next rows, adds them to the summary, and returns them as a batch; `None` if there are no more. Leaves
+    /// out the tables in `without`, and the rows of the applied index.
     fn next(&mut self) -> Result<Option<Vec<TableRow>>, ImageError> {
         let mut batch = Vec::new();
         let mut bytes = 0;

@@ -227,11 +227,11 @@ impl TempFile {
         file
     }
 
-    /// Gives the file its final name, durably or not at all.
+    /// Renames the file to `final_path` and syncs the directory. Deletes the file if the sync fails.
     fn persist(&self, final_path: &Path) -> io::Result<()> {
         self.disk.rename(&self.path, final_path)?;
         self.disk.sync_dir(&self.snap_dir).inspect_err(|_| {
-            // The leader sends a newer snapshot next, so only the next start would delete this one.
+            // The leader retries with a newer snapshot, so this file would otherwise stay until the next start.
             let _ = self.disk.remove_file(final_path);
         })
     }
@@ -250,7 +250,8 @@ impl Drop for TempFile {
     }
 }
 
-/// Renames a complete image or database to the name for the index of its state, unless it has this name.
+/// Renames the received image or database at `path` to the file name for `index`, the applied index of its state. Does
+/// nothing if it already has that name.
 ///
 /// # Errors
 /// Returns the error of the disk.
@@ -321,7 +322,7 @@ pub fn install_image(
     install_image_with(disk, snap_dir, index, options, &mut Sequential)
 }
 
-/// Does the same as [`install_image`], with a pipeline that may use more threads and sees all rows.
+/// Does the same as [`install_image`], but moves the rows through `pipeline`, which may use more threads.
 ///
 /// # Errors
 /// Returns the errors of [`install_image`].

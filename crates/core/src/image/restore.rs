@@ -126,6 +126,7 @@ struct InitialCluster {
 }
 
 impl InitialCluster {
+    /// Computes the ids of the new cluster and of its members. Fails if no member has the name `restore.name`.
     fn from_config(restore: &RestoreConfig) -> Result<Self, ImageError> {
         let mut members: Vec<ClusterMember> = restore
             .members

@@ -217,7 +217,8 @@ impl RowDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Returns the next full batch of rows, or `None` if more bytes are needed.
+    /// Returns the next full batch of rows, or `None` if the bytes so far do not fill one. `finish` returns the last
+    /// rows.
     ///
     /// # Errors
     /// Returns an error if the snapshot is damaged.

@@ -47,7 +47,7 @@ impl Member {
             out_of_space: false,
             is_reconfigured: false,
         };
-        // A new cluster version has its own effects, whatever else the batch changes.
+        // Kept to find out after the batch whether the cluster version has changed.
         let version_before = self.shared_status.cluster_version();
         self.request_timer.start();
         for entry in entries {
@@ -119,7 +119,9 @@ impl Member {
         Ok(())
     }
 
-    /// Applies a normal entry. Returns true if it was rejected for a reason that is the same on every member.
+    /// Applies a normal entry, and adds the result for its waiter to the batch. Returns true if it was rejected for a
+    /// reason that is the same on every member. An error is fatal: the request is damaged or unknown, or a store has
+    /// failed.
     fn apply_normal(&mut self, batch: &mut ApplyBatch, entry: &Entry) -> Result<bool, String> {
         if entry.data.is_empty() {
             self.apply_empty_entry(entry.term);
@@ -171,7 +173,7 @@ impl Member {
             effects,
         );
         self.measure_apply(request, &result);
-        // Members may use different tokens. This does not make their states different.
+        // Members may have different token settings, so a login may fail on only some. That must not change the digest.
         let is_login = matches!(request, Request::Authenticate(_));
         if let Err(error) = &result
             && error.is_fatal()
@@ -181,7 +183,7 @@ impl Member {
         if let Some(job) = effects.compaction.take() {
             self.compactions.schedule(entry.index, job);
         }
-        // Whether there is space, and an answer, is each member's own affair: the request was applied all the same.
+        // The quota and the size of the response are checked per member, and such a request is applied anyway.
         let is_rejected = matches!(&result, Err(e) if !e.is_rejection_after_apply());
         batch.out_of_space |= matches!(result, Err(Error::NoSpace));
         if let Some(waiter) = waiter {
@@ -208,7 +210,8 @@ impl Member {
         }
     }
 
-    /// Returns true if all members store lease checkpoints, whatever their settings.
+    /// Returns true if the cluster version is 3.6 or higher. All members then store lease checkpoints, whatever their
+    /// settings.
     ///
     /// Source: etcd v3.7.1 server/lease/lessor.go shouldPersistCheckpoints.
     fn stores_checkpoints(&self) -> bool {
@@ -216,7 +219,8 @@ impl Member {
         version.is_some_and(|version| (version.major, version.minor) >= (3, 6))
     }
 
-    /// Applies an empty entry. The first one of a term shows its leader that all entries of earlier terms are applied.
+    /// Applies an empty entry, and makes pending member changes and the current ReadIndex request be sent again. The
+    /// first one of a term shows its leader that all entries of earlier terms are applied, so it promotes its lessor.
     /// Later ones replace member changes that raft dropped while another one was pending. They must not promote the
     /// lessor again, because that would restart the TTL of every lease.
     ///
@@ -232,7 +236,8 @@ impl Member {
         self.ask_read_index(true);
     }
 
-    /// Applies a configuration change. Returns true if it was rejected.
+    /// Applies a configuration change to the cluster and to raft, and adds the result for its caller to the batch.
+    /// Returns true if it was rejected. An error is fatal.
     ///
     /// The log keeps etcd's bytes. Only this function translates them for raft.
     fn apply_conf_change(&mut self, batch: &mut ApplyBatch, entry: &Entry) -> Result<bool, String> {
@@ -265,7 +270,8 @@ impl Member {
             let is_voter = conf.voters.contains(&own.0);
             self.node.mut_store().set_conf_state(conf);
             if self.is_leader() && !is_voter {
-                // A leader without a progress of its own panics inside raft when the next entry commits.
+                // This leader is no voter any more and must step down. Without its own `Progress`, raft panics when the
+                // next entry commits.
                 let term = self.node.raft.term;
                 self.node.raft.become_follower(term, 0);
             }
@@ -296,8 +302,8 @@ impl Member {
         Ok(rejection.is_some())
     }
 
-    /// Returns true if the change adds a voter that raft already has. Raft starts with all initial voters, and each
-    /// addition would make it visit all of them.
+    /// Returns true if this member does not lead and the change adds a voter that raft already has, so raft need not
+    /// get it. Raft starts with all initial voters, and each addition would make it visit all of them.
     fn adds_known_voter(&self, change: &ConfChange) -> bool {
         !self.is_leader()
             && change.get_change_type() == ConfChangeType::AddNode

@@ -88,7 +88,8 @@ impl Member {
         self.applied.index < self.node.raft.raft_log.committed
     }
 
-    /// Executes a request once all entries are applied that are committed now.
+    /// Queues a request until all entries are applied that are committed now. Rejects the caller if too many requests
+    /// wait.
     pub(super) fn wait_applied(&mut self, caller: Caller, request: WaitingRequest) {
         if self.apply_waits.len() >= self.config.bounds.parked {
             return self.reply(caller.token, SubmitResult::Failed(Error::TooManyRequests));

@@ -42,7 +42,7 @@ impl VersionMonitor {
         }
     }
 
-    /// Makes the next request for the members' versions due at once. Another version may be proposed.
+    /// Makes the next request for the members' versions due now, and ends the wait after the last version proposal.
     fn poll_now(&mut self) {
         self.next_poll_ms = 0;
         self.proposed_until_ms = 0;
@@ -57,7 +57,8 @@ impl VersionMonitor {
         is_due
     }
 
-    /// Schedules the periodic check whether a downgrade is complete, which needs the members' versions.
+    /// Makes the check whether a downgrade is complete due, once in `interval_ms` while `is_downgrading`. Also makes a
+    /// request for the members' versions due, which the check needs. An interval of 0 disables it.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/server.go monitorDowngrade.
     fn schedule_downgrade_check(&mut self, now_ms: u64, interval_ms: u64, is_downgrading: bool) {
@@ -70,7 +71,7 @@ impl VersionMonitor {
         }
     }
 
-    /// Records the version that the entry at `index` needs.
+    /// Records that the entry at `index` needs `version`. Keeps the highest version so far, with the newest index.
     fn require(&mut self, version: Version, index: u64) {
         let before = self.required.map(|(version, _)| version);
         self.required = Some((before.map_or(version, |b| b.max(version)), index));
@@ -141,8 +142,9 @@ impl Member {
         self.propose(entries);
     }
 
-    /// Handles the server versions of the other members, and updates the cluster version. A version is `None` if the
-    /// member did not respond. Does nothing if this member does not lead.
+    /// Handles the server versions of the other members: proposes a new cluster version, or the end of a downgrade, if
+    /// they call for it. A version is `None` if the member did not respond. Does nothing unless this member leads and
+    /// has applied all entries of earlier terms.
     pub fn handle_member_versions(&mut self, responses: &[(MemberId, Option<String>)]) {
         if self.has_failed || !self.is_caught_up_leader() {
             return;
@@ -164,7 +166,7 @@ impl Member {
     }
 
     /// Adds a proposal to `entries` if the versions of `members` call for a new cluster version, or show that a
-    /// downgrade is complete.
+    /// downgrade is complete. Does nothing while the last such proposal may be pending.
     fn update_cluster_version(
         &mut self,
         members: &[(MemberId, Option<Version>)],
@@ -206,7 +208,8 @@ impl Member {
         self.add_own_proposal(&request, waiter, entries);
     }
 
-    /// Requests the versions of all members if it is due. The only member of a cluster needs no request.
+    /// Asks the driver for the versions of all members if that is due. The only member of a cluster uses its own
+    /// version instead, and may add a proposal to `entries`.
     pub(super) fn poll_versions(&mut self, entries: &mut Vec<Entry>) {
         let is_downgrading = self.stores.cluster.downgrade().is_some();
         let interval_ms = self.config.downgrade_check_ms;
@@ -221,7 +224,8 @@ impl Member {
         }
     }
 
-    /// Requests the versions of all members at once, because a term started or the cluster's attributes changed.
+    /// Makes the request for the versions of all members due at the next tick, because a term started or the cluster's
+    /// attributes changed.
     pub(super) fn poll_versions_now(&mut self) {
         self.version_monitor.poll_now();
     }
@@ -281,7 +285,8 @@ impl Member {
         }
     }
 
-    /// Handles a new cluster version: logs it, and forces a snapshot of the log if the version is lower than before.
+    /// Handles a new cluster version: logs it, forces a snapshot of the log if it is lower than `before`, and stops the
+    /// member if it is higher than the member supports.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/apply/backend.go ClusterVersionSet.
     pub(super) fn handle_cluster_version_change(&mut self, before: &str) {

@@ -76,7 +76,8 @@ impl Compactions {
         self.callers.push_back((self.scheduled, token, outcome));
     }
 
-    /// Handles the end of the running compaction. Removes and returns the results that waited for it.
+    /// Handles the end of the running compaction. Removes and returns the results that waited for it; none if it
+    /// belonged to replaced stores.
     fn finish(&mut self) -> Vec<(Token, SubmitResult)> {
         self.is_running = false;
         if std::mem::take(&mut self.is_orphan) {
@@ -136,21 +137,22 @@ impl Member {
         }
     }
 
-    /// Handles the end of a compaction.
+    /// Handles the end of a compaction: replies to the callers that waited for it, and starts the next one.
     pub fn handle_compacted(&mut self) {
         let results = self.compactions.finish();
         self.actions.replies.extend(results);
         self.start_compaction();
     }
 
-    /// Drops the compactions of replaced stores, and replies to the callers that wait for them.
+    /// Drops the compactions of replaced stores, and replies to the callers that wait for them. Continues an unfinished
+    /// compaction of the new stores.
     pub(super) fn reset_compactions(&mut self) {
         let results = self.compactions.reset();
         self.actions.replies.extend(results);
         self.resume_compaction();
     }
 
-    /// Proposes an automatic compaction if one is due.
+    /// Adds the proposal of an automatic compaction to `entries` if one is due and this member leads.
     pub(super) fn propose_auto_compaction(&mut self, entries: &mut Vec<Entry>) {
         let newest = self.stores.kv.current_revision();
         let is_leader = self.is_leader();

@@ -203,7 +203,8 @@ enum MemberListVerdict {
     DataLost(String),
 }
 
-/// Returns true if a message shows that the log of its sender has no entry of a leader, given that the receiver's log has none.
+/// Returns true if a message shows that the log of its sender has no entry of a leader: it is a vote request with such
+/// a log, or grants a vote to this member, whose log has none.
 fn shows_no_history(message: &Message) -> bool {
     match message.r#type() {
         MessageType::MsgPreVote | MessageType::MsgVote => message.log_term() <= INITIAL_TERM,
@@ -214,7 +215,8 @@ fn shows_no_history(message: &Message) -> bool {
 
 impl Member {
     /// Records that this history was restarted on purpose, from a backup or with this member as the only one left.
-    /// Members with the previous history are then no evidence for a loss.
+    /// Members with the previous history are then no evidence for a loss. For `CONFIRMED_ONLY_MS`, only members that
+    /// are known to share the new history are accepted.
     pub fn set_new_history(&mut self) {
         let detector = &mut self.data_loss;
         detector.is_new_history = true;
@@ -247,13 +249,14 @@ impl Member {
         detector.senders.is_some() && !detector.is_new_history && is_founding
     }
 
-    /// Decides whether a message is accepted, or dropped until the list of its sender is checked.
+    /// Returns true if a message may go to raft. Returns false if this initial member must first check the member list
+    /// of the sender, and has not waited for it for `LIST_WAIT_MS` yet.
     pub(super) fn admit_message(&mut self, message: &Message) -> bool {
         if !self.needs_member_lists() {
             return true;
         }
         if self.is_sole_voter() {
-            // It needs no other member, and has added none yet.
+            // The only voter needs no messages, and has added no member that could send one.
             return false;
         }
         let (from, now_ms) = (message.from(), self.now_ms);
@@ -280,7 +283,8 @@ impl Member {
         self.data_loss.set_sender(id, sender, is_known);
     }
 
-    /// Handles the member list of another member. The server requests it after that member has contacted this one.
+    /// Checks the member list of another member, which the server requests after that member has contacted this one. If
+    /// the list shows lost data, ignores that member, and stops this one unless its history was restarted on purpose.
     /// `is_read_since` is true if a linearizable read succeeded on this member after the response.
     pub fn handle_member_list(
         &mut self,
@@ -332,7 +336,8 @@ impl Member {
             && self.applied.index >= self.node.raft.raft_log.committed
     }
 
-    /// Checks another member's list with the rules above.
+    /// Decides whether another member's list shows that this one has lost data: it says that this member has run
+    /// before, or, if `is_read_since`, it has a member that was never added or published here.
     fn check_member_list(&self, members: &[pb::Member], is_read_since: bool) -> MemberListVerdict {
         let cluster = &self.stores.cluster;
         let own = self.config.member_id.0;
@@ -359,7 +364,8 @@ impl Member {
         loss.map_or(MemberListVerdict::Consistent, MemberListVerdict::DataLost)
     }
 
-    /// Handles the reason of a rejected message. Stops this member if it makes a loss of data certain.
+    /// Counts a message that was rejected as `Ahead` or `Conflict` as evidence of lost data, and stops this member once
+    /// the loss is certain. Ignores other reasons.
     pub(super) fn check_data_loss(&mut self, why: RejectReason) {
         let last = self.node.raft.raft_log.last_index();
         let what = match why {
@@ -384,8 +390,8 @@ impl Member {
         }
     }
 
-    /// Stops this member because it has lost data: at once if it is the only voter or has never led or followed,
-    /// otherwise after half an election timeout. `what` describes the evidence.
+    /// Stops this member because it has lost data: at once if it is the only voter or has never published itself with
+    /// its current data, otherwise after half an election timeout. `what` describes the evidence.
     fn schedule_failure(&mut self, what: &str) {
         let why = format!("{what}: {ADVICE}");
         if self.is_sole_voter() || self.data_loss.is_unpublished {

@@ -15,7 +15,7 @@ impl Member {
     pub(super) fn check_addresses(&mut self, change: &MemberChange) -> Result<(), Error> {
         let (own, urls) = match change {
             MemberChange::Add { peer_urls, .. } => (None, peer_urls),
-            // As in etcd, an unknown id is the error that counts.
+            // As in etcd, an update of an unknown member must fail because of its id, not because of its URLs.
             MemberChange::Update { id, .. } if self.stores.cluster.member(id.0).is_none() => {
                 return Ok(());
             }

@@ -9,7 +9,8 @@ use crate::actions::LogEvent;
 pub(super) const ELECTION_ADVANCE_WAIT_MS: u64 = 5_000;
 
 impl Member {
-    /// Advances raft's clock by one tick, unless an election now would break raft's guarantees.
+    /// Advances raft's clock by one tick. Starts no election while a snapshot is being installed, or while the log of a
+    /// sole voter is not durable.
     pub(super) fn tick_raft(&mut self) {
         self.draw_election_timeout();
         let raft = &self.node.raft;
@@ -25,7 +26,7 @@ impl Member {
     }
 
     /// Makes the first election start earlier, by extra ticks, once at least two other members are connected: a leader
-    /// would soon send a heartbeat.
+    /// would soon send a heartbeat. Does so at most once, shortly after the start, and only if it is configured.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/server.go adjustTicks.
     pub(super) fn advance_first_election(&mut self) {

@@ -26,8 +26,8 @@ impl FlushState {
 }
 
 impl Member {
-    /// Starts a flush if it is due: soon if there are rows to flush, later if only the applied index changed, unless a
-    /// compaction waits for it.
+    /// Starts a flush if the backend has unflushed entries and the interval since the last flush is over. The interval
+    /// is longer if few or no rows are unflushed, unless a compaction waits. A forced snapshot does not wait for it.
     pub(super) fn flush_when_due(&mut self) {
         let backend = &self.stores.backend;
         let pending = backend.pending_bytes();
@@ -67,7 +67,8 @@ impl Member {
         }
     }
 
-    /// Handles the end of a flush. A failed flush is fatal: then stop the member instead of calling this method.
+    /// Handles the end of a flush: continues the compaction, snapshot and writes that waited for it. A failed flush is
+    /// fatal: then stop the member instead of calling this method.
     pub fn handle_flushed(&mut self) {
         self.flush.is_running = false;
         self.start_compaction();

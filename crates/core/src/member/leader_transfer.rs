@@ -111,8 +111,8 @@ impl Member {
         Some(target)
     }
 
-    /// Returns true if this member no longer leads, and has forwarded the proposals of other members that it kept
-    /// meanwhile. They are sent once its new term and vote are durable.
+    /// Returns true if this member no longer leads, keeps no more proposals of other members, and its term and vote are
+    /// durable. Only then have the forwarded proposals been sent.
     pub fn has_transferred_leadership(&self) -> bool {
         !self.is_leader()
             && self.pending_proposals.forwarded_len() == 0
@@ -140,8 +140,8 @@ impl Member {
         }
     }
 
-    /// Asks the next leader again to take over. The first message may be lost, or it arrived while the member could not
-    /// be elected, for example because of an unapplied removal.
+    /// Sends `MsgTimeoutNow` again during a leader transfer, if the next leader has the whole log. The first message
+    /// may be lost, or it arrived while the member could not be elected, for example because of an unapplied removal.
     pub(super) fn resend_timeout_now(&mut self) {
         let raft = &mut self.node.raft;
         let Some(to) = raft.lead_transferee else {
@@ -153,8 +153,8 @@ impl Member {
         }
     }
 
-    /// Returns the voter that is best suited as the next leader: the one with the longest log among those that were
-    /// active recently.
+    /// Returns the other voter that is best suited as the next leader: recently active ones go first, then the longest
+    /// log. Returns `None` if there is no other voter.
     pub(super) fn best_transferee(&self) -> Option<u64> {
         let own = self.config.member_id.0;
         let prs = self.node.raft.prs();

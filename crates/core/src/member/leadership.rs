@@ -46,7 +46,8 @@ impl Leadership {
         std::mem::replace(&mut self.caught_up_term, term) != term
     }
 
-    /// Returns true if a request that started at this time may have been lost with the previous leader.
+    /// Returns true if a request started less than two election timeouts before the last leader became known, so that
+    /// it may have been lost with the previous leader.
     pub(super) fn may_have_lost(&self, started_ms: u64, election_timeout_ms: u64) -> bool {
         let lost_ms = self.leader_since_ms.saturating_sub(2 * election_timeout_ms);
         started_ms > lost_ms && started_ms < self.leader_since_ms
@@ -85,13 +86,15 @@ impl Member {
         }
     }
 
-    /// Returns true if no leader is known, or if the leader may be changing. Proposals wait until this is over.
+    /// Returns true if no leader is known, a leader transfer runs, or this leader is unconfirmed after a pause.
+    /// Proposals wait until this is over.
     pub(super) fn is_leadership_moving(&self) -> bool {
         let raft = &self.node.raft;
         raft.leader_id == 0 || raft.lead_transferee.is_some() || self.is_leadership_unconfirmed()
     }
 
-    /// Handles a change of the leader, or of this member's role in raft.
+    /// Handles a change of the leader, or of this member's role in raft, and logs it. A member that does not lead
+    /// demotes its lessor and fails waiting renewals. A different leader fails the current batch of reads.
     pub(super) fn handle_role_change(&mut self, leader: u64, role: StateRole) {
         let term = self.node.raft.term;
         // Followers repeat requests that they sent to another leader, or to this one in another term.
@@ -103,7 +106,8 @@ impl Member {
                 leader,
                 term,
             });
-            // Changes may have been lost although the same member continues to lead. Then no entry shows it.
+            // Member changes may have been lost even if the same leader is back. No empty entry of a new term shows
+            // that.
             if leader != 0 {
                 self.mark_conf_changes_lost();
             }

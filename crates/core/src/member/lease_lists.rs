@@ -48,7 +48,7 @@ impl ListJobs {
 }
 
 impl Member {
-    /// Returns the next long list to build, unless one is being built.
+    /// Returns the next long list to build, or `None` if none waits or one is being built.
     ///
     /// A driver that never calls this gets all lists from the member itself.
     pub fn take_list_job(&mut self) -> Option<ListJob> {
@@ -62,7 +62,7 @@ impl Member {
         Some(job)
     }
 
-    /// Handles the result of [`ListJob::run`].
+    /// Replies with the result of [`ListJob::run`], unless its caller has left. The next job can then be taken.
     pub fn handle_listed(&mut self, token: Token, result: SubmitResult) {
         self.list_jobs.is_running = false;
         if self.list_jobs.caller.take() == Some(token) {
@@ -70,6 +70,7 @@ impl Member {
         }
     }
 
+    /// Replies with the ids of all leases, ordered by expiry.
     pub(super) fn list_leases(&mut self, token: Token) {
         let lessor = &self.stores.lessor;
         let (snapshot, count) = (lessor.snapshot(), lessor.lease_count());
@@ -77,7 +78,7 @@ impl Member {
         self.reply_with_list(token, count, build);
     }
 
-    /// Lists the keys of a lease, or of all leases, in byte order.
+    /// Replies with the keys of a lease, or of all leases if `id` is `None`, in byte order.
     pub(super) fn lease_keys(&mut self, token: Token, id: Option<LeaseId>) {
         if let Some(id) = id {
             // A renewal waits for these keys, so they must not wait for other lists.

@@ -91,7 +91,8 @@ impl LeaseRenewals {
 }
 
 impl Member {
-    /// Renews a lease. If this leader was paused, and may have been replaced, it confirms its leadership first.
+    /// Renews a lease and replies; fails if this member does not lead. If this leader was paused, and may have been
+    /// replaced, it confirms its leadership first. For an unknown lease, it first applies all committed entries.
     ///
     /// Source: etcd v3.7.1 v3_server.go LeaseRenew, ensureLeadership.
     pub(super) fn renew(&mut self, caller: Caller, id: LeaseId) {
@@ -145,7 +146,8 @@ impl Member {
         }
     }
 
-    /// Clears a lease's stored remaining TTL before its renewal. Otherwise a later leader would revoke the lease too early.
+    /// Proposes a checkpoint that clears a lease's stored remaining TTL, and renews the lease once that is applied.
+    /// Otherwise a later leader would revoke the lease too early.
     fn clear_checkpoint(&mut self, caller: Caller, id: LeaseId) {
         let checkpoints = vec![pb::LeaseCheckpoint {
             id: id.0,

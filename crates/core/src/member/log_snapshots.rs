@@ -83,7 +83,8 @@ impl LogSnapshots {
 }
 
 impl Member {
-    /// Starts a snapshot of the log at the backend's durable index, if enough entries were applied since the last one.
+    /// Starts a snapshot of the log at the backend's durable index, if it is forced or the log since the last one has
+    /// enough entries or bytes. Waits while a snapshot is saved or installed, or a configuration change is unflushed.
     pub(super) fn snapshot_when_due(&mut self) {
         let durable = self.stores.backend.durable();
         let entries = durable.index.saturating_sub(self.log_snapshots.last_index);
@@ -121,7 +122,7 @@ impl Member {
     }
 
     /// Handles a snapshot file that is durable under its name: records the snapshot in the write-ahead log, so that
-    /// older segments can be released.
+    /// older segments can be released. Skips a snapshot of this member if a received one has overtaken it.
     pub fn handle_snapshot_saved(&mut self, index: u64, term: u64) {
         if self.finish_saving_snapshot(index, term) {
             return;
@@ -160,7 +161,8 @@ impl Member {
         self.version_monitor.clear_required(index);
     }
 
-    /// Removes entries from the log in memory that no follower should need any more.
+    /// Removes entries from the log in memory that no follower should need any more, if enough were applied since the
+    /// last time or the log is too large.
     pub(super) fn compact_log(&mut self) {
         let is_due =
             self.applied.index >= self.log_snapshots.compacted_at + self.config.bounds.trim_entries;
@@ -181,7 +183,8 @@ impl Member {
         log.compact_point(self.applied.index, entries, self.catchup_bytes())
     }
 
-    /// Returns the index up to which the log may be compacted despite the snapshots that are being sent.
+    /// Returns the index after which outgoing snapshots need the log. Returns `u64::MAX` if there are none, or if the
+    /// log exceeds `held_bytes`.
     fn max_compact_index(&self) -> u64 {
         if self.node.store().entry_bytes() > self.config.bounds.held_bytes {
             return u64::MAX;

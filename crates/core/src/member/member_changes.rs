@@ -14,7 +14,7 @@ use crate::{Error, MemberChange, SubmitResult, Token};
 
 impl Member {
     /// Adds the entry for a member change to `entries` if the change passes etcd's checks. Otherwise replies with the
-    /// error.
+    /// error. A promotion needs this member to lead, and first waits until all committed entries are applied.
     pub(super) fn change_members(
         &mut self,
         token: Token,
@@ -87,7 +87,8 @@ impl Member {
         }
     }
 
-    /// Appends entries with configuration changes to this leader's log. Returns false if none of them is in the log.
+    /// Appends entries with configuration changes to this leader's log, and sends them. A change becomes an empty entry
+    /// while another one is pending. Returns false if none of them is in the log.
     ///
     /// They bypass raft's own proposal code, because it decodes configuration changes with numbers that differ from
     /// etcd's. Its checks are made here instead. Source: raft 0.7.0 raft.rs step_leader.

@@ -56,7 +56,7 @@ impl OutgoingSnapshots {
     }
 
     /// Handles the end of sending a snapshot to follower `to`. After a success (`ok`), the entries after the snapshot
-    /// are kept for a short time.
+    /// are kept for at most `RELEASE_DELAY_MS`; after a failure, no longer.
     fn finish(&mut self, to: u64, ok: bool, now_ms: u64) {
         if !ok {
             self.sending.remove(&to);
@@ -95,8 +95,9 @@ impl Member {
         self.process_ready();
     }
 
-    /// Drops records of snapshots that take too long, and of those whose follower has caught up. Until then, the
-    /// follower needs the entries that were written meanwhile, or it would need another snapshot at once.
+    /// Drops records of snapshots that take too long, and of those whose follower has caught up; all of them if this
+    /// member does not lead. Until then, the follower needs the entries that were written meanwhile, or it would need
+    /// another snapshot at once.
     pub(super) fn expire_outgoing_snapshots(&mut self) {
         if self.outgoing_snapshots.len() == 0 {
             return;

@@ -93,7 +93,8 @@ impl Member {
             .is_some();
     }
 
-    /// Updates the time since the last pause, and logs late heartbeats.
+    /// Records the time of a tick, counts the ticks since the last pause, and logs late heartbeats. After a pause,
+    /// restarts the stall timer of the log.
     pub(super) fn record_tick(&mut self) {
         let is_pause = self.was_paused();
         let allowed_ms =
@@ -112,7 +113,8 @@ impl Member {
             (false, true) => detector.steady_ticks,
             (false, false) => detector.steady_ticks + 1,
         };
-        // A member whose ticks are always late must make progress, too.
+        // Two late ticks in a row end the resuming, or no request would time out on a member whose ticks are always
+        // late.
         detector.is_resuming =
             is_pause && !detector.is_resuming || is_made_up && detector.is_resuming;
         detector.last_tick_ms = self.now_ms;
@@ -122,7 +124,8 @@ impl Member {
         }
     }
 
-    /// Returns true if messages from the time of a pause may be unprocessed. Until they are processed, no request times out.
+    /// Returns true from a pause until the next regular tick, while messages from the time of the pause may be
+    /// unprocessed. No request times out meanwhile.
     pub(super) fn is_resuming(&self) -> bool {
         self.pause_detector.is_resuming || self.was_paused()
     }

@@ -43,8 +43,8 @@ impl Member {
         self.process_ready();
     }
 
-    /// Deletes a received snapshot, unless raft has accepted one with this index and still needs it: the same one may
-    /// arrive twice.
+    /// Asks the driver to delete the files of a received snapshot, unless raft has accepted one with this index and
+    /// still needs it: the same one may arrive twice.
     pub fn handle_snapshot_rejected(&mut self, index: u64) {
         if !self.is_snapshot_wanted(index) {
             self.actions.unused_images.push(index);
@@ -119,7 +119,9 @@ impl Member {
         progress.is_some_and(|p| p.matched > 0 && message.index() <= p.matched)
     }
 
-    /// Rejects messages that would crash raft, or change committed entries.
+    /// Rejects messages that refer to entries beyond this log (`Ahead`), that contradict committed entries
+    /// (`Conflict`), or that must wait for an installation or a removal (`Busy`). They would crash raft, or change
+    /// committed entries.
     fn check_against_log(
         &mut self,
         kind: raftpb::MessageType,
@@ -130,8 +132,8 @@ impl Member {
         let (term, index) = (message.term.unwrap_or(0), message.index.unwrap_or(0));
         let last = raft.raft_log.last_index();
         match kind {
-            // Only a current leader can judge this. After a crash, a former leader may lack entries that others stored
-            // before it did.
+            // Only the current leader must have all acknowledged entries. After a crash, a former leader may lack
+            // entries that others stored before it did.
             T::MsgAppResp
                 if raft.state == StateRole::Leader
                     && term == raft.term

@@ -55,7 +55,8 @@ impl Member {
         self.has_priority_requests = true;
     }
 
-    /// Prepares a proposal: checks the limits, assigns an id, encodes the entry and registers the waiter. Source: etcd
+    /// Encodes a client's proposal, registers its waiter, and adds the entry to `entries`, or holds it back while the
+    /// flush is behind. Replies with an error instead if a limit is exceeded or the member will stop. Source: etcd
     /// v3.7.1 v3_server.go processInternalRaftRequestOnce.
     pub(super) fn prepare_proposal(&mut self, proposal: Proposal, entries: &mut Vec<Entry>) {
         let Proposal {
@@ -155,7 +156,7 @@ impl Member {
         entries.push(normal_entry(envelope::encode(id, &identity, request, None)));
     }
 
-    /// Returns a new caller with its deadline.
+    /// Returns a caller whose deadline is one request timeout from now.
     pub(super) fn caller(&self, token: Token) -> Caller {
         Caller {
             token,
@@ -220,7 +221,8 @@ impl Member {
         }
     }
 
-    /// Passes entries to raft. Returns false if raft rejects them; then none of them is in the log.
+    /// Passes entries to raft. A leader keeps back its own removal, and transfers leadership first. Returns false if
+    /// raft rejects the entries; then none of them is in the log.
     pub(super) fn step_proposal(&mut self, mut entries: Vec<Entry>) -> bool {
         let is_change = |e: &Entry| e.get_entry_type() != EntryType::EntryNormal;
         if !self.is_leader() || !entries.iter().any(is_change) {
@@ -234,7 +236,7 @@ impl Member {
         is_accepted
     }
 
-    /// Passes entries to raft's own proposal code, which forwards them to the leader.
+    /// Passes entries to raft as a `MsgPropose`. A leader appends them, and a follower forwards them to the leader.
     ///
     /// The message names this member as its sender, whoever proposed them: the proposer may lead now, and would ignore
     /// a message from itself. Returns false if raft drops them.
@@ -248,7 +250,8 @@ impl Member {
         self.node.step(message).is_ok()
     }
 
-    /// Fails a waiter with an error, because its entry will not be applied, or not in time.
+    /// Ends a waiter whose entry will not be applied, or not in time. Most callers get `error`; a request of this
+    /// member itself is retried, logged or dropped.
     pub(super) fn fail_waiter(&mut self, waiter: Waiter, error: Error) {
         self.shared_status.count_failed_proposal();
         match waiter {
@@ -287,7 +290,8 @@ impl Member {
             .add_forwarded(entries, ends_ms, bytes_max);
     }
 
-    /// Proposes the entries that waited for a leader.
+    /// Proposes the entries that waited for a leader, once there is a settled one. Drops those that nobody waits for
+    /// any more.
     pub(super) fn propose_pending(&mut self) {
         if self.is_leadership_moving() {
             return;
@@ -313,7 +317,8 @@ impl Member {
         }
     }
 
-    /// Fails all waiters whose deadline is over. Source: etcd v3.7.1 server.go parseProposeCtxErr.
+    /// Fails all waiters whose deadline is over, and drops the queued proposals that nobody waits for. Source: etcd
+    /// v3.7.1 server.go parseProposeCtxErr.
     pub(super) fn expire_waiters(&mut self) {
         let expired = self.waiters.expire(self.now_ms);
         if !expired.is_empty() {

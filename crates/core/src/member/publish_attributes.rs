@@ -17,7 +17,8 @@ pub(super) enum PublishState {
 }
 
 impl Member {
-    /// Publishes this member, unless that is done or under way, or there is no leader.
+    /// Adds the proposal that publishes this member's name and client URLs to `entries`, unless that is done or under
+    /// way, or there is no leader.
     ///
     /// After most restarts the store already contains the same name and URLs. A linearizable read is enough then, and no entry is
     /// proposed: other members that have lost their data can still see that they lack what this member has, see
@@ -72,7 +73,8 @@ impl Member {
         }
     }
 
-    /// Records, once, that the cluster knows the name and URLs of this member.
+    /// Records and logs, once, that the cluster knows the name and URLs of this member, and tells the driver that
+    /// clients may be served.
     pub(super) fn finish_publishing(&mut self) {
         if self.publish_state != PublishState::Done {
             self.publish_state = PublishState::Done;

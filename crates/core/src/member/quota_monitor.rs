@@ -4,7 +4,7 @@
 //!
 //! | state during a NOSPACE alarm | action of the leader |
 //! |---|---|
-//! | a member may be one of etcd | none, as in etcd |
+//! | a member may run etcd | none, as in etcd |
 //! | no member was full, because the alarm was raised by hand | none |
 //! | a member is full, and no keys were deleted since the alarm | none: the history stays |
 //! | a member is full, keys were deleted, and a retention is configured | none: the history stays as long as the retention says |
@@ -67,7 +67,8 @@ struct AlarmState {
 }
 
 impl Member {
-    /// Handles the [`QuotaUsage`] of other members, which a leader needs about once a second.
+    /// Stores the [`QuotaUsage`] of other members, which a leader needs about once a second. Logs quotas that differ
+    /// from this member's.
     ///
     /// `reports` has every other member that is known to be a Quorate member, with `None` if it did not respond. As long as a
     /// member is missing, NOSPACE alarms stay until they are disarmed.
@@ -90,7 +91,8 @@ impl Member {
         }
     }
 
-    /// Records the deletions of an applied batch, if a NOSPACE alarm is active.
+    /// Records the current revision as the one to compact at, if a NOSPACE alarm is active and an applied batch deleted
+    /// keys. Keys with a lease count only once many of them are deleted.
     pub(super) fn record_deletions(&mut self, effects: &Effects) {
         if !self.track_alarm() {
             return;
@@ -105,7 +107,8 @@ impl Member {
         }
     }
 
-    /// Measures this member's space, once per tick. A leader also makes space, or ends the alarm.
+    /// Measures this member's space, once per tick. During a NOSPACE alarm, a leader also proposes a compaction of
+    /// deleted keys, or the end of the alarm once the members have space.
     pub(super) fn monitor_quota(&mut self) {
         let own = self.measure_space();
         self.shared_status.set_quota_usage(own);
@@ -162,7 +165,8 @@ impl Member {
         is_active
     }
 
-    /// Returns this member's usage, and warns if it is high.
+    /// Returns this member's usage. Warns if the database is nearly full, and records the size at which it was full
+    /// during an alarm.
     fn measure_space(&mut self) -> QuotaUsage {
         let is_compacting = self.shared_status.is_compacting();
         let in_use_bytes = self.quota.in_use_bytes();
@@ -195,7 +199,8 @@ impl Member {
         }
     }
 
-    /// Returns the usage of all members that respond, or `None` if a member may be one of etcd.
+    /// Returns `own` and the usage of all members that responded. Returns `None` if a member has no entry in `reports`,
+    /// because it may run etcd.
     fn usages_of_all(&self, own: QuotaUsage) -> Option<Vec<QuotaUsage>> {
         let ids = self.stores.cluster.members().map(|m| MemberId(m.id));
         let mut usages = vec![own];
@@ -205,7 +210,8 @@ impl Member {
         Some(usages)
     }
 
-    /// Returns the requests that end the NOSPACE alarms of present and former members. Any other id was chosen by hand.
+    /// Returns the requests that end the NOSPACE alarms of present and former members, and logs them. An alarm with any
+    /// other member id was raised by hand, and stays.
     fn end_alarms(&mut self) -> Vec<Request> {
         let cluster = &self.stores.cluster;
         let mut requests = Vec::new();
@@ -223,8 +229,9 @@ impl Member {
         requests
     }
 
-    /// Returns the next compaction request that frees the space of deleted keys, if one is allowed and due.
-    /// `compact_revision` is the revision of the last compaction.
+    /// Returns the next compaction request that frees the space of deleted keys: first for half of the history, then
+    /// for all up to the deletion. `compact_revision` is the revision of the last compaction. Returns `None` if
+    /// automatic compaction is on, nothing was deleted since, or the delay is not over.
     fn compact_deletions(&mut self, compact_revision: i64) -> Option<Request> {
         let alarm = &mut self.quota_monitor.alarm;
         alarm.deletion.take_if(|(at, _)| *at <= compact_revision);

@@ -33,7 +33,8 @@ impl Member {
         }
     }
 
-    /// Sends the ReadIndex request of the current batch to raft, unless raft would drop it.
+    /// Sends raft the ReadIndex request of the next batch if it is due, or repeats that of the current batch after its
+    /// timeout or if `at_once` is true. Does nothing while raft would drop the request.
     pub(super) fn ask_read_index(&mut self, at_once: bool) {
         let raft = &self.node.raft;
         let can_ask = raft.leader_id != 0
@@ -51,6 +52,7 @@ impl Member {
         }
     }
 
+    /// Runs the `AfterRead` action of each linearizable read whose read index is applied.
     pub(super) fn release_reads(&mut self) {
         for read in self.read_index_queue.take_ready(self.applied.index) {
             let caller = read.caller();
@@ -72,7 +74,8 @@ impl Member {
         }
     }
 
-    /// Replies to a caller whose linearizable read failed.
+    /// Handles a failed linearizable read: replies with `error`, or with `NotPrimaryLessor` to a renewal. The
+    /// cancelling of a downgrade succeeds anyway, and the publishing of this member is retried.
     pub(super) fn fail_read(&mut self, read: WaitingRead, error: Error) {
         let outcome = match read.then {
             AfterRead::Publish => return self.retry_publishing(),
@@ -96,7 +99,7 @@ impl Member {
         }
     }
 
-    /// Passes a follower's ReadIndex request to raft under a new, unique id.
+    /// Passes a follower's ReadIndex request to raft, with a new, unique id in front of the follower's own.
     ///
     /// The network may deliver a request twice. Raft would then count acknowledgements of the first copy for the second
     /// one, and for all requests between them. A leader that was paused meanwhile, and has been replaced, would let its

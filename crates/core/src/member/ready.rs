@@ -23,7 +23,8 @@ struct ReadyWrite {
 }
 
 impl Member {
-    /// Processes everything that raft has ready, unless the member fails.
+    /// Passes waiting proposals and reads to raft, and processes all of its Readys. Then finishes the reads, leader
+    /// transfers and other requests that waited for them. After a fatal error, only updates the status.
     pub(super) fn process_ready(&mut self) {
         loop {
             if self.has_failed {
@@ -123,8 +124,8 @@ impl Member {
         Some(position)
     }
 
-    /// Sends the messages that may go now. Returns those that must wait for the log. `after_log` is true for raft's
-    /// persisted messages.
+    /// Sends the messages that may go now, and returns those that must wait for the log. Drops those to removed members
+    /// and to members with another history. `after_log` is true for raft's persisted messages.
     ///
     /// While a change of term or vote is not durable, all messages wait: a member that forgot it could lead the same
     /// term twice. Otherwise, only members that do not lead wait, with acknowledgements of entries, vote requests and
@@ -291,8 +292,8 @@ fn must_follow_sync(kind: MessageType) -> bool {
     )
 }
 
-/// Appends a message to `to`. An acknowledgement of entries replaces the last message if that one acknowledges no more
-/// entries to the same leader.
+/// Appends a message to `to`. A successful `MsgAppResp` replaces the last message instead, if that is one to the same
+/// leader in the same term, with no higher index.
 fn push_message(to: &mut Vec<raftpb::Message>, message: raftpb::Message) {
     let kind = Some(raftpb::MessageType::MsgAppResp.into());
     let is_acknowledgement = |m: &raftpb::Message| m.r#type == kind && m.reject != Some(true);

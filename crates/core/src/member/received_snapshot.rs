@@ -91,7 +91,7 @@ impl Member {
     pub(super) fn save_received_snapshot(&mut self, position: EntryId, batch: Batch) {
         let EntryId { index, term } = position;
         let conf_state = conf_state_from_raft(self.node.store().conf_state());
-        // The received snapshot contains the members. The known ones may be older.
+        // The file lists no members: the received database has them, and those known here may be outdated.
         let body = snapshot_body(index, term, conf_state, &[]);
         self.received_snapshot.saving = Some((position, vec![batch]));
         self.actions

@@ -58,7 +58,7 @@ impl PendingRemovals {
     /// Scans the entries committed since the last call for the removal of another member.
     ///
     /// Returns true if there is one: the next log write, with `ticket`, must then make the commit index durable. The
-    /// removal of this member (`own`) does not need that: it makes this member reject nobody.
+    /// removal of this member (`own`) does not need that, because applying it rejects no other member.
     pub(super) fn scan_committed(
         &mut self,
         log: &MemoryLog,
@@ -104,7 +104,8 @@ impl PendingRemovals {
 }
 
 impl Member {
-    /// Returns true if committed entries may not be applied yet.
+    /// Returns true if committed entries must wait: a received snapshot is not installed yet, or the commit of a
+    /// removal is not durable yet.
     pub(super) fn is_apply_blocked(&self) -> bool {
         self.is_installing() || self.pending_removals.unsynced.is_some()
     }

@@ -43,7 +43,8 @@ impl StalledWrites {
         self.bytes = self.entries.iter().map(|entry| entry.data.len()).sum();
     }
 
-    /// Removes and returns the oldest entries that a waiter still needs, until they exceed `bytes_max`.
+    /// Removes and returns the oldest entries that a waiter still needs, until they exceed `bytes_max`. Drops the
+    /// entries among them that nobody waits for.
     pub(super) fn take_awaited(&mut self, waiters: &Waiters, bytes_max: usize) -> Vec<Entry> {
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while bytes <= bytes_max

@@ -8,7 +8,7 @@ use crate::range_perm_cache::AccessKind;
 use crate::state::{State, User};
 use crate::{Access, Error, Identity, KeyRange, Operation, Stage};
 
-/// Checks that the caller has all accesses that the operation needs at this stage.
+/// Checks that the caller has all accesses that the operation needs at this stage. Allows all if authentication is off.
 pub(crate) fn authorize(
     state: &State,
     identity: &Identity,
@@ -22,7 +22,7 @@ pub(crate) fn authorize(
     authorize_accesses(state, identity, &operation.accesses(stage), keys_of_lease)
 }
 
-/// Checks accesses in order, and returns the error of the first one that is denied.
+/// Checks accesses in order, and returns the error of the first one that is denied. Allows all if authentication is off.
 ///
 /// Source: etcd v3.7.1 `server/auth/store.go` `isOpPermitted`, `IsAdminPermitted`; `server/etcdserver/apply/auth.go`
 /// `checkLeasePutsKeys`.
@@ -74,6 +74,8 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
+    /// Checks that the caller may read, or write, all keys of a range. An identity from an older auth revision fails with
+    /// `AuthOldRevision`, even for root.
     fn check_key_range(&self, kind: AccessKind, range: KeyRange<'_>) -> Result<(), Error> {
         if self.identity.is_none() {
             return Err(Error::UserEmpty);
@@ -103,6 +105,7 @@ impl Caller<'_> {
             .try_for_each(|key| self.check_key_range(kind, KeyRange::single(key)))
     }
 
+    /// Checks that the caller is a user with the role root. The auth revision of the identity does not matter.
     fn check_admin(&self) -> Result<(), Error> {
         if self.identity.username.is_empty() {
             return Err(Error::UserEmpty);

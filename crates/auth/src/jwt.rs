@@ -101,7 +101,7 @@ impl JwtKeys {
         })
     }
 
-    /// Creates a token for a user who was authenticated at this auth revision.
+    /// Creates a token for a user who was authenticated at this auth revision. It expires one TTL after `unix_ms`.
     ///
     /// # Errors
     /// [`Error::VerifyOnly`] without a private key.
@@ -120,7 +120,8 @@ impl JwtKeys {
         Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// Returns the user of a token, and the auth revision at which the user was authenticated.
+    /// Checks the signature of a token, and that it is valid at `unix_ms`. Returns its user, and the auth revision at which the
+    /// user was authenticated.
     ///
     /// # Errors
     /// [`Error::InvalidJwt`].

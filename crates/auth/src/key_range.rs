@@ -50,7 +50,7 @@ impl<'a> KeyRange<'a> {
         }
     }
 
-    /// Returns true if a permission may be granted on the range.
+    /// Returns true if a permission may be granted on the range: its key is not empty, and it contains at least one key.
     ///
     /// Source: etcd v3.7.1 `server/auth/range_perm_cache.go` `isValidPermissionRange`.
     pub(crate) fn is_grantable(self) -> bool {

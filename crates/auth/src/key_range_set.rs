@@ -69,8 +69,8 @@ thread_local! {
     pub(crate) static JOINED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// Returns whether the union of several sets covers a range, or `None` if etcd's result depends on the shape of its tree, see
-/// [`RangeTree`](crate::range_tree::RangeTree).
+/// Returns whether the union of several sets covers a range, or `None` for an interval if it is empty or a set has an invalid
+/// range. etcd's result then depends on the shape of its tree, see [`RangeTree`](crate::range_tree::RangeTree).
 pub(crate) fn union_covers(sets: &[&KeyRangeSet], range: KeyRange<'_>) -> Option<bool> {
     let covered_until = |from| sets.iter().filter_map(|set| set.covered_until(from)).max();
     let mut reached = range_bound(range.key);

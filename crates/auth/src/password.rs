@@ -51,7 +51,8 @@ pub fn effective_cost(cost: u32) -> u32 {
     }
 }
 
-/// Hashes a password with bcrypt. Returns the text with the prefix `$2a$` that etcd stores.
+/// Hashes a password with bcrypt. Returns the text with the prefix `$2a$` that etcd stores. An invalid `cost` is replaced by
+/// `COST_DEFAULT`.
 ///
 /// # Errors
 /// [`Error::PasswordTooLong`] above [`PASSWORD_BYTES_MAX`].
@@ -115,7 +116,7 @@ pub fn prepare_user_change_password(
     Ok(())
 }
 
-/// Returns the hash in a replicated request.
+/// Decodes the Base64 password hash of a replicated request. The result is empty if the request has neither password nor hash.
 ///
 /// Differs from etcd: a request with a password and no hash, as logged by members before 3.5, is rejected. In etcd each member
 /// hashes such a password with its own salt, so the members differ.
@@ -145,7 +146,8 @@ fn raw_hash(password: &[u8], cost: u32, salt: [u8; SALT_BYTES]) -> [u8; HASH_BYT
     kept
 }
 
-/// Parses a bcrypt text: `$2`, an optional letter, `$`, cost, `$`, salt, hash. Returns cost, salt and hash.
+/// Parses a bcrypt text: `$2`, an optional letter, `$`, cost, `$`, salt, hash. Returns cost, salt and the still encoded hash,
+/// or `None` if the text is malformed or the cost is out of range.
 fn parse(text: &[u8]) -> Option<(u32, [u8; SALT_BYTES], &[u8])> {
     let rest = text.strip_prefix(b"$2")?;
     let rest = match rest.first()? {

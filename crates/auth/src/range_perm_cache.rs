@@ -77,6 +77,7 @@ impl Role {
         &self.permissions
     }
 
+    /// Returns the permissions that allow this kind of access, including those for both reading and writing.
     fn permissions_for(&self, kind: AccessKind) -> impl Iterator<Item = &Permission> {
         let wanted = match kind {
             AccessKind::Read => permission::Type::Read,
@@ -95,7 +96,8 @@ impl Role {
 }
 
 impl RangePermCache {
-    /// Returns the cache for the same user with one more role. It keeps the merged permissions of the other roles.
+    /// Returns the cache for the same user with one more role. It keeps the merged permissions of the other roles, but is empty
+    /// if `UNMERGED_ROLES_MAX` roles were added since they were merged.
     pub(crate) fn with_role(&self, role: &str) -> Self {
         if self.newest.len() + 1 == UNMERGED_ROLES_MAX {
             return Self::default();
@@ -112,7 +114,8 @@ impl RangePermCache {
         }
     }
 
-    /// Returns the cached permissions, or empty ones to be filled if the cached ones are out of date.
+    /// Returns the cached permissions. If `permission_changes` differs from the cached count, first replaces them with empty
+    /// ones, which the caller fills.
     fn effective_permissions(&self, permission_changes: u64) -> Arc<EffectivePermissions> {
         {
             let current = self.cached.read();

@@ -74,14 +74,15 @@ impl Shared {
         self.enabled.store(state.enabled, Ordering::Release);
     }
 
+    /// Returns the published version of the auth state.
     pub(crate) fn snapshot(&self) -> Arc<State> {
         Arc::clone(&self.published.read())
     }
 
     /// Stores and returns the simple token `letters.index` for a user. Returns an empty token if this member uses JWT.
     ///
-    /// Fails if `letters` is empty, since anyone could guess such a token. That happens if a member with another kind
-    /// of tokens has proposed the login.
+    /// Fails if `letters` is empty, since anyone could guess such a token. That happens if a member with another kind of tokens
+    /// has proposed the login. Always fails if tokens are turned off.
     pub(crate) fn assign_token(
         &self,
         letters: &str,
@@ -155,8 +156,8 @@ impl AuthReader {
         self.shared.bcrypt_cost
     }
 
-    /// Returns the random letters of a new simple token, which the member that proposes a login chooses. Empty if there are no
-    /// simple tokens.
+    /// Converts random numbers to the letters of a new simple token, on the member that proposes a login. Returns an empty
+    /// string if this member does not use simple tokens.
     pub fn token_prefix(&self, random: &[u32; TOKEN_LETTERS]) -> String {
         self.shared
             .simple_tokens()
@@ -195,26 +196,28 @@ impl AuthReader {
     /// Creates the JWT token of a user who was authenticated at this auth revision. Takes up to some milliseconds.
     ///
     /// # Errors
-    /// [`Error::VerifyOnly`] without a private key; [`Error::AuthFailed`] if the tokens are of another kind.
+    /// [`Error::VerifyOnly`] without a private key; `Error::MissingKey` before keys are set; [`Error::AuthFailed`] if the
+    /// tokens are of another kind.
     pub fn sign_token(&self, user: &str, revision: u64, now_ms: u64) -> Result<String, Error> {
         let keys = self.shared.jwt_keys().ok_or(Error::AuthFailed)?;
         keys.sign(user, revision, now_ms)
     }
 
     /// Returns the log index that this member must have applied before it can call
-    /// [`identity_of_token`](Self::identity_of_token) with the token. `None` if it does not have to wait.
+    /// [`identity_of_token`](Self::identity_of_token) with the token. `None` if authentication is off, this member does not use
+    /// simple tokens, or the token has no index.
     pub fn token_waits_for(&self, token: &str) -> Option<u64> {
         self.shared.simple_tokens().filter(|_| self.is_enabled())?;
         token_index(token)
     }
 
-    /// Returns the identity of the user to whom the token belongs, and renews the token.
+    /// Returns the identity of the user to whom the token belongs, and renews the token if it is a simple one.
     ///
     /// Returns [`Identity::NONE`] without a token, and always while authentication is off. The caller must first remove a leading
     /// `Bearer `, and wait for the log index that [`token_waits_for`](Self::token_waits_for) returns.
     ///
     /// # Errors
-    /// [`Error::InvalidAuthToken`], [`Error::InvalidJwt`].
+    /// [`Error::InvalidAuthToken`], [`Error::InvalidJwt`]; `Error::MissingKey` before the keys for JWT tokens are set.
     pub fn identity_of_token(&self, token: Option<&str>, now_ms: u64) -> Result<Identity, Error> {
         if !self.is_enabled() {
             return Ok(Identity::NONE);
@@ -236,7 +239,8 @@ impl AuthReader {
         })
     }
 
-    /// Returns the identity of a caller with this common name in its verified certificate.
+    /// Returns the identity of a caller with this common name in its verified certificate, or `Identity::NONE` if
+    /// authentication is off. Does not check that the user exists.
     pub fn identity_of_common_name(&self, name: &str) -> Identity {
         if !self.is_enabled() {
             return Identity::NONE;
@@ -247,7 +251,8 @@ impl AuthReader {
         }
     }
 
-    /// Returns the identity for requests of the member itself, such as revoking expired leases.
+    /// Returns the identity of the user root, for requests of the member itself, such as revoking expired leases. Returns
+    /// `Identity::NONE` if authentication is off.
     pub fn root_identity(&self) -> Identity {
         self.identity_of_common_name(ROOT)
     }
@@ -319,10 +324,11 @@ impl AuthReader {
         authorize::authorize_accesses(&self.shared.snapshot(), identity, accesses, keys_of_lease)
     }
 
-    /// Checks after a read that the auth store has not changed since the read was authorized.
+    /// Checks after a read that the auth revision is still that of the identity. Always passes for a caller without an
+    /// identity.
     ///
     /// # Errors
-    /// [`Error::AuthOldRevision`] if it has. The result must then not be sent.
+    /// [`Error::AuthOldRevision`] if the revisions differ. The result must then not be sent.
     pub fn recheck(&self, identity: &Identity) -> Result<(), Error> {
         if identity.is_none() || identity.revision == self.revision() {
             return Ok(());
@@ -330,7 +336,7 @@ impl AuthReader {
         Err(Error::AuthOldRevision)
     }
 
-    /// Removes expired tokens, and returns their number. Must be called about once a second.
+    /// Removes expired simple tokens, and returns their number. Must be called about once a second.
     pub fn sweep_tokens(&self, now_ms: u64) -> usize {
         self.shared
             .simple_tokens()

@@ -61,6 +61,8 @@ pub(crate) fn encode_user(name: &str, user: &User) -> Bytes {
     value.into()
 }
 
+/// Decodes a row of `authUsers` into the name and the user. Fails with `Corrupt` if the row is damaged or the value has another
+/// name than the key.
 pub(crate) fn decode_user(key: &Bytes, value: Bytes) -> Result<(String, User), Error> {
     let corrupt = |what| Error::Corrupt {
         table: Table::AuthUsers,
@@ -92,6 +94,8 @@ pub(crate) fn encode_role(name: &str, permissions: &[authpb::Permission]) -> Byt
     value.into()
 }
 
+/// Decodes a row of `authRoles` into the name and the permissions. Fails with `Corrupt` if the row is damaged or the value has
+/// another name than the key.
 pub(crate) fn decode_role(
     key: &Bytes,
     value: Bytes,

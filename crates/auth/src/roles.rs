@@ -136,6 +136,7 @@ impl AuthStore {
             .ok_or(Error::RoleNotFound)
     }
 
+    /// Writes a role to the transaction and to memory. If a user has the role, invalidates the cached permissions of all users.
     fn put_role(&mut self, txn: &mut ApplyTxn, name: &str, permissions: Vec<Permission>) {
         let value = record::encode_role(name, &permissions);
         txn.put(Table::AuthRoles, name.as_bytes(), value);

@@ -53,6 +53,7 @@ impl fmt::Debug for Secret {
 const RESTORE_ROWS_MAX: usize = 1_000;
 
 impl User {
+    /// Returns true if the user has the role root, whatever its name is.
     pub(crate) fn is_root(&self) -> bool {
         self.roles.contains(ROOT)
     }
@@ -67,6 +68,7 @@ impl User {
         user
     }
 
+    /// Returns true if the user was created with the option `no_password`.
     pub(crate) fn has_no_password(&self) -> bool {
         self.options.is_some_and(|o| o.no_password)
     }

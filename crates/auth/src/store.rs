@@ -76,7 +76,7 @@ impl AuthStore {
     /// snapshot.
     ///
     /// Tokens stay valid if both stores have the same auth revision. Otherwise this member has missed changes, perhaps to the
-    /// users of the tokens, and all tokens are removed.
+    /// users of the tokens, and all simple tokens are removed.
     pub fn adopt(&mut self, reader: &AuthReader) {
         let shared = reader.shared();
         if shared.snapshot().revision != self.state.revision {
@@ -161,7 +161,7 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Turns authentication off and removes all tokens. Does nothing if it is off already.
+    /// Turns authentication off, increments the auth revision and removes all simple tokens. Does nothing if it is off already.
     pub fn disable(&mut self, txn: &mut ApplyTxn) {
         if !self.state.enabled {
             return;
@@ -182,8 +182,8 @@ impl AuthStore {
     /// The token is empty if tokens are signed. The proposing member then creates it with [`AuthReader::sign_token`].
     ///
     /// # Errors
-    /// [`Error::AuthNotEnabled`]; [`Error::AuthFailed`] if the user no longer exists or has no password, and always if tokens are
-    /// turned off.
+    /// [`Error::AuthNotEnabled`]; [`Error::AuthFailed`] if the user no longer exists or has no password, if this member uses
+    /// simple tokens and `simple_token` is empty, and always if tokens are turned off.
     pub fn authenticate(
         &self,
         name: &str,
@@ -207,6 +207,7 @@ impl AuthStore {
         txn.put(Table::Auth, record::REVISION_KEY, revision);
     }
 
+    /// Writes a user to the transaction and to memory. Changes neither the auth revision nor the index of users by role.
     pub(crate) fn put_user(&mut self, txn: &mut ApplyTxn, name: &str, user: User) {
         let value = record::encode_user(name, &user);
         txn.put(Table::AuthUsers, name.as_bytes(), value);

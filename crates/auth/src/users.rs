@@ -45,7 +45,7 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Deletes a user and removes its tokens.
+    /// Deletes a user and removes its simple tokens.
     ///
     /// # Errors
     /// [`Error::InvalidAuthMgmt`] for root while authentication is on, [`Error::UserNotFound`].
@@ -67,7 +67,7 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Sets the hash of a user's password, and removes the user's tokens. The request must contain the hash, see
+    /// Sets the hash of a user's password, and removes the user's simple tokens. The request must contain the hash, see
     /// [`prepare_user_change_password`](crate::password::prepare_user_change_password).
     ///
     /// After a request without a hash the user cannot log in. A user that was created without a password never gets a hash.

@@ -29,7 +29,7 @@ pub(crate) struct AcceptedKeys {
 }
 
 impl AcceptedKeys {
-    /// Replaces the current keys. Does nothing if the new ones are the same.
+    /// Replaces the current keys. Tokens of the old ones are accepted for one more TTL. Does nothing if the keys are the same.
     pub(crate) fn replace(&self, new: JwtKeys, now_ms: u64) {
         let mut keys = self.keys.write();
         match keys.first_mut() {
@@ -45,7 +45,8 @@ impl AcceptedKeys {
         keys.truncate(1 + REPLACED_KEYS_MAX);
     }
 
-    /// Accepts the tokens of keys that will soon replace the current ones.
+    /// Accepts for `ANNOUNCED_MS` the tokens of keys that will soon replace the current ones. Does nothing if there are no
+    /// current keys.
     pub(crate) fn announce(&self, next: JwtKeys, now_ms: u64) {
         let mut keys = self.keys.write();
         if !keys.is_empty() {
@@ -65,6 +66,7 @@ impl AcceptedKeys {
         now_ms.wrapping_add(self.unix_offset_ms.load(Ordering::Relaxed))
     }
 
+    /// Creates a token with the current keys. Fails with `MissingKey` if none are set yet.
     pub(crate) fn sign(&self, username: &str, revision: u64, now_ms: u64) -> Result<String, Error> {
         let current = self.keys.read().first().map(|(keys, _)| Arc::clone(keys));
         let current = current.ok_or(Error::MissingKey)?;

@@ -133,7 +133,7 @@ fn not_pem() -> Error {
     Error::InvalidKey("invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key".to_owned())
 }
 
-/// Returns true for a method that tokens may name. It need not be the one of the options.
+/// Returns true for the name of any supported signing method, configured or not, and for `none`.
 pub(super) fn is_known_method(name: &str) -> bool {
     name == "none" || SignMethod::find(name).is_some()
 }

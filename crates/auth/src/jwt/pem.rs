@@ -2,8 +2,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// Returns the content of the first block, whatever its label says. The parameters that OpenSSL writes before an EC key are
-/// skipped.
+/// Returns the decoded content of the first PEM block, whatever its label says, or `None` if there is none or it is malformed.
+/// The parameters that OpenSSL writes before an EC key are skipped.
 ///
 /// Source: Go 1.26 encoding/pem `Decode`.
 pub(super) fn decode(file: &[u8]) -> Option<Vec<u8>> {

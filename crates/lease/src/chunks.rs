@@ -25,7 +25,7 @@ impl<T: Clone + Default> Chunks<T> {
         self.chunks.get(slot / CHUNK_SLOTS)?.get(slot % CHUNK_SLOTS)
     }
 
-    /// Returns a copy of the value of a slot.
+    /// Returns a copy of the value of a slot, or the default value if the slot was never written.
     pub(crate) fn value(&self, slot: u32) -> T
     where
         T: Copy,
@@ -46,7 +46,7 @@ impl<T: Clone + Default> Chunks<T> {
         &mut Arc::make_mut(chunk)[offset]
     }
 
-    /// Gives a slot the default value again. Allocates nothing.
+    /// Gives a slot the default value again. Does not allocate a chunk that was never written.
     pub(crate) fn reset(&mut self, slot: u32) {
         if self.get(slot).is_some() {
             *self.get_mut(slot) = T::default();

@@ -165,7 +165,8 @@ impl Lessor {
         unknown
     }
 
-    /// Creates a lease. Id 0 asks the server to choose an id; the caller has done so before the request went into the log.
+    /// Creates a lease, with a TTL of at least `Options::min_ttl_s`. If the client has sent id 0, the caller must have chosen
+    /// an id before the request went into the log.
     ///
     /// # Errors
     /// [`Error::NotFound`] for id 0, [`Error::TtlTooLarge`], [`Error::Exists`]. Nothing has changed then.
@@ -343,7 +344,8 @@ impl Lessor {
         Ok(lease.ttl_s)
     }
 
-    /// Returns up to `limit` expired leases, roughly in the order in which they ended. The caller revokes them through the log.
+    /// Returns up to `limit` expired leases, roughly in the order in which they ended, and none if this lessor is not primary.
+    /// The caller revokes them through the log.
     ///
     /// A lease is not returned again before [`Options::revoke_retry_ms`] have passed. A call processes at most
     /// [`TIMER_STEPS_MAX`] timers. So after a very large step of time, several calls may be needed to return all leases.
@@ -378,7 +380,8 @@ impl Lessor {
         self.expiry_timers.elapsed_ms()
     }
 
-    /// Returns up to `limit` leases whose remaining TTL must be replicated now, with that TTL in seconds, rounded up.
+    /// Returns up to `limit` leases whose remaining TTL must be replicated now, with that TTL in seconds, rounded up. Returns
+    /// none if checkpoints are off or this lessor is not primary.
     ///
     /// Differs from etcd: a lease that was renewed just before its checkpoint was due is checked again after another interval. In
     /// etcd it gets no more checkpoints until the next change of leader.
@@ -447,7 +450,7 @@ impl Lessor {
     }
 
     /// Returns all leases, ordered by their end, the earliest first. Leases that end together are ordered by the time at which
-    /// their end was set, then in table order. If the lessor is not primary, all are in table order.
+    /// their end was set, then by id as an unsigned number. If the lessor is not primary, all are ordered by that id.
     pub fn leases(&self) -> Vec<LeaseId> {
         self.snapshot().leases()
     }
@@ -491,7 +494,8 @@ impl Lessor {
         })
     }
 
-    /// Sets the time of the next checkpoint of a lease. Short leases have none.
+    /// Schedules the next checkpoint of a lease one interval after `now_ms`. Does nothing if checkpoints are off, or if
+    /// `remaining_ttl_ms` is not longer than the interval.
     fn schedule_checkpoint(&mut self, slot: u32, now_ms: u64) {
         let Some(interval_ms) = self.options.checkpoint_interval_ms else {
             return;
@@ -512,7 +516,7 @@ impl Lessor {
             .iter()
             .map(|&slot| self.leases.get(slot).end_ms - now_ms)
             .collect();
-        // The rate is lower than the rate of revocations, so that these leases leave room for others.
+        // The rate is lower than the rate of revocations, so that other expired leases can be revoked meanwhile.
         let per_second = self.options.revokes_per_second * 3 / 4;
         for (slot, delay_ms) in slots
             .into_iter()

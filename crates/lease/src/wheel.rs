@@ -90,7 +90,7 @@ impl Wheel {
         self.elapsed_ms
     }
 
-    /// Removes and returns a due timer, the earliest first. Returns `None` if none is due at `now_ms`.
+    /// Removes a due timer and returns its number, the earliest first. Returns `None` if none is due at `now_ms`.
     ///
     /// Each timer that is moved or returned uses one of `steps`. Returns `None` when no step is left; the next call then
     /// continues.
@@ -117,7 +117,8 @@ impl Wheel {
     }
 
     /// Finds the occupied slot that starts first. If several start together, this is the one of the highest level: its timers
-    /// must move down before those of lower levels are due. Returns the level, the list and the start time.
+    /// must move down before those of lower levels are due. Returns its level, its index in `heads` and its start time, or
+    /// `None` if no timer is set.
     fn next_slot(&self) -> Option<(usize, usize, u64)> {
         let mut found: Option<(usize, usize, u64)> = None;
         let mut shift = 0;

@@ -105,6 +105,8 @@ enum State {
 }
 
 impl CompactionJob {
+    /// Creates the job that compacts at `revision`. `previous` is the compact revision before, `keeps_hash` asks to store a
+    /// hash, and `scheduled_index` is the log index that must be durable before the job begins.
     pub(crate) fn new(
         shared: Arc<Shared>,
         revision: i64,
@@ -128,7 +130,7 @@ impl CompactionJob {
         self.revision
     }
 
-    /// Runs one bounded step.
+    /// Does a limited part of the compaction, and returns whether the job has more to do, must wait or has finished.
     ///
     /// # Errors
     /// The backend fails. Finished steps stay done, and this can be called again; but after a failed write the backend must be
@@ -187,7 +189,7 @@ impl CompactionJob {
         CompactionProgress::More
     }
 
-    /// Compacts the next part of the key index.
+    /// Compacts the next part of the key index. After the last part, moves on to the rows of the backend.
     fn compact_index(&mut self) {
         let State::Index { from, kept } = &mut self.state else {
             unreachable!("called in this state only");
@@ -214,7 +216,8 @@ impl CompactionJob {
         }
     }
 
-    /// Reads and hashes the next rows up to the compact revision, and deletes the obsolete ones once they fill a batch.
+    /// Reads and hashes the next rows up to the compact revision, and deletes the obsolete ones once they fill a batch. Moves
+    /// on to `Finishing` if no row is left.
     fn compact_rows(&mut self) -> Result<(), Error> {
         let State::Rows {
             from,
@@ -292,7 +295,7 @@ impl CompactionJob {
         Ok(())
     }
 
-    /// Deletes the last rows, stores that the compaction has finished, and keeps its hash if that is valid.
+    /// Deletes the last rows, stores that the compaction has finished, and stores its hash if `keeps_hash` is set.
     fn finish(&mut self, hash: u32, rows: &[(Revision, bool)]) -> Result<(), Error> {
         let is_newest = self.shared.finished_compaction.load(Ordering::Acquire) < self.revision;
         if is_newest || !rows.is_empty() {
@@ -330,7 +333,7 @@ pub(crate) fn encode_compact_revision(revision: i64) -> Bytes {
     )
 }
 
-/// Reads a compact revision from the `meta` table.
+/// Reads a compact revision from the `meta` table. Returns `None` if the key is absent, and `CorruptMeta` for a damaged value.
 pub(crate) fn read_compact_revision(
     txn: &ReadTxn,
     key: &'static str,

@@ -119,6 +119,7 @@ fn number_ordering(compare: &Compare, version: &KeyVersion) -> Ordering {
     }
 }
 
+/// Returns the lease id that the compare asks for, or 0 if it has a value for another target.
 fn lease_of_compare(compare: &Compare) -> i64 {
     match compare.target_union {
         Some(TargetUnion::Lease(lease)) => lease,

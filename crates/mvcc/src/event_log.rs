@@ -129,7 +129,8 @@ impl EventLog {
             .map_or_else(|| self.last_revision() + 1, |oldest| oldest.revision.main)
     }
 
-    /// Appends the revisions from `from` to `to`, without `to`, to `out`, up to the limits, but at least one if there is one.
+    /// Appends the revisions in `from..to` to `out`, up to the limits, but at least one if there is one. Returns `Forgotten`
+    /// and appends nothing if `from` is older than the log.
     pub fn read(
         &self,
         from: i64,

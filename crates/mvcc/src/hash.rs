@@ -61,6 +61,7 @@ const IGNORED_META_KEYS: [&[u8]; 4] = [
 ];
 
 impl StoredHashes {
+    /// Adds the hash of a compaction. Drops the oldest hash if there are more than `STORED_HASHES_MAX`.
     pub(crate) fn store(&self, hash: CompactionHash) {
         let mut hashes = self.hashes.lock();
         let position = hashes.partition_point(|stored| stored.revision <= hash.revision);
@@ -115,7 +116,7 @@ impl KeptRows {
         self.revisions.is_empty()
     }
 
-    /// Returns true if a revision is kept. Each call must pass a later revision.
+    /// Skips the kept revisions before `revision`, and returns true if it is kept itself. Each call must pass a later revision.
     pub(crate) fn advance_to(&mut self, revision: Revision) -> bool {
         while self
             .revisions
@@ -140,8 +141,8 @@ impl KvHasher {
         }
     }
 
-    /// Hashes the next row, unless the compaction removes it. `is_kept` says whether the compaction keeps the row, and is called
-    /// only if that matters.
+    /// Hashes the next row, unless the compaction removes it or it is a tombstone at the compact revision. `is_kept` says
+    /// whether the compaction keeps the row, and is called only if that matters.
     pub(crate) fn add(
         &mut self,
         revision: Revision,
@@ -246,7 +247,8 @@ fn add_row(crc: u32, revision: Revision, tombstone: bool, record: &[u8]) -> u32 
     crc32c::crc32c_append(crc, record)
 }
 
-/// Returns the revisions at or below `compact` of all keys that exist at a main revision, and whether any key exists.
+/// Returns the revision that each existing key has at main revision `at`, if that is at or below `compact`. Also returns
+/// whether any key exists at `at`.
 fn live_revisions(
     view: &View<'_>,
     at: i64,

@@ -70,7 +70,7 @@ impl KeyRange {
         &self.start
     }
 
-    /// Returns the end of the range: `Included(start)` for a single key, `Excluded(end)` for an interval.
+    /// Returns the end of the range: `Included(start)` for a single key, `Excluded(end)` for an interval, else `Unbounded`.
     pub fn end(&self) -> Bound<&[u8]> {
         match &self.end {
             End::Single => Bound::Included(&self.start),

@@ -108,13 +108,14 @@ impl PinnedRead {
         (0..self.0.ranges.len()).map(cursor).collect()
     }
 
-    /// Returns the approximate memory in bytes that one of the cursors needs at most to sort its keys.
+    /// Returns the approximate memory in bytes that a cursor needs to sort its keys, for the range that needs the most.
     pub fn sort_bytes(&self) -> usize {
         let bytes = |range| sort_bytes(range, self.0.shared.options.index_chunk_keys);
         self.0.ranges.iter().map(bytes).max().unwrap_or(0)
     }
 
-    /// Returns true if a compaction waits for the end of this read.
+    /// Returns true if the compact revision has moved above the pinned one, so that the compaction waits for the end of this
+    /// read.
     pub fn delays_compaction(&self) -> bool {
         self.0.shared.revisions.compact() > self.0.oldest
     }

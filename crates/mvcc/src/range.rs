@@ -52,7 +52,7 @@ struct Fetched {
 }
 
 impl Fetched {
-    /// Adds a key and returns the memory it needs in bytes.
+    /// Adds a key, and returns the memory in bytes that it takes here.
     fn push(&mut self, key: (&[u8], &[u8]), version: KeyVersion) -> usize {
         let position = match &mut self.keys_only {
             None => 0..0,
@@ -110,7 +110,8 @@ pub(crate) fn read_range(
     })
 }
 
-/// Checks a requested revision and returns the revision to read at. 0 and negative numbers mean the current revision.
+/// Returns the revision to read at; 0 and negative numbers mean `current`. Fails with `FutureRevision` above `current`, and
+/// with `Compacted` below `compact`.
 pub(crate) fn resolve_revision(revision: i64, current: i64, compact: i64) -> Result<i64, Error> {
     if revision > current {
         Err(Error::FutureRevision)
@@ -123,7 +124,7 @@ pub(crate) fn resolve_revision(revision: i64, current: i64, compact: i64) -> Res
     }
 }
 
-/// Returns true if the result has the order in which keys are stored.
+/// Returns true if the request has no sort order, whatever its sort target is, or sorts by ascending key.
 ///
 /// Source: etcd v3.7.1 `server/etcdserver/txn/range.go` `IsDefaultOrdering`.
 pub(crate) fn is_default_order(request: &RangeRequest) -> bool {
@@ -152,7 +153,8 @@ pub(crate) fn target(request: &RangeRequest) -> Option<SortTarget> {
     SortTarget::try_from(request.sort_target).ok()
 }
 
-/// Fetches the keys that may be in the result, in key order, and counts the keys of the range.
+/// Fetches the keys that may be in the result, in key order. Also counts the keys of the range, or with `CountMode::Fetched`
+/// only those up to `fetch_limit`.
 fn fetch(
     view: &View<'_>,
     request: &RangeRequest,
@@ -198,7 +200,8 @@ fn fetch(
     Ok(fetched)
 }
 
-/// Returns the number of keys to fetch.
+/// Returns the most keys to fetch: one more than the request's limit, to see whether there are more. Returns `usize::MAX` if
+/// the request has no limit, has revision filters, or does not have the default order.
 ///
 /// Source: etcd v3.7.1 `server/etcdserver/txn/range.go` `rangeLimit`.
 pub(crate) fn fetch_limit(request: &RangeRequest) -> usize {
@@ -208,6 +211,7 @@ pub(crate) fn fetch_limit(request: &RangeRequest) -> usize {
     usize::try_from(request.limit).map_or(usize::MAX, |limit| limit.saturating_add(1))
 }
 
+/// Returns true if a key's mod and create revisions are within the request's bounds. A bound of 0 means none.
 pub(crate) fn passes_filters(request: &RangeRequest, version: &KeyVersion) -> bool {
     let (modified, created) = (version.revision.main, version.create_revision);
     let above = |max: i64, revision: i64| max != 0 && revision > max;
@@ -311,7 +315,7 @@ fn sort(request: &RangeRequest, found: &mut [RangeMatch], key: impl Fn(&RangeMat
     sort_by(request, found, |a, b| key(a).cmp(&key(b)));
 }
 
-/// Sorts by a target other than the key. `None` as the order means ascending.
+/// Sorts stably with `compare`, in the request's sort order. `SortOrder::None` means ascending; an unknown order sorts nothing.
 fn sort_by<T>(request: &RangeRequest, items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
     match order(request) {
         Some(SortOrder::None | SortOrder::Ascend) => items.sort_by(compare),

@@ -255,7 +255,7 @@ fn limit(range: &PinnedRange) -> usize {
     limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
-/// Returns the field by which the result is sorted, or `None` if it is in key order.
+/// Returns the field by which the result is sorted, or `None` if it is in ascending key order.
 fn sort_target(range: &PinnedRange) -> Option<SortTarget> {
     match (target(&range.request), order(&range.request)) {
         (Some(SortTarget::Key) | None, Some(SortOrder::Descend)) => Some(SortTarget::Key),
@@ -268,7 +268,8 @@ fn is_descending(range: &PinnedRange) -> bool {
     order(&range.request) == Some(SortOrder::Descend)
 }
 
-/// Returns true if records are read although only keys are requested. Their key-values then have a lease, as in etcd.
+/// Returns true for a keys-only request that sorts by value. Its records are read and their values dropped, so its key-values
+/// have a lease, as in etcd.
 fn drops_values(range: &PinnedRange) -> bool {
     range.request.keys_only && target(&range.request) == Some(SortTarget::Value)
 }
@@ -313,7 +314,7 @@ fn in_key_order(
     Ok((batch, next))
 }
 
-/// Returns all keys, sorted by their values.
+/// Returns all keys that `visit_ranked` visits, sorted by their values.
 fn in_value_order(view: &View<'_>, range: &PinnedRange) -> Result<Vec<Entry>, ReadError> {
     let mut revisions = Vec::new();
     visit_ranked(view, range, |_, _, version| {
@@ -386,8 +387,8 @@ fn nth_rank(
     Ok((lowest.len() >= n).then(|| select(&mut lowest)))
 }
 
-/// Visits the keys that a sort considers, in key order, each with its sort position. These are the keys that etcd
-/// fetches and that pass the filters.
+/// Calls `visit` in key order with each key that a sort considers, and its `Rank`. As in etcd, these are the first
+/// `fetch_limit` keys of the range, without those that the filters reject.
 fn visit_ranked(
     view: &View<'_>,
     range: &PinnedRange,

@@ -65,7 +65,7 @@ pub struct RangeSummary {
 const FIRST_CHUNK_KEYS: i64 = 10;
 
 impl RangeStream {
-    /// Begins a stream. A negative limit means no limit.
+    /// Begins a stream. A limit of 0 or less means no limit. Fails if the requested revision is compacted or in the future.
     ///
     /// Keys are returned in key order. But if the whole range fits in the first chunk, that chunk is sorted by the sort target,
     /// as in etcd. Differs from etcd: there a longer range with a sort target is sorted within each chunk, and keys between
@@ -228,7 +228,8 @@ fn key_after(result: &RangeResult) -> Result<Bytes, Error> {
     Ok(key.into())
 }
 
-/// Returns the limit of keys for the next chunk.
+/// Returns the limit of keys for the next chunk: twice `limit` if the last chunk had less than half of `target_bytes`, half of
+/// it if the chunk had more than twice as many, and at least 1.
 ///
 /// Source: etcd v3.7.1 `server/etcdserver/v3_server.go` `adjustChunkLimit`.
 fn next_limit(limit: i64, bytes: usize, target_bytes: usize) -> i64 {

@@ -250,8 +250,8 @@ impl Reader {
         Ok(revisions.into_iter().map(Arc::new).collect())
     }
 
-    /// Returns the encoded record that a key had just before a main revision, or `None` if the key did not exist then or that
-    /// revision is compacted.
+    /// Returns the encoded record that a key had at main revision `revision - 1`. Returns `None` if the key did not exist then,
+    /// or if that revision is compacted or not published yet.
     ///
     /// # Errors
     /// The backend fails.

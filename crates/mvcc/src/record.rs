@@ -45,7 +45,8 @@ const WIRE_BYTES: u64 = 2;
 const WIRE_FIXED32: u64 = 5;
 
 impl Record {
-    /// Decodes a record. Skips unknown fields. If a field is repeated, the last one counts.
+    /// Decodes a record, or returns `None` if it is malformed. Skips unknown fields. If a field is repeated, the last one
+    /// counts.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Record> {
         let mut record = Record::default();
         let mut at = 0;
@@ -81,7 +82,7 @@ impl Record {
         Some(record)
     }
 
-    /// Decodes the record that is stored at a revision.
+    /// Decodes a record like `parse`, but fails with `Corrupt`. `revision` is only used in the error.
     pub(crate) fn parse_stored(bytes: &[u8], revision: Revision) -> Result<Record, Error> {
         Record::parse(bytes).ok_or(Error::Corrupt {
             main: revision.main,
@@ -182,6 +183,7 @@ fn number_len(value: i64) -> usize {
     }
 }
 
+/// Appends a Protobuf bytes field, unless it is empty.
 fn put_bytes(out: &mut Vec<u8>, field: u32, bytes: &[u8]) {
     if !bytes.is_empty() {
         put_varint(out, u64::from(field) << 3 | WIRE_BYTES);
@@ -190,6 +192,7 @@ fn put_bytes(out: &mut Vec<u8>, field: u32, bytes: &[u8]) {
     }
 }
 
+/// Appends a Protobuf varint field, unless its value is 0.
 fn put_number(out: &mut Vec<u8>, field: u32, value: i64) {
     if value != 0 {
         put_varint(out, u64::from(field) << 3 | WIRE_VARINT);

@@ -112,7 +112,7 @@ impl KeyIndexBuilder {
     /// Adds the next rows. Rows of tables other than [`Table::Key`] are ignored.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if no store can have written these rows.
+    /// [`Error::Corrupt`] if a revision is invalid or not above the previous one, or a record does not decode.
     pub fn add_rows(&mut self, rows: &[TableRow]) -> Result<(), Error> {
         for (_, key, record) in rows.iter().filter(|row| row.0 == Table::Key) {
             let (revision, tombstone) = Revision::from_table_key(key).ok_or(Error::Corrupt {

@@ -90,12 +90,10 @@ pub struct DeleteResult {
 }
 
 impl Store {
-    /// Restores the store from the backend's tables.
-    ///
-    /// Also returns the lease of each key that has one, in key order.
+    /// Restores the store from the backend's tables. Also returns the lease of each key that has one, in key order.
     ///
     /// # Errors
-    /// The backend fails, or its tables have rows that no store can have written.
+    /// The backend fails, or a row is damaged or out of order.
     pub fn restore(
         backend: &Backend,
         options: Options,
@@ -103,10 +101,9 @@ impl Store {
         Store::restore_with_index(backend, options, None)
     }
 
-    /// Restores the store like [`restore`](Store::restore), with an index that was built while the rows were loaded into the
-    /// backend.
+    /// Restores the store like [`restore`](Store::restore), with an index built while the rows were loaded into the backend.
     ///
-    /// The index is used only if its newest row is also the newest row of the backend.
+    /// The index is used only if the backend is fully flushed and has the same newest row. Otherwise the rows are read again.
     ///
     /// # Errors
     /// Same as [`restore`](Store::restore).
@@ -154,8 +151,7 @@ impl Store {
     /// Writes a key.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`], then [`Error::KeyNotFound`] if the value or the lease of a key that does not exist is to be
-    /// kept. Nothing is changed then.
+    /// [`Error::LeaseNotFound`], then [`Error::KeyNotFound`] if a missing key is to keep its value or lease. Nothing changes.
     pub fn put(
         &mut self,
         txn: &mut ApplyTxn,
@@ -166,8 +162,8 @@ impl Store {
             .map(|written| written.result)
     }
 
-    /// Writes a key like [`Store::put`]. Data for the response is read only within the limit `response_limit`. With `None`, none is read,
-    /// because no client waits for the response.
+    /// Writes a key like [`Store::put`], but reads data for the response only within `response_limit`; the write happens even
+    /// if that is exceeded. With `None`, no data is read, because no client waits for the response.
     ///
     /// # Errors
     /// Same as [`Store::put`].
@@ -247,9 +243,8 @@ impl Store {
             .map(|written| written.result)
     }
 
-    /// Runs a transaction. First it evaluates all compares, including nested ones, and checks the operations that will run, both
-    /// against the state before the transaction. Then it runs the operations in order; each sees the changes of the previous
-    /// ones.
+    /// Runs a transaction. First it evaluates all compares, including nested ones, and checks the chosen operations, both
+    /// against the state before the transaction. Then it runs the operations in order; each sees the earlier changes.
     ///
     /// # Errors
     /// [`Error::FutureRevision`] and [`Error::Compacted`] from ranges, [`Error::LeaseNotFound`] and [`Error::KeyNotFound`] from
@@ -264,8 +259,8 @@ impl Store {
             .map(|written| written.result)
     }
 
-    /// Runs a transaction like [`Store::txn`]. `response_limit` limits the data for the response, as in [`Store::put_within`]. The limit
-    /// covers all operations together, including nested ones.
+    /// Runs a transaction like [`Store::txn`]. `response_limit` limits the data for the response, as in [`Store::put_within`].
+    /// It covers all operations together, including nested ones.
     ///
     /// # Errors
     /// Same as [`Store::txn`].
@@ -300,8 +295,7 @@ impl Store {
         )
     }
 
-    /// Runs a transaction like [`Store::txn`], but reads no data for the response. Use it on members where no client waits for
-    /// the response.
+    /// Runs a transaction like [`Store::txn`], but reads no data for the response. Use it on members where no client waits.
     ///
     /// Source: etcd v3.7.1 `server/etcdserver/txn/txn.go` `skipRangeExecution`.
     ///
@@ -317,8 +311,7 @@ impl Store {
             .map(|written| written.result)
     }
 
-    /// Moves the compact revision. Readers see the new one after [`Store::publish`]. The returned job removes the compacted
-    /// revisions.
+    /// Moves the compact revision. Readers see it after [`Store::publish`]. The returned job removes the compacted revisions.
     ///
     /// # Errors
     /// [`Error::Compacted`] if the revision is not above the compact revision, [`Error::FutureRevision`] if it is above the
@@ -423,7 +416,7 @@ impl Store {
         })
     }
 
-    /// Writes one key. Returns the previous record if it is requested.
+    /// Writes one key. Returns the previous record if it is requested, exists and fits the budget of the response.
     fn put_key(
         &mut self,
         txn: &mut ApplyTxn,
@@ -468,7 +461,7 @@ impl Store {
         })
     }
 
-    /// Reads the record whose value or lease the put keeps.
+    /// Reads the current record of a key for a put with `ignore_value` or `ignore_lease`. Fails if the key does not exist.
     fn record_to_keep(
         &self,
         txn: &ApplyTxn,
@@ -488,7 +481,7 @@ impl Store {
         Ok((bytes, record))
     }
 
-    /// Deletes the keys of a range. Returns their number, and their records if they are wanted.
+    /// Deletes the keys of a range. Returns their number, and with `with_prevs` their records, as far as the budget allows.
     fn delete(
         &mut self,
         txn: &mut ApplyTxn,

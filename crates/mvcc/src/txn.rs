@@ -195,7 +195,7 @@ impl<'a> PreCheck<'a> {
         Ok(())
     }
 
-    /// Removes the recorded puts of keys that are deleted again. Each put is removed only once, however many deletions there are.
+    /// Removes the keys of a deleted range from `self.put`. Each put is removed only once, however many deletions there are.
     fn forget_puts(&mut self, range: &KeyRange) {
         if range.is_empty() {
             return;
@@ -218,6 +218,8 @@ impl<'a> PreCheck<'a> {
         }
     }
 
+    /// Checks that the lease of a put exists and, with `ignore_value` or `ignore_lease`, that its key existed before the
+    /// transaction and is not deleted now. Then records the put.
     fn check_put(&mut self, request: &PutRequest) -> Result<(), ReadError> {
         if request.lease != 0 && !(self.lease_exists)(request.lease) {
             return Err(Error::LeaseNotFound.into());
@@ -233,8 +235,8 @@ impl<'a> PreCheck<'a> {
     }
 }
 
-/// Evaluates the compares of a read-only transaction and checks its operations. Returns whether the compares held, and the ranges
-/// to read.
+/// Evaluates the compares of a read-only transaction and checks its operations. Returns whether the compares held, and the
+/// ranges to read. Panics if the chosen branch has another kind of operation.
 pub(crate) fn chosen_ranges<'a>(
     view: &View<'_>,
     request: &'a TxnRequest,

@@ -106,7 +106,8 @@ pub fn txn(request: &TxnRequest, limits: &Limits) -> Result<(), Error> {
 }
 
 /// Rejects a put with `ignore_value` or `ignore_lease` if the transaction may have deleted its key before, with a range to the
-/// end of all keys. `deleted` is the first key of such a range before this transaction; the result is the first one after it.
+/// end of all keys. `deleted` is the lowest start of such a range among the earlier operations. Returns the lowest start that
+/// includes both branches of this transaction.
 ///
 /// Differs from etcd, which accepts such a transaction. Its members then crash when they apply it, again after each restart.
 /// Other ranges need no check here, because [`changes_of_branch`] has already rejected a put of a key that they delete.

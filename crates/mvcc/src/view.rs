@@ -27,7 +27,7 @@ pub(crate) struct View<'a> {
 
 /// Source of the records that a view reads.
 pub(crate) trait RecordSource {
-    /// Returns the record of a revision.
+    /// Returns the record of a revision, or `None` if there is none.
     fn record(&self, revision: Revision) -> Result<Option<Bytes>, Error>;
 
     /// Returns the records of many revisions, in their order, up to about `bytes_max` bytes. `None` does not mean that a record
@@ -157,19 +157,19 @@ impl ReadError {
 }
 
 impl View<'_> {
-    /// Returns the version of a key at a main revision.
+    /// Returns the version of a key at a main revision, or `None` if the key does not exist then.
     pub(crate) fn get(&self, key: &[u8], main: i64) -> Result<Option<KeyVersion>, ReadError> {
         Ok(self.lock(main)?.get(key, main))
     }
 
-    /// Returns the record of a revision in the index, for use in the response.
+    /// Reads the record of a revision in the index, and charges its memory to the budget of the response.
     pub(crate) fn record(&self, revision: Revision) -> Result<Bytes, ReadError> {
         let record = self.load(revision)?;
         self.charge_record(&record)?;
         Ok(record)
     }
 
-    /// Returns the record of a revision in the index, for a compare.
+    /// Reads the record of a revision in the index for a compare or a sort. Its size is charged as keys, not as memory.
     pub(crate) fn record_to_compare(&self, revision: Revision) -> Result<Bytes, ReadError> {
         let record = self.load(revision)?;
         self.charge_keys(record.len() / COMPARED_BYTES_PER_KEY)?;
@@ -196,7 +196,8 @@ impl View<'_> {
         revisions.iter().zip(lens).map(len).collect()
     }
 
-    /// Returns the record of a revision in the index, without counting it against the budget.
+    /// Reads the record of a revision in the index, without counting it against the budget. If it is missing, fails with
+    /// `Overtaken` for a view without a pin, and with `Corrupt` otherwise.
     pub(crate) fn load(&self, revision: Revision) -> Result<Bytes, ReadError> {
         match self.record_source.record(revision)? {
             Some(record) => Ok(record),
@@ -209,7 +210,7 @@ impl View<'_> {
         }
     }
 
-    /// Appends the records of revisions in the index, in their order.
+    /// Appends the records of revisions in the index to `out`, in their order, and charges their memory to the budget.
     pub(crate) fn records(
         &self,
         revisions: impl ExactSizeIterator<Item = Revision>,

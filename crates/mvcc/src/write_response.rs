@@ -58,12 +58,14 @@ impl ResponseBudget {
     }
 }
 
-/// Returns true if a transaction may read more than a few records for its compares and its response.
+/// Returns true if a transaction may read more than a few records for its compares and its response, or if the number has no
+/// known limit. Both branches count.
 pub fn may_read_much(request: &TxnRequest) -> bool {
     subtract_txn_records(request, SMALL_TXN_RECORDS_MAX).is_none()
 }
 
-/// Subtracts the number of records that a transaction may read from `left`. Returns `None` if `left` is too small.
+/// Returns `left` minus the number of records that both branches of a transaction and its compares may read. Returns `None` if
+/// `left` is too small or the number has no known limit.
 fn subtract_txn_records(request: &TxnRequest, mut left: usize) -> Option<usize> {
     for compare in &request.compare {
         left = left.checked_sub(records_of_compare(compare)?)?;
@@ -82,7 +84,7 @@ fn subtract_txn_records(request: &TxnRequest, mut left: usize) -> Option<usize> 
     Some(left)
 }
 
-/// Returns the most records that a compare reads, or `None` if there is no known limit.
+/// Returns the number of records that a compare of a single key reads, 0 or 1, or `None` for a compare of a range.
 fn records_of_compare(compare: &Compare) -> Option<usize> {
     let reads_record = [CompareTarget::Value as i32, CompareTarget::Lease as i32];
     let is_single = compare.range_end.is_empty();

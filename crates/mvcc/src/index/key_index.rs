@@ -71,7 +71,8 @@ impl KeyIndex {
         self.tree.find(key)?.at(main)
     }
 
-    /// Adds a put. Returns the new version of the key and the revision that it replaces. The tree is searched only once.
+    /// Adds a put. Returns the new version of the key, and the revision that it replaces if the key existed. The tree is
+    /// searched only once.
     pub(crate) fn put(&mut self, key: &[u8], revision: Revision) -> (KeyVersion, Option<Revision>) {
         self.check_follows(revision);
         self.newest_main = revision.main;
@@ -97,7 +98,7 @@ impl KeyIndex {
     }
 
     /// Deletes up to `keys_max` live keys of a range, in key order. The first deletion gets the revision `first`, and each
-    /// further one the next sub revision. Returns the position at which to continue.
+    /// further one the next sub revision. Calls `removed` for each key. Returns `Done`, or the key after which to continue.
     pub(crate) fn delete(
         &mut self,
         range: &KeyRange,
@@ -184,8 +185,8 @@ impl KeyIndex {
         })
     }
 
-    /// Counts the keys of a range that exist at a main revision, without visiting them. Returns `None` if the revision
-    /// is older than the recorded creations and deletions.
+    /// Counts the keys of a range that exist at a main revision, without visiting them. Returns `None` for an interval if
+    /// `recent_changes` no longer has all creations and deletions since that revision.
     pub(crate) fn count(&self, range: &KeyRange, main: i64) -> Option<usize> {
         if range.is_empty() {
             return Some(0);
@@ -229,7 +230,7 @@ impl KeyIndex {
 
     /// Adds a row that was read from the backend. Rows of one key must come in order.
     ///
-    /// Returns false if the row does not follow the known revisions of its key.
+    /// Returns false if the row's revision is not above the newest one of its key.
     pub(crate) fn restore(&mut self, key: &[u8], row: RestoredRow) -> bool {
         let revision = row.revision();
         self.newest_main = self.newest_main.max(revision.main);

@@ -200,7 +200,7 @@ impl PackedKeys {
     }
 }
 
-/// Reserves capacity for more elements, in small steps.
+/// Makes room for `more` elements. A full vector grows by about a quarter instead of doubling.
 pub(super) fn grow<T>(vec: &mut Vec<T>, more: usize) {
     if vec.capacity() - vec.len() < more {
         vec.reserve_exact(more.max(vec.len() / GROWTH_DIVISOR).max(4));

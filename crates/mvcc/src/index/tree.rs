@@ -132,7 +132,7 @@ impl Tree {
     }
 
     /// Visits the keys within bounds in order, until the visitor breaks. With `live_only`, subtrees without live keys are
-    /// skipped.
+    /// skipped, but other deleted keys are still visited.
     pub(super) fn visit<B>(
         &self,
         bounds: Bounds<'_>,
@@ -446,6 +446,7 @@ impl Leaf {
 }
 
 impl Branch {
+    /// Returns the position of the child whose key range contains the key.
     fn child_index(&self, key: &[u8]) -> usize {
         match self.separators.search(key) {
             Ok(i) => i + 1,
@@ -505,7 +506,8 @@ impl Branch {
         }))
     }
 
-    /// Merges a small child with a neighbour, or removes it if it is empty.
+    /// Removes child `i` if it is an empty leaf, or merges it with a neighbour if it is small and both fit well into one node.
+    /// Does nothing to an only child.
     fn rebalance(&mut self, i: usize) {
         if self.children[i].len() >= NODE_LEN_MIN || self.children.len() < 2 {
             return;
@@ -561,8 +563,8 @@ fn delta(before: bool, after: bool) -> Delta {
     }
 }
 
-/// Returns the position at which to split a node: the middle, or the end where the key was inserted. So keys inserted in order
-/// fill the nodes.
+/// Returns the position at which to split a node: the middle, unless the new entry is the first or the last, which is then
+/// split off alone. So keys inserted in order fill the nodes.
 fn split_index(len: usize, inserted: usize) -> usize {
     match inserted {
         0 => 1,

@@ -282,6 +282,7 @@ impl KeyHistory {
         (!self.is_tombstone(position)).then(|| self.version_of(position))
     }
 
+    /// Returns true if the entry at a position is a deletion, which is the last entry of its generation.
     fn is_tombstone(&self, position: usize) -> bool {
         if position + 1 == self.entries.len() {
             return self.dead;
@@ -325,6 +326,7 @@ impl KeyHistory {
         );
     }
 
+    /// Does `Versions::compact` for a history. If the result is `Nothing`, the entries are left as they are.
     fn compact(&mut self, main: i64) -> CompactResult {
         let Some(newest) = self
             .entries

@@ -69,7 +69,8 @@ impl<H: History> WatchHub<H> {
             .map(|&(next, _)| next)
     }
 
-    /// Cancels unsynced watchers whose history is compacted. Events that are still in the log can be sent anyway.
+    /// Cancels up to `watchers_per_step` unsynced watchers whose next revision is compacted and no longer in the log, which
+    /// begins at `log_first`. A watcher whose stream is full becomes a victim instead.
     fn cancel_compacted(&mut self, log_first: i64) {
         let compact_revision = self.source.compact_revision();
         let oldest_available = compact_revision.min(log_first);
@@ -127,7 +128,8 @@ impl<H: History> WatchHub<H> {
         Ok(if is_done { event_range.to + 1 } else { from })
     }
 
-    /// Sends an unsynced watcher its events of the encoder's range, from revision `next` on, until its stream is full.
+    /// Sends an unsynced watcher its events of the encoder's range, from revision `next` on, and moves its cursor past the
+    /// range. If its stream gets full, the watcher becomes a victim instead.
     fn send_history(
         &mut self,
         watcher: u32,
@@ -176,7 +178,8 @@ impl<H: History> WatchHub<H> {
         sent == SendResult::Queued
     }
 
-    /// Returns an event range that begins at `from` and ends at `to` at the latest, if the log or the cache has one.
+    /// Returns the next events in `from..to` from the log. If the log no longer has `from`, returns a cached event range that
+    /// contains it, or `None`.
     fn find_event_range(&self, from: i64, to: i64) -> Option<Arc<EventRange>> {
         let (rows_max, bytes_max) = (self.options.stretch_rows, self.options.stretch_bytes);
         let mut revisions = Vec::new();
@@ -227,7 +230,7 @@ impl<'a> HistoryEncoder<'a> {
         }
     }
 
-    /// Finds the events that each of the groups watches.
+    /// Fills `matches` with the positions of the events that each group in `wanted` watches.
     fn match_groups(&mut self, groups: &WatcherGroups, mut wanted: Vec<u32>) {
         wanted.sort_unstable();
         wanted.dedup();
@@ -257,7 +260,8 @@ impl<'a> HistoryEncoder<'a> {
         }
     }
 
-    /// Encodes one batch of a watcher's events, from revision `next` on. Returns it with the revision to continue at.
+    /// Encodes one batch of a watcher's events, from revision `next` on, or defers it if it exceeds the budget. Returns it with
+    /// the revision to continue at.
     fn next_batch(
         &mut self,
         source: &impl History,

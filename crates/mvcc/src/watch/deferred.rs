@@ -96,7 +96,7 @@ impl EncodeBudget {
     }
 }
 
-/// Returns the revision that follows an event.
+/// Returns the event's revision with the next sub revision.
 pub(super) fn revision_after(event: &EventRecord) -> Revision {
     Revision {
         sub: event.revision.sub + 1,
@@ -290,7 +290,7 @@ impl<H: History> WatchHub<H> {
     /// Ends a deferred response that a compaction has overtaken, and cancels its watcher as compacted. Returns the
     /// cancellation, which must be the next message of the stream. Other watchers of the stream continue.
     ///
-    /// Returns `None` if a part of a message was already returned. The stream must then be closed.
+    /// Returns `None` if the stream is closed, or if a part of a message was already returned. The stream must then be closed.
     pub fn cancel_deferred(
         &mut self,
         stream: StreamId,

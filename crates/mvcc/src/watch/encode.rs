@@ -48,7 +48,7 @@ const KV_MOD_REVISION: u8 = 3 << 3;
 const RESPONSE_FIXED_BYTES_MAX: usize = 64;
 
 impl EventBatch {
-    /// Returns the encoded fields.
+    /// Returns the encoded `events` fields of a response. Empty for a deferred batch.
     pub fn bytes(&self) -> &Bytes {
         static NONE: Bytes = Bytes::new();
         match &self.0 {
@@ -57,12 +57,12 @@ impl EventBatch {
         }
     }
 
-    /// Returns the number of events.
+    /// Returns the number of events, or 0 for a deferred batch.
     pub fn len(&self) -> usize {
         self.count() as usize
     }
 
-    /// Returns true if there are no events.
+    /// Returns true if there are no events. A deferred batch is never empty, although its length is 0.
     pub fn is_empty(&self) -> bool {
         matches!(self.0, Content::Encoded { count: 0, .. })
     }
@@ -137,7 +137,7 @@ impl EventBatch {
         parts
     }
 
-    /// Returns true if a response with these events reaches the limit.
+    /// Returns true if a response with these events and the largest possible header has at least `limit_bytes` bytes.
     pub(super) fn is_larger_than(&self, limit_bytes: usize) -> bool {
         self.bytes().len() + RESPONSE_FIXED_BYTES_MAX >= limit_bytes
     }
@@ -219,7 +219,7 @@ impl BatchBuilder {
     }
 }
 
-/// Returns the start and the end of the first field's content.
+/// Returns the start and the end of the content of the first length-delimited field, or `None` if `bytes` is empty.
 fn next_field(bytes: &[u8]) -> Option<(usize, usize)> {
     if bytes.is_empty() {
         return None;
@@ -246,6 +246,7 @@ fn varint_len(number: u64) -> usize {
     (70 - (number | 1).leading_zeros() as usize) / 7
 }
 
+/// Appends the tag and the length of a length-delimited field.
 fn put_len(bytes: &mut BytesMut, tag: u8, len: usize) {
     bytes.put_u8(tag);
     put_varint(bytes, len as u64);

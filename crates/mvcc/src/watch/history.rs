@@ -76,7 +76,8 @@ pub(super) struct EventRange {
 }
 
 impl EventRange {
-    /// Creates an event range from the result of a read from `from` to `to`.
+    /// Creates an event range from the result of a read of `from..to`. It ends after the last revision that was read, or at
+    /// `to` if there is none.
     pub(super) fn new(from: i64, to: i64, revisions: Vec<Arc<RevisionEvents>>) -> EventRange {
         // If nothing was found, the whole range has no events. Otherwise more events may follow the last one that was read.
         let to = revisions.last().map_or(to, |last| last.main + 1);
@@ -106,6 +107,7 @@ impl EventRangeCache {
         self.ranges.iter().find(contains_revision).cloned()
     }
 
+    /// Adds an event range, then drops the oldest ones, and if needed the new one, to stay within `ranges_max` and `BYTES_MAX`.
     pub(super) fn insert(&mut self, range: &Arc<EventRange>, ranges_max: usize) {
         let bytes = |stretch: &Arc<EventRange>| -> usize {
             stretch
@@ -141,8 +143,8 @@ impl PrevKvCache {
     /// store.
     pub(super) const BYTES_MAX: usize = 128 << 20;
 
-    /// Returns the previous key-value of an event, cached under the event's number `at`. Returns `None` if the event
-    /// created the key, or if `BYTES_MAX` bytes were already returned.
+    /// Returns the previous key-value of an event, cached under the event's number `at`. Returns `None` if the event created
+    /// the key, if the previous revision is compacted, or if `BYTES_MAX` bytes were already returned.
     ///
     /// Source: etcd v3.7.1 `server/etcdserver/api/v3rpc/watch.go` `IsCreateEvent`. Differs from etcd: previous key-values beyond
     /// the limit are left out, like compacted ones.

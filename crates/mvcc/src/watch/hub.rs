@@ -244,7 +244,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Removes a watcher and queues the response after all events published before. An unknown watch id is ignored.
+    /// Removes a watcher and queues the response. Before that, synced watchers are sent the published events, within a limit of
+    /// work. An unknown watch id is ignored.
     pub fn cancel(&mut self, stream: StreamId, watch_id: i64) {
         let Some(at) = self.streams.resolve(stream) else {
             return;
@@ -264,8 +265,9 @@ impl<H: History> WatchHub<H> {
         self.streams.push(at, response);
     }
 
-    /// Queues the progress of the stream's watchers after all events published before. If the stream has no watchers or is full,
-    /// or if a watcher is not synced or has not reached its start revision, nothing is queued, now or later.
+    /// Sends synced watchers the published events, within a limit of work, then queues one progress response for the whole
+    /// stream. If the stream has no watchers or is full, or if a watcher is not synced or has not reached its start revision,
+    /// no progress is queued, now or later.
     pub fn request_progress(&mut self, stream: StreamId) {
         let Some(at) = self.streams.resolve(stream) else {
             return;
@@ -274,7 +276,7 @@ impl<H: History> WatchHub<H> {
         self.send_progress_if_synced(at);
     }
 
-    /// Starts the periodic progress notifications that are due.
+    /// Schedules the periodic progress notifications that are due. Later calls of `advance` send them.
     pub fn tick(&mut self, now_ms: u64) {
         while let Some(&(due_ms, at)) = self.progress_deadlines.first() {
             if due_ms > now_ms {
@@ -296,7 +298,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Returns the time at which [`tick`](WatchHub::tick) must be called next, in milliseconds.
+    /// Returns the time at which [`tick`](WatchHub::tick) must be called next, in milliseconds, or `None` if no stream is open.
     pub fn next_tick_ms(&self) -> Option<u64> {
         self.progress_deadlines.first().map(|&(due_ms, _)| due_ms)
     }
@@ -324,8 +326,8 @@ impl<H: History> WatchHub<H> {
         self.streams.take_ready()
     }
 
-    /// Takes responses off a stream's queue: as many as `bytes_max` allows, but at least one if there is one. Watchers that
-    /// waited for the stream to drain resume with the next [`advance`](WatchHub::advance).
+    /// Takes responses off a stream's queue: as many as `bytes_max` allows, but at least one if there is one, and none after a
+    /// deferred one. Watchers that waited for the stream to drain resume with the next [`advance`](WatchHub::advance).
     pub fn take(&mut self, stream: StreamId, bytes_max: usize) -> Vec<WatchResponse> {
         let mut out = Vec::new();
         if let Some(at) = self.streams.resolve(stream) {
@@ -340,7 +342,7 @@ impl<H: History> WatchHub<H> {
         self.streams.responses_queued
     }
 
-    /// Returns true if the stream's queue has room. If it has none, accept no more requests from the client.
+    /// Returns true if the stream is open and its queue has room. If it has none, accept no more requests from the client.
     pub fn has_room(&self, stream: StreamId) -> bool {
         self.streams
             .resolve(stream)
@@ -381,17 +383,18 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Sends synced watchers the events that were published before the current request, so that its response follows them.
+    /// Stops early after `REQUEST_STEPS_MAX` steps or an error.
     fn deliver_published(&mut self) {
         let published = self.source.event_log().last_revision();
         for _ in 0..REQUEST_STEPS_MAX {
-            // The next `advance` fails in the same way and returns the error.
+            // An error is dropped here: the next `advance` fails in the same way and returns it.
             if self.synced_revision >= published || self.step_synced().is_err() {
                 return;
             }
         }
     }
 
-    /// Resumes the victims of a stream that has drained.
+    /// Lets up to `RESUMED_VICTIMS_MAX` victims of a stream catch up again, if its queue is at most half full.
     pub(super) fn resume_victims(&mut self, at: u32) {
         if !self.streams.at(at).has_drained() {
             return;
@@ -405,7 +408,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Removes the watchers of closed streams.
+    /// Removes up to `watchers_per_step` watchers of closed streams, and each closed stream that has none left.
     fn step_close(&mut self) {
         for _ in 0..self.options.watchers_per_step {
             let Some(&at) = self.closing_streams.front() else {

@@ -122,6 +122,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
+    /// Reads the first events in a range of revisions from the backend, up to about `stretch_rows` and `stretch_bytes`.
     fn read_events(&self, revisions: Range<Revision>) -> Result<Vec<EventRecord>, Error> {
         let (rows_max, bytes_max) = (self.options.stretch_rows, self.options.stretch_bytes);
         self.source.events(revisions, rows_max, bytes_max)
@@ -132,6 +133,7 @@ fn start_of(main: i64) -> Revision {
     Revision { main, sub: 0 }
 }
 
+/// Groups ordered events by their main revision.
 fn into_revisions(events: Vec<EventRecord>) -> Vec<Arc<RevisionEvents>> {
     let mut revisions: Vec<RevisionEvents> = Vec::new();
     for event in events {

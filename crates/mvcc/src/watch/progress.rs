@@ -55,7 +55,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Sends the progress of all watchers of a stream, which the client has requested, if all of them are synced.
+    /// Queues the progress response that the client has requested for a whole stream, if the stream has room and watchers, and
+    /// all of them are synced and have reached their start revision.
     ///
     /// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `progressIfSync`.
     pub(super) fn send_progress_if_synced(&mut self, at: u32) {

@@ -180,7 +180,7 @@ impl Streams {
         stream.limit_bytes = self.limits.for_watchers(stream.watchers.len());
     }
 
-    /// Queues a response, even if the stream is full.
+    /// Queues a response, even if the stream is full. Drops it if the stream is closed.
     pub(super) fn push(&mut self, at: u32, response: WatchResponse) {
         let stream = &mut self.streams[at];
         if !stream.open {
@@ -201,7 +201,8 @@ impl Streams {
         }
     }
 
-    /// Queues events for a watcher if the stream has room. Large events are split if the watcher allows fragments.
+    /// Queues events for a watcher, in fragments if they are large and `fragment` is set. Returns `Full` and queues nothing if
+    /// they do not fit; they always fit into an empty queue.
     pub(super) fn send(
         &mut self,
         at: u32,
@@ -276,12 +277,13 @@ impl Streams {
         is_removed
     }
 
-    /// Returns true if a stream has become half full since the last call. The hub then stops, so that streams can drain.
+    /// Returns true if a stream has become half full since the last call. The hub then ends its step, so that streams can
+    /// drain.
     pub(super) fn take_half_full_flag(&mut self) -> bool {
         std::mem::take(&mut self.became_half_full)
     }
 
-    /// Returns the streams with new responses since the last call.
+    /// Returns the open streams that have new responses, or responses left after `take`, since the last call.
     pub(super) fn take_ready(&mut self) -> Vec<StreamId> {
         let mut ready = Vec::with_capacity(self.ready.len());
         for at in self.ready.drain(..) {
@@ -299,8 +301,8 @@ impl Streams {
         ready
     }
 
-    /// Moves responses to `out` until they reach `bytes_max` bytes, but at least one if there is one. A deferred response is
-    /// the last one.
+    /// Moves as many responses to `out` as fit into `bytes_max` bytes, but at least one if there is one. Stops after a deferred
+    /// response.
     pub(super) fn take(&mut self, at: u32, bytes_max: usize, out: &mut Vec<WatchResponse>) {
         let stream = &mut self.streams[at];
         let mut bytes = 0;

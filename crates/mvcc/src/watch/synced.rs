@@ -36,7 +36,8 @@ struct WatcherBatch {
 }
 
 impl<H: History> WatchHub<H> {
-    /// Sends the next revisions of the log to the synced watchers, until the step's limit is reached or a stream should drain.
+    /// Sends the next revisions of the log to the synced watchers, until the step's limit is reached or a stream becomes half
+    /// full. If the log no longer has the next revision, the watchers become unsynced instead.
     ///
     /// After an error, no events of the current batch of revisions are queued, and the next call tries again.
     pub(super) fn step_synced(&mut self) -> Result<(), Error> {
@@ -58,7 +59,7 @@ impl<H: History> WatchHub<H> {
             &mut revisions,
         );
         if read == LogRead::Forgotten {
-            // The log has run away from this hub: its watchers go on from the backend, each with its own cursor.
+            // The log has dropped unsent revisions. The watchers read them from the backend, each with its own cursor.
             self.move_synced_revision(last);
             return Ok(());
         }
@@ -94,7 +95,8 @@ impl<H: History> WatchHub<H> {
         revisions.iter().take_while(fits).count()
     }
 
-    /// Sends a batch of revisions to all synced watchers and moves their cursor. Returns the number of responses.
+    /// Sends a batch of revisions to all synced watchers and moves their cursor. Watchers whose stream is full become victims.
+    /// Returns the number of responses, including those that did not fit.
     fn deliver(&mut self, revisions: &[Arc<RevisionEvents>]) -> Result<usize, Error> {
         let first = revisions[0].main;
         assert!(
@@ -130,7 +132,7 @@ impl<H: History> WatchHub<H> {
         Ok(response_count)
     }
 
-    /// Adds the watchers that wait for the next revision to their groups.
+    /// Turns the watchers whose start revision is the next one to be sent into synced watchers.
     fn start_future_watchers(&mut self) {
         while let Some(&(next, watcher)) = self.future_watchers.first() {
             if next > self.synced_revision + 1 {

@@ -193,7 +193,8 @@ impl WatcherGroups {
         one.into_iter().chain(used.map(|one| one.filter))
     }
 
-    /// Calls `found` with every member of a group that has a filter from [`WatcherGroups::filters`].
+    /// Calls `found` with every synced watcher of a group that has this filter. The filter must be one that
+    /// [`WatcherGroups::filters`] returns for the group.
     pub(super) fn for_each_member(
         &self,
         watchers: &mut Slab<Watcher>,

@@ -154,8 +154,8 @@ pub fn open(disk: &Arc<dyn Disk>, options: &Options) -> Result<Opened, Error> {
     })
 }
 
-/// Makes a member the only one of its cluster. This begins a new history, because other members may still hold the old
-/// one.
+/// Makes a member the only one of its cluster, and marks the data directory as the start of a new history, because
+/// other members may still hold the old one. Fails with `Error::Removed` if the member was removed from its cluster.
 fn restart_as_standalone(
     disk: &Arc<dyn Disk>,
     options: &Options,
@@ -186,7 +186,7 @@ pub(crate) fn is_locked(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<bool, E
     }
 }
 
-/// Rejects a database that has applied entries if its log is missing.
+/// Fails with `Error::LogMissing` if a database exists and has applied entries. Must be called only if there is no log.
 fn check_log_not_lost(
     disk: &Arc<dyn Disk>,
     backend_path: &Path,
@@ -207,9 +207,8 @@ fn check_log_not_lost(
     }
 }
 
-/// Opens the database. If it is older than the newest snapshot in the log, the member stopped before it had installed
-/// that snapshot. The received snapshot then replaces the database. Removes images and copies that are no longer
-/// needed.
+/// Opens the database, and replaces it with the received snapshot if it is older than the newest snapshot in the log:
+/// the member stopped before the installation. Then removes all remaining received files and copies of the database.
 fn open_backend(snapshot_dir: &SnapshotDir, recovered: &Recovered) -> Result<Backend, Error> {
     let mut backend = Backend::open(
         snapshot_dir.disk.clone(),
@@ -277,9 +276,8 @@ fn lock(disk: &Arc<dyn Disk>, path: &Path, data_dir: &Path) -> Result<Box<dyn Fi
     }
 }
 
-/// Opens an existing log. A log without entries is that of a member that has joined and has received nothing yet, or of
-/// a start that stopped before it had written the initial members. The ids tell these cases apart. In the second case
-/// this writes the initial members.
+/// Opens an existing log. Writes the initial members if it is empty and has the ids of the new cluster in
+/// `options.start`: the first start stopped before writing them. The empty log of a member that has joined stays empty.
 fn open_wal(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -297,7 +295,8 @@ fn open_wal(
     Ok((wal, recovered))
 }
 
-/// Creates the log of a member without data.
+/// Creates the log of a member without data, with the entries of the initial members if it founds a cluster. Fails with
+/// `Error::NothingToStart` for `Start::Restart`.
 fn create_wal(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -318,7 +317,7 @@ fn create_wal(
 }
 
 /// Writes the first entries of a new cluster's log: the committed configuration changes that add its members. They are
-/// the same on every initial member.
+/// the same on every initial member. Does nothing unless the start is `Start::Found`.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/bootstrap.go, raft v3.7.0 bootstrap.go.
 fn write_initial_members(
@@ -395,8 +394,8 @@ fn initial_member(entry: &Entry) -> Option<(u64, u64)> {
     adds.then_some((entry.index, change.node_id?))
 }
 
-/// Returns the configuration at the applied index. All initial members are in it from the beginning, although each is
-/// added by an entry of its own.
+/// Returns the Raft configuration at the applied index, or all initial members as voters if the entries that add them
+/// are not all applied yet. Fails if entries were applied but there is no voter.
 fn conf_state(cluster: &Cluster, entries: &[Entry], applied: u64) -> Result<ConfState, Error> {
     let initial_members: Vec<(u64, u64)> = entries.iter().map_while(initial_member).collect();
     if initial_members

@@ -62,7 +62,7 @@ impl Credentials {
                 text.metric("quorate_certificate_expiry_days", MetricKind::Gauge, help);
             }
             let mut files = BTreeSet::new();
-            // Two users of a file may see different contents for a moment.
+            // Each file gets one sample, although two listeners may have loaded different versions of it for a moment.
             for validity in validities.iter().filter(|one| files.insert(one.file())) {
                 let file = validity.file().to_string_lossy();
                 text.float_sample(&[("file", &file)], validity.days_left(now));

@@ -39,7 +39,7 @@ pub(crate) struct ServiceParts {
 }
 
 impl ServiceParts {
-    /// Creates the services of the thread with this number. Must be called on that thread.
+    /// Creates the services of the thread with index `thread`. Must be called on that thread.
     pub(crate) fn services(self, thread: usize, options: ServiceOptions) -> Services {
         Services::new(
             thread,

@@ -70,7 +70,7 @@ fn min_ttl_s(tick_ms: u64, election_ticks: u64) -> i64 {
     i64::try_from((ticks * tick_ms).div_ceil(1_000)).unwrap_or(i64::MAX)
 }
 
-/// Returns the configuration of the member.
+/// Builds the configuration of `quorate_core::Member` from the flags, the ids in `opened` and the current time.
 pub(crate) fn member_config(config: &Config, opened: &Opened) -> quorate_core::Config {
     let unix = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -120,14 +120,15 @@ pub(crate) fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns the number of connection threads.
+/// Returns the number of connection threads: one per processor, up to `CONNECTION_THREADS_MAX`.
 pub(crate) fn connection_threads() -> usize {
     thread::available_parallelism()
         .map_or(1, usize::from)
         .min(CONNECTION_THREADS_MAX)
 }
 
-/// Returns the options of the API server.
+/// Returns the options of the API server. Also raises the process' limit of open files, from which the limit of
+/// connections is derived.
 pub(crate) fn api_server_options(config: &Config, threads: usize) -> quorate_rpc::Options {
     let defaults = quorate_rpc::Options::default();
     quorate_rpc::Options {

@@ -94,7 +94,7 @@ pub(crate) fn warn_if_dirs_cannot_sync(dirs: [&Path; 2]) {
     }
 }
 
-/// Returns a warning if other users may access a directory.
+/// Returns a warning if the mode of a directory is not 0700; `None` if it is, or if it cannot be read.
 fn loose_permission(path: &Path) -> Option<String> {
     let mode = fs::metadata(path).ok()?.permissions().mode() & PERMISSION_BITS;
     (mode != PRIVATE_MODE).then(|| {

@@ -32,7 +32,7 @@ pub(crate) fn event_logger(data_dir: &Path) -> DefragmentLog {
     })))
 }
 
-/// Defragments the database at the start if that frees at least as many bytes as the flag says.
+/// Defragments the database at the start if that frees at least `config.bootstrap_defragment_bytes`.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/bootstrap.go maybeDefragBackend.
 ///

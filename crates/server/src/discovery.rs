@@ -4,8 +4,8 @@ use quorate_disk::RealDisk;
 
 use crate::config::{Config, Discovery, DiscoveryService, Url};
 
-/// Puts the discovered members into the configuration, as if `initial-cluster` named them. Waits until all members of a discovery
-/// service have registered.
+/// Sets `config.initial_cluster` to the members that DNS or a discovery service names, and waits until all have
+/// registered at the service. Does nothing if no discovery is configured, or if the member has a log.
 ///
 /// Source: etcd v3.7.1 server/embed/config.go `PeerURLsMapAndToken`, server/etcdserver/bootstrap.go `bootstrapNewClusterNoWAL`.
 ///

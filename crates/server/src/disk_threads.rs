@@ -114,7 +114,8 @@ impl DiskThreads {
         })
     }
 
-    /// Stops the threads after they have executed all their commands, and waits for them.
+    /// Stops the threads after they have executed their queued commands, and waits for them. A compaction, a
+    /// defragmentation or the preparation of a segment that is in progress is abandoned.
     pub(crate) fn join(mut self) {
         // A thread that has exited has sent a fatal event, so the raft loop knows about it.
         let _ = self.background_jobs.send(BackgroundJob::Stop);
@@ -133,7 +134,8 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<Joi
     thread.name(name.to_owned()).spawn(run)
 }
 
-/// Runs the backend thread. Flushes come before steps of a compaction, so that a long compaction never delays a flush.
+/// Runs flushes and compactions until it is stopped, and reports their end to `queue`. Flushes come before steps of a
+/// compaction, so that a long compaction never delays a flush. `compacted` wakes the defragment thread.
 fn run_backend(
     commands: &Receiver<BackendCommand>,
     handles: &Handles,
@@ -180,7 +182,7 @@ fn run_backend(
             Ok(CompactionProgress::Done(summary)) => {
                 timer.end(&summary, handles.live.backend().sizes());
                 queue.push(Event::Compacted);
-                // If the channel is full, a check is due anyway.
+                // If the channel is full, the defragment thread has been woken already.
                 let _ = compacted.try_send(());
             }
             Ok(progress) => {
@@ -196,7 +198,8 @@ fn run_backend(
     }
 }
 
-/// Runs the background thread. It prepares a log segment in steps, and executes other jobs between them.
+/// Saves snapshot files and prepares log segments until it is stopped. A segment is prepared in steps, so that a
+/// snapshot does not wait for it.
 fn run_background_jobs(
     snapshotter: Snapshotter,
     jobs: &Receiver<BackgroundJob>,

@@ -18,7 +18,8 @@ const CONF_CHANGE: u8 = 1;
 /// Peer URL for a member that is not in its own configuration. Source: etcd v3.7.1 server/storage/util.go.
 const PLACEHOLDER_PEER_URL: &str = "http://localhost:2380";
 
-/// Marks the whole log as committed, and appends the removal of every other member.
+/// Appends the removal of every other member to the log, and marks the whole log as committed. Adds or promotes `own`
+/// first if it is not a voter.
 ///
 /// `applied` is the last index that the database holds.
 ///
@@ -69,8 +70,8 @@ pub(crate) fn force_new_cluster(
     Ok(())
 }
 
-/// Returns the members after the last entry of the log, each with `true` if it is a learner. The last value is true if
-/// an entry removes `own`.
+/// Returns the members as they will be after the whole log is applied, each with `true` if it is a learner. The second
+/// value is true if an entry after `applied` removes `own`.
 fn members_at(log: &RecoveredLog, applied: u64, own: u64) -> (BTreeMap<u64, bool>, bool) {
     let conf = &log.conf_state;
     let voters = conf.voters.iter().map(|id| (*id, false));

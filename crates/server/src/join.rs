@@ -45,8 +45,8 @@ struct RunningCluster {
 }
 
 impl RunningCluster {
-    /// Returns the id of this member in the running cluster. Each member there must be in the initial cluster. Retries
-    /// to resolve host names until `until`.
+    /// Returns the id of the member `name` in the running cluster, matched by its peer URLs. Fails unless the running
+    /// and the initial cluster have the same members. Retries to resolve host names until `until`.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/membership/cluster.go ValidateClusterAndAssignIDs.
     fn find_member_id(
@@ -112,7 +112,8 @@ impl RunningCluster {
             .map_or_else(String::new, message)
     }
 
-    /// Returns true if the cluster was founded with this cluster token, as far as the id of one of its members shows.
+    /// Returns true if the id of a member was computed from its peer URLs and this cluster token. This shows that the
+    /// cluster was founded with the token.
     fn has_initial_member_of(&self, token: &str) -> bool {
         let id_of = |member: &pb::Member| quorate_core::member_id(&member.peer_ur_ls, token, None);
         self.members
@@ -154,8 +155,8 @@ fn format_member(member: &pb::Member) -> String {
     )
 }
 
-/// Decides how a member without data starts, and sends requests to the other members if necessary. Requests from other
-/// members get an immediate response that this member has not started.
+/// Returns the `Start` of a member without data, after asking the other members whether it may found or join the
+/// cluster. Meanwhile it answers their requests on `listeners` at once, saying that it has not started.
 ///
 /// # Errors
 /// Returns an error if the member has run before, or cannot join.
@@ -220,8 +221,8 @@ async fn fetch_cluster(
     }
 }
 
-/// Starts a new cluster, unless another member reports that this one has run before. This one has lost its data in that
-/// case. If it started again under its old id, writes that it had acknowledged could be lost.
+/// Returns the `Start` for founding a new cluster. Fails if another member reports that this one has run before: it has
+/// then lost its data, and under its old id it could lose writes that it had acknowledged.
 ///
 /// Differs from etcd, which trusts the first response. The member that sent it may have lost its data too.
 async fn bootstrap_new_cluster(
@@ -245,7 +246,7 @@ async fn bootstrap_new_cluster(
         let Ok(Some(running)) = response else {
             continue;
         };
-        // Another token says that a new cluster is to replace the running one at its addresses.
+        // With another token, the new cluster is meant to replace the running one, so equal peer URLs are no error.
         let is_same_token = running.has_initial_member_of(&initial.token);
         running.check_not_bootstrapped(own, if is_same_token { &own_urls } else { &[] })?;
         deadline = deadline.min(Instant::now() + LATE_TIMEOUT);
@@ -310,8 +311,8 @@ async fn join_existing_cluster(
     })
 }
 
-/// Returns true if this member supports the version of the cluster. All versions that members report must be supported,
-/// and there must be at least one.
+/// Asks the other members for the cluster version. Returns true if at least one reports a valid version, and this
+/// member can join all valid ones.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/cluster_util.go isCompatibleWithCluster.
 async fn is_compatible(

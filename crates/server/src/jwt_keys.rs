@@ -57,7 +57,8 @@ impl JwtKeyFiles {
     pub(crate) fn update(&mut self, auth: &AuthReader, now_ms: u64) {
         let unix = SystemTime::now().duration_since(UNIX_EPOCH);
         auth.set_unix_time(now_ms, ms(unix.unwrap_or_default()));
-        // Contents count when two looks in a row find them. The first bytes of a secret for HMAC look like a whole one.
+        // New contents are used only after two checks in a row find them: a half-written HMAC secret looks like a whole
+        // one.
         let (last, current) = (self.watched.last(), self.watched.current());
         if self.known.is_some() && !Arc::ptr_eq(&last, &current) {
             return;

@@ -67,7 +67,8 @@ impl Listeners {
     }
 }
 
-/// Checks that URLs with TLS have a certificate, and that no address serves both gRPC alone and HTTP alone.
+/// Checks that URLs with TLS have a certificate, and that no address is in both `--listen-client-urls` and
+/// `--listen-client-http-urls`.
 fn check_urls(config: &Config) -> Result<(), String> {
     let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
     let lacks = |tls: &TlsConfig, url: &&Url| url.is_tls() && tls.options.is_empty();
@@ -98,6 +99,7 @@ fn check_urls(config: &Config) -> Result<(), String> {
     }
 }
 
+/// Warns for each peer URL without TLS that certificates or client certificate checks are ignored, if `tls` has any.
 fn warn_about_plain_peer_urls(urls: &[Url], tls: &TlsConfig) {
     for url in urls.iter().filter(|url| !url.is_tls()) {
         if !tls.options.is_empty() {
@@ -109,6 +111,7 @@ fn warn_about_plain_peer_urls(urls: &[Url], tls: &TlsConfig) {
     }
 }
 
+/// Warns for each client URL without TLS that certificates or client certificate checks are ignored, if `tls` has any.
 fn warn_about_plain_client_urls<'a>(urls: impl Iterator<Item = &'a Url>, tls: &TlsConfig) {
     for url in urls.filter(|url| !url.is_tls()) {
         if !tls.options.is_empty() {
@@ -156,7 +159,7 @@ fn bind(url: &Url, options: SocketOptions, files: &mut SocketFiles) -> Result<Li
         .map_err(|error| listen_error("tcp", &address(url), &error))
 }
 
-/// Returns host and port, or the path of a Unix socket.
+/// Returns `host:port`, with `127.0.0.1` for `localhost`, or the path of a Unix socket.
 fn address(url: &Url) -> String {
     match url.host() {
         path if url.is_unix() => path.to_owned(),

@@ -40,7 +40,8 @@ impl LocalClient {
         }
     }
 
-    /// Submits a request and waits for its result. Dropping the future cancels the request.
+    /// Submits a request to the raft loop and waits for its result, which is `TooManyRequests` if too many are pending.
+    /// Dropping the future cancels the request.
     pub(crate) async fn request(
         &self,
         submission: impl FnOnce(Token) -> Submission,
@@ -72,7 +73,7 @@ impl LocalClient {
 
     /// Passes a result to the task that waits for this token, if it still does.
     fn complete(&self, token: Token, result: SubmitResult) {
-        // The caller has dropped a request that is not in the map.
+        // A token that is not in the map belongs to a cancelled request.
         if let Some(reply_sender) = self.pending.lock().reply_senders.remove(&token.0) {
             let _ = reply_sender.send(result);
         }

@@ -34,7 +34,7 @@ pub(crate) fn lock_process(config: &Config) -> Result<(), String> {
         return Ok(());
     }
     let maximum = getrlimit(Resource::Memlock).maximum;
-    // If this fails, the lower limit is found below.
+    // If raising the limit fails, the check below uses the old limit.
     let _ = setrlimit(
         Resource::Memlock,
         Rlimit {

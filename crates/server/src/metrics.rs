@@ -191,7 +191,7 @@ impl Metrics {
         }
     }
 
-    /// Writes all metrics in Prometheus' text format.
+    /// Writes the metrics of the log, snapshots, flushes and compactions in Prometheus' text format.
     pub(crate) fn render(&self, out: &mut TextEncoder) {
         let shared = &self.0;
         let compaction = &shared.compaction;

@@ -6,8 +6,8 @@ use quorate_trace::{Exporter, Tracer};
 
 use crate::config::{Config, TracingOptions, redact_args};
 
-/// Starts the sampling of allocations and the export of traces, if they are enabled. Dropping the exporter sends the
-/// remaining spans.
+/// Starts the sampling of allocations and the export of traces, each if it is enabled. Returns the exporter, or `None`
+/// without tracing. Dropping the exporter sends the remaining spans.
 ///
 /// # Errors
 /// Returns an error if the system cannot start a thread.

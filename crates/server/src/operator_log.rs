@@ -374,6 +374,8 @@ impl OperatorLog {
         );
     }
 
+    /// Logs a change of the storage version, with one line per minor version. Also logs that the server is ready to
+    /// downgrade if the new version is below its own.
     fn log_storage_version(&self, before: &str, version: &str) {
         let known = |text: &str| version::major_minor(text).unwrap_or(DEFAULT_STORAGE_VERSION);
         let (mut from, to) = (known(before), known(version));
@@ -403,6 +405,7 @@ impl OperatorLog {
         }
     }
 
+    /// Returns the log line about the election ticks that are skipped after the start.
     fn election_advanced_record(&self, ticks: usize, active_peers: usize) -> Record {
         let forward = self.tick * u32::try_from(ticks).unwrap_or(u32::MAX);
         let timeout = self.tick * u32::try_from(self.election_ticks).unwrap_or(u32::MAX);
@@ -417,6 +420,7 @@ impl OperatorLog {
         .uint("active-remote-members", active_peers as u64)
     }
 
+    /// Returns the log line that says that this member has published its name and client URLs.
     fn published_record(&self) -> Record {
         let attributes = format!(
             "{{Name:{} ClientURLs:[{}]}}",
@@ -436,7 +440,7 @@ impl OperatorLog {
     }
 }
 
-/// Returns a cluster version as etcd prints it, without the patch number.
+/// Returns a cluster version as etcd prints it, without a final `.0`.
 pub(crate) fn without_patch_version(version: &str) -> &str {
     version.strip_suffix(".0").unwrap_or(version)
 }

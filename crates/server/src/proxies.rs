@@ -24,6 +24,7 @@ pub fn run_proxy(args: &[String], on_log_start: impl FnOnce()) -> Option<ExitCod
     Some(ExitCode::FAILURE)
 }
 
+/// Starts the log and runs the proxy. Returns only with an error.
 fn start(command: Command, on_log_start: impl FnOnce()) -> Result<(), String> {
     let options = Options {
         level: command.log_level(),

@@ -139,7 +139,8 @@ impl Inbox {
         is_empty && self.messages.is_empty() && !self.has_exited
     }
 
-    /// Returns true if another thread than the raft thread may process the queue.
+    /// Returns true if another thread than the raft thread may process the queue: inline runs are allowed, the input is
+    /// small, and nothing needs the raft thread.
     fn can_run_inline(&self) -> bool {
         self.allows_inline
             && !self.waits_for_owner
@@ -199,7 +200,7 @@ impl Queue {
         let _ = self.shared.inline_runner.set(runner);
     }
 
-    /// Adds an event.
+    /// Adds an event that only the raft thread may process, and wakes that thread if necessary.
     pub(crate) fn push(&self, event: Event) {
         let mut inbox = self.shared.inbox.lock();
         inbox.events.push(event);
@@ -270,7 +271,7 @@ impl Queue {
         true
     }
 
-    /// Counts the duration of an iteration.
+    /// Adds the duration of an iteration to the total that `busy_us` returns.
     pub(crate) fn count_busy(&self, took: Duration) {
         let ns = u64::try_from(took.as_nanos()).unwrap_or(0);
         self.shared.busy_ns.fetch_add(ns, Ordering::Relaxed);
@@ -293,7 +294,8 @@ impl Queue {
         self.dispatch(inbox, 0);
     }
 
-    /// Adds messages. Returns the number of messages that were dropped because the queue is full.
+    /// Adds messages of other members, and may run the raft loop on the calling thread to process them. Returns the
+    /// number of messages that were dropped because the queue is full.
     pub(crate) fn push_messages(&self, messages: Vec<Message>) -> usize {
         let mut inbox = self.shared.inbox.lock();
         let mut dropped = 0;
@@ -341,8 +343,8 @@ impl Queue {
             } else {
                 let next = pause.map_or(until, |pause| until.min(Instant::now() + pause));
                 let is_timed_out = wake.wait_until(&mut inbox, next).timed_out();
-                // A pause does not keep other threads from running iterations. Such a thread processes what is due, or
-                // there is another pause.
+                // The end of a pause, unlike a tick, does not make this thread wait for the owner and block inline
+                // runs. The owner processes what is due, or another pause follows.
                 is_due = is_timed_out && (next == until || inbox.owner == Owner::Nobody);
             }
         }

@@ -58,18 +58,19 @@ impl Drain for RaftLogger {
 struct Values(BTreeMap<String, String>);
 
 impl Values {
+    /// Returns the value of `key`; empty if there is none.
     fn text(&self, key: &str) -> &str {
         self.0.get(key).map_or("", |text| text)
     }
 
-    /// Returns the type of a message under its name in etcd.
+    /// Returns the value of `key`, a message type of raft-rs, under its name in etcd, such as `MsgApp` for `MsgAppend`.
     fn message_type(&self, key: &str) -> String {
         let text = self.text(key).replace("Request", "");
         let text = text.replace("Append", "App").replace("Snapshot", "Snap");
         text.replace("Response", "Resp").replace("Propose", "Prop")
     }
 
-    /// Returns the ids in a list, in ascending order.
+    /// Returns the member ids in the value of `key`, in ascending order and without duplicates.
     fn ids(&self, key: &str) -> Vec<MemberId> {
         let numbers = self.text(key).split(|c: char| !c.is_ascii_digit());
         let mut ids: Vec<u64> = numbers.filter_map(|text| text.parse().ok()).collect();

@@ -151,8 +151,8 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
 
 impl<O: ReplySink + Send + 'static> InlineRunner for SharedRaftLoop<O> {
     fn run_inline(&self, iterations_max: u32) {
-        // In a release a panic aborts the process at once. Without that, unwinding would leave the queue with an owner that is
-        // gone.
+        // The server's panic hook aborts the process at once. Without that hook, unwinding would leave the queue owned
+        // by a thread that no longer processes it.
         let _abort_on_unwind = AbortOnUnwind;
         let mut iterations = 0;
         loop {
@@ -192,8 +192,8 @@ impl Drop for AbortOnUnwind {
 }
 
 impl<O: ReplySink> LoopState<O> {
-    /// Returns true if other threads may run the loop: not while it appends to the log itself, has much to apply, had a slow
-    /// inline run, or stops.
+    /// Returns true if other threads than the raft thread may run the loop. Returns false if this member is the sole
+    /// voter (its loop may append to the log), has much to apply, had a slow inline run since the last tick, or stops.
     fn allows_inline(&self) -> bool {
         let status = self.raft_loop.member.status();
         let appends_inline = status.reads_are_linearizable();
@@ -264,7 +264,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Flushed => self.member.handle_flushed(),
             Event::Compacted => self.member.handle_compacted(),
             Event::SnapshotSaved { index, term } => self.member.handle_snapshot_saved(index, term),
-            // The leader sends it again.
+            // The files of this snapshot were removed meanwhile, so the message is dropped. The leader sends it again.
             Event::PeerSnapshot(message) if !self.installer.has_received(&message) => {}
             Event::PeerSnapshot(message) => self.member.handle_messages(vec![*message]),
             Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
@@ -316,7 +316,9 @@ impl<O: ReplySink> RaftLoop<O> {
             || is_over(self.removed_ms, REMOVAL_DELAY_MS)
     }
 
-    /// Processes the ticks that are due. Returns true if there was one.
+    /// Passes the ticks that are due to the member, at most `MAX_LATE_TICKS`, with the connected peers, and advances
+    /// `next_tick`. Returns true if there was a tick. Restarts the delay of a removed member if it has no connected
+    /// peer or was paused.
     fn tick_when_due(&mut self, next_tick: &mut Instant) -> bool {
         let now = Instant::now();
         let was_paused = now >= *next_tick + PAUSE_MIN;
@@ -339,8 +341,8 @@ impl<O: ReplySink> RaftLoop<O> {
         ticks > 0
     }
 
-    /// Executes the member's actions, until there are none that lead to new ones at once. Returns the reason if the
-    /// loop must end. `is_own_thread` is true on the raft thread.
+    /// Executes the member's actions, and repeats that as long as it syncs the log on this thread, which leads to new
+    /// actions. Returns a fatal reason if the member or the log has failed. `is_own_thread` is true on the raft thread.
     fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
         loop {
             if let Some(job) = self.member.take_list_job() {
@@ -393,7 +395,7 @@ impl<O: ReplySink> RaftLoop<O> {
 
     /// Executes the actions: sends messages, delivers replies, logs events, and hands disk work to the other threads.
     fn perform(&mut self, mut actions: Actions) {
-        // Without entries, messages to other members can wait for the replies to clients, which have waited longest.
+        // If no message carries entries, the replies to clients go first, because they have waited longest.
         if !actions.send.iter().any(|m| !m.entries.is_empty()) {
             self.deliver(std::mem::take(&mut actions.replies));
         }

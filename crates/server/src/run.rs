@@ -56,7 +56,8 @@ enum MainEvent {
 
 /// Runs a member until it is stopped or cannot continue.
 ///
-/// Returns the exit code of the process: 0 after a stop or after the member's removal, 1 if it did not start or has failed.
+/// Returns the exit code of the process: 0 after the member's removal, 1 if it did not start or has failed. After a stop by
+/// a signal it ends the process by that signal, or returns 0 if the process has PID 1.
 pub fn run(config: &Config, logger: &Logger) -> ExitCode {
     let started = data_dir::inspect(&config.data_dir, logger)
         .and_then(|()| start_on_large_stack(config, logger));
@@ -78,8 +79,8 @@ pub fn run(config: &Config, logger: &Logger) -> ExitCode {
     code
 }
 
-/// Starts the member on a separate thread. Entries of the log are applied there, and the process' first thread has too small a
-/// stack for the deepest transactions.
+/// Runs `start` on a thread with a large stack, and waits until the member has ended. Entries of the log are applied
+/// there, and the process' first thread has too small a stack for the deepest transactions.
 fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     thread::scope(|scope| {
         thread::Builder::new()
@@ -169,7 +170,8 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     Ok(exit_code)
 }
 
-/// Applies the settings that concern the whole process. Returns the exporter of traces, which must outlive all calls.
+/// Checks the request limit, locks the memory, and starts profiling and tracing, as configured. Returns the exporter of
+/// traces, which must outlive all calls; `None` without tracing.
 fn prepare_process(config: &Config) -> Result<Option<Exporter>, String> {
     check_request_limit(config)?;
     memory_lock::lock_process(config)?;
@@ -185,7 +187,8 @@ fn open_listeners(
     tls::add_self_signed(&mut config)?;
     let acceptors = Acceptors::start(&config, logger)?;
     let listeners = Listeners::open(&config, &acceptors)?;
-    // A member registers at a discovery service only when it has its addresses. DNS may change the name that members must show.
+    // Discovery comes after binding, so that a member registers only addresses that it has. It comes before the
+    // credentials, because DNS may set the name that the certificates of peers must have.
     discovery::find_initial_cluster(&mut config)?;
     let credentials = Credentials::open(&config, &acceptors)?;
     Ok((config, listeners, credentials))
@@ -205,6 +208,7 @@ fn watch_signals(logger: &Logger, events: Sender<MainEvent>) -> Result<(), Strin
         .map_err(|e| format!("cannot watch signals: {e}"))
 }
 
+/// Returns the real disk with metrics, and without syncs if `--unsafe-no-fsync` is set.
 fn create_disk(config: &Config, metrics: &Metrics) -> Arc<dyn Disk> {
     let disk: Arc<dyn Disk> = if config.unsafe_no_fsync {
         Arc::new(NoSyncDisk)
@@ -214,7 +218,8 @@ fn create_disk(config: &Config, metrics: &Metrics) -> Arc<dyn Disk> {
     Arc::new(MeteredDisk::new(disk, metrics.clone(), config.wal_dir()))
 }
 
-/// Waits for readiness, serves clients, waits for a stop, and stops the parts in order: API server, raft loop, disk.
+/// Starts to serve clients once the member is ready, and adapts the scheduling policy to the load. On a signal it stops
+/// the API server and then the raft loop. Returns the exit code when the raft loop has ended.
 fn run_main_loop(
     config: &Config,
     logger: &Logger,
@@ -266,7 +271,9 @@ fn run_main_loop(
     }
 }
 
-/// Opens the data directory. Also returns the options for restoring, and the members of the cluster that this one joins.
+/// Opens the data directory, founding or joining a cluster if it has no log, and defragments and locks the database as
+/// configured. Also returns the options for restoring, and the members of the joined cluster, which are empty for other
+/// starts.
 fn open_data_dir(
     config: &Config,
     disk: &Arc<dyn Disk>,

@@ -66,8 +66,9 @@ impl Scheduling {
         }
     }
 
-    /// Updates the policy. `most_waiting` is the largest number of callers that waited at one time since the last
-    /// sample. `is_alone` is true for a sole voter.
+    /// Switches all threads between the normal policy and `SCHED_BATCH` if the load calls for it, unless an operator
+    /// has set a policy. `most_waiting` is the largest number of callers that waited at one time since the last sample.
+    /// `is_alone` is true for a sole voter.
     pub(crate) fn update_policy(&mut self, most_waiting: usize, is_alone: bool) {
         if self.may_set_policy && self.switch_if_due(most_waiting, is_alone) {
             let policy = if self.is_batch {
@@ -89,7 +90,7 @@ impl Scheduling {
         changes.then_some(interval_ms)
     }
 
-    /// Chooses the next policy. Returns true if it changes.
+    /// Updates `is_batch` from one sample, without setting the policy of any thread. Returns true if it has changed.
     fn switch_if_due(&mut self, most_waiting: usize, is_alone: bool) -> bool {
         if !self.is_batch {
             self.is_batch = most_waiting >= MANY_WAITING && !is_alone;
@@ -112,7 +113,7 @@ fn read_interval_ms(before: RunQueueDelay, now: RunQueueDelay) -> u64 {
     (wait_ns * READ_INTERVAL_DELAYS / 1_000_000).min(READ_INTERVAL_MAX_MS)
 }
 
-/// Returns the total waiting time of all threads; zero if the system does not report it.
+/// Returns how long and how often all threads have waited for a processor; zero if the system does not report it.
 fn total_run_queue_delay() -> RunQueueDelay {
     let mut total = RunQueueDelay::default();
     for id in thread_ids() {

@@ -11,7 +11,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// Environment variable with the socket of the service manager.
 const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// Notifies the service manager, if there is one. An error is only logged, because the member serves all the same.
+/// Tells the service manager that the process is ready, if `NOTIFY_SOCKET` is set. An error is only logged, because the
+/// member serves all the same.
 pub(crate) fn notify_systemd() {
     let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else {
         return;
@@ -23,7 +24,7 @@ pub(crate) fn notify_systemd() {
     }
 }
 
-/// Sends the message to a path, or to an abstract name if it begins with `@`.
+/// Sends `READY=1` to the socket at a path, or at an abstract name if it begins with `@`.
 fn send(socket: &OsStr) -> io::Result<()> {
     let address = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,

@@ -16,9 +16,9 @@ static RECEIVED: AtomicI32 = AtomicI32::new(0);
 /// True if there is something to shut down in order.
 static IS_STARTED: AtomicBool = AtomicBool::new(false);
 
-/// Starts a thread that waits for a signal that requests a stop. After [`mark_started`] the thread calls the given
-/// function. Before that the signal ends the process at once, because the start may be waiting for another process or
-/// for other members.
+/// Starts a thread that waits for the first SIGTERM or SIGINT. After [`mark_started`] the thread calls `on_signal`.
+/// Before that the signal ends the process at once, because the start may be waiting for another process or for other
+/// members.
 ///
 /// # Errors
 /// Returns an error if the system cannot start the thread or install the handlers.
@@ -61,8 +61,8 @@ pub(crate) fn mark_started() {
     IS_STARTED.store(true, Ordering::Release);
 }
 
-/// Ends the process by the signal that it received. Returns if there was none. Also returns in the first process of a
-/// system, which signals do not end.
+/// Ends the process by the signal that it received. Returns if there was none, or if the process has PID 1, which
+/// signals do not end.
 pub(crate) fn exit_by_received_signal() {
     let Some(signal) = Signal::from_named_raw(RECEIVED.load(Ordering::Relaxed)) else {
         return;

@@ -29,7 +29,8 @@ pub(crate) fn log_listeners(config: &Config, logger: &Logger) {
     );
 }
 
-/// Logs the contents of the opened data directory.
+/// Logs the configuration, and the state found in the data directory: a repaired log, ids, indexes, members and cluster
+/// version.
 pub(crate) fn log_data_dir(config: &Config, logger: &Logger, opened: &Opened) {
     logger.write(&config.startup_record(!opened.is_new));
     if let Some(torn) = &opened.torn_tail {
@@ -110,7 +111,7 @@ fn log_quota(config: &Config, logger: &Logger) {
     });
 }
 
-/// Logs that the member starts to serve.
+/// Logs the quota, the versions and the URLs with which the member starts to serve.
 pub(crate) fn log_serving(config: &Config, logger: &Logger, opened: &Opened) {
     log_quota(config, logger);
     let member_id = opened.member_id.to_string();

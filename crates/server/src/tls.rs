@@ -34,8 +34,8 @@ pub(crate) fn add_self_signed(config: &mut Config) -> Result<(), String> {
     add_self_signed_for("client", &mut config.client_tls, &urls, &config.data_dir)
 }
 
-/// Creates a self-signed certificate for the hosts in `urls` and puts it into `tls`, if auto TLS is on and no
-/// certificate is given. `kind` is "peer" or "client".
+/// Creates a self-signed certificate for the hosts in `urls`, puts it into `tls` and turns off all verification there,
+/// if auto TLS is on and no certificate is given. `kind` is "peer" or "client".
 fn add_self_signed_for(
     kind: &str,
     tls: &mut TlsConfig,
@@ -79,8 +79,8 @@ pub(crate) struct Acceptors {
 }
 
 impl Acceptors {
-    /// Reads the files, and starts the threads for handshakes. Members have a thread of their own, so that many new clients do not
-    /// delay them.
+    /// Loads the certificates of each kind of listener that has a URL with TLS, and starts its threads for handshakes.
+    /// Peers have a thread of their own, so that many new clients do not delay them.
     ///
     /// # Errors
     /// Returns an error with file, reason and remedy if a file cannot be used.

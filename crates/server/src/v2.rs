@@ -6,7 +6,8 @@ use quorate_transport::{PeerMetrics, Transport};
 
 use crate::config::{AutoCompaction, Config};
 
-/// Returns the options of the v2 API, or `None` if it is not served.
+/// Returns the options of the v2 API, or `None` if it is not served. Warns if it is served without automatic
+/// compaction.
 pub(crate) fn options(config: &Config, transport: &Transport) -> Option<V2Options> {
     let (prefix, transport) = (config.v2_prefix.as_ref()?, transport.clone());
     if matches!(config.auto_compaction, AutoCompaction::Off) {

@@ -50,6 +50,7 @@ impl WalWriter {
         }
     }
 
+    /// Writes and syncs the batches, and records how long that took.
     fn append(&mut self, batches: &[Batch]) -> Result<Synced, String> {
         let started = Instant::now();
         let result = self.wal.append(batches);
@@ -106,7 +107,8 @@ impl WalHandle {
         let _ = self.commands.send(command);
     }
 
-    /// Handles a completed sync of the WAL thread.
+    /// Records the ticket up to which the WAL thread has synced. There is no inline append until all sent batches are
+    /// synced.
     pub(crate) fn handle_synced(&mut self, synced: &Synced) {
         self.synced_ticket = synced.ticket();
     }
@@ -189,8 +191,8 @@ pub(crate) fn run_wal_thread(
             batches.clear();
             match result {
                 Ok(synced) => {
-                    // If there is nothing more to write, this thread has time to process the result. The queue for its
-                    // own commands is empty then, so the thread does not wait for itself.
+                    // If no command waits, this thread may run the raft loop itself. Its command queue is empty then,
+                    // so a command that the loop sends cannot block it.
                     next_command = commands.try_recv().ok();
                     drop(writer_guard);
                     queue.push_synced(synced, next_command.is_none() && !stop);

@@ -78,6 +78,7 @@ fn new_cluster(options: &Options) -> Option<NewCluster> {
     })
 }
 
+/// Logs that the conversion begins, with the ids and log position of etcd's member and the disk space that it needs.
 fn log_state(state: &MemberState, needed_bytes: u64) {
     tracing::info!(
         "cluster-id" = %ClusterId(state.identity.cluster_id),
@@ -93,6 +94,7 @@ fn log_state(state: &MemberState, needed_bytes: u64) {
     );
 }
 
+/// Logs a warning for each unusual finding of a finished conversion, such as a torn write or dropped v2 keys.
 fn log_warnings(taken: &TakeOver) {
     if let Some(torn) = &taken.torn_write {
         tracing::warn!(

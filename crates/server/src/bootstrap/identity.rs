@@ -58,7 +58,7 @@ impl Start {
         }
     }
 
-    /// Returns the ids of the cluster and of this member; `None` if only the data has them.
+    /// Returns the ids of the cluster and of this member; `None` for `Start::Restart`, which reads them from the log.
     pub fn identity(&self) -> Option<Identity> {
         match self {
             Self::Restart => None,

@@ -29,7 +29,8 @@ const RETRY_MAX: Duration = Duration::from_secs(3_600);
 const READER_PAUSE: Duration = Duration::from_millis(10);
 const READER_PAUSES_MAX: u32 = 500;
 
-/// Runs the thread `defragment`. It gets a message at the end of each compaction, and ends when the sender is dropped.
+/// Defragments the database whenever that is due. Checks after each compaction, which `compacted` reports, and every
+/// `CHECK_INTERVAL`. Returns when the sender of `compacted` is dropped.
 pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted: &Receiver<()>) {
     lower_thread_priority();
     let mut defragmenter = Defragmenter::new(Arc::new(RealDisk), path);
@@ -58,7 +59,7 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
             pause(compacted, throttle.delay_after(worked))
         };
         match defragmenter.run_if_due(&handles.live.backend(), between_steps) {
-            // A compaction may have ended meanwhile.
+            // The next check is at once, because a compaction may have ended during the copy.
             Outcome::Done => {
                 (retry, wait, not_before) = (RETRY_MIN, Duration::ZERO, Instant::now())
             }
@@ -127,8 +128,9 @@ impl Defragmenter {
         })
     }
 
-    /// Returns true if a copy frees at least half as much as it writes, or converts a large file. An eighth is enough if the
-    /// disk will soon have no room for a copy.
+    /// Returns true if a copy frees `gain_bytes_min` and at least half of the size in use; an eighth is enough if the
+    /// disk will soon have no room for a copy. Also returns true for a database of an older format with
+    /// `gain_bytes_min` in use.
     fn is_due(&self, backend: &Backend) -> Result<bool, Error> {
         let in_use_bytes = backend.sizes().in_use_bytes;
         let gain_bytes = backend
@@ -147,8 +149,8 @@ impl Defragmenter {
         )
     }
 
-    /// Copies the database step by step, and calls `between_steps` after each step. Gives up if that breaks, or if the
-    /// disk has too little space.
+    /// Copies the database step by step, and calls `between_steps` between the steps. Returns `Skipped` if that breaks,
+    /// and `Failed` if the disk has too little space.
     fn run(
         &mut self,
         backend: &Backend,

@@ -112,6 +112,8 @@ struct MeteredFile {
 }
 
 impl MeteredFile {
+    /// Runs `sync` and records its duration. A sync of the log counts only if entries were appended since the last one,
+    /// and is logged if it is slow.
     fn measure_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let started = Instant::now();
         let result = sync();

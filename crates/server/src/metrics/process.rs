@@ -33,7 +33,8 @@ pub(crate) struct ProcessSource {
 }
 
 impl ProcessSource {
-    /// Uses the start time of the process, or the current time if the system does not report it.
+    /// Creates the source with the start time of the process, or with the current time if the system does not report
+    /// it.
     pub(crate) fn new() -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now_s = now.unwrap_or_default().as_secs_f64();
@@ -42,13 +43,14 @@ impl ProcessSource {
         }
     }
 
-    /// Writes all metrics. Leaves out those that the system does not report.
+    /// Writes the metrics `process_*`, `os_fd_*` and `go_*`. Leaves out those that the system does not report.
     pub(crate) fn render(&self, out: &mut TextEncoder) {
         self.write_process(out);
         write_files(out);
         write_go(out);
     }
 
+    /// Writes the start time, processor time, memory and network traffic of the process.
     fn write_process(&self, out: &mut TextEncoder) {
         out.etcd_metric("process_start_time_seconds")
             .float_sample(&[], self.started_unix_s);
@@ -84,7 +86,7 @@ fn write_files(out: &mut TextEncoder) {
     for name in ["process_max_fds", "os_fd_limit"] {
         out.etcd_metric(name).sample(&[], limit);
     }
-    // One of them is the directory that is being listed.
+    // The count leaves out the descriptor that this listing itself has opened.
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
         let open = files.count().saturating_sub(1) as u64;
         for name in ["process_open_fds", "os_fd_used"] {
@@ -146,6 +148,7 @@ impl Status {
         Self(fs::read_to_string("/proc/self/status").unwrap_or_default())
     }
 
+    /// Returns the number in the line of `field`; `None` if there is no such line or number.
     fn number(&self, field: &str) -> Option<u64> {
         let named = |line: &'_ str| Some(line.strip_prefix(field)?.strip_prefix(':')?.to_owned());
         let value = self.0.lines().find_map(named)?;

@@ -7,7 +7,8 @@ use quorate_rpc::{HealthReport, Report};
 use crate::config::GoDuration;
 use crate::log::{Level, Record};
 
-/// Returns the log line for a report. Source: etcd v3.7.1 server/etcdserver/txn/util.go, v3rpc/interceptor.go.
+/// Returns the log line for a slow call, refused writes or a health check; `None` for any other report. Source: etcd
+/// v3.7.1 server/etcdserver/txn/util.go, v3rpc/interceptor.go.
 pub(super) fn report_record(report: Report) -> Option<Record> {
     Some(match report {
         Report::SlowCall {
@@ -70,8 +71,8 @@ pub(super) fn report_record(report: Report) -> Option<Record> {
     })
 }
 
-/// Formats an address as Go does: an IPv4 address stays one, even if it arrived on an IPv6 socket. The client of a Unix
-/// socket has none.
+/// Formats a client's address as Go does: as IPv4 if it is one, even on an IPv6 socket, and as `@` for the client of a
+/// Unix socket.
 fn format_address(remote: SocketAddr) -> String {
     if remote.ip().is_unspecified() {
         return "@".to_owned();

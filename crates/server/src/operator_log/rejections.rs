@@ -9,6 +9,7 @@ use super::OperatorLog;
 use crate::log::{Level, Record};
 
 impl OperatorLog {
+    /// Logs why a membership change was rejected. Does nothing unless the event is `ChangeRejected`.
     pub(super) fn log_rejected_change(&self, event: &LogEvent) {
         let LogEvent::ChangeRejected {
             change,

@@ -66,7 +66,8 @@ async fn own_digest_at(client: &LocalClient, index: u64) -> Option<DigestAt> {
     }
 }
 
-/// Handles a digest request of another member.
+/// Returns this member's encoded digest at the index in `body`, or its newest one if `body` has no index. The response
+/// is empty if the digest is not known.
 pub(super) async fn handle_digest_request(client: &LocalClient, body: &[u8]) -> Bytes {
     let index = body.try_into().map_or(0, u64::from_be_bytes);
     let digest = own_digest_at(client, index).await;
@@ -78,9 +79,9 @@ pub(super) fn stop_diverged(queue: &Queue) {
     queue.push(Event::Fatal(quorate_core::DIVERGED_MESSAGE.to_owned()));
 }
 
-/// Returns true if this member's state differs from that of a majority. The member checks this itself, because anyone
-/// who reaches its port can claim it. If it reaches no majority, a difference from the leader is enough, since the
-/// leader reaches more members.
+/// Requests the digests of `others`, and returns true if this member's differs from that of a majority, or, without a
+/// majority, from that of the leader, which reaches more members. The member checks this itself, because anyone who
+/// reaches its port can claim that it has diverged.
 pub(super) async fn has_diverged(
     client: &LocalClient,
     transport: &Transport,
@@ -107,8 +108,8 @@ pub(super) async fn has_diverged(
     false
 }
 
-/// Requests the digests of several members in parallel, at an index; 0 means the newest. Leaves out members that do not
-/// respond.
+/// Requests the digests of several members in parallel, at an index; 0 means the newest. Leaves out members of etcd,
+/// and members that do not respond or have no such digest.
 async fn digests_of(
     transport: &Transport,
     ids: &[MemberId],
@@ -158,7 +159,8 @@ fn digests_at_index(
 }
 
 impl Monitor {
-    /// Compares digests periodically while this member leads, as long as the process runs.
+    /// Starts a task that compares the members' digests every `COMPARE_INTERVAL` while this member leads, and acts on a
+    /// confirmed difference.
     pub(super) fn compare_digests(&self) {
         let this = self.clone();
         self.runtime.spawn(async move {
@@ -168,8 +170,8 @@ impl Monitor {
             loop {
                 interval.tick().await;
                 let verdict = this.compare_if_leading().await;
-                // If no majority agrees, a member that lags may still decide which state is right. Such a result is not
-                // checked again at once.
+                // Only a verdict of a majority is confirmed at once. Without a majority, a member that lags may still
+                // decide which state is right, so the next round confirms it.
                 let is_proven = matches!(verdict, Verdict::Own | Verdict::Others(_));
                 let mut confirmed = corruption_monitor.confirm(verdict);
                 if is_proven && confirmed.is_none() {
@@ -195,8 +197,8 @@ impl Monitor {
     /// [`DigestComparison`] has the rules.
     async fn compare_now(&self) -> Verdict {
         let (own, members) = (self.view.member_id(), self.view.members());
-        // A member that is not published here may hold entries that a majority has lost. It must not stop because of
-        // that.
+        // Members without client URLs in this member's list are not compared. They may hold entries that a majority has
+        // lost, and must not be stopped for that.
         let published = members.iter().filter(|m| !m.client_ur_ls.is_empty());
         let others = published.map(|m| MemberId(m.id)).filter(|id| *id != own);
         let others: Vec<MemberId> = others.collect();

@@ -63,8 +63,8 @@ impl MemberListProbe {
         }
     }
 
-    /// Handles the contact of another member. Requests its member list if this member does not know it, or does not
-    /// know that it has ever run. Must be called in a running tokio runtime.
+    /// Starts a task that requests the member list of `id` repeatedly, if that member is not in the local list or has
+    /// not published itself there. Must be called in a running tokio runtime.
     ///
     /// Returns false if no request is necessary or possible.
     pub(crate) fn probe_if_unknown(&self, id: MemberId, urls: Vec<String>) -> bool {
@@ -98,9 +98,10 @@ impl MemberListProbe {
         true
     }
 
-    /// Holds back proposals of members that have not published themselves here until their member lists are checked, and
-    /// returns the other messages. A member that has data which was lost here would publish itself again, and hide the loss.
-    /// Must be called in a running tokio runtime.
+    /// Holds back proposals of members that have not published themselves here until their member lists are checked,
+    /// and returns the other messages. Without the check, a member with data that was lost here would publish itself
+    /// again, and hide the loss. Drops proposals beyond `HELD_PROPOSALS_MAX` per member. Must be called in a running
+    /// tokio runtime.
     pub(crate) fn hold_proposals(&self, mut messages: Vec<Message>) -> Vec<Message> {
         let from_unchecked = |message: &mut Message| {
             message.r#type() == MessageType::MsgProp
@@ -122,8 +123,8 @@ impl MemberListProbe {
         messages
     }
 
-    /// Returns true if proposals of this member need not wait for a check of its member list. Those of an unknown
-    /// member are left to the raft loop.
+    /// Returns true if proposals of `id` need not wait for its member list: it was checked, has published itself, or is
+    /// not in the local list, in which case the raft loop decides. Marks a published member as checked.
     fn check_known_member(&self, id: MemberId) -> bool {
         if self.state.lock().checked.contains(&id) {
             return true;
@@ -161,8 +162,8 @@ impl MemberListProbe {
         known.is_some_and(|m| !m.client_ur_ls.is_empty())
     }
 
-    /// Requests a member list and passes it to the raft loop, and again after a linearizable read. Returns false if the
-    /// member does not respond, or is in another cluster.
+    /// Requests the member list of `id`, and passes it to the raft loop twice: at once, and again if a linearizable
+    /// read succeeds. Returns false if the member does not respond, or is in another cluster.
     async fn fetch_member_list(&self, id: MemberId, urls: &[String]) -> bool {
         let Ok((cluster, members)) = self.client.members(urls, TIMEOUT).await else {
             return false;

@@ -69,8 +69,9 @@ pub(crate) fn source(
     move |text| render(&transport.metrics(), own, text)
 }
 
+/// Writes the `etcd_network_*` metrics of each peer; nothing if there are no peers.
 fn render(peers: &[PeerMetrics], own: MemberId, text: &mut TextEncoder) {
-    // Unknown senders are shown only if there was one.
+    // Id 0 stands for all unknown senders. It is shown only if one has sent something.
     let is_shown = |p: &&PeerMetrics| {
         let failures = p.received_failures + p.snapshot_receive_failures;
         p.id.0 != 0 || p.received_bytes + failures > 0

@@ -33,7 +33,8 @@ pub(crate) struct PeerConnections {
 }
 
 impl PeerConnections {
-    /// Executes the member's actions that concern other members.
+    /// Executes the actions that concern other members: changes peers, stores the states of snapshots, sends messages
+    /// and requests versions. Removed peers are dropped after the messages are sent.
     pub(crate) fn perform(&self, actions: &mut Actions) {
         let removed = actions.take_removed_peers();
         for change in std::mem::take(&mut actions.peers) {
@@ -75,7 +76,8 @@ impl PeerConnections {
         }
     }
 
-    /// Returns the time since when each peer is active, in milliseconds of the raft loop's clock.
+    /// Returns the connected peers, each with the time at which it became connected, in milliseconds of the raft loop's
+    /// clock.
     pub(crate) fn active_since_ms(&self) -> BTreeMap<MemberId, u64> {
         self.monitor.active_since_ms(self.clock_zero)
     }

@@ -21,13 +21,14 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Encoding of a number that is absent.
 const ABSENT: i64 = i64::MIN;
 
-/// Handles the request of a leader. The response is empty before the first tick.
+/// Returns this member's encoded quota usage, for the leader. The response is empty before the first tick.
 pub(super) fn handle_quota_request(status: &MemberStatus) -> Bytes {
     status.quota_usage().map(encode).unwrap_or_default()
 }
 
 impl Monitor {
-    /// Collects the quotas periodically while this member leads, as long as the process runs.
+    /// Starts a task that periodically requests the quota usage of the other members while this one leads, and passes
+    /// it to the raft loop.
     pub(super) fn collect_quotas(&self) {
         let this = self.clone();
         self.runtime.spawn(async move {
@@ -42,7 +43,8 @@ impl Monitor {
         });
     }
 
-    /// Requests the quotas of all other Quorate members in parallel.
+    /// Requests the quota usage of all other Quorate members in parallel. It is `None` for a member that is not
+    /// connected or gives no valid response.
     async fn quotas_of_others(&self) -> Vec<(MemberId, Option<QuotaUsage>)> {
         let mut requests = JoinSet::new();
         let ids = self.other_members().into_iter().map(|(id, _)| id);

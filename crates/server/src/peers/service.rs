@@ -44,7 +44,8 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
-    /// Waits until all entries are applied that were committed when it was called.
+    /// Waits until all entries are applied that were committed when it was called. Fails with `NotCaughtUp` after
+    /// `APPLY_TIMEOUT`.
     async fn wait_applied(&self) -> Result<(), RejectReason> {
         let committed = self.view.committed();
         let poll_applied = async {
@@ -127,7 +128,8 @@ impl PeerService {
         .await
     }
 
-    /// Returns the TTL and the keys of a lease, if this member leads.
+    /// Returns the TTL of a lease, and its keys if `keys` is true, after waiting for the committed entries to be
+    /// applied. Fails with `NotPrimary` if this member does not lead.
     async fn time_to_live_if_leader(
         &self,
         id: LeaseId,
@@ -136,8 +138,8 @@ impl PeerService {
         self.wait_applied().await?;
         let to_submission = |token| Submission::LeaseTimeToLive { token, id, keys };
         match self.local_client.request(to_submission).await {
-            // `granted_s` shows that the lease does not exist: a lease that expired a second ago also has -1 seconds
-            // left.
+            // Only `granted_s` of 0 shows that the lease does not exist: a lease that expired a second ago also has -1
+            // seconds left.
             SubmitResult::LeaseTimeToLive {
                 remaining_s: -1,
                 granted_s: 0,

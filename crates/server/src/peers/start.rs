@@ -85,7 +85,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
     )
     .map_err(|e| format!("cannot start the links to other members: {e}"))?;
     transport.set_connections_max(ConnectionLimits::raise_and_divide().peers);
-    // Nothing else sets it.
+    // This cannot fail, because nothing else sets the cell.
     let _ = shared_transport.set(transport.clone());
     serve(&transport, args.listeners)?;
     // If this member was removed before it received anything, one of these connections reports the removal.
@@ -125,7 +125,8 @@ fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), String> 
     Ok(())
 }
 
-/// Starts the checks that the configuration requests.
+/// Starts the periodic requests for digests and quotas, and the hash checks that the configuration enables. On a
+/// restart with `InitialCorruptCheck`, first waits for that check and returns its error.
 fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), String> {
     if config.feature_gates.is_enabled(Gate::InitialCorruptCheck) && !is_new {
         monitor

@@ -43,7 +43,7 @@ pub(crate) struct UnansweredRequests(Arc<Mutex<BTreeMap<(&'static str, MemberId)
 
 impl UnansweredRequests {
     /// Records whether a member has responded. Returns true if a warning is due: for the first missing response, and
-    /// then rarely.
+    /// then once per `REPEAT_WARNING_INTERVAL`.
     fn record_answer(
         &self,
         request_kind: &'static str,
@@ -87,7 +87,7 @@ impl Monitor {
             .collect()
     }
 
-    /// Requests the versions of all other members, and passes them to the raft loop.
+    /// Starts a task that requests the versions of all other members, and passes them to the raft loop.
     pub(crate) fn ask_versions(&self) {
         let this = self.clone();
         self.runtime.spawn(async move {
@@ -120,7 +120,7 @@ impl Monitor {
             .record_answer(request_kind, id, answered, now)
     }
 
-    /// Returns the time since when each peer is active, in milliseconds since `zero`.
+    /// Returns the connected peers, each with the time at which it became connected, in milliseconds since `zero`.
     pub(crate) fn active_since_ms(&self, zero: Instant) -> BTreeMap<MemberId, u64> {
         let since = |id: MemberId| {
             let active = self.transport.active_since(id)?;
@@ -162,8 +162,8 @@ impl Monitor {
             .ok()
     }
 
-    /// Compares the data of all members periodically, while this member leads. Source: etcd v3.7.1
-    /// server/etcdserver/corrupt.go PeriodicCheck.
+    /// Starts a task that compares the key-value hashes of all members at the interval `every`, while this member
+    /// leads. Source: etcd v3.7.1 server/etcdserver/corrupt.go PeriodicCheck.
     pub(crate) fn check_periodically(&self, every: Duration) {
         let this = self.clone();
         let interval = GoDuration::from(every);
@@ -204,8 +204,8 @@ impl Monitor {
         );
     }
 
-    /// Compares the hashes of compactions periodically, while this member leads. Source: etcd v3.7.1
-    /// server/etcdserver/corrupt.go CompactHashCheck.
+    /// Starts a task that compares the members' hashes of compactions at the interval `every`, while this member leads.
+    /// Source: etcd v3.7.1 server/etcdserver/corrupt.go CompactHashCheck.
     pub(crate) fn check_compactions(&self, every: Duration) {
         let this = self.clone();
         self.runtime.spawn(async move {
@@ -219,8 +219,9 @@ impl Monitor {
         });
     }
 
-    /// Compares the hashes of compactions after revision `checked` with the other members, newest first, and raises
-    /// CORRUPT alarms on a mismatch. Sets `checked` to a revision on which all members agree.
+    /// Compares the hashes of compactions after revision `checked` with the other members, newest first. Stops at the
+    /// first mismatch, for which it raises CORRUPT alarms, or at the first revision on which all agree, which it stores
+    /// in `checked`.
     async fn check_compactions_now(&self, checked: &mut i64) {
         let own = self.view.member_id();
         let timeout = GoDuration::from(self.timeout);
@@ -260,7 +261,8 @@ impl Monitor {
         );
     }
 
-    /// Raises the alarm that a member's data is corrupt.
+    /// Proposes a CORRUPT alarm for the member `id`; 0 means that the corrupt member is unknown. A failure is only
+    /// logged.
     pub(super) async fn raise_corrupt_alarm(&self, id: MemberId) {
         let request = Request::Alarm(pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate.into(),
@@ -289,8 +291,9 @@ impl Monitor {
     }
 }
 
-/// Returns the first member whose hash contradicts the leader's. This may be the leader itself (`own`). `before` and
-/// `after` are the leader's hashes from before and after it asked the others.
+/// Returns the leader (`own`) if its hashes from `before` and `after` asking the others differ at the same revision.
+/// Otherwise returns the first member that is ahead of the leader in revision or compact revision, or has another hash
+/// at the same compact revision.
 fn find_corrupt_member(
     own: MemberId,
     before: &quorate_mvcc::HashKv,
@@ -311,8 +314,8 @@ fn find_corrupt_member(
     })
 }
 
-/// Compares the hash of a compaction with those of the other members. A majority is right. Without a majority nobody
-/// knows which member is corrupt.
+/// Compares the hash of a compaction with those of the members that have the same compact revision. Members that differ
+/// from a majority are corrupt. If hashes differ and none has a majority, the id 0 is reported as corrupt.
 fn compare_compaction_hashes(
     own: MemberId,
     hash: &CompactionHash,

@@ -19,12 +19,12 @@ pub(super) struct Stopping {
 }
 
 impl Stopping {
-    /// Returns true if leadership is being transferred.
+    /// Returns true if a leadership transfer was started for the stop, also after it has finished.
     pub(super) fn is_transferring(&self) -> bool {
         self.transfer.is_some()
     }
 
-    /// Transfers leadership, if this member leads and another one can.
+    /// Starts a leadership transfer if none was started, this member leads, and another one can.
     pub(super) fn transfer_leadership(
         &mut self,
         member: &mut Member,
@@ -48,7 +48,7 @@ impl Stopping {
         operator_log: &OperatorLog,
     ) -> Option<ExitReason> {
         let is_second_request = std::mem::replace(&mut self.has_no_clients, true);
-        // The other member has not become leader, or has returned the leadership.
+        // If this member still leads, or leads again, an earlier transfer has failed and a new one may start.
         if member.leads() {
             (self.transfer, self.transferred_at_ms) = (None, None);
         }
@@ -56,7 +56,8 @@ impl Stopping {
         (is_second_request || self.transfer.is_none()).then_some(ExitReason::Stopped)
     }
 
-    /// Checks whether the transfer has finished or takes too long. Returns `Stopped` if the member may stop now.
+    /// Logs the end of a leadership transfer. Returns `Stopped` once all clients are gone, and the transfer has timed
+    /// out or finished `SHUTDOWN_GRACE_MS` ago. Returns `None` before that, or without a transfer.
     pub(super) fn poll_transfer(
         &mut self,
         member: &Member,

@@ -37,7 +37,7 @@ pub(crate) struct SnapshotInstaller {
 }
 
 impl SnapshotInstaller {
-    /// Runs work on a separate thread.
+    /// Runs `work` on a new thread. Stops the member if the thread cannot be started.
     fn spawn(&self, name: &str, work: impl FnOnce(&Self) + Send + 'static) {
         let this = self.clone();
         let thread = thread::Builder::new()
@@ -49,9 +49,9 @@ impl SnapshotInstaller {
         }
     }
 
-    /// Checks a received snapshot and passes it to the raft loop, on the caller's thread. The leader must not learn of
-    /// the arrival before raft can know the snapshot. Otherwise it would send entries that this member rejects, and
-    /// start again.
+    /// Checks a received snapshot and passes it to the raft loop, or logs why it is rejected. Runs on the caller's
+    /// thread, so that the snapshot is queued before the leader gets its response. Otherwise the leader would send
+    /// entries that this member rejects, and start again.
     pub(crate) fn receive(&self, mut message: Message, image: &Path) {
         let index = message.snapshot_index();
         match self.accept(&mut message, image) {
@@ -80,7 +80,8 @@ impl SnapshotInstaller {
         result
     }
 
-    /// Installs a received snapshot and passes the restored stores to the raft loop.
+    /// Starts a thread that installs the received snapshot at `index`, and passes the restored stores to the raft loop.
+    /// A failure stops the member.
     pub(crate) fn install(&self, index: u64) {
         self.metrics.set_installing(true);
         self.spawn("install", move |this| {
@@ -147,7 +148,8 @@ impl SnapshotInstaller {
         }
     }
 
-    /// Returns true if the received files of a snapshot exist. They may have been received before, and removed since.
+    /// Returns true if the received file of this message's snapshot still exists. It may have been removed since it
+    /// arrived.
     pub(crate) fn has_received(&self, message: &Message) -> bool {
         self.snapshot_dir
             .format_of(message.snapshot_index())
@@ -269,7 +271,7 @@ impl SnapshotDir {
         rename_received_for_removal(self.disk.as_ref(), &self.snap_dir, index)
     }
 
-    /// Reads the log position of a database that was built from received rows.
+    /// Reads the log position and the Raft configuration of a database that was built from received rows.
     pub(crate) fn read_database_metadata(&self, path: &Path) -> Result<ReceivedMetadata, String> {
         // Opening a missing database would create it.
         if !self.disk.exists(path).map_err(|e| e.to_string())? {

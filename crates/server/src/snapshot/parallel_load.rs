@@ -94,8 +94,8 @@ pub(super) fn bulk_load(
     })
 }
 
-/// Joins all batches that have arrived, and waits until there are at least `bytes_min` bytes. Returns them with their
-/// size; `None` after the last batch.
+/// Waits for a batch, and appends those that have arrived, until it has `TXN_BYTES_MAX`. Waits for more while it has
+/// fewer than `bytes_min` bytes. Returns the rows and their size in bytes; `None` after the last batch.
 fn gather_batches(
     batches: &Receiver<Vec<TableRow>>,
     bytes_min: usize,

@@ -188,7 +188,8 @@ impl IncomingRows {
         Err(why.unwrap_or_else(|| io::Error::other("the database takes no more rows")))
     }
 
-    /// Waits until the received rows are loaded.
+    /// Closes the queue of rows, waits for the loading thread, and returns the database with its key index. Fails if
+    /// the loading has failed, or on a second call.
     fn finish_load(&mut self) -> io::Result<(BulkLoad, KeyIndexBuilder)> {
         self.row_sender = None;
         let gone = || io::Error::other("the database is not made any more");
@@ -219,7 +220,7 @@ impl IncomingRows {
 
 impl Drop for IncomingRows {
     fn drop(&mut self) {
-        // This waits until the file is removed.
+        // This waits for the loading thread and drops its database, which removes the temporary file.
         let _ = self.finish_load();
     }
 }

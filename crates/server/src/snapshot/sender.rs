@@ -56,8 +56,8 @@ impl PendingSnapshots {
         self.by_member.lock().clear();
     }
 
-    /// Removes and returns the state for a snapshot. The calling thread is the one that reads the state; this lowers
-    /// its priority.
+    /// Removes and returns the state of a snapshot at `index`, or fails with `NotFound`. Lowers the priority of the
+    /// calling thread, which then reads the state.
     fn take(&self, index: u64) -> io::Result<ReadTxn> {
         lower_thread_priority();
         let mut pending = self.by_member.lock();

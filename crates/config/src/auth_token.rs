@@ -33,7 +33,8 @@ pub struct JwtConfig {
     pub unknown_options: Vec<String>,
 }
 
-/// Parses the kind of the tokens and its options.
+/// Parses the value of `auth-token`. For `jwt` it returns `AuthToken::Disabled` with the JWT options; for other kinds
+/// the options are `None`.
 ///
 /// Source: etcd v3.7.1 server/auth/store.go `NewTokenProvider`, options.go `Parse`.
 pub(crate) fn parse(text: &str) -> Result<(AuthToken, Option<JwtConfig>), Error> {

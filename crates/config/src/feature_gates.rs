@@ -95,7 +95,8 @@ pub struct FeatureGates {
 }
 
 impl FeatureGates {
-    /// Applies a list such as `A=true,B=false` to the gates that are set already.
+    /// Sets the gates in a list such as `A=true,B=false`, and keeps the others. `AllAlpha` and `AllBeta` set all gates
+    /// of their stage that are not set yet.
     ///
     /// # Errors
     ///

@@ -274,7 +274,8 @@ pub(crate) fn variable_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 
-/// Returns an argument without its dashes; `None` if it ends the flags.
+/// Returns an argument without its leading dashes; `None` for `--` or a word that is no flag, which end the flags.
+/// Fails for bad syntax such as `---a` or `-=a`.
 fn flag_name(arg: &str) -> Result<Option<&str>, Error> {
     let Some(after_one) = arg.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
         return Ok(None);

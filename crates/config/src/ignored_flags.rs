@@ -7,7 +7,7 @@ use crate::flag_set::FlagSet;
 use crate::flag_table;
 use crate::secrets::redact;
 
-/// Logs each flag that is set and has no effect, with the reason.
+/// Adds a warning to `notices`, with the reason, for each flag that has no effect here and differs from its default.
 pub(crate) fn warn_about_ignored(flags: &FlagSet, notices: &mut Vec<Record>) {
     let all = flag_table::SECTIONS
         .iter()

@@ -99,8 +99,8 @@ impl Config {
     }
 }
 
-/// Compares sorted lists of URLs. If the texts differ, compares the resolved addresses. Retries to resolve host names
-/// until `until`.
+/// Checks that two sorted lists of URLs are equal, as texts or after resolving their host names. Retries to resolve
+/// host names until `until`.
 /// Source: etcd v3.7.1 pkg/netutil/netutil.go.
 ///
 /// # Errors

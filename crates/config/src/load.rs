@@ -98,7 +98,7 @@ pub fn load(
             format!("an argument is not valid UTF-8\n{}", help::USAGE),
         ));
     };
-    // A variable that is not valid UTF-8 cannot be one of Quorate's.
+    // Variables whose name or value is not valid UTF-8 are ignored.
     let variables: Vec<(String, String)> = variables
         .into_iter()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
@@ -124,6 +124,7 @@ enum Outcome {
 }
 
 /// Sets the flags from the configuration file if there is one, and otherwise from the command line and the environment.
+/// Returns early for `--help` and `--version`, and fails on an unsupported architecture.
 fn read(
     args: &[String],
     mut variables: Vec<(String, String)>,
@@ -185,6 +186,7 @@ fn read(
     Ok(Outcome::Start { from_file: false })
 }
 
+/// Reads the configuration file. Fails if it is larger than `yaml::FILE_BYTES_MAX`.
 fn read_file(path: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let limit = yaml::FILE_BYTES_MAX;
@@ -268,8 +270,8 @@ fn check(
     Config::from_flags(flags, log.clone())
 }
 
-/// Replaces the default advertised host if the listener accepts connections on all addresses. Derives a default initial
-/// cluster from the name of the member.
+/// Replaces a default advertised URL by this machine's address if the first listener is on `0.0.0.0`. If the member has
+/// a name of its own, replaces a default initial cluster by this member alone.
 ///
 /// Source: etcd v3.7.1 server/embed/config.go `UpdateDefaultClusterFromName`.
 fn advertise_default_host(flags: &mut FlagSet, notices: &mut Vec<Record>) {
@@ -328,7 +330,8 @@ fn default_host() -> io::Result<String> {
     Ok(socket.local_addr()?.ip().to_string())
 }
 
-/// Logs values that are accepted but rarely intended. Source: etcd v3.7.1 bootstrap.go, auth/store.go.
+/// Adds log lines to `notices` for a very large request limit, and for values that are replaced by their defaults.
+/// Source: etcd v3.7.1 bootstrap.go, auth/store.go.
 fn warn_about_unusual_values(flags: &FlagSet, notices: &mut Vec<Record>) {
     const RECOMMENDED_REQUEST_BYTES: u64 = 10 << 20;
     let request_bytes = flags.uint("max-request-bytes");
@@ -366,8 +369,8 @@ fn args_record(args: &[String]) -> Record {
     Record::new(Level::Info, "Running: ").list("args", secrets::redact_args(args))
 }
 
-/// Returns the log line about a variable that contradicts its flag. Source: etcd v3.7.1 pkg/flags/flag.go `verifyEnv`,
-/// including the additional closing parenthesis.
+/// Returns the log line about a variable whose flag is on the command line too. Source: etcd v3.7.1 pkg/flags/flag.go
+/// `verifyEnv`, including the additional closing parenthesis.
 fn shadowed_record(variable: &str) -> Record {
     Record::new(
         Level::Fatal,

@@ -8,7 +8,7 @@ use crate::flag_set::FlagSet;
 /// Name of the journal in `log-outputs`.
 const JOURNAL: &str = "systemd/journal";
 
-/// Reads the flags of the log.
+/// Reads the level, the format and the outputs of the log from the flags.
 ///
 /// # Errors
 ///

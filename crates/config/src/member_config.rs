@@ -336,7 +336,8 @@ impl Config {
         })
     }
 
-    /// Returns the directory of the log.
+    /// Returns the directory of the write-ahead log: `wal_dir` if it is set, and otherwise `member/wal` in the data
+    /// directory.
     pub fn wal_dir(&self) -> PathBuf {
         self.wal_dir
             .clone()
@@ -349,7 +350,7 @@ impl Config {
     }
 }
 
-/// Returns the bcrypt cost; `None` if bcrypt does not support it.
+/// Returns the value of `bcrypt-cost`; `None` if it is outside 4 to 31.
 pub(crate) fn bcrypt_cost(flags: &FlagSet) -> Option<u32> {
     u32::try_from(flags.uint("bcrypt-cost"))
         .ok()

@@ -52,7 +52,8 @@ impl PeerConnectionOptions {
     }
 }
 
-/// Returns the first advertised address that other machines can reach, if the feature gate for it is on.
+/// Returns the first IP address in the advertised peer URLs that is neither loopback nor unspecified; `None` if there
+/// is none, or if the feature gate `SetMemberLocalAddr` is off.
 ///
 /// Source: etcd v3.7.1 server/embed/config.go `InferLocalAddr`.
 /// Differs from etcd, which cannot start with an IPv6 address here.

@@ -7,7 +7,8 @@ const SECRET_FLAGS: &[&str] = &["discovery-password", "discovery-token"];
 /// Flag with a user name, or with a user name and a password.
 const USER_FLAG: &str = "discovery-user";
 
-/// Returns the value of a flag without its secrets.
+/// Returns the value of a flag with `***` in place of the discovery password, the discovery token and credentials in
+/// URLs.
 pub(crate) fn redact(flag: &str, text: &str) -> String {
     match text.split_once(':') {
         _ if text.is_empty() => String::new(),

@@ -58,7 +58,7 @@ impl TlsConfig {
     }
 }
 
-/// Returns the oldest and the newest accepted version.
+/// Returns the oldest and the newest accepted TLS version; `None` where the flag is empty.
 ///
 /// # Errors
 ///

@@ -89,7 +89,8 @@ impl Url {
         self.usable_port().unwrap_or(0)
     }
 
-    /// Returns the port for listening or connecting. As in etcd, a URL may have a port that is too large for this.
+    /// Returns the port for listening or connecting, or 0 if the URL has none. As in etcd, parsing accepts a port above
+    /// 65535, so only this rejects it.
     ///
     /// # Errors
     /// Go's text for a port that is too large.
@@ -116,7 +117,7 @@ impl Url {
         &self.text
     }
 
-    /// Returns the same URL with another host and port.
+    /// Returns a URL with the same scheme, and with this host and port.
     pub(crate) fn with_host(&self, host: &str, port: u16) -> Result<Url, String> {
         let scheme = self.text.split(':').next().unwrap_or("http");
         let host = if host.contains(':') {

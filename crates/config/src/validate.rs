@@ -87,6 +87,7 @@ fn invalid(message: impl Into<String>) -> Result<(), Error> {
     Err(Error::Invalid(message.into()))
 }
 
+/// Checks that listen URLs have an IP address or `localhost`, and that advertised URLs have a host. Unix sockets pass.
 fn check_urls(flags: &FlagSet) -> Result<(), Error> {
     for name in [
         "listen-peer-urls",
@@ -143,6 +144,8 @@ fn check_bootstrap(flags: &FlagSet) -> Result<(), Error> {
     Ok(())
 }
 
+/// Checks that the heartbeat interval is above 0, and the election timeout between five heartbeats and
+/// `ELECTION_MS_MAX`.
 fn check_times(flags: &FlagSet) -> Result<(), Error> {
     let (heartbeat, election) = (
         flags.uint("heartbeat-interval"),
@@ -171,6 +174,7 @@ fn check_times(flags: &FlagSet) -> Result<(), Error> {
     Ok(())
 }
 
+/// Rejects `LeaseCheckpointPersist` without `LeaseCheckpoint`, and adds a warning to `notices` for the reverse.
 fn check_gates(flags: &FlagSet, notices: &mut Vec<Record>) -> Result<(), Error> {
     let gates = flags.gates();
     if gates.is_enabled(Gate::LeaseCheckpoint) && !gates.is_enabled(Gate::LeaseCheckpointPersist) {

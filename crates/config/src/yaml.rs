@@ -81,7 +81,8 @@ pub(crate) fn read(
     Ok(())
 }
 
-/// Applies rules between flags that are valid only for configuration files.
+/// Clears the default initial cluster if discovery is set, and replaces an empty cluster state or a certificate
+/// validity of 0 by the default. These rules are for configuration files only.
 fn apply_file_defaults(flags: &mut FlagSet) {
     let discovers =
         !flags.text("discovery-srv").is_empty() || !flags.list("discovery-endpoints").is_empty();
@@ -96,7 +97,8 @@ fn apply_file_defaults(flags: &mut FlagSet) {
     }
 }
 
-/// Returns the settings of a file, and the first line with content after them, which is not read.
+/// Parses the first YAML document of a file, which must be a mapping or empty. Also returns the number of the first
+/// line with content after it, if there is one; that content is not read.
 fn parse(bytes: &[u8]) -> Result<(Mapping, Option<u64>), Error> {
     let not_yaml =
         |error: String| Error::Invalid(format!("error converting YAML to JSON: yaml: {error}"));
@@ -133,8 +135,8 @@ fn check_fields(document: &Mapping) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns all values at a path, ignoring upper and lower case. They are in the order of Go's decoder, in which the
-/// last one wins.
+/// Returns all values at a path of keys joined by dots, ignoring upper and lower case. They are in the order of Go's
+/// decoder, in which the last one wins. Fails if a section on the path is neither a mapping nor null.
 fn lookup<'a>(document: &'a Mapping, path: &str) -> Result<Vec<&'a Entry>, Error> {
     let (key, rest) = match path.split_once('.') {
         Some((key, rest)) => (key, Some(rest)),
@@ -237,6 +239,7 @@ fn setup_error(path: &str, error: &str) -> Error {
     Error::Invalid(format!("unexpected error setting up {path}: {error}"))
 }
 
+/// Returns the items of a list of strings, with an empty string for null; `None` for any other value.
 fn string_list(yaml: &Yaml) -> Option<Vec<String>> {
     let Yaml::List(items) = yaml else {
         return None;

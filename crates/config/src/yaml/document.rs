@@ -119,7 +119,7 @@ impl Document {
         &self.nodes[id]
     }
 
-    /// Adds a complete node to the list or mapping that contains it.
+    /// Adds a complete node to the innermost open list or mapping, or makes it the root if none is open.
     fn attach(&mut self, id: NodeId, open: &mut [OpenNode]) {
         let Some(parent) = open.last_mut() else {
             self.root = Some(id);

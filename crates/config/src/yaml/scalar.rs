@@ -50,7 +50,8 @@ fn resolve_plain(text: &str) -> Value {
     }
 }
 
-/// Parses a number. A number that is too large for its type stays a text, such as the short hash `12e4567`.
+/// Parses an integer or a float. Returns `None` for any other text, and for a number that is too large for a float,
+/// such as the short hash `12e4567`.
 fn number(text: &str) -> Option<Value> {
     let first = text.bytes().next()?;
     if first == b'.' {

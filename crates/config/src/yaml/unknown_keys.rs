@@ -39,7 +39,8 @@ enum Suggestion {
     Flag(&'static str),
 }
 
-/// Returns a warning for each unknown key, in the order of lines.
+/// Returns a warning for each of the first `WARNINGS_MAX` unknown keys, in the order of lines, and one that counts the
+/// rest.
 pub(super) fn warnings(document: &Mapping) -> Vec<Record> {
     let mut unknown = Vec::new();
     collect(document, "", &mut unknown);
@@ -187,6 +188,7 @@ fn nearest(
         })
 }
 
+/// Returns the largest edit distance at which a name is suggested for `key`: one per four letters, at most 3.
 fn typos_max(key: &str) -> usize {
     (key.len() / 4).min(3)
 }

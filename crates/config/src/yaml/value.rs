@@ -42,11 +42,13 @@ impl Value {
         }
     }
 
-    /// Returns a number without a fraction. `100.0` and `1e3` count too, as in etcd.
+    /// Returns the value as an integer; `None` if it is no number, or has a fraction. `100.0` and `1e3` count too, as
+    /// in etcd.
     pub(super) fn as_integer(&self) -> Option<i128> {
         match self {
             Value::Int(number) => Some(*number),
-            // This prints no exponent, and the fewest digits that give the same number.
+            // `to_string` prints no exponent, and the fewest digits that give the same number, so its text parses as an
+            // integer.
             Value::Float(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
                 number.to_string().parse().ok()
             }
@@ -190,7 +192,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Returns a key as text. A number or a boolean keeps its spelling; it is the name of no flag.
+    /// Returns a key as text, and fails if it is null, a list or a mapping. A number or a boolean keeps its spelling;
+    /// it is the name of no flag.
     fn key(&mut self, id: NodeId) -> Result<String, SyntaxError> {
         let mut at = self.document.node(id);
         if let Content::Alias(target) = at.content {

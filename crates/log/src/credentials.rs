@@ -5,7 +5,7 @@ use std::borrow::Cow;
 /// Replacement for hidden parts of a text.
 pub const HIDDEN: &str = "***";
 
-/// Returns a text without the user names and passwords in its URLs.
+/// Returns a text with `***` in place of the user name and password of each URL in it.
 pub fn without_credentials(text: &str) -> Cow<'_, str> {
     if !(text.contains('@') && text.contains("//")) {
         return Cow::Borrowed(text);

@@ -74,6 +74,7 @@ impl Fields {
         write!(self.text, "{value}").expect("a string takes all");
     }
 
+    /// Writes a number. NaN and infinities, which JSON lacks, become the texts `NaN`, `+Inf` and `-Inf`.
     pub(crate) fn float(&mut self, key: &str, value: f64) {
         if value.is_finite() {
             self.plain(key, value);
@@ -157,11 +158,12 @@ fn write_console(out: &mut String, head: &Head<'_>, fields: &Fields) {
     }
 }
 
+/// Returns at most `TEXT_BYTES_MAX` bytes of a text, cut between two characters.
 fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
-/// Appends a text as a JSON string, without the user names in its URLs.
+/// Appends a text as a JSON string, truncated to `TEXT_BYTES_MAX` and without the credentials in its URLs.
 fn write_text(out: &mut String, text: &str) {
     out.push('"');
     write_escaped(out, &without_credentials(truncate(text)), |c| match c {

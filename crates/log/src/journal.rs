@@ -53,6 +53,7 @@ impl Journal {
         })
     }
 
+    /// Sends one line as an entry of the journal, with the priority of its level.
     fn send(&self, line: &str) -> io::Result<()> {
         let (level, caller) = level_and_caller(line).unwrap_or((Level::Info, ""));
         let package = caller.rsplit_once('/').map_or(".", |(package, _)| package);

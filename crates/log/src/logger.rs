@@ -125,7 +125,8 @@ impl Logger {
         }
     }
 
-    /// Queues a line. Never waits: if the queue is full, the line is dropped.
+    /// Queues a line, unless its level is disabled or sampling drops it. Never waits: if the queue is full, the line is
+    /// dropped.
     pub fn write(&self, record: &Record) {
         if !self.is_enabled(record.level) {
             return;

@@ -24,6 +24,7 @@ pub(crate) fn install(logger: Logger) {
     }));
 }
 
+/// Queues a line about a panic, with its thread, its location, and a stack trace if those are enabled.
 fn write(logger: &Logger, info: &PanicHookInfo<'_>) {
     let mut fields = logger.fields();
     fields.text("thread", thread::current().name().unwrap_or("unnamed"));

@@ -78,6 +78,7 @@ impl Backups {
         Ok(sender)
     }
 
+    /// Compresses each rotated file that is not compressed yet. Tries all, and returns the first error.
     fn compress_all(&self) -> io::Result<()> {
         let (_, suffix) = self.prefix_and_suffix();
         let files = self.list()?.into_iter();

@@ -76,7 +76,8 @@ impl RotatingFile {
         })
     }
 
-    /// Renames the file and starts a new one with the same owner and mode.
+    /// Renames the file and starts a new one with the same owner and mode. Then removes old rotated files, or wakes the
+    /// thread that removes and compresses them.
     fn rotate(&mut self) -> io::Result<()> {
         match RealDisk.rename(&self.backups.path, &self.backups.next_path()) {
             // Another program has removed or renamed the file.
@@ -90,7 +91,7 @@ impl RotatingFile {
         let _ = file.set_permissions(old_metadata.permissions());
         (self.file, self.len) = (file, 0);
         if let Some(compressor) = &self.compressor {
-            // If a message is waiting already, that one finds this file too.
+            // If the channel is full, the compressor runs again anyway, and finds this file too.
             let _ = compressor.try_send(());
         } else {
             // Old files that cannot be removed are no reason to lose lines.

@@ -19,7 +19,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Returns true if the server sent exactly this message.
+    /// Returns true if the error is a gRPC status with exactly this message.
     pub fn is(&self, message: &str) -> bool {
         matches!(self, CallError::Status(status) if status.message() == message)
     }

@@ -33,6 +33,7 @@ impl ConnectError {
         self.is_handshake
     }
 
+    /// Creates the error for an endpoint that could not be dialed, or did not respond in time.
     pub(crate) fn unreachable(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
@@ -40,6 +41,7 @@ impl ConnectError {
         }
     }
 
+    /// Creates the error for a failed handshake of TLS or HTTP/2, or for TLS settings that cannot be loaded.
     pub(crate) fn handshake(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),

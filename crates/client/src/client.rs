@@ -97,7 +97,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Calls a unary method of the etcd API. `method` has the form `KV/Put`.
+    /// Calls a unary method of the etcd API. `method` has the form `KV/Put`. Sends the call again after a new login if
+    /// the token was stale, and on the next endpoint if the server was not reached and `retry` allows it.
     ///
     /// # Errors
     /// If the deadline passes, or if the server rejects the call.
@@ -140,7 +141,8 @@ impl Client {
         }
     }
 
-    /// Calls a method that returns a stream of responses.
+    /// Calls a method that returns a stream of responses, without retries. Use `with_deadline` to limit the wait for
+    /// each response.
     ///
     /// # Errors
     /// If the deadline passes, or if the server rejects the call.
@@ -269,8 +271,8 @@ impl Client {
         Ok(channel)
     }
 
-    /// Dials every endpoint once, and returns the index and the channel of the first that responds. A slow endpoint
-    /// does not hold up the others. `waits_forever` is true if the call has no deadline.
+    /// Dials the endpoints in turn, and returns the index and the channel of the first that responds; `None` if all
+    /// have failed. A slow endpoint does not hold up the others. `waits_forever` is true if the call has no deadline.
     async fn dial(&self, waits_forever: bool) -> Option<(usize, Channel)> {
         let endpoints = &self.settings.endpoints;
         let first = *self.next.borrow();

@@ -64,7 +64,8 @@ impl Endpoint {
         self
     }
 
-    /// Returns the certificates for this endpoint, or `None` for plain text.
+    /// Returns the certificates for this endpoint, or `None` for plain text. If none are `configured` and the scheme
+    /// requires TLS, loads the authorities of the system.
     pub(crate) fn tls(&self, configured: Option<&Tls>) -> Result<Option<Tls>, quorate_tls::Error> {
         match (self.tls, configured) {
             (TlsUse::Never, _) => Ok(None),
@@ -73,7 +74,8 @@ impl Endpoint {
         }
     }
 
-    /// Returns the `:authority` of requests: host and port, or the file name of a Unix socket if HTTP allows it.
+    /// Returns the `:authority` of requests: host and port, or the file name of a Unix socket. Returns `localhost` if
+    /// that text is not a valid host in HTTP.
     pub(crate) fn authority(&self) -> Authority {
         let authority = self.name().parse::<Authority>().ok();
         let is_plain = |authority: &Authority| {

@@ -90,6 +90,7 @@ impl HttpResponse {
         Some(value.trim())
     }
 
+    /// Parses a complete HTTP/1 response. Returns `None` if the end of the headers or the status code is missing.
     fn parse(mut bytes: Vec<u8>) -> Option<Self> {
         let head_bytes = bytes.windows(4).position(|end| end == b"\r\n\r\n")? + 4;
         let head = String::from_utf8_lossy(&bytes[..head_bytes]).into_owned();

@@ -16,7 +16,7 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// Connects within `timeout`, unless that is zero, and then performs the TLS handshake.
+/// Connects within `timeout`, unless that is zero, and then performs the TLS handshake if `tls` is given.
 pub(crate) async fn open(
     endpoint: &Endpoint,
     tls: Option<&ClientTls>,

@@ -17,6 +17,8 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
+    /// Splits `args` into the flags of `table` and other words. Fails for an unknown flag or a missing value; values
+    /// are checked only when they are read.
     pub(crate) fn parse(table: &'static [Flag], args: &[String]) -> Result<Self, String> {
         let mut flags = Self {
             table,
@@ -88,7 +90,7 @@ impl Flags {
         self.optional(name).map(PathBuf::from)
     }
 
-    /// Returns the comma-separated items of all values of a flag.
+    /// Returns the non-empty, comma-separated items of all values of a flag, or of its default if it was not given.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let given = self.given.iter().filter(|(given, _)| *given == name);
         let mut values: Vec<&str> = given.map(|(_, value)| value.as_str()).collect();
@@ -122,7 +124,7 @@ impl Flags {
         })
     }
 
-    /// Returns a duration. A negative one counts as zero.
+    /// Parses the value of a flag as a Go duration, such as `1m30s`. A negative one counts as zero.
     pub(crate) fn duration(&self, name: &str) -> Result<Duration, String> {
         let nanos = parse_duration(self.text(name).as_bytes())
             .map_err(|error| self.invalid(name, &error))?;

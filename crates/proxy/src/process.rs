@@ -46,6 +46,7 @@ pub(crate) fn listen(address: SocketAddr) -> Result<Listener, String> {
     .map_err(|error| format!("listen tcp {address}: {error}"))
 }
 
+/// Creates a single-threaded tokio runtime.
 pub(crate) fn runtime() -> Result<Runtime, String> {
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot start a runtime: {error}"))

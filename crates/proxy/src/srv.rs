@@ -155,7 +155,7 @@ async fn keep_secure(
     Ok(secure)
 }
 
-/// Checks that the server has a certificate for the domain or for its own host name.
+/// Connects to `address`, and checks that its certificate is trusted by `tls` and valid for `domain` or for its own host name.
 async fn verify(tls: &ClientTls, address: &str, domain: &str) -> Result<(), String> {
     let host = split_host_port(address).map_or(address, |(host, _)| host);
     let mut reason = String::new();

@@ -109,7 +109,7 @@ pub(crate) fn run(
     })
 }
 
-/// Rejects an endpoint without a port, and one that is the gateway itself.
+/// Rejects an endpoint without a valid port, and one that resolves to `own`, the gateway's listen address.
 async fn check_endpoint(address: &str, own: SocketAddr) -> Result<(), String> {
     let port = split_host_port(address).and_then(|(_, port)| port.parse::<u16>().ok());
     if port.ok_or_else(|| format!("error parsing endpoint {address:?}"))? != own.port() {

@@ -126,12 +126,13 @@ impl Cache {
         }
     }
 
+    /// Removes the response to one request of one token, if it is cached.
     pub(super) fn remove(&mut self, key: &Key) {
         self.bytes -= self.entries.remove(key).map_or(0, |entry| entry.bytes);
     }
 
-    /// Removes the entries that overlap the `written` ranges, or all entries for `None`. From now on, responses older
-    /// than the write's `revision` are not stored.
+    /// Removes the entries that overlap the `written` ranges, and stops storing responses older than the write's
+    /// `revision`. `None` removes all entries, and also keeps the responses of reads in flight from being stored.
     pub(super) fn invalidate(&mut self, written: Option<&[KeyRange]>, revision: i64) {
         self.written_revision = self.written_revision.max(revision);
         self.generation += u64::from(written.is_none());

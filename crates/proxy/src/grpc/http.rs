@@ -44,7 +44,7 @@ pub(super) async fn respond(proxy: Proxy, request: HttpRequest) -> HttpResponse 
     }
 }
 
-/// Writes the metrics that only the proxy counts.
+/// Writes the metrics of the proxy's cache and of its coalesced watches.
 pub(super) fn write_metrics(shared: &Shared, text: &mut TextEncoder) {
     let (keys, hits, misses) = {
         let cache = shared.cache.lock();
@@ -70,7 +70,8 @@ pub(super) fn write_metrics(shared: &Shared, text: &mut TextEncoder) {
     );
 }
 
-/// Checks that a member serves a linearizable read in time. The error is the reason for the health response.
+/// Checks that a member serves a linearizable read in time; a rejection for lack of a user or a permission also passes.
+/// The error is the reason for the health response.
 async fn check_read(proxy: &Proxy) -> Result<(), String> {
     let read = pb::RangeRequest {
         key: proxy.shared.namespace.join(b"a"),
@@ -127,7 +128,7 @@ fn health(result: Result<(), String>) -> HttpResponse {
     }
 }
 
-/// Returns the metrics of the first member that responds.
+/// Returns the metrics of the first member that responds, or status 500 if none does.
 async fn member_metrics(shared: &Shared) -> HttpResponse {
     let endpoints = shared.endpoints.read().clone();
     for endpoint in endpoints {

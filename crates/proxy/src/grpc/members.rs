@@ -45,6 +45,7 @@ pub(super) async fn list(proxy: &Proxy, own_url: &str) -> pb::MemberListResponse
     }
 }
 
+/// Reads the keys that proxies have registered under `prefix`, with a serializable read.
 async fn read_registrations(proxy: &Proxy, prefix: &str) -> Result<pb::RangeResponse, Status> {
     let key = proxy.shared.namespace.join(format!("{prefix}/").as_bytes());
     let range = pb::RangeRequest {
@@ -125,7 +126,7 @@ async fn keep_alive(proxy: &Proxy, lease: &pb::LeaseGrantResponse) -> Result<Inf
     }
 }
 
-/// Returns the value of a registration.
+/// Returns the value of the key with which a proxy registers its host name and its URL.
 ///
 /// **Shape**: `{"Op":0,"Addr":URL,"Metadata":TEXT}`, where the text is the JSON `{"name":HOST}`.
 fn encode_registration(name: &str, url: &str) -> String {
@@ -137,6 +138,7 @@ fn encode_registration(name: &str, url: &str) -> String {
     )
 }
 
+/// Converts the value of a proxy's registration key into an entry of the member list; `None` if it is malformed.
 fn decode_registration(value: &[u8]) -> Option<pb::Member> {
     let update: Value = serde_json::from_slice(value).ok()?;
     let metadata: Value = serde_json::from_str(update["Metadata"].as_str()?).ok()?;
@@ -156,7 +158,8 @@ fn host_name() -> String {
     name.unwrap_or_default().trim().to_owned()
 }
 
-/// Replaces the endpoints by the client URLs of the started voters, at intervals.
+/// Replaces the endpoints by the client URLs of the started voters after each `interval`, forever. Keeps the old ones
+/// if the member list cannot be read or has no such URL.
 pub(super) async fn sync_endpoints(proxy: Proxy, interval: Duration, logger: Logger) {
     let request = pb::MemberListRequest { linearizable: true };
     loop {

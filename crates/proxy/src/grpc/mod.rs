@@ -129,6 +129,7 @@ pub(crate) fn run(
     }
 }
 
+/// Creates the server for `listeners`, without the JSON gateway, and the registry of its and the proxy's metrics.
 fn api_server(
     shared: &Arc<Shared>,
     listeners: Vec<(Listener, Traffic)>,

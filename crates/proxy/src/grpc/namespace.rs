@@ -17,7 +17,7 @@ use super::message::rewrite;
 pub(super) struct Namespace(pub(super) Bytes);
 
 impl Namespace {
-    /// Adds the prefix to the request of any method but `Watch`.
+    /// Adds the prefix to the keys of an encoded KV, lock or election request. Returns others, also `Watch`, unchanged.
     pub(super) fn request(&self, method: Method, body: Bytes) -> Result<Bytes, Status> {
         let leader = |leader: &mut election::LeaderKey| {
             leader.name = self.join(&leader.name);
@@ -59,7 +59,8 @@ impl Namespace {
         }
     }
 
-    /// Removes the prefix from a response of any method but `Watch`.
+    /// Removes the prefix from the keys of an encoded response of any method but `Watch`. Also drops a lease's attached
+    /// keys that are outside the namespace.
     pub(super) fn response(&self, method: Method, body: Bytes) -> Result<Bytes, Status> {
         match method {
             _ if self.0.is_empty() => Ok(body),
@@ -117,6 +118,7 @@ impl Namespace {
         }
     }
 
+    /// Removes the prefix from the key of each pair. A key without the prefix stays unchanged.
     pub(super) fn strip_all<'a>(&self, kvs: impl IntoIterator<Item = &'a mut KeyValue>) {
         kvs.into_iter().for_each(|kv| self.strip(&mut kv.key));
     }
@@ -134,6 +136,7 @@ impl Namespace {
         *end = self.range_end(end);
     }
 
+    /// Adds the prefix to the keys of all comparisons and operations, also in nested transactions.
     fn add_txn(&self, txn: &mut pb::TxnRequest) {
         for compare in &mut txn.compare {
             self.add_to_txn(&mut compare.key, &mut compare.range_end);

@@ -114,6 +114,7 @@ impl Options {
     }
 }
 
+/// Returns the settings for the proxy's connections to members, still without endpoints and certificates.
 fn client_settings(flags: &Flags) -> Result<Settings, String> {
     let mut settings = Settings::default();
     settings.dial_timeout = DIAL_TIMEOUT;
@@ -153,6 +154,8 @@ fn server_options(flags: &Flags, max_request_bytes: usize) -> Result<quorate_rpc
     Ok(options)
 }
 
+/// Returns the TLS options of the proxy's listeners. Fails if the versions are invalid or conflict with each other or
+/// with the cipher suites.
 fn server_tls(flags: &Flags) -> Result<TlsOptions, String> {
     let version = |name| {
         TlsVersion::parse(flags.text(name)).map_err(|error| format!("{name} is invalid: {error}"))

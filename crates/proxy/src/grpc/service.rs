@@ -68,7 +68,8 @@ impl Service for Proxy {
 }
 
 impl Proxy {
-    /// Answers a unary call of a client.
+    /// Answers a unary call of a client with an encoded response. Forwards it to a member, except for a cached read
+    /// and, if the proxy has an advertised URL, `MemberList`.
     pub(super) async fn respond(
         &self,
         method: Method,
@@ -132,7 +133,8 @@ impl Proxy {
         self.shared.namespace.response(method, response)
     }
 
-    /// Serves a prepared `Range` request. A serializable one uses the cache, unless the caller requires a leader.
+    /// Serves a prepared `Range` request. A serializable one uses the cache, unless the caller requires a leader; any
+    /// other one goes to a member and evicts the cached response to the same read.
     async fn range(&self, metadata: &Metadata, body: Bytes) -> Result<Bytes, Status> {
         let mut request: pb::RangeRequest = decode(&body)?;
         let is_serializable = std::mem::replace(&mut request.serializable, true);
@@ -161,6 +163,7 @@ impl Proxy {
     }
 
     /// Forwards a prepared request that may change keys, and then invalidates the cache for them, whatever the result.
+    /// Clears the whole cache if the keys are unknown or too many.
     pub(super) async fn write(
         &self,
         method: Method,
@@ -279,7 +282,7 @@ fn revision(response: &Bytes) -> i64 {
         .map_or(0, |header| header.revision)
 }
 
-/// Logs a call if its start was recorded.
+/// Logs method, status code and duration of a call. Does nothing if `started` is `None`, which means that call logging is off.
 ///
 /// Differs from etcd, which logs the messages, with their passwords and values.
 fn log_call(started: Option<Instant>, method: Method, error: Option<&Status>) {

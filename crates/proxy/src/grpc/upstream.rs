@@ -88,7 +88,8 @@ impl Upstream {
         )
     }
 
-    /// Sends a unary call. It is repeated on another member only if it is a read, or if it has not been executed.
+    /// Sends a unary call to a member. It is repeated on another member only if it is a read, or if it has not been
+    /// executed. Fails at once if the request is too large, or too many bytes of requests are pending.
     pub(super) async fn unary(
         self: &Rc<Self>,
         method: Method,
@@ -140,6 +141,7 @@ impl Upstream {
         ))
     }
 
+    /// Fails if the request is larger than `--max-send-bytes`.
     pub(super) fn check_size(&self, request: &Bytes) -> Result<(), Status> {
         let (len, max) = (request.len(), self.settings().max_request_bytes);
         if len <= max {
@@ -267,7 +269,8 @@ impl Upstream {
         }
     }
 
-    /// Ends the calls of a connection whose member has stopped without closing it, if there is another endpoint.
+    /// Sends health checks at intervals until the connection is dropped, and fails its calls if one gets no response in
+    /// time. Skips the checks while this member is the only endpoint.
     async fn check_health(self: Rc<Self>, connection: Weak<Connection>) {
         loop {
             sleep(HEALTH_INTERVAL).await;
@@ -345,7 +348,8 @@ fn queue(first: Bytes) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
     (sender, receiver)
 }
 
-/// Returns the metadata of a caller as header fields.
+/// Returns the metadata of a caller as header fields. Fails if the token is too long, or the API version is invalid or
+/// too long.
 fn fields(metadata: &Metadata) -> Result<Vec<(&'static str, &str)>, Status> {
     let mut fields = Vec::new();
     match metadata.token.as_deref() {

@@ -47,6 +47,7 @@ impl Batch {
         }
     }
 
+    /// Returns the size of the encoded events.
     pub(super) fn bytes(&self) -> usize {
         self.encoded.len()
     }

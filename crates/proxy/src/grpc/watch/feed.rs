@@ -31,7 +31,8 @@ pub(super) struct FeedTask {
 }
 
 impl FeedTask {
-    /// Keeps a watch open on a member, and resumes it after failures, until the hub removes this feed.
+    /// Keeps a watch open on a member until the hub removes this feed. Resumes it after a temporary failure; any other
+    /// failure, or a lost leader that the watchers require, ends their streams.
     pub(super) async fn run(self) {
         while let Some(revision) = self.reset_for_next_watch() {
             match self.watch(revision).await {
@@ -136,7 +137,7 @@ impl FeedTask {
             filters,
             prev_kv,
         } = Selector::clone(&self.selector);
-        // Progress keeps the revision of a quiet feed ahead of compactions.
+        // Progress notifications advance a feed without events, so that it does not resume at a compacted revision.
         let create = pb::WatchCreateRequest {
             key,
             range_end,

@@ -69,6 +69,7 @@ struct Queue {
 }
 
 impl Queue {
+    /// Returns true if the queue is empty, or if both its own size and `total_bytes` are below their limits.
     fn has_room(&self, total_bytes: &AtomicUsize) -> bool {
         self.items.is_empty()
             || (self.bytes < QUEUE_BYTES_MAX
@@ -89,6 +90,8 @@ impl Queues {
             .is_some_and(|queue| queue.has_room(&self.total_bytes))
     }
 
+    /// Appends an item for `watcher` to the queue of `stream`, even if it is full, and wakes the stream. Does nothing
+    /// if the stream is closed.
     fn push(&mut self, stream: Id, watcher: Id, item: Item) {
         if let Some(queue) = self.by_stream.get_mut(&stream) {
             queue.bytes += item.bytes();
@@ -163,11 +166,12 @@ impl Hub {
         self.last_id
     }
 
+    /// Returns true if the watchers of all clients have reached their limit.
     pub(super) fn is_full(&self) -> bool {
         self.feed_of.len() >= WATCHERS_MAX
     }
 
-    /// Adds a stream. The `Notify` signals new items.
+    /// Adds a queue for a client stream. Returns the stream's id, and a `Notify` that signals new items.
     pub(super) fn open_stream(&mut self) -> (Id, Arc<Notify>) {
         let id = self.new_id();
         (
@@ -270,6 +274,7 @@ impl Hub {
         self.feeds.contains_key(&id)
     }
 
+    /// Returns the shared counter of the bytes of all event batches that exist.
     pub(super) fn total_bytes(&self) -> Arc<AtomicUsize> {
         self.queues.total_bytes.clone()
     }
@@ -350,7 +355,7 @@ impl Hub {
         let next = batch.last_revision().saturating_add(1);
         feed.next = feed.next.max(next);
         feed.member_revision = feed.member_revision.max(batch.last_revision());
-        // A batch takes its memory once. So a stream that has room takes it for all its watchers.
+        // Watchers share the memory of a batch. So room is checked once per stream, before anything is queued.
         let streams = feed.watchers.values().map(|watcher| watcher.stream);
         let full: BTreeSet<Id> = streams
             .filter(|&stream| !self.queues.has_room(stream))
@@ -383,8 +388,9 @@ impl Hub {
         })
     }
 
-    /// Handles the report that the member has sent all events up to the revision of the header. `is_requested` is true
-    /// for the response to a progress request, and false for a periodic notification.
+    /// Handles the member's report that it has sent all events up to the header's revision: advances the feed, and
+    /// notifies watchers whose queue has room. `is_requested` is true for the response to a progress request, which
+    /// goes only to the watchers that asked, and false for a periodic notification.
     pub(super) fn handle_progress(&mut self, id: Id, header: ResponseHeader, is_requested: bool) {
         let Some(feed) = self.feeds.get_mut(&id) else {
             return;

@@ -19,7 +19,8 @@ use crate::grpc::service::Proxy;
 pub(super) const NO_WATCH_ID: i64 = -1;
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// Serves a stream until its client resets it. Nothing is done while the client does not read.
+/// Serves a client's watch stream until the client resets it or an error ends it. Handles no requests and no events
+/// while the client does not read its responses.
 pub(in crate::grpc) async fn serve(
     proxy: Proxy,
     metadata: Metadata,
@@ -130,7 +131,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Registers a new watcher and starts its feed. The client gets its response after the member has answered.
+    /// Registers a new watcher and starts its feed. The client gets its response after the member has answered. Fails
+    /// the stream if the proxy has too many watchers.
     fn create(&mut self, mut request: pb::WatchCreateRequest) -> Result<(), Status> {
         if self.hub().is_full() {
             return Err(Status::REQUEST_TOO_MANY_REQUESTS);
@@ -270,6 +272,8 @@ impl Stream {
         self.send(&response)
     }
 
+    /// Sends the events of `batch` that the watcher `id` still lacks, in fragments if it asked for them, and advances
+    /// its next revision.
     fn send_events(&mut self, id: Id, batch: &Batch) -> Result<(), Status> {
         let watcher = self.watchers.get_mut(&id).expect("the caller has found it");
         let max_bytes = if watcher.fragment {
@@ -294,8 +298,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Handles a client's progress request: asks the feeds of all watchers. If one is still open, the new one follows
-    /// it.
+    /// Handles a client's progress request: asks the feeds of all watchers. If an earlier request is unanswered,
+    /// repeats that one for the missing watchers, and starts the new one after its answer.
     fn request_progress(&mut self) {
         self.wants_more_progress = !self.awaited_progress.is_empty();
         if self.awaited_progress.is_empty() {

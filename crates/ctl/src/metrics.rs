@@ -55,14 +55,15 @@ impl Metrics {
         }
     }
 
-    /// Returns the sum of a metric over all its labels.
+    /// Returns the sum of a metric over all its labels, or `None` if it has no sample.
     pub(crate) fn value(&self, name: &str) -> Option<f64> {
         self.named(name)
             .map(|sample| sample.value)
             .reduce(|sum, value| sum + value)
     }
 
-    /// Returns the growth of a counter since `before`, or `None` if the server has restarted.
+    /// Returns the growth of a counter since `before`. Returns `None` if either side lacks it, or if it has decreased,
+    /// as after a restart.
     pub(crate) fn increase(&self, before: &Metrics, name: &str) -> Option<f64> {
         Some(self.value(name)? - before.value(name)?).filter(|increase| *increase >= 0.0)
     }

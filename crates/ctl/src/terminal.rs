@@ -13,7 +13,7 @@ use crate::failure::{Failure, Outcome};
 /// Control characters that are allowed in a text of several lines.
 const ALLOWED_CONTROLS: &[char] = &['\n', '\t'];
 
-/// Prints bytes on standard output. Write errors are ignored.
+/// Prints bytes on standard output; for a terminal, with control characters escaped. Write errors are ignored.
 pub(crate) fn print(bytes: &[u8]) {
     let out = io::stdout().lock();
     write(out, bytes, ALLOWED_CONTROLS);
@@ -105,7 +105,7 @@ fn escape_controls(bytes: &[u8], kept: &[char]) -> Vec<u8> {
                 '\n' => out.push_str("\\n"),
                 '\r' => out.push_str("\\r"),
                 '\t' => out.push_str("\\t"),
-                // From here on, control characters are allowed in JSON, so they get their JSON escape.
+                // JSON output may contain control characters from 0x7f on. A JSON escape keeps it valid.
                 '\x7f'.. => out += &format!("\\u{:04x}", u32::from(c)),
                 _ => out += &format!("\\x{:02x}", u32::from(c)),
             }
@@ -141,10 +141,10 @@ pub(crate) fn read_all() -> Option<Vec<u8>> {
     (!bytes.is_empty()).then_some(bytes)
 }
 
-/// Returns the first word of the next line of standard input.
+/// Returns the first word of the next line of standard input; empty if there is none.
 pub(crate) fn read_word() -> String {
     let mut line = Vec::new();
-    // If the line cannot be read, the word is empty, and the server rejects it.
+    // A read error is treated like the end of the input.
     let _ = io::stdin().lock().read_until(b'\n', &mut line);
     let text = String::from_utf8_lossy(&line);
     text.split_whitespace()

@@ -95,7 +95,7 @@ impl Command {
         self.usage.split(' ').next().unwrap_or(self.usage)
     }
 
-    /// Returns the subcommand named `word`, or else the only one whose name begins with `word`.
+    /// Returns the subcommand named `word`, or else the only one whose name begins with `word`; `None` if none or several do.
     fn child(&self, word: &[u8]) -> Option<&'static Command> {
         let mut matches = self
             .children
@@ -178,7 +178,8 @@ pub(crate) fn choose(
     Ok(chosen)
 }
 
-/// Returns the index of the first argument that is neither a flag nor the value of a flag.
+/// Returns the index of the first non-empty argument that is neither a flag nor the value of a flag; `None` if there is
+/// none before `--`.
 fn command_name_index(chosen: &Chosen) -> Option<usize> {
     let flags = chosen.flags();
     let takes_value = |arg: &[u8]| match arg {

@@ -241,7 +241,7 @@ impl Flags {
         }
     }
 
-    /// Returns true if the flag was set.
+    /// Returns true if the flag was set on the command line or from the environment.
     pub(crate) fn is_given(&self, name: &str) -> bool {
         self.given.contains_key(name)
     }

@@ -5,7 +5,7 @@ use super::commands::{GLOBAL, GROUPS};
 use super::flags::{Flag, Kind};
 use super::programs::is_etcdutl;
 
-/// Returns the text of `--help`: description, usage, and how to list the global flags.
+/// Returns the text of `--help`: description, usage, and how to list the global flags. For etcdutl, only the usage.
 pub(crate) fn help(chosen: &Chosen, program: &str) -> String {
     if is_etcdutl(chosen) {
         return usage(chosen, program);

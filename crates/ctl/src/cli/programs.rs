@@ -77,6 +77,7 @@ pub(super) static ETCDUTL: Command = Command {
 
 const RESTORE_AND_STATUS: &[Command] = &[SNAPSHOT[0], SNAPSHOT[2]];
 
+/// Returns the command without its heading in help, since etcdutl lists its commands in one section.
 const fn without_group(command: Command) -> Command {
     Command {
         group: None,

@@ -44,7 +44,8 @@ fn error(function: &str, text: &[u8], why: &str) -> String {
     format!("strconv.{function}: parsing {}: {why}", quote(text))
 }
 
-/// Returns the value of `digits`, or `None` if it has more than 64 bits.
+/// Parses unsigned `digits` in `base`, or for base 0 in the base of their prefix. Returns `None` if the value has more
+/// than 64 bits, and an error if there is no digit or an invalid one.
 fn magnitude(digits: &[u8], base: u32) -> Result<Option<u128>, &'static str> {
     let (base, digits) = match (base, digits) {
         (0, [b'0', b'x' | b'X', rest @ ..]) => (16, rest),

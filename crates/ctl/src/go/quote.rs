@@ -83,6 +83,7 @@ fn unescape<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], &'static 
     Ok(rest)
 }
 
+/// Returns the value of the digits of an escape. `None` means that the text ended too early, and is an error.
 fn parse_escape_digits(digits: Option<&[u8]>, base: u32) -> Result<u32, &'static str> {
     digits
         .ok_or("invalid syntax")?

@@ -30,7 +30,7 @@ fn key_value(printer: &Printer, prefix: &str, kv: &KeyValue, out: &mut Vec<u8>) 
     }
 }
 
-/// Writes the lines of a header. A missing header is written as zeros.
+/// Writes the lines of a header, without the revision unless it is positive. A missing header is written as zeros.
 pub(super) fn header(printer: &Printer, header: Option<&ResponseHeader>, out: &mut Vec<u8>) {
     let header = header.cloned().unwrap_or_default();
     member_id(printer, "ClusterID", header.cluster_id, out);
@@ -115,7 +115,7 @@ pub(super) fn watch(printer: &Printer, answer: &WatchOutput, out: &mut Vec<u8>) 
     }
 }
 
-/// Writes the response to a grant or a renewal.
+/// Writes the header, the ID and the TTL of a lease response.
 pub(super) fn lease(
     printer: &Printer,
     head: Option<&ResponseHeader>,

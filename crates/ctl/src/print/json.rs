@@ -19,7 +19,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use super::{Backup, EndpointResult, Health, WatchOutput};
 use crate::go::json::{Json, Object, json_message};
 
-/// Writes `value` as a line.
+/// Writes `value` as one line of JSON.
 pub(super) fn line(value: &impl Json, out: &mut Vec<u8>) {
     value.json(out);
     out.push(b'\n');

@@ -449,7 +449,8 @@ impl Printer {
     }
 }
 
-/// Returns the Protobuf output for leases. etcdctl's own lease types share only the header with the messages.
+/// Encodes a header, which is the whole Protobuf output for a lease response: etcdctl's own lease types share only the
+/// header with the messages.
 fn header_bytes(header: Option<&ResponseHeader>) -> Vec<u8> {
     header.map(Message::encode_to_vec).unwrap_or_default()
 }

@@ -35,6 +35,7 @@ fn bytes_line(bytes: &[u8], hex: bool, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
+/// Writes the key and the value on a line each, or only the value with `--print-value-only`.
 fn key_value(printer: &Printer, kv: &KeyValue, out: &mut Vec<u8>) {
     if !printer.value_only {
         if printer.hex {
@@ -124,7 +125,8 @@ pub(super) fn lease_keep_alive(answer: &LeaseKeepAliveResponse, out: &mut Vec<u8
     );
 }
 
-/// Writes the granted and the remaining TTL of a lease, and its attached keys if `keys` is true.
+/// Writes the granted and the remaining TTL of a lease, and its attached keys if `keys` is true. For an expired lease,
+/// writes only that it has expired.
 pub(super) fn lease_time_to_live(answer: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8>) {
     if answer.granted_ttl == 0 && answer.ttl == -1 {
         line!(out, "lease {:016x} already expired", answer.id);

@@ -29,6 +29,7 @@ pub(super) struct Interrupt {
 }
 
 impl Interrupt {
+    /// Starts listening for SIGINT and SIGTERM.
     pub(super) fn new() -> Outcome<Interrupt> {
         let listen = |kind| signal(kind).map_err(|e| Failure::error(e.to_string()));
         Ok(Interrupt {
@@ -37,7 +38,7 @@ impl Interrupt {
         })
     }
 
-    /// Waits for a signal.
+    /// Waits for SIGINT or SIGTERM.
     pub(super) async fn wait(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -58,7 +59,7 @@ pub(super) struct Holder<'a> {
 
 impl<'a> Holder<'a> {
     /// Adds a key with `value` and a new lease of `ttl` seconds to the lock or election `name`, and waits until that
-    /// key is the oldest one. Fails with the message `expired` if the lease ends first.
+    /// key is the oldest one. Fails if a signal arrives first, or with the message `expired` if the lease ends first.
     pub(super) async fn acquire(
         s: &'a Connected,
         (name, value): (&[u8], Bytes),
@@ -108,7 +109,7 @@ impl<'a> Holder<'a> {
         Ok(holder)
     }
 
-    /// Deletes the key.
+    /// Deletes the key, which gives up the lock or the leadership. Does not revoke the lease.
     pub(super) async fn release(&self) -> Outcome {
         let (delete, deadline) = (self.entry.delete(), self.s.deadline());
         txn(self.s, delete, deadline, RetryPolicy::NonRepeatable).await?;
@@ -150,8 +151,8 @@ async fn wait_until_first(
     }
 }
 
-/// Calls `check` with each response of a watch that has events, until it returns a value. Returns `None` if the watch
-/// has ended before, and the keys must be read again.
+/// Opens a watch, and calls `check` with each response that has events, until it returns a value. Returns `None` if the
+/// stream ends or breaks or the revision is compacted, so that the keys must be read again.
 pub(super) async fn watch_until<T>(
     s: &Connected,
     request: WatchCreateRequest,

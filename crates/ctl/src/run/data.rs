@@ -18,6 +18,8 @@ use crate::go::json::{Json, Object};
 use crate::run::Session;
 use crate::terminal::{escape_name_text, print};
 
+/// Runs `data inspect`: prints a description of a data directory. Fails afterwards if a server could not start on it,
+/// unless it is only in use.
 pub(super) fn inspect(session: &Session) -> Outcome {
     let (_, dirs) = directories(session)?;
     let inspection = quorate_etcd_data::inspect(&disk(), &dirs).map_err(failure)?;
@@ -32,6 +34,7 @@ pub(super) fn inspect(session: &Session) -> Outcome {
     }
 }
 
+/// Runs `data to-etcd`: converts the data directory of a stopped member to etcd's format.
 pub(super) fn to_etcd(session: &Session) -> Outcome {
     let (data_dir, dirs) = directories(session)?;
     check_owner(&data_dir.join("member"))?;
@@ -58,6 +61,7 @@ pub(super) fn to_etcd(session: &Session) -> Outcome {
     Ok(())
 }
 
+/// Runs `data drop-etcd`: removes the files of etcd that were kept when Quorate took over the data directory.
 pub(super) fn drop_etcd(session: &Session) -> Outcome {
     let (_, dirs) = directories(session)?;
     let dropped = quorate_etcd_data::drop_etcd_files(&RealDisk, &dirs).map_err(failure)?;
@@ -78,7 +82,8 @@ fn failure(error: Error) -> Failure {
     Failure::error(error.to_string())
 }
 
-/// Returns the data directory of the argument, which must exist, and the directories in it.
+/// Returns the data directory that the only argument names, which must exist, and the paths of its parts, with
+/// `--wal-dir` applied.
 fn directories(session: &Session) -> Outcome<(PathBuf, Directories)> {
     let [data_dir] = session.args.as_slice() else {
         return Err(Failure::bad_args(

@@ -16,6 +16,7 @@ use super::session::Connected;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 
+/// Runs `elect`: campaigns with a proposal, or with `--listen` prints the leaders, until a signal arrives.
 pub(super) async fn elect(session: Session) -> Outcome {
     let listen = session.flags.bool("listen");
     let (name, proposal) = match session.args.as_slice() {
@@ -45,8 +46,8 @@ pub(super) async fn elect(session: Session) -> Outcome {
     }
 }
 
-/// Joins the election given by `entry` (its name and the proposal), waits until elected, and stays leader until a
-/// signal arrives.
+/// Joins the election given by `entry` (its name and the proposal), waits until elected, prints its key, and resigns
+/// when a signal arrives. Fails if the lease ends first.
 async fn campaign(s: &Connected, entry: (&[u8], Bytes), mut interrupt: Interrupt) -> Outcome {
     let expired = "elect: session expired";
     let mut held = Holder::acquire(s, entry, TTL_DEFAULT_S, expired, &mut interrupt).await?;

@@ -58,12 +58,13 @@ pub(super) async fn client_for_endpoint(
     Client::new(settings).await
 }
 
+/// Creates a client for a single endpoint. A failed login ends the command with status 2.
 async fn connect(s: &Connected, endpoint: &str) -> Outcome<Client> {
     let client = client_for_endpoint(&s.settings, endpoint).await;
     client.map_err(|e| Failure::new(exit_status::BAD_CONNECTION, e.to_string()))
 }
 
-/// Checks all endpoints in parallel. They are listed in the order of their responses.
+/// Checks all endpoints in parallel, and prints them in the order of their responses. Fails if any is unhealthy.
 pub(super) async fn health(session: Session) -> Outcome {
     let s = session.connect().await?;
     let endpoints = endpoints(&s).await?;
@@ -109,7 +110,8 @@ pub(super) async fn health(session: Session) -> Outcome {
     Err(Failure::error("unhealthy cluster"))
 }
 
-/// Checks a server. It is healthy if it answers a read of any key, even with a denied permission, and has no alarms.
+/// Checks a server. It is healthy if it answers a linearizable read of the key `health`, even with a denied permission,
+/// and has no alarms.
 async fn check_health(settings: &Settings, endpoint: &str, deadline: Deadline) -> Health {
     let client = match client_for_endpoint(settings, endpoint).await {
         Ok(client) => client,
@@ -141,7 +143,7 @@ async fn check_health(settings: &Settings, endpoint: &str, deadline: Deadline) -
     }
 }
 
-/// Returns the active alarms as text, or an error if they cannot be fetched. An empty text means that there are none.
+/// Returns a text that lists the active alarms, or says that they cannot be fetched. It is empty if there are none.
 async fn alarms(client: &Client, deadline: Deadline) -> String {
     let answer: Result<AlarmResponse, CallError> = client
         .call(
@@ -165,6 +167,7 @@ async fn alarms(client: &Client, deadline: Deadline) -> String {
     format!("Active Alarm(s): {}", names.collect::<String>())
 }
 
+/// Prints the status of each endpoint that responds. Fails afterwards if any did not.
 pub(super) async fn status(session: Session) -> Outcome {
     let s = session.connect().await?;
     let mut answers = Vec::new();
@@ -199,6 +202,7 @@ pub(super) async fn status(session: Session) -> Outcome {
     Ok(())
 }
 
+/// Prints the hash of the key history of each endpoint that responds. Fails afterwards if any did not.
 pub(super) async fn hash_kv(session: Session) -> Outcome {
     let s = session.connect().await?;
     let request = HashKvRequest {
@@ -236,6 +240,7 @@ pub(super) async fn hash_kv(session: Session) -> Outcome {
     }
 }
 
+/// Defragments the endpoints one after another. Goes on if a defragmentation fails, and then fails at the end.
 pub(super) async fn defrag(session: Session) -> Outcome {
     let s = session.connect().await?;
     let mut failed = false;

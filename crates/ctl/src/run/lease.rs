@@ -136,7 +136,8 @@ pub(super) async fn keep_alive(session: Session) -> Outcome {
     Ok(())
 }
 
-/// Renews a lease until it expires or is revoked. Calls `show` with each response.
+/// Renews a lease until it expires or is revoked, and reopens the stream if it breaks. Calls `show` with each
+/// successful renewal.
 pub(super) async fn renew_until_ended(
     s: &Connected,
     id: i64,
@@ -153,6 +154,8 @@ pub(super) async fn renew_until_ended(
     Ok(())
 }
 
+/// Renews a lease once and prints the response. Retries without limit while no server is reached; fails if the lease
+/// does not exist.
 async fn keep_alive_once(s: &Connected, id: i64) -> Outcome {
     loop {
         let (_sender, mut answers) = match open(s, id).await {

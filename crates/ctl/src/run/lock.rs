@@ -42,6 +42,8 @@ const SIGNALS: [&str; 15] = [
     "terminated",
 ];
 
+/// Runs `lock`: acquires the lock, and holds it until the given command ends or, without a command, until a signal
+/// arrives or the lease ends.
 pub(super) async fn lock(session: Session) -> Outcome {
     let Some((name, command)) = session.args.split_first() else {
         return Err(Failure::bad_args(
@@ -76,8 +78,8 @@ pub(super) async fn lock(session: Session) -> Outcome {
     }
 }
 
-/// Runs `command` to its end while renewing the lock's lease, and goes on if the lease ends. Sets `ETCD_LOCK_KEY` and
-/// `ETCD_LOCK_REV` for it, unless this program's environment has them.
+/// Runs `command` to its end while renewing the lock's lease; the command keeps running if the lease ends. Sets
+/// `ETCD_LOCK_KEY` and `ETCD_LOCK_REV` for it, unless this program's environment has them.
 async fn run_while_locked(held: &mut Holder<'_>, command: &[Vec<u8>]) -> Outcome {
     let words = command.iter().cloned().map(OsString::from_vec);
     let words: Vec<OsString> = words.collect();

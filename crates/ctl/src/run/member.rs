@@ -45,6 +45,7 @@ fn member_id(session: &Session) -> Outcome<u64> {
         .map_err(|e| Failure::bad_args(format!("bad member ID arg ({e}), expecting ID in Hex")))
 }
 
+/// Returns the URLs of `--peer-urls` in the given order. Fails if there is none, or one is invalid.
 fn peer_urls(session: &Session) -> Outcome<Vec<String>> {
     let urls = session.flags.string("peer-urls");
     if urls.is_empty() {

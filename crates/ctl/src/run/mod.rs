@@ -122,7 +122,8 @@ fn check_usage(
     ))
 }
 
-/// Returns the failure after a usage error that was printed. etcdutl repeats the error in its last line.
+/// Returns the failure for a usage error that was already printed. For etcdutl, first prints the error `text` again as
+/// the last line.
 fn usage_failure(program: &str, text: &str) -> Failure {
     if program == "etcdutl" {
         print_error(&format!("Error: {text}"));
@@ -153,7 +154,8 @@ fn show_help(chosen: &Chosen, program: &str) -> Outcome {
     Ok(())
 }
 
-/// Runs `help COMMAND...`.
+/// Prints the help of the command that `words` name. For an unknown one, prints the general usage on standard error,
+/// and still succeeds.
 fn help_on(program: &str, words: &[Vec<u8>]) -> Outcome {
     let top = Chosen {
         path: vec![root(program)],

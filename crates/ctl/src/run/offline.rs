@@ -55,7 +55,7 @@ pub(super) fn defrag_with_log(flags: &Flags) -> Outcome {
     Ok(())
 }
 
-/// Prints the hash of a backup, of etcd's database, or of Quorate's database or data directory.
+/// Prints the hash of the key history in a backup, in etcd's database, or in Quorate's database or data directory.
 ///
 /// Source: etcd v3.7.1 `etcdutl/etcdutl/hashkv_command.go`.
 pub(super) fn hash_kv(session: &Session) -> Outcome {
@@ -93,6 +93,7 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     Ok((dir, duration::format(begun.elapsed())))
 }
 
+/// Returns the hash of the key history up to `--rev` in a backup, a database file or a data directory.
 fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
     let path = database_path(path);
     check_exists(&path)?;
@@ -147,6 +148,7 @@ fn load_image(image: &ImageReader) -> AnyResult<Backend> {
     Ok(backend)
 }
 
+/// Parses a storage version of the form `X.Y`. Fails if it is older than 3.5.
 fn target_version(text: &str) -> Result<Version, String> {
     let parts: Vec<&str> = text.split('.').collect();
     let [major, minor] = parts[..] else {
@@ -166,6 +168,8 @@ fn target_version(text: &str) -> Result<Version, String> {
     }
 }
 
+/// Writes `target` as the storage version of the database in `--data-dir`, and logs the result. Refuses an unsupported
+/// change unless `--force` is set.
 fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
     let backend = open_data_dir(flags)?;
     let current = match backend.read()?.get(Table::Meta, STORAGE_VERSION_KEY)? {

@@ -88,6 +88,7 @@ impl Session {
         Ok(())
     }
 
+    /// Builds the client's settings from the flags. May query DNS, read certificates and prompt for a password.
     async fn settings(&self, resolver: &Resolver) -> Outcome<Settings> {
         let mut settings = Settings::default();
         settings.endpoints = self.endpoints(resolver).await?;
@@ -160,7 +161,7 @@ impl Session {
         security.cacert = file("cacert")?;
         security.insecure_transport = self.flags.bool("insecure-transport");
         security.insecure_skip_tls_verify = self.flags.bool("insecure-skip-tls-verify");
-        // Anyone who can forge a record can name a host with a valid certificate. So the domain itself must be in it.
+        // A forged SRV record can name any host with a valid certificate. So the certificate must name the domain itself.
         let domain = self.flags.string("discovery-srv");
         if !self.flags.bool("insecure-discovery") && !domain.is_empty() {
             security.server_name = Some(domain);
@@ -168,6 +169,8 @@ impl Session {
         Ok(security)
     }
 
+    /// Returns the token of `--auth-jwt-token`, or else the user and password; `None` if neither is given. Prompts for
+    /// a missing password.
     fn credentials(&self) -> Outcome<Option<Credentials>> {
         let token = self.flags.string("auth-jwt-token");
         if !token.is_empty() {
@@ -182,12 +185,12 @@ impl Session {
 }
 
 impl Connected {
-    /// Returns the deadline of a short command.
+    /// Returns the time that is `--command-timeout` from now.
     pub(crate) fn deadline(&self) -> Deadline {
         Instant::now().checked_add(self.flags.duration("command-timeout"))
     }
 
-    /// Calls a method. A failure ends the command with status 1.
+    /// Calls a unary method of the etcd API, such as `KV/Put`. An error becomes a failure with exit status 1.
     pub(crate) async fn call<Q, A>(
         &self,
         method: &str,

@@ -67,13 +67,15 @@ fn is_read_only(request: &TxnRequest) -> bool {
     ops.all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Returns the next line without surrounding blanks, or `None` if it is empty.
+/// Returns the next line of standard input without surrounding blanks, or `None` if it is empty, which ends a section.
+/// Fails at the end of the input.
 fn next_line() -> Outcome<Option<Vec<u8>>> {
     let line = read_line().map_err(Failure::invalid_input)?;
     let line = line.trim_ascii();
     Ok((!line.is_empty()).then(|| line.to_vec()))
 }
 
+/// Reads one `put`, `get` or `del` from each line of standard input, up to an empty line.
 async fn read_requests() -> Outcome<Vec<RequestOp>> {
     let mut requests = Vec::new();
     while let Some(line) = next_line()? {
@@ -163,8 +165,8 @@ fn parse_compare(line: &[u8]) -> Outcome<Compare> {
 
 type CompareParts = (Vec<u8>, Vec<u8>, Vec<u8>);
 
-/// Splits `"key") op "value"`, the rest of a comparison after `target(`. If the text is malformed, the error has key and
-/// operator as far as they were parsed.
+/// Splits `"key") op "value"`, the rest of a comparison after `target(`, into key, operator and value. If the text is
+/// malformed, the error has key and operator as far as they were parsed.
 fn split_compare(text: &[u8]) -> Result<CompareParts, (Vec<u8>, Vec<u8>)> {
     let none = || (Vec::new(), Vec::new());
     let (key, rest) = scan(text).map_err(|_| none())?;

@@ -58,7 +58,8 @@ pub(super) async fn add(session: Session) -> Outcome {
     Ok(())
 }
 
-/// Prompts twice for a new password, or reads one word from standard input.
+/// Prompts twice for the new password of user `name`, and fails if it is empty or the two differ. With
+/// `--interactive=false`, reads one word from standard input instead.
 fn new_password(session: &Session, name: &str) -> Outcome<String> {
     if !session.flags.bool("interactive") {
         return Ok(read_word());

@@ -267,6 +267,7 @@ impl<'a> Watches<'a> {
         self.stream.is_some() || !self.params.is_empty()
     }
 
+    /// Registers a watch, and requests it now if the stream is open. Otherwise `open` requests it.
     async fn add(&mut self, params: WatchParams) -> Outcome {
         let id = self.next_id;
         self.next_id += 1;
@@ -284,7 +285,7 @@ impl<'a> Watches<'a> {
             .await
     }
 
-    /// Sends a request on the stream. If the stream is broken, opening it again sends all watches.
+    /// Sends a request if the stream is open. If the stream is broken, drops it and the request; `open` resends all watches.
     async fn send(&mut self, request: RequestUnion) -> Outcome {
         if let Some((sender, _)) = &self.stream {
             let request = WatchRequest {
@@ -297,7 +298,7 @@ impl<'a> Watches<'a> {
         Ok(())
     }
 
-    /// Opens the stream if necessary, and requests all existing watches on it.
+    /// If there is no stream, opens one and requests all watches on it. Retries while no server is reached.
     async fn open(&mut self) -> Outcome {
         while self.stream.is_none() {
             let (sender, requests) = mpsc::channel(STREAM_QUEUE_MAX.max(self.params.len() + 1));
@@ -363,6 +364,7 @@ impl<'a> Watches<'a> {
         Ok(())
     }
 
+    /// Handles a confirmation, or prints a response and advances its watches' resume revision. Removes cancelled watches.
     fn handle_response(&mut self, answer: WatchResponse) -> Outcome {
         let revision = answer.header.as_ref().map_or(0, |h| h.revision);
         if answer.created {
@@ -409,7 +411,7 @@ impl<'a> Watches<'a> {
         Ok(())
     }
 
-    /// Removes a watch that the server has rejected.
+    /// Removes a watch that the server has rejected, and prints its cancellation with `reason`.
     fn handle_rejected(&mut self, id: i64, reason: &str) -> Outcome {
         let Some(params) = self.params.remove(&id) else {
             return Ok(());
@@ -456,7 +458,7 @@ fn create(id: i64, params: &WatchParams) -> RequestUnion {
     })
 }
 
-/// Returns the reason of a cancelled watch, with the text of etcd's client.
+/// Returns why a response cancels its watch, in the words of etcd's client; `None` if it does not.
 fn cancel_text(answer: &WatchResponse) -> Option<String> {
     if answer.compact_revision != 0 {
         return Some(COMPACTED.to_owned());
@@ -472,7 +474,7 @@ fn cancel_text(answer: &WatchResponse) -> Option<String> {
     })
 }
 
-/// Runs the command `exec` to its end, with one event in its `ETCD_WATCH_*` variables.
+/// Runs the command `exec` to its end, with one event in its `ETCD_WATCH_*` variables. Fails if the command fails.
 fn execute(exec: &[Vec<u8>], revision: i64, kind: &str, key: &str, value: &str) -> Outcome {
     let mut words = exec
         .iter()

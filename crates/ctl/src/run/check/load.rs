@@ -86,7 +86,8 @@ impl Load {
         })
     }
 
-    /// Creates the clients. They begin with different endpoints, so that all members get load.
+    /// Raises the limit of open files, and creates the clients. They begin with different endpoints, so that all
+    /// members get load.
     async fn clients(self, s: &Connected) -> Outcome<Vec<Client>> {
         // The usual soft limit of 1,024 files is too low for the largest load. If it cannot be raised, puts fail and are reported.
         let files = getrlimit(Resource::Nofile);
@@ -149,7 +150,8 @@ impl Run {
         }
     }
 
-    /// Waits for the time of the next put, and returns its number. Returns `None` at the end.
+    /// Waits for the time of the next put, and returns its number. Returns `None` once the count or the duration is
+    /// reached, or after a signal.
     async fn next_put(&self) -> Option<u32> {
         match self.load.limit {
             Limit::Count(count) if self.started.get() >= count => return None,

@@ -59,6 +59,7 @@ impl Size {
     }
 }
 
+/// Runs `check perf`: puts keys at a fixed rate for a minute, deletes them, and judges the rate and the latencies.
 pub(super) async fn perf(session: Session) -> Outcome {
     let size = Size::of(&session)?;
     let s = session.connect().await?;
@@ -86,6 +87,8 @@ pub(super) async fn perf(session: Session) -> Outcome {
     conclude(&lines, has_passed)
 }
 
+/// Runs `check datascale`: puts a fixed number of keys, deletes them, and prints how much the memory of the first
+/// endpoint grew with the puts.
 pub(super) async fn datascale(session: Session) -> Outcome {
     let size = Size::of(&session)?;
     let s = session.connect().await?;
@@ -203,7 +206,8 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
     )))
 }
 
-/// Returns the resident memory of the first endpoint. `when` is "before" or "after", for the error message.
+/// Returns the resident memory of the first endpoint, or prints why it cannot be read and fails. `when` is "before" or
+/// "after", for that message.
 async fn memory_bytes(s: &Connected, when: &str) -> Outcome<f64> {
     let metrics = Metrics::fetch(&s.settings, &s.settings.endpoints[0], REQUEST_TIMEOUT).await;
     let reason = match metrics.map(|metrics| metrics.value(MEMORY_METRIC)) {

@@ -14,7 +14,7 @@ pub(super) use restore::restore;
 pub(super) use save::save;
 pub(super) use status::status;
 
-/// Rejects a backup that is not a regular file, since it must be readable in any order.
+/// Rejects a backup that exists and is not a regular file, such as a pipe, since reading it needs random access.
 fn check_is_plain(backup: &Path) -> Outcome {
     match backup.metadata() {
         Ok(metadata) if !metadata.is_file() => Err(Failure::error(format!(

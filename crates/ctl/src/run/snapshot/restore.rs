@@ -91,7 +91,8 @@ impl DirContents<'_> {
         DirContents { dir, names }
     }
 
-    /// Removes new files and directories. Errors are ignored, since no member starts on an incomplete directory.
+    /// Removes the entries that are new since `read`, or the whole directory if it did not exist then. Errors are
+    /// ignored, since no member starts on an incomplete directory.
     fn remove_new_entries(&self) {
         match &self.names {
             Ok(before) => {
@@ -137,6 +138,7 @@ fn log_members(restore: &RestoreConfig, cluster_id: ClusterId) {
     }
 }
 
+/// Logs `message` with the paths of the backup and of the new directories.
 fn log_info(message: &str, restore: &RestoreConfig) {
     let member = restore.data_dir.join("member");
     let wal_dir = restore.wal_dir.clone();

@@ -58,7 +58,8 @@ pub(in crate::run) async fn save(session: Session) -> Outcome {
     Ok(())
 }
 
-/// Downloads the backup to its target. Returns the version that the server reports.
+/// Downloads the backup to its target and verifies its hash; on failure, removes the temporary file. Returns the
+/// version that the server reports.
 async fn fetch(
     s: &Connected,
     endpoint: &str,
@@ -157,7 +158,7 @@ impl Download {
         }
     }
 
-    /// Compares the received hash with the hash of the received image.
+    /// Fails unless the received bytes end with the SHA-256 hash of the image before it.
     fn check(&self) -> Result<(), String> {
         let size = self.size;
         if size % SECTOR_BYTES != HASH_BYTES {

@@ -39,6 +39,8 @@ pub(in crate::run) fn status(session: &Session) -> Outcome {
     Ok(())
 }
 
+/// Verifies a backup, and returns its summary: the CRC of its content, its last revision, the number of keys that are
+/// not deleted, its size and its storage version.
 fn read_status(path: &Path) -> Result<Backup, ImageError> {
     let image = ImageReader::open(&RealDisk, path)?;
     check_image(&image)?;
@@ -54,7 +56,7 @@ fn read_status(path: &Path) -> Result<Backup, ImageError> {
             backup.hash = crc32c::crc32c_append(backup.hash, &key);
             backup.hash = crc32c::crc32c_append(backup.hash, &value);
             if name == Table::Key.name().as_bytes() {
-                // Both were checked before, so decoding does not fail.
+                // `check_image` has checked the key and the value, so decoding does not fail.
                 let (revision, tombstone) = Revision::from_table_key(&key).unwrap_or_default();
                 let record = KeyValue::decode(value).unwrap_or_default();
                 backup.revision = revision.main;

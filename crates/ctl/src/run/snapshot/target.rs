@@ -126,7 +126,8 @@ impl Target {
         self.rename_to.as_ref().map(|(part, _)| part.as_path())
     }
 
-    /// Writes the next bytes. A slow reader does not block the connection to the server.
+    /// Appends bytes to the target. A pipe or a device is written on another thread, so that a slow reader does not
+    /// block the connection to the server.
     pub(super) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         let mut file = self.file.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let write = move || file.write_all(&bytes).map(|()| file);
@@ -139,7 +140,7 @@ impl Target {
         Ok(())
     }
 
-    /// Syncs the backup and moves it to its final path.
+    /// Syncs the backup if the target supports that, and renames the temporary file, if any, to its final path.
     pub(super) fn finish(&self) -> Result<(), String> {
         let Some(file) = &self.file else {
             return Ok(());
@@ -212,7 +213,7 @@ fn open_descriptor(number: u32, path: &Path) -> io::Result<File> {
     }
 }
 
-/// Returns true if a standard stream leads to the same file.
+/// Returns true if `fd` has the same device and inode as `target`.
 fn is_same_file(fd: BorrowedFd<'_>, target: &Metadata) -> bool {
     let file = fd.try_clone_to_owned().map(File::from);
     file.and_then(|file| file.metadata())

@@ -107,6 +107,8 @@ fn summary(members: &[Member], newest: Option<&StatusResponse>) -> String {
     )
 }
 
+/// Returns the name of a row's member, found by its id or, without a response, by its client URL. Returns the endpoint
+/// if no member matches.
 fn row_name(members: &[Member], row: &Row) -> String {
     let id = row
         .now

@@ -21,6 +21,8 @@ use crate::terminal::print;
 /// Number of keys that an export reads at once.
 const PAGE_KEYS: i64 = 500;
 
+/// Runs `v2 import`: reads a v2 tree from a URL, a data directory or an exported file, and writes it to the cluster.
+/// Fails if the cluster already has v2 keys, users or roles.
 pub(super) async fn import(session: Session) -> Outcome {
     let [source] = &session.args[..] else {
         return Err(Failure::bad_args(
@@ -75,6 +77,7 @@ async fn commit(s: &Connected, txn: TxnRequest) -> Outcome<bool> {
     Ok(response.succeeded)
 }
 
+/// Runs `v2 export`: prints the cluster's v2 nodes, users and roles at one revision as JSON.
 pub(super) async fn export(session: Session) -> Outcome {
     if !session.args.is_empty() {
         return Err(Failure::bad_args("v2 export accepts no arguments"));

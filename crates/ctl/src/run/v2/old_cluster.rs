@@ -27,7 +27,8 @@ struct Source<'a> {
     authorization: Option<String>,
 }
 
-/// Reads the v2 tree of the cluster at `url`: all nodes that it lists, and the hidden ones that `--hidden` names.
+/// Reads the v2 tree of the cluster at `url`: all nodes that it lists, and the hidden ones that `--hidden` names. Fails
+/// if the tree changes between these reads in each of a few attempts.
 pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
     let source = Source::new(url, flags)?;
     let mut paths = flags.list("hidden");
@@ -56,6 +57,7 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
 }
 
 impl<'a> Source<'a> {
+    /// Prepares the requests to `url` from the `--from-*` flags. Prompts for the password if `--from-user` has none.
     fn new(url: &'a str, flags: &Flags) -> Result<Self, String> {
         if url.contains('@') {
             return Err("the URL must not have a user; use --from-user".to_owned());
@@ -102,6 +104,7 @@ impl<'a> Source<'a> {
         Ok(Some(dump))
     }
 
+    /// Returns the response to `GET path` from the old cluster. Any status but 200 is an error.
     async fn get(&self, path: &str) -> Result<HttpResponse, String> {
         let request = http_get_response(
             &self.settings,

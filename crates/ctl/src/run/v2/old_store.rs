@@ -74,7 +74,7 @@ struct MemberJson {
     is_promotion: bool,
 }
 
-/// Reads the data directory of a member that is stopped.
+/// Returns the v2 tree in the data directory of a stopped etcd member: its snapshot, with the later log entries applied.
 pub(super) fn read(dir: &Path) -> Result<Dump, String> {
     let stored = read_v2_store(&RealDisk, &Directories::new(dir, None));
     let stored = stored.map_err(|error| error.to_string())?;
@@ -137,6 +137,7 @@ fn apply(store: &mut MemoryTree, entry: Entry) -> Applied {
     Ok(())
 }
 
+/// Applies a v2 request from the log. `SYNC` expires nodes; reads and writes that the store rejects have no effect.
 fn apply_request(store: &mut MemoryTree, request: Request) -> Applied {
     if request.method == "SYNC" {
         while let Some(path) = store.next_due(request.time_ns) {

@@ -127,7 +127,7 @@ impl Backend {
         })
     }
 
-    /// Returns the cluster and the member that the file belongs to.
+    /// Returns the cluster and the member that the file belongs to; `None` if it was created without an identity.
     #[must_use]
     pub fn identity(&self) -> Option<Identity> {
         self.shared.view.read().snapshot.file().pages().identity()
@@ -146,7 +146,7 @@ impl Backend {
         self.shared.view.read().durable.applied
     }
 
-    /// Returns the newest revision in the file. Compaction deletes no newer one.
+    /// Returns the newest revision that was written to the file; `None` if there is none. Compaction deletes no newer one.
     #[must_use]
     pub fn flushed_revision(&self) -> Option<Revision> {
         self.shared.flushed_revision()
@@ -190,8 +190,8 @@ impl Backend {
     /// Returns the records of many revisions, in the given order, like [`value`](Backend::value). Reads neighbouring revisions
     /// from the file in one scan.
     ///
-    /// Stops reading when the records reach `bytes_max` bytes. So `None` does not mean that a revision has no record: read those
-    /// revisions again with [`value`](Backend::value).
+    /// Stops reading the file before the records exceed `bytes_max` bytes, and fills in a repeated revision from the file only
+    /// once. So `None` does not mean that a revision has no record: read those revisions again with [`value`](Backend::value).
     ///
     /// # Errors
     /// Same as [`value`](Backend::value).
@@ -295,7 +295,8 @@ impl Backend {
         Ok(allocated.min(pages.physical_len()))
     }
 
-    /// Returns the sizes, from counters. Rows that are not flushed yet are included; until then a replaced row counts twice.
+    /// Returns the sizes of the database without reading the file. Rows that are not flushed yet are included; until then a
+    /// replaced row counts twice.
     #[must_use]
     pub fn sizes(&self) -> Sizes {
         let view = self.shared.view.read();
@@ -460,6 +461,8 @@ impl Shared {
         self.apply_open.store(false, Ordering::Release);
     }
 
+    /// Freezes the active memtable if it is used, and returns a job for all frozen ones. Returns `None`, and changes nothing,
+    /// if there is nothing to flush or another job still exists.
     fn freeze(self: &Arc<Self>) -> Option<FlushJob> {
         let mut view = self.view.write();
         if view.active.read().is_used() && !self.flush_open.load(Ordering::Acquire) {

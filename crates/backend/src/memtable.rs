@@ -206,7 +206,8 @@ impl MemtableData {
             .map(|version| version.value.clone())
     }
 
-    /// Returns the keys from a bound on that the commits up to a sequence number wrote, with their newest values.
+    /// Returns the keys from a bound on that the commits up to number `sequence` wrote, in order, with their values as of that
+    /// commit. A value of `None` is a deletion.
     pub(crate) fn range<'a>(
         &'a self,
         table: Table,
@@ -222,7 +223,7 @@ impl MemtableData {
             })
     }
 
-    /// Returns the newest version of each key of a table, in order.
+    /// Returns the keys of a table in order, with their newest values; `None` is a deletion. Revision rows are not included.
     pub(crate) fn newest(&self, table: Table) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
         self.tables[table.slot()]
             .iter()

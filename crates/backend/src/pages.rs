@@ -254,8 +254,8 @@ impl PagedFile {
             .store(is_bulk_loading, Ordering::Release);
     }
 
-    /// Writes and syncs all data written so far, in parallel to the writer. Does nothing after a failed write, which has already
-    /// returned its error.
+    /// Writes the cached pages to the file and syncs it; the writer may continue during the sync. Does nothing after a failed
+    /// write, which has already returned its error.
     pub(crate) fn write_back(&self) -> Result<(), Error> {
         let writer = self.write_lock.lock();
         if self.failed.load(Ordering::Acquire) {
@@ -279,7 +279,7 @@ impl PagedFile {
         self.unreadable.load(Ordering::Acquire)
     }
 
-    /// Converts an error of redb. If a page was damaged, the result has the page's position.
+    /// Converts an error of redb. Once a damaged page was found, every error becomes `Error::Corrupt` with its position.
     pub(crate) fn convert_error(&self, error: impl Into<redb::Error>) -> Error {
         if let Some(damage) = self.damage.lock().clone() {
             let found = damage.found;
@@ -348,7 +348,7 @@ impl PagedFile {
         )
     }
 
-    /// Syncs the file. Then it writes a new superblock to the other copy as well.
+    /// Syncs the file. If that made a new superblock durable, writes it over the older copy as well, without a second sync.
     fn sync_superblock(&self, superblock: &mut SuperblockState) -> io::Result<()> {
         self.file.sync_data()?;
         if superblock.pending {

@@ -182,8 +182,8 @@ impl ReadTxn {
         Ok(batch.rows)
     }
 
-    /// Calls a function with each revision row from `from` to `to`, without `to`, in order, until the function breaks. Rows in
-    /// the file are not copied; the record is valid only during the call.
+    /// Calls a function with each revision row from `from` to `to`, without `to`, in order, until the function breaks. It gets
+    /// the revision, true for a tombstone, and the record, which is not copied and is valid only during the call.
     ///
     /// The function must not call back into the backend.
     ///
@@ -268,8 +268,8 @@ impl ReadTxn {
         })
     }
 
-    /// Returns the consistent index and its term as rows of table `meta`. They come from the transaction itself, not from a
-    /// memtable.
+    /// Returns the consistent index and its term as rows of table `meta`, with the value `None` for 0. They come from the
+    /// transaction itself, not from a memtable.
     fn applied_rows(&self) -> [(&'static [u8], Option<Bytes>); 2] {
         [
             (CONSISTENT_INDEX_KEY, self.applied.index),

@@ -72,6 +72,7 @@ impl RedbFile {
         }
     }
 
+    /// Creates an empty database under a temporary name, and renames it to `path`, durably.
     fn create(disk: &dyn Disk, path: &Path, options: &Options) -> Result<(), Error> {
         let mut temporary_path = path.as_os_str().to_owned();
         temporary_path.push(TEMPORARY_SUFFIX);
@@ -132,6 +133,8 @@ impl RedbFile {
         Ok(state)
     }
 
+    /// Opens the database in a paged file and reads its state. Fails if the state row and table `meta` differ in the consistent
+    /// index or its term.
     fn open_database(pages: PagedFile, options: &Options) -> Result<Opened, Error> {
         let file = Arc::new(RedbFile::with_pages(pages, options)?);
         let snapshot = file.snapshot()?;
@@ -194,8 +197,8 @@ impl RedbFile {
     /// Runs one durable transaction.
     ///
     /// # Durability
-    /// All writes are on disk when this returns. If it fails before the commit, none are; if the commit itself fails, either is
-    /// possible.
+    /// All writes are on disk when this returns, except during a bulk load. If it fails before the commit, none are; if the
+    /// commit itself fails, either is possible.
     fn write(
         &self,
         body: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,

@@ -40,7 +40,8 @@ pub(crate) fn is_head(row: &[u8]) -> bool {
     row.first() == Some(&MARK)
 }
 
-/// Returns the byte range of a record that goes into chunks, or `None` if the record is stored whole.
+/// Returns the byte range of a record that goes into chunks: its value field, if that has at least `large_value_bytes`;
+/// otherwise `None`. A record that looks like a head gets an empty range, so that it is stored with a real head.
 pub(crate) fn part_to_move(record: &[u8], large_value_bytes: usize) -> Option<Range<usize>> {
     if is_head(record) {
         return Some(0..0);
@@ -110,7 +111,8 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Finds the value field of an encoded `KeyValue`, with its tag and length.
+/// Returns the byte range of the value field of an encoded `KeyValue`, with its tag and length. Returns `None` if the record
+/// has no value or cannot be parsed.
 fn value_field(record: &[u8]) -> Option<Range<usize>> {
     let mut at = 0;
     loop {

@@ -90,6 +90,7 @@ impl ValueCache {
         self.0.as_ref()?.get(&rev)
     }
 
+    /// Caches a value, unless it has 1 MiB or more or the cache is disabled.
     pub(crate) fn insert(&self, rev: Revision, value: &Bytes) {
         if let Some(entries) = &self.0
             && value.len() < VALUE_BYTES_MAX

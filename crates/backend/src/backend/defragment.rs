@@ -139,8 +139,8 @@ impl Backend {
         })
     }
 
-    /// Gives up the path of the file, because another file is about to replace it. A running defragmentation and later ones fail
-    /// with [`Error::Replaced`]. If a defragmentation is just renaming its copy, this waits for it.
+    /// Gives up the path of the file, because another file is about to replace it. From now on, a defragmentation that has to
+    /// copy the file fails with [`Error::Replaced`]. If one is just renaming its copy, this waits for it.
     pub fn release_path(&self) {
         *self.shared.owns_path.lock() = false;
     }
@@ -181,8 +181,8 @@ impl DefragmentJob {
         self.copy.is_some()
     }
 
-    /// Returns true if the copy has replaced the file, and readers still use the old one. If the next step does not wait for them,
-    /// the last reader frees all of its space at once.
+    /// Returns true if the copy has replaced the file, and readers still use the old one. A step that runs now ends the job,
+    /// and the last reader then frees all space of the old file at once.
     #[must_use]
     pub fn old_file_has_readers(&self) -> bool {
         self.replaced
@@ -290,7 +290,7 @@ impl Drop for DefragmentJob {
             copy.file.pages().block_writes();
             self.remove(&copy.path);
         }
-        // This lets the next job begin, whose copy has the same path.
+        // The next job may begin after this. Its copy has the same path, so the old copy is removed first.
         if self.records_changes {
             self.shared.writer.lock().changed_rows = None;
         }
@@ -298,8 +298,9 @@ impl Drop for DefragmentJob {
 }
 
 impl Shared {
-    /// Takes the keys that changed since the last step and that the copy has already passed. Returns them with the
-    /// snapshot that contains exactly these changes.
+    /// Takes the keys that changed since the last step and that the copy has already passed. Returns them with the snapshot
+    /// that contains exactly these changes. Fails if the backend is poisoned or has released its path, or if too many rows
+    /// changed.
     fn take_changes(
         &self,
         file: &mut FileWriter,
@@ -324,7 +325,8 @@ impl Shared {
         Ok((copied.collect(), Arc::clone(&self.view.read().snapshot)))
     }
 
-    /// Completes the copy and replaces the file with it. Returns the last snapshot of the old file.
+    /// Writes the last `changed` and new `rows` to the copy, checks its size, and renames it over the file, durably. Returns
+    /// the last snapshot of the old file.
     fn replace_file(
         &self,
         file: &mut FileWriter,
@@ -371,7 +373,8 @@ impl Shared {
 }
 
 impl FileCopy {
-    /// Reads about `bytes_max` bytes of rows after the cursor, and moves the cursor past them.
+    /// Reads about `bytes_max` bytes of rows after the cursor, without the consistent index and its term. Moves the cursor past
+    /// them, and sets `at_end` if it has reached the end of the last table.
     fn next_rows(&mut self, snapshot: &Snapshot, bytes_max: usize) -> Result<Vec<TableRow>, Error> {
         let mut rows = Vec::new();
         let mut bytes = 0;

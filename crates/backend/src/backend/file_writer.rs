@@ -33,6 +33,7 @@ pub(super) struct ChangedRows {
 }
 
 impl ChangedRows {
+    /// Records a changed key, or sets `overflowed` if `CHANGED_ROWS_MAX` keys are recorded already.
     fn add(&mut self, table: Table, key: Bytes) {
         if self.rows.len() < CHANGED_ROWS_MAX {
             self.rows.insert((table, key));
@@ -41,6 +42,7 @@ impl ChangedRows {
         }
     }
 
+    /// Records the keys that flushed memtables wrote or deleted, in all tables but `key`.
     fn add_memtables(&mut self, memtables: &[Arc<Memtable>]) {
         for memtable in memtables {
             let layer = memtable.read();
@@ -64,7 +66,7 @@ impl ChangedRows {
     }
 }
 
-/// Poisons the backend when it is dropped, unless it was disarmed: after a write that fails or panics there is no other.
+/// Poisons the backend when it is dropped, unless it was disarmed. So no write follows one that failed or panicked.
 pub(super) struct PoisonGuard<'a> {
     shared: &'a Shared,
     file: Arc<RedbFile>,
@@ -96,7 +98,8 @@ impl Drop for PoisonGuard<'_> {
 }
 
 impl Shared {
-    /// Writes frozen memtables to the file and removes them from the view.
+    /// Writes frozen memtables to the file together with the log position `applied`, and removes them from the view. Returns
+    /// `applied`, which is durable then.
     pub(crate) fn flush(
         &self,
         memtables: &[Arc<Memtable>],
@@ -130,6 +133,7 @@ impl Shared {
         Ok(applied)
     }
 
+    /// Commits a maintenance transaction to the file, and updates the memtables and the value cache to match it.
     pub(crate) fn maintain(&self, work: &MaintenanceWork) -> Result<(), Error> {
         let mut file = self.writer.lock();
         let revisions = work.last_revision();

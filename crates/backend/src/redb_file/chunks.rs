@@ -86,7 +86,8 @@ impl<'txn> ChunkWriter<'txn> {
         Ok(&self.head)
     }
 
-    /// Releases the value of a row that was deleted or replaced. Returns the length of its whole record.
+    /// Counts the value of a deleted or replaced row as unused, if it is in the chunks; `finish` deletes chunks that are wholly
+    /// unused. Returns the length of the row's whole record.
     pub(super) fn release(&mut self, row: &[u8]) -> Result<usize, redb::Error> {
         let Some(head) = decode(row)? else {
             return Ok(row.len());
@@ -125,6 +126,7 @@ impl<'txn> ChunkWriter<'txn> {
         Ok(())
     }
 
+    /// Stores a chunk under the current number, with all of its bytes in use, and advances to the next number.
     fn insert_chunk(&mut self, chunk: &[u8]) -> Result<(), redb::Error> {
         self.chunks.insert(self.number, chunk)?;
         self.live_bytes.insert(self.number, chunk.len() as u64)?;

@@ -13,7 +13,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 impl RedbFile {
-    /// Creates an empty file for a copy of this one, and overwrites an existing file.
+    /// Creates an empty database at `path` for a copy of this one, and returns it with its state row. Overwrites an existing
+    /// file.
     pub(crate) fn begin_copy(
         &self,
         disk: &dyn Disk,

@@ -188,7 +188,7 @@ impl DirectFile {
         Ok(filled)
     }
 
-    /// Writes whole blocks.
+    /// Writes whole blocks from aligned memory at `position`. Turns direct I/O off and continues if the system rejects it.
     fn write_blocks(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         let mut done = 0;
         while done < bytes.len() {
@@ -204,7 +204,8 @@ impl DirectFile {
         Ok(())
     }
 
-    /// Turns direct I/O off for this file, because its file system needs another alignment. Nothing was transferred in this case.
+    /// Turns direct I/O off for this file, so that a transfer that was rejected for its alignment can be repeated. Fails if it
+    /// is off already.
     fn disable_direct_io(&self) -> io::Result<()> {
         let flags = rustix::fs::fcntl_getfl(&self.file.0)?;
         if !flags.contains(OFlags::DIRECT) {
@@ -295,6 +296,7 @@ fn offset_in_block(offset: u64) -> usize {
     usize::try_from(offset % BLOCK_BYTES).unwrap_or(0)
 }
 
+/// Returns `offset + len`. Fails if that is not a valid offset in a file.
 fn end_position(offset: u64, len: usize) -> io::Result<u64> {
     let len = u64::try_from(len).map_err(|_| io::ErrorKind::FileTooLarge)?;
     let end = offset

@@ -39,7 +39,7 @@ pub fn explain(path: &Path, error: io::Error) -> io::Error {
     }
 }
 
-/// Adds the free space to an error of writing to an open file.
+/// Adds the free space to the error of a write if the disk is full. Returns other errors unchanged.
 pub(crate) fn explain_write(file: &File, error: io::Error) -> io::Error {
     match (error.kind(), rustix::fs::fstatvfs(file)) {
         (ErrorKind::StorageFull, Ok(stats)) => append_hint(&error, &space_left(&stats)),
@@ -47,7 +47,7 @@ pub(crate) fn explain_write(file: &File, error: io::Error) -> io::Error {
     }
 }
 
-/// Adds to an error of locking a file the consequence of a file system without locks.
+/// Adds to the error of a file system without locks why they are needed. Returns other errors unchanged.
 pub(crate) fn explain_lock(error: io::Error) -> io::Error {
     match error.kind() {
         ErrorKind::Unsupported => append_hint(
@@ -62,7 +62,8 @@ fn append_hint(error: &io::Error, explanation: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{error}: {explanation}"))
 }
 
-/// Finds the path itself, or its nearest parent directory that this process can see: that one denied the access.
+/// Returns the absolute path itself, or else its nearest parent directory that this process can see, with its metadata. If an
+/// access was denied, this is the one that denied it.
 fn nearest_existing(path: &Path) -> Option<(PathBuf, Metadata)> {
     let path = std::path::absolute(path).ok()?;
     path.ancestors()

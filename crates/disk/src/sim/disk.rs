@@ -50,7 +50,7 @@ impl SimDisk {
         state.tree.files().map(|(_, file)| file.handles).sum()
     }
 
-    /// Plans a fault for operation number `at`, or for the next one to which this fault can happen.
+    /// Plans a fault for the first operation from number `at` on to which this fault can happen.
     pub fn inject(&self, at: u64, fault: Fault) {
         self.state.lock().plan.add(at, None, Path::new(""), fault);
     }
@@ -83,12 +83,13 @@ impl SimDisk {
         state.power_off_before = None;
     }
 
-    /// Cuts the power before an operation of a kind, after `spared` more operations of that kind.
+    /// Lets `spared` more operations of a kind run, and cuts the power before the next one of that kind.
     pub fn power_off_before(&self, kind: OperationKind, spared: u64) {
         self.state.lock().power_off_before = Some((kind, spared));
     }
 
-    /// Returns true if the next operation still has power.
+    /// Returns false if the power is off, or if `power_off_at` cuts it before the next operation. A cut that `power_off_before`
+    /// has planned counts only after it has happened.
     #[must_use]
     pub fn is_powered(&self) -> bool {
         let state = self.state.lock();
@@ -111,7 +112,7 @@ impl SimDisk {
         std::mem::take(&mut self.state.lock().stalled_ms)
     }
 
-    /// Returns the faults that have happened since the last call, in order.
+    /// Returns the faults that have happened since the last call, in order; at most the first 1024.
     #[must_use]
     pub fn take_fault_events(&self) -> Vec<FaultEvent> {
         std::mem::take(&mut self.state.lock().fault_events)
@@ -168,8 +169,8 @@ impl SimDisk {
         self.state.lock().tree.names(path)
     }
 
-    /// Sets the content of a file, durable at once, and creates the file if needed. Does not count as an operation. Tests use
-    /// this to damage files.
+    /// Sets the content of a file, durable at once, and creates the file if needed; a new name is not durable yet. Does not
+    /// count as an operation. Tests use this to damage files.
     ///
     /// # Errors
     /// The directory does not exist, or the path is a directory.

@@ -159,7 +159,8 @@ impl FaultPlan {
         *self = FaultPlan::default();
     }
 
-    /// Removes and returns the planned fault for this operation. If there is none, draws one at random by the rates.
+    /// Removes and returns the first planned fault that fits the operation with number `index`. If there is none, draws one at
+    /// random by the rates. `None` means no fault.
     pub(super) fn draw(
         &mut self,
         index: u64,

@@ -154,7 +154,8 @@ impl Content {
         self.durable_len = self.current.len();
     }
 
-    /// Simulates a failed sync: some sectors become durable, the others are dropped.
+    /// Simulates a failed sync: at random, each unsynced sector becomes durable or is dropped. A dropped sector still reads as
+    /// written, but a power loss restores its old content.
     pub(super) fn fail_sync(&mut self, random: &mut SplitMix64) {
         for (sector, versions) in std::mem::take(&mut self.dirty) {
             if random.below(2) == 0 {
@@ -168,7 +169,8 @@ impl Content {
         !self.lengths.is_empty()
     }
 
-    /// Returns the sectors that are not durable, in order.
+    /// Returns the numbers of the sectors that changed since the last sync, in order. Sectors that a failed sync dropped are
+    /// not included.
     pub(super) fn unsynced_sectors(&self) -> impl Iterator<Item = usize> + '_ {
         self.dirty.keys().copied()
     }

@@ -131,6 +131,7 @@ impl State {
         }
     }
 
+    /// Writes bytes to a file and simulates `fault`. If the disk is full, writes the part that fits and fails.
     pub(super) fn write(
         &mut self,
         id: NodeId,
@@ -228,6 +229,8 @@ impl State {
         all
     }
 
+    /// Returns the state after the process was killed: the same files, synced or not, without handles, locks and planned
+    /// faults.
     pub(super) fn after_kill(&self) -> State {
         let mut state = State::new(0, self.tree.with_closed_files());
         state.block_bytes = self.block_bytes;
@@ -356,6 +359,7 @@ fn misdirect(offset: usize, sectors: i64) -> Option<usize> {
     offset.checked_add_signed(isize::try_from(distance).ok()?)
 }
 
+/// Flips one random bit, if there are any bytes.
 pub(super) fn flip_bit(bytes: &mut [u8], random: &mut SplitMix64) {
     let position = random.index(bytes.len());
     let bit = random.below(8);

@@ -204,6 +204,7 @@ impl Tree {
         Ok(())
     }
 
+    /// Makes the pending changes of a directory durable. A rename from or to another directory becomes durable in both.
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let id = self.find(path)?;
         self.dir(id)?;

@@ -64,7 +64,8 @@ impl LogExtent {
         self.next
     }
 
-    /// Adds an entry, which replaces the one at the same index and all later ones. Returns how many older entries stay.
+    /// Adds an entry, which replaces the one at the same index and all later ones. Returns how many older entries stay. Fails
+    /// if the snapshot mark covers the index, or if the entry would leave a gap.
     pub(crate) fn push(&mut self, index: u64, term: u64) -> Result<Truncation, OutOfOrder> {
         if index <= self.mark.index {
             return Err(OutOfOrder {
@@ -93,8 +94,8 @@ impl LogExtent {
         Ok(Truncation::KeepFront(kept))
     }
 
-    /// Records a newer snapshot, and returns which entries stay. If the log has the snapshot's last entry, later
-    /// entries stay, as in raft; otherwise the log restarts after the snapshot.
+    /// Records a newer snapshot, and returns which entries stay. If the log has the snapshot's last entry, or begins after it,
+    /// later entries stay, as in raft; otherwise the log restarts after the snapshot. Fails if the mark's index goes back.
     pub(crate) fn set_mark(&mut self, mark: SnapshotMark) -> Result<Truncation, OutOfOrder> {
         if mark.index < self.mark.index || mark.index == u64::MAX {
             return Err(OutOfOrder {

@@ -243,8 +243,9 @@ pub(crate) fn read(bytes: &[u8], offset: u64, seed: u32, chain: u32) -> ParsedRe
     read_payload(bytes, offset, header)
 }
 
-/// Classifies a record header with a wrong checksum. A header is inside one sector and is therefore written completely or not at
-/// all, so only a truncated file can end inside it.
+/// Returns `Torn` for an invalid record header if its last byte and all later bytes are zero or missing, and otherwise
+/// `Damaged`. A header is inside one sector and is therefore written completely or not at all, so only a truncated file can end
+/// inside it.
 fn classify_bad_header(
     header_bytes: &[u8; HEADER_LEN],
     rest: &[u8],

@@ -283,7 +283,8 @@ impl<'a> Reader<'a> {
         Ok(scans)
     }
 
-    /// Reads a segment that is not the last one. It was completely durable before the next segment got its name.
+    /// Reads a segment that is not the last one, and fails unless it ends exactly as `next_header` says. It was completely
+    /// durable before the next segment got its name.
     fn read_closed(
         &mut self,
         number: usize,
@@ -319,7 +320,8 @@ impl<'a> Reader<'a> {
         Ok(end)
     }
 
-    /// Reads the last segment. Its end may be torn.
+    /// Reads the last segment up to its last complete batch; a torn write may follow. Fails if a record is damaged, or if a
+    /// later record proves that the missing bytes were durable.
     fn read_active(&mut self, number: usize, segment: &Segment) -> Result<ScanResult, Error> {
         let mut scanner = SegmentScanner::new(segment);
         loop {

@@ -45,7 +45,7 @@ pub(crate) fn parse_segment_name(name: &OsStr) -> Option<u64> {
     u64::from_str_radix(sequence, 16).ok()
 }
 
-/// Returns true if this is the name of a file that was created to become a segment.
+/// Returns true if this is the name of a temporary file of the log: a prepared segment, or a released one kept for reuse.
 pub(crate) fn is_temporary(name: &OsStr) -> bool {
     name.to_str().is_some_and(|name| {
         name.ends_with(TEMPORARY_SUFFIX)
@@ -156,7 +156,7 @@ impl PrepareJob {
         (self.path.clone(), Arc::downgrade(&self.liveness))
     }
 
-    /// Runs all steps: reserves the space, fills it with zeros and syncs it.
+    /// Runs all steps: reserves the space, fills it with zeros unless the job only reserves, and syncs it.
     ///
     /// # Errors
     /// Same as [`PrepareJob::step`].
@@ -173,7 +173,7 @@ impl PrepareJob {
         }
     }
 
-    /// Runs one step, which takes about a millisecond.
+    /// Runs one step, which takes about a millisecond: reserves the space, writes up to 1 MiB of zeros, or syncs the file.
     ///
     /// # Errors
     /// [`Error::Io`], for example if the disk is full. The log stays usable and creates a smaller segment when it needs one.
@@ -197,7 +197,8 @@ impl PrepareJob {
         }
     }
 
-    /// Fills the next part with zeros. Returns the file when it is complete and durable.
+    /// Opens the file at the first call, writes the next part of the zeros at each further one, and syncs at the last. Returns
+    /// the file when it is complete and durable.
     fn fill_more(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let Some((file, position)) = self.begun.take() else {
             let filled = if self.only_reserves { self.len } else { 0 };
@@ -275,7 +276,8 @@ impl PreparedSegment {
     }
 }
 
-/// Returns the size of a segment: at least `bytes`, and large enough for the segment header and `needed` more bytes.
+/// Returns the size of a segment: at least `bytes`, large enough for the segment header and `needed` more bytes, and rounded up
+/// to a multiple of 4096.
 pub(crate) fn segment_len(bytes: u64, needed: u64) -> u64 {
     bytes
         .max(SEGMENT_HEADER_BYTES + needed)

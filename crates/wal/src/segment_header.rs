@@ -79,7 +79,7 @@ impl SegmentHeader {
         (bytes, crc)
     }
 
-    /// Decodes a header and its checksum from the first bytes of a file. The slice may be too short.
+    /// Decodes a header and its checksum from the first bytes of a file. Too few bytes, or zeros, count as a damaged header.
     pub(crate) fn decode(bytes: &[u8]) -> Result<(SegmentHeader, u32), SegmentHeaderError> {
         let short = SegmentHeaderError::Damaged {
             expected: 0,

@@ -222,7 +222,8 @@ impl Wal {
         Ok((wal, recovered))
     }
 
-    /// Appends all batches with one vectored write and at most one sync.
+    /// Appends all batches with one vectored write and at most one sync. If they do not fit in the active segment, first
+    /// switches to a new one, which takes further syncs.
     ///
     /// # Errors
     /// - [`Error::OutOfOrder`], [`Error::TooLarge`]: nothing was written and the log stays usable.
@@ -388,8 +389,8 @@ impl Wal {
         let prepared = match self.prepared.take() {
             Some(prepared) if fits(&prepared) => prepared,
             kept => {
-                // The append is too large for the preallocated segment. It gets a segment of its own, and the preallocated one is
-                // used later.
+                // There is no preallocated segment, or the append is too large for it. The append gets a segment of its own,
+                // and a preallocated one is used later.
                 self.prepared = kept;
                 let len = segment_len(inline_len(&self.options), len_max);
                 let job = PrepareJob::plan_inline(&self.disk, &self.dir, sequence, len);
@@ -456,6 +457,7 @@ impl Wal {
         Ok(())
     }
 
+    /// Syncs the active segment if it has unsynced records. A failure poisons the log.
     fn sync(&mut self) -> Result<(), Error> {
         if self.active.synced_to == self.active.position {
             return Ok(());
@@ -514,6 +516,7 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
+    /// Checks a batch against the planned state and adds its records. Skips a mark or hard state that has not changed.
     fn add(&mut self, batch: &'a Batch) -> Result<(), Error> {
         let start = self.items.len();
         self.must_sync |= batch.must_sync || batch.snapshot.is_some();
@@ -557,6 +560,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    /// Adds a hard state record. Fails if the term goes back, or if the commit index is after the last entry.
     fn set_hard_state(&mut self, state: HardState) -> Result<(), Error> {
         if state.term < self.hard_state.term {
             let bound = self.hard_state.term;

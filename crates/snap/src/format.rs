@@ -174,6 +174,7 @@ fn damaged(what: &'static str, offset: u64, expected: u64, found: u64) -> Decode
     })
 }
 
+/// Reads the first eight bytes as a little-endian number. Returns 0 if there are fewer.
 fn read_u64(bytes: &[u8]) -> u64 {
     bytes
         .first_chunk()
@@ -187,7 +188,8 @@ fn checksum(prefix: &[u8], rest: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Returns true if the bytes are a checksum field and a data field that reaches the end of the file.
+/// Returns true if the bytes look like a snapshot file of etcd: a Protobuf checksum field, then a data field that reaches the
+/// end of the file. The checksum is not verified.
 ///
 /// Source: etcd 3.7.1 `server/etcdserver/api/snap/snappb/snap.proto`, message `snapshot`: field 1 `crc`, field 2 `data`.
 fn has_etcd_format(bytes: &[u8]) -> bool {

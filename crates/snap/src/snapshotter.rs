@@ -124,7 +124,8 @@ impl Snapshotter {
         self.load_newest_of(|_| true)
     }
 
-    /// Loads the newest intact snapshot among the `wanted` ones, for example those that have a mark in the log.
+    /// Loads the newest intact snapshot among the `wanted` ones, for example those that have a mark in the log. Renames newer
+    /// wanted files that are damaged.
     ///
     /// # Errors
     /// Same as [`Snapshotter::load_newest`].
@@ -258,6 +259,7 @@ impl Snapshotter {
     }
 }
 
+/// Returns true if this is the name of a snapshot file with `.tmp` added, as an interrupted save leaves it.
 fn is_temporary(name: &OsStr) -> bool {
     let saved = name
         .to_str()

@@ -97,7 +97,8 @@ impl ImageReader {
         self.buckets.iter().map(|bucket| &bucket.name[..])
     }
 
-    /// Returns the rows of a bucket. There are none if the bucket does not exist.
+    /// Returns the keys and values of a bucket, ordered by key. There are none if the bucket does not exist. The iterator ends
+    /// after its first error.
     pub fn rows(&self, bucket: &[u8]) -> impl Iterator<Item = Result<(Bytes, Bytes), Error>> {
         let bucket = self.buckets.iter().find(|found| found.name == bucket);
         let rows = bucket.map(|bucket| Rows::new(&self.source, bucket.root(), false, None));
@@ -230,6 +231,7 @@ impl Source {
         Ok(out)
     }
 
+    /// Fails unless the page size is supported, the file has all pages, and the root and the free list are among them.
     fn check_meta(&self) -> Result<(), Error> {
         let Meta {
             page_bytes,

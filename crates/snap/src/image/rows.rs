@@ -229,6 +229,7 @@ impl Iterator for Rows<'_> {
 }
 
 impl Page {
+    /// Reads the branch or leaf page with this number, together with the further pages of its run, and checks its header.
     fn read(source: &Source, number: u64) -> Result<Page, Error> {
         let page_bytes = source.page_bytes();
         if number < FIRST_PAGE || number >= source.pages() {

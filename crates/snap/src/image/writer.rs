@@ -224,7 +224,8 @@ impl<W: Write> ImageWriter<W> {
     /// Finishes the image. Returns the output and the layout.
     ///
     /// # Errors
-    /// [`Error::Output`]; [`Error::LayoutChanged`] if the rows differ from the measured ones. The written bytes are then useless.
+    /// [`Error::Output`]; [`Error::LayoutChanged`] if the number of pages or the root page differs from the measured layout.
+    /// The written bytes are then useless.
     pub fn finish(mut self) -> Result<(W, Layout), Error> {
         self.close_bucket()?;
         let root = self.root.finish(&mut self.pages)?;
@@ -354,10 +355,12 @@ impl Tree {
 }
 
 impl Node {
+    /// Returns the encoded size of the node, without padding.
     fn bytes(&self) -> usize {
         HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data_bytes
     }
 
+    /// Returns true if the node still fits in one page after an element with `more_bytes` of key and value is added.
     fn has_room_for(&self, more_bytes: usize) -> bool {
         self.bytes() + ELEMENT_BYTES + more_bytes <= PAGE_BYTES
     }
@@ -452,7 +455,8 @@ impl Node {
 }
 
 impl<W: Write> PageWriter<W> {
-    /// Writes a node and returns its first key and its page number.
+    /// Writes a node as the next page or run of pages, or only counts them while measuring. Returns its first key and its page
+    /// number.
     fn write(&mut self, node: &Node, kind: PageKind) -> Result<(Vec<u8>, u64), Error> {
         let count = node.bytes().div_ceil(PAGE_BYTES);
         let page = self.next;

@@ -81,7 +81,7 @@ impl Summary {
                 summary.add_row(table, &key, &value)?;
             }
         }
-        // After a downgrade to 3.4 the row is stale.
+        // etcd 3.4 does not update the term, so the stored one is stale after a downgrade.
         if summary.membership.version.starts_with("3.4.") {
             summary.term = None;
         }
@@ -128,7 +128,7 @@ fn unreadable_row(table: Table) -> ImageError {
     }
 }
 
-/// Rejects a version of a newer etcd.
+/// Fails if `version` is newer than etcd 3.7. A text that is not a version passes. `path` is only for the error.
 pub(crate) fn check_version(path: &Path, version: &str) -> Result<(), Error> {
     if Version::parse(version) > Some(VERSION_MAX) {
         return Err(Error::NewerVersion {
@@ -153,7 +153,8 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// Opens a database and reads its summary. A missing file counts as an empty database.
+    /// Opens a database and reads its summary. A missing or empty file counts as an empty database. Fails if its storage or
+    /// cluster version is newer than 3.7.
     pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, Error> {
         let has_content = exists(disk, &path)? && file_bytes(disk, &path)? > 0;
         let image = has_content.then(|| ImageReader::open(disk, &path));
@@ -171,13 +172,14 @@ impl Database {
         })
     }
 
-    /// Returns true if no entry was ever applied to it.
+    /// Returns true if the consistent index is 0 and there are no keys, leases, members or users.
     pub(crate) fn is_empty(&self) -> bool {
         let tables = [Table::Key, Table::Lease, Table::Members, Table::AuthUsers];
         self.summary.index == 0 && tables.iter().all(|t| self.rows_of(*t).next().is_none())
     }
 
-    /// Returns true if the file is a backup, which ends with its hash.
+    /// Returns true if the file is a backup, which ends with its hash. Reads the whole file then, and fails if the hash is
+    /// wrong.
     pub(crate) fn is_backup(&self) -> Result<bool, Error> {
         let status = self.image.as_ref().map(ImageReader::check_hash).transpose();
         match status.map_err(database_error(&self.path))? {
@@ -213,8 +215,8 @@ impl Database {
         })
     }
 
-    /// Copies the rows to a new database of Quorate. `membership` replaces the stored members and version. `progress` gets the
-    /// number of rows read so far.
+    /// Copies the rows to a new database of Quorate. `applied` replaces the stored index, term and digest, and `membership` the
+    /// stored members and version. After each full batch, `progress` gets the number of rows read so far.
     ///
     /// # Durability
     /// The file is durable when this returns.
@@ -238,7 +240,7 @@ impl Database {
                 Table::Meta if [CONSISTENT_INDEX_KEY, TERM_KEY, DIGEST_KEY].contains(&&key[..]) => {
                     continue;
                 }
-                // This read may differ from the one that was checked.
+                // `check` has seen only valid keys, but this second read of the file may return other bytes.
                 Table::Key if Revision::from_table_key(&key).is_none() => {
                     return Err(database_error(&self.path)(unreadable_row(table)));
                 }

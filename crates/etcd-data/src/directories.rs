@@ -95,7 +95,8 @@ impl Directories {
         Ok(names.into_iter().filter_map(segment).collect())
     }
 
-    /// Returns the format of the member; `None` if there is neither a database nor a log.
+    /// Returns the format of the database, Quorate's if there are both; without a database, that of the log. `None` if there is
+    /// neither a database nor a log.
     pub(crate) fn format(&self, disk: &dyn Disk) -> Result<Option<Format>, Error> {
         if exists(disk, &self.database(Format::Quorate))? {
             return Ok(Some(Format::Quorate));
@@ -106,7 +107,7 @@ impl Directories {
         self.log_format(disk)
     }
 
-    /// Returns the format of the log; `None` if there is none.
+    /// Returns `Etcd` if the first segment begins like one of etcd, and otherwise `Quorate`; `None` if there is no segment.
     pub(crate) fn log_format(&self, disk: &dyn Disk) -> Result<Option<Format>, Error> {
         let Some(Segment { path, .. }) = self.segments(disk)?.into_iter().next() else {
             return Ok(None);
@@ -176,11 +177,13 @@ impl Locks {
         Ok(())
     }
 
+    /// Returns true if no lock is held.
     pub(crate) fn is_empty(&self) -> bool {
         self.member.is_none() && self.etcd_database.is_none()
     }
 }
 
+/// Opens a file and acquires its lock. Fails with `Error::InUse` if the lock is held already.
 fn lock(disk: &dyn Disk, path: &Path, mode: OpenMode) -> Result<Box<dyn File>, Error> {
     let file = disk.open(path, mode).map_err(io_error("open", path))?;
     match file.try_lock().map_err(io_error("lock", path))? {
@@ -257,7 +260,7 @@ pub(crate) fn is_directory(disk: &dyn Disk, path: &Path) -> Result<bool, Error> 
     }
 }
 
-/// Lists a directory in order. A missing directory counts as empty.
+/// Lists the names in a directory in order, without those that are not UTF-8. A missing directory counts as empty.
 pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, Error> {
     match disk.read_dir(dir) {
         Ok(names) => Ok(names

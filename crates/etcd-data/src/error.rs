@@ -227,7 +227,7 @@ impl fmt::Display for Error {
                 write!(f, "{} is corrupt at byte {offset}: {what}", path.display())
             }
             Self::Database { path, source } => match **source {
-                // These name the file themselves.
+                // The texts of these errors contain the path already.
                 ImageError::Image(_) | ImageError::Backend(_) => source.fmt(f),
                 _ => write!(f, "cannot use {}: {source}", path.display()),
             },

@@ -55,8 +55,8 @@ pub(crate) fn remove_staging(disk: &dyn Disk, dirs: &Directories) -> Result<(), 
     Ok(())
 }
 
-/// Replaces the files of a member, which have the format `from`, by those that `write` creates in the staging
-/// directories.
+/// Replaces the files of a member, which have the format `from`, by those that `write` creates in the staging directories. The
+/// old files are moved to subdirectories such as `etcd.1`.
 ///
 /// Removes the new files if `write` fails. Call [`remove_staging`] first.
 ///
@@ -161,7 +161,8 @@ impl Journal {
     }
 }
 
-/// Moves the member's old files from `dir` into the subdirectory `kept`, durably.
+/// Moves the member's old files from `dir` into the subdirectory `kept`, durably. A file whose name is in `kept` already is
+/// removed instead.
 fn keep_files(disk: &dyn Disk, dir: &Path, kept: &Path) -> Result<(), Error> {
     create_dir(disk, kept)?;
     for name in list(disk, dir)? {

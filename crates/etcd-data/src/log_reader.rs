@@ -153,7 +153,7 @@ impl Log {
         self.snapshot.index + self.entries.len() as u64
     }
 
-    /// Returns the term of an entry, or of the snapshot.
+    /// Returns the term of the entry or the snapshot at `index`; `None` if the index is before the snapshot or after the log.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.snapshot.index {
             return Some(self.snapshot.term);
@@ -269,7 +269,8 @@ impl Scan {
         Ok(())
     }
 
-    /// Records the ids of member and cluster from a segment's metadata. Fails if they differ from earlier ones.
+    /// Records the ids of member and cluster from a segment's metadata. Fails if they differ from earlier ones, or if the
+    /// member's id is 0.
     fn set_identity(&mut self, metadata: &Metadata) -> Result<(), String> {
         let found = Identity {
             cluster_id: metadata.cluster_id(),
@@ -282,7 +283,8 @@ impl Scan {
         }
     }
 
-    /// Adds an entry. It replaces the entry with its index and all later ones.
+    /// Adds an entry. It replaces the entry with its index and all later ones. If it follows a gap, all earlier entries are
+    /// dropped.
     fn add_entry(&mut self, entry: &Entry) -> Result<(), String> {
         let index = check_number(entry.index)?;
         while self.entries.back().is_some_and(|last| last.index >= index) {
@@ -347,6 +349,7 @@ fn decode<M: prost::Message + Default>(data: Bytes) -> Result<M, String> {
     M::decode(data).map_err(|error| error.to_string())
 }
 
+/// Decodes a raft entry. Fails unless it is a normal entry or a simple configuration change.
 fn decode_entry(data: Bytes) -> Result<Entry, String> {
     let entry: raftpb::Entry = decode(data)?;
     // etcd never proposes a joint configuration change, and cannot apply one.

@@ -24,7 +24,7 @@ pub(crate) struct LogWriter {
 }
 
 impl LogWriter {
-    /// Begins the first segment of a log.
+    /// Begins the first segment of a log, with the empty snapshot record that etcd expects there.
     pub(crate) fn new(identity: Identity) -> Self {
         let mut writer = Self {
             identity,
@@ -46,6 +46,7 @@ impl LogWriter {
         self.write(record::METADATA, &metadata);
     }
 
+    /// Appends a snapshot record to the output.
     pub(crate) fn snapshot(&mut self, mark: SnapshotMark, conf_state: Option<raftpb::ConfState>) {
         let snapshot = walpb::Snapshot {
             index: Some(mark.index),
@@ -55,6 +56,7 @@ impl LogWriter {
         self.write(record::SNAPSHOT, &snapshot);
     }
 
+    /// Appends the record of an entry to the output.
     pub(crate) fn entry(&mut self, entry: &Entry) {
         let entry = raftpb::Entry {
             term: Some(entry.term),
@@ -65,6 +67,7 @@ impl LogWriter {
         self.write(record::ENTRY, &entry);
     }
 
+    /// Appends the record of a hard state to the output.
     pub(crate) fn hard_state(&mut self, state: HardState) {
         let state = raftpb::HardState {
             term: Some(state.term),

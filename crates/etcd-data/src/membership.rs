@@ -105,7 +105,8 @@ impl Node {
         self.children.as_ref()?.get(name)
     }
 
-    /// Returns the entries of a subdirectory whose names are member ids.
+    /// Returns the children of the subdirectory `name`, each with the member id that its name spells in hexadecimal. Fails if a
+    /// name is not an id; a missing subdirectory counts as empty.
     fn by_id(&self, name: &str) -> Result<Vec<(u64, &Node)>, String> {
         let children = self.child(name).and_then(|dir| dir.children.as_ref());
         let with_id = |(id, node): (&String, _)| match u64::from_str_radix(id, 16) {

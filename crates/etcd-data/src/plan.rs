@@ -51,7 +51,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Reads and checks a directory of etcd. Returns `None` if it has no log and its database is empty.
+    /// Reads and checks a directory of etcd, and plans its take-over. Without a log, returns `None` if the database is empty,
+    /// or plans `new_cluster` for a backup or if that is forced; snapshot files or any other database give `Error::LogMissing`.
     pub(crate) fn read(
         disk: &dyn Disk,
         dirs: &Directories,
@@ -196,7 +197,8 @@ impl Plan {
         log.map_or(&[], |log| log.split_after(self.mark.index).1)
     }
 
-    /// Checks that the plan loses no keys and fits on the disk. Returns the size of the new files.
+    /// Fails if keys of the v2 store would be lost without `drop_v2_keys`, or if the new files do not fit on the disk. Returns
+    /// their estimated size.
     pub(crate) fn check(
         &self,
         disk: &dyn Disk,
@@ -222,7 +224,8 @@ fn has_snapshot_files(disk: &dyn Disk, dirs: &Directories) -> Result<bool, Error
     Ok(names.iter().any(|name| name.ends_with(".snap")))
 }
 
-/// Returns the received database if etcd stopped before it had installed it, and otherwise the given one.
+/// Returns `database` if it has reached the log's snapshot, and otherwise the received database of that snapshot, which etcd
+/// had not installed yet. Fails if that one is missing or too old.
 fn choose_database(
     disk: &dyn Disk,
     dirs: &Directories,
@@ -244,7 +247,8 @@ fn choose_database(
     Ok(received)
 }
 
-/// Rejects a database that knows none of the members in the log. A database stores no cluster id to compare instead.
+/// Rejects a database that knows none of the members in the log. A database stores no cluster id to compare instead. One
+/// without a term, as etcd 3.4 writes it, always passes.
 fn check_same_cluster(disk: &dyn Disk, database: &Database, log: &Log) -> Result<(), Error> {
     let summary = &database.summary;
     // A restore by etcd 3.4 leaves the members of the old cluster in the database.
@@ -284,10 +288,11 @@ fn count_unsaved(dirs: &Directories, applied_index: u64, log: &Log) -> Result<u6
     Ok(count)
 }
 
-/// Returns the term of the last applied entry, and true if the log contains that entry.
+/// Returns the term of the last applied entry, and true if the log contains that entry. If it does not, fails with
+/// `Error::StartFirst` if the log ends with a torn write, or if the database's term is missing or older than the log's.
 fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
     let index = database.summary.index;
-    // Some releases do not update the row with every entry.
+    // Some releases do not update the stored term with every entry. One older than the snapshot's term is stale.
     let stored = database.summary.term.filter(|t| *t >= log.snapshot.term);
     let logged = log.term_at(index);
     match (logged, stored) {
@@ -344,7 +349,8 @@ fn log_from_older_snapshot(
     }
 }
 
-/// Returns the hard state for the new log.
+/// Returns the hard state for the new log: etcd's, with a commit index of at least `applied_index`. If the last entry has a
+/// newer term, the hard state gets that term and no vote.
 fn hard_state(log: &Log, applied_index: u64) -> HardState {
     let commit = log.hard_state.commit.max(applied_index);
     // etcd writes the hard state after the entries. It has sent nothing in a term that it has not saved, so it has no vote there.

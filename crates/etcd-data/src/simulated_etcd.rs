@@ -72,11 +72,13 @@ impl SimulatedEtcd {
         indexes.for_each(|index| self.log.entry(&entry(index, term)));
     }
 
+    /// Logs a hard state with this commit index and term, and a vote for this member.
     pub(crate) fn commit(&mut self, commit: u64, term: u64) {
         let vote = IDENTITY.member_id;
         self.log.hard_state(HardState { term, vote, commit });
     }
 
+    /// Logs a snapshot record. Writes no snapshot file.
     pub(crate) fn snapshot(&mut self, index: u64, term: u64) {
         self.log.snapshot(SnapshotMark { index, term }, None);
     }

@@ -8,6 +8,7 @@ use prost::Message as _;
 use quorate_proto::{raftpb, snappb};
 use quorate_wal::SnapshotMark;
 
+/// Returns the name of the snapshot file for this term and index.
 pub(crate) fn name(mark: SnapshotMark) -> String {
     format!("{:016x}-{:016x}.snap", mark.term, mark.index)
 }

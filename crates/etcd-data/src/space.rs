@@ -31,8 +31,8 @@ pub(crate) struct Needed {
     pub(crate) log_bytes: u64,
 }
 
-/// Returns the share of the pages of Quorate's database that a row takes, in bytes. Large values of keys are packed.
-/// Any other large row gets a power of two of pages.
+/// Estimates the bytes that a row takes in Quorate's database, with its share of the unused space in its page. Large values of
+/// keys are packed without such space. Any other row larger than a page is rounded up to a power of two.
 pub(crate) fn backend_row_bytes(table: Table, key_and_value_bytes: usize) -> u64 {
     let bytes = key_and_value_bytes as u64 + ROW_OVERHEAD_BYTES;
     if table == Table::Key && bytes >= PACKED_ROW_BYTES_MIN {
@@ -83,7 +83,7 @@ impl Needed {
     }
 }
 
-/// Returns the free space for a directory that may not exist yet.
+/// Returns the free space for a directory, or for its nearest existing parent; `None` if it is unknown or unlimited.
 fn free_space(disk: &dyn Disk, dir: &Path) -> Result<Option<FreeSpace>, Error> {
     for path in dir.ancestors() {
         if exists(disk, path)? {

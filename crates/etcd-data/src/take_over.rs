@@ -82,7 +82,7 @@ pub struct TakeOver {
 }
 
 /// Converts a directory of etcd to Quorate's format, after completing an interrupted conversion. Returns `None` if there is no
-/// member of etcd to convert. A directory of Quorate costs only a few lookups.
+/// member of etcd to convert; an empty database of etcd is then removed. A directory of Quorate costs only a few lookups.
 ///
 /// # Errors
 /// See [`Error`].
@@ -162,11 +162,12 @@ pub(crate) fn complete_interrupted(
     Ok(Some(journal.kept.format))
 }
 
-/// Returns the format of a directory without a journal, and rejects one that neither program may start on.
+/// Returns the format of a directory without a journal; `None` if it has no member. Fails if it has Quorate's database and one
+/// of etcd with data, or if it has no member but the staging directory of a conversion.
 pub(crate) fn find_format(disk: &dyn Disk, dirs: &Directories) -> Result<Option<Format>, Error> {
     let format = dirs.format(disk)?;
     match format {
-        // The files are on their way, and the journal is in a directory that was not given.
+        // A conversion was interrupted while it moved the files, and its journal is in another `--wal-dir` than this one.
         None if exists(disk, &dirs.join(STAGING_DIR).snap)? => Err(dirs.log_missing()),
         Some(Format::Quorate) if !Database::open(disk, dirs.database(Format::Etcd))?.is_empty() => {
             Err(Error::BothFormats {
@@ -178,7 +179,8 @@ pub(crate) fn find_format(disk: &dyn Disk, dirs: &Directories) -> Result<Option<
     }
 }
 
-/// Removes the empty database that etcd creates before it finds out that it cannot start.
+/// Removes etcd's database if it exists; the caller has checked that it is empty. etcd creates such a file before it finds out
+/// that it cannot start.
 fn remove_empty_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
     let path = dirs.database(Format::Etcd);
     if exists(disk, &path)? {

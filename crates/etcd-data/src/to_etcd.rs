@@ -166,7 +166,8 @@ impl StoppedMember {
         }
     }
 
-    /// Writes the snapshot file and the log. etcd begins a new segment at its next write if this one is too large.
+    /// Writes etcd's log as one segment with the unapplied entries, and a snapshot file if any entry was applied. etcd begins a
+    /// new segment at its next write if this one is too large.
     fn write_log(
         &self,
         disk: &dyn Disk,

@@ -77,7 +77,7 @@ impl Config {
         }
     }
 
-    /// Returns the interval between two link heartbeats.
+    /// Returns the interval between two link heartbeats: a third of the read timeout or of its default, whichever is shorter.
     ///
     /// Differs from etcd, where a longer read timeout increases the interval. Peers that do not know this timeout would close the
     /// streams.

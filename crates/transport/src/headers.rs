@@ -147,7 +147,7 @@ fn checksum_value(checksum: u32) -> HeaderValue {
     HeaderValue::from_str(&format!("{checksum:08x}")).unwrap_or(CRC32)
 }
 
-/// Parses the member id in a header.
+/// Parses the member id in a header. Returns `None` if the header is missing or invalid.
 pub(crate) fn id_in(headers: &HeaderMap, name: HeaderName) -> Option<MemberId> {
     parse_id(headers.get(name)?.to_str().ok()?)
 }

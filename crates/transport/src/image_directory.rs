@@ -83,7 +83,8 @@ impl ImageFile for TemporaryImage {
 }
 
 impl TemporaryImage {
-    /// Renames the image to its final name. `sync` makes the name durable in the directory.
+    /// Syncs the image, renames it to the final name for `index`, and returns that path. An existing image with this name is
+    /// kept instead. `sync` makes the name durable in the directory.
     fn persist_with(
         &self,
         index: u64,

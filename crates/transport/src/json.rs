@@ -177,7 +177,8 @@ pub(crate) fn write_probe(now_ns: i64) -> String {
     format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", format_rfc3339(now_ns))
 }
 
-/// Parses the time in the response to a probe. Returns `None` if the peer reports a problem.
+/// Returns the time in the response to a probe, in nanoseconds since 1970. Returns `None` if the response is invalid or the
+/// peer reports a problem.
 pub(crate) fn parse_probe(body: &[u8]) -> Option<i64> {
     let value: Value = serde_json::from_slice(body).ok()?;
     let is_ok = value.get("OK")?.as_bool()?;

@@ -294,7 +294,8 @@ impl Registry {
         known.unwrap_or_else(|| Arc::clone(&self.unknown))
     }
 
-    /// Returns the metrics of all peers. The closure returns the current status of a peer.
+    /// Returns the metrics of all tracked peers, and last those of unknown senders with the id 0. The closure returns the
+    /// current status of a peer.
     pub(crate) fn read(&self, status_of: impl Fn(MemberId) -> PeerStatus) -> Vec<PeerMetrics> {
         let mut all: Vec<PeerMetrics> = Vec::new();
         for (id, counters) in &*self.by_id.read() {

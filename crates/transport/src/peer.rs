@@ -83,7 +83,8 @@ impl Peer {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] if the queue is full or the peer was removed; the error of the peer if it rejects the request.
+    /// [`Error::Closed`] if the queue is full, the batch fails or the peer was removed; the error of the peer if it rejects the
+    /// request.
     pub(crate) async fn query_lease(&self, request: LeaseRequest) -> Result<LeaseTtl, Error> {
         let (waiter, answer) = oneshot::channel();
         let queued = self.lease_requests.try_send((request, waiter));
@@ -91,8 +92,9 @@ impl Peer {
         answer.await.map_err(|_| Error::Closed)?
     }
 
-    /// Sends messages. `MsgApp` messages use one stream and all others the second stream. Messages without an open stream go to
-    /// the pipeline. Never blocks: messages that do not fit into a queue are dropped and reported.
+    /// Sends messages. `MsgApp` messages use one stream and all others the second stream. If the first is not open, `MsgApp`
+    /// uses the second; if that is not open, the pipeline. A `MsgSnap` starts a snapshot transfer. Never blocks: messages that
+    /// do not fit into a queue are dropped and reported.
     pub(crate) fn send(&self, shared: &Arc<Shared>, messages: Vec<Message>) {
         if self.state.is_paused() {
             return;
@@ -130,8 +132,8 @@ impl Peer {
         }
     }
 
-    /// Starts sending a snapshot, unless one is already being sent. A snapshot from an earlier term is aborted, because the peer
-    /// would reject it.
+    /// Starts sending a snapshot. A running transfer from an earlier term is aborted, because the peer would reject it. If any
+    /// other transfer is running, the new snapshot is reported as failed instead.
     fn send_snapshot(&self, shared: &Arc<Shared>, message: Message) {
         let mut last = self.snapshot.lock();
         let is_under_way = |sending: &&OutgoingSnapshot| sending.in_progress.strong_count() > 0;

@@ -93,12 +93,13 @@ impl PeerState {
         self.takes_checksums.store(true, Ordering::Relaxed);
     }
 
+    /// Returns true if the peer has requested checksums or is known to be a Quorate member.
     pub(crate) fn takes_checksums(&self) -> bool {
         self.takes_checksums.load(Ordering::Relaxed)
     }
 
-    /// Records the result of a snapshot. The format for Quorate members can fail because the peer has another version, or because
-    /// of a bug. The next snapshot must arrive anyway, so that the peer can catch up.
+    /// Records whether a snapshot arrived. After a failure the next one is an image, so that the peer can catch up: the format
+    /// for Quorate members can fail because the peer has another version, or because of a bug.
     pub(crate) fn record_snapshot_result(&self, ok: bool) {
         self.snapshot_failed.store(!ok, Ordering::Relaxed);
     }

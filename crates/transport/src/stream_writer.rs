@@ -90,7 +90,7 @@ impl StreamWriter {
     }
 
     /// Sends messages if a stream is attached. A few small messages are written immediately if nothing is queued and the socket
-    /// accepts them. Otherwise they are queued for the stream's task. Never blocks.
+    /// accepts them. Otherwise they are queued for the stream's task, or dropped if the queue is full. Never blocks.
     pub(crate) fn push(&self, messages: Vec<Message>) -> PushResult {
         let mut dropped = 0;
         let waker = {
@@ -274,7 +274,8 @@ impl StreamWriter {
         NextWrite::Batch(batch)
     }
 
-    /// Decides whether the stream with the number `generation` sends the link heartbeat that is due.
+    /// Decides whether the stream with the number `generation` sends the link heartbeat that is due. If it does, direct writes
+    /// stop until the heartbeat is flushed.
     fn on_heartbeat_due(&self, generation: u64) -> HeartbeatAction {
         let mut state = self.state.lock();
         if state.generation != generation {

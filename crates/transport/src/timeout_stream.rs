@@ -213,9 +213,9 @@ impl SharedWriter {
         writing.unwritten.has_remaining() || writing.stream.needs_flush()
     }
 
-    /// Writes a chunk of a chunked body directly. Returns `None` if the HTTP library is writing. Otherwise returns the size of
-    /// the chunk, and true if it was written completely. If it was not, the caller must ensure that
-    /// [`SharedWriter::poll_unwritten`] writes the rest.
+    /// Writes the bytes from `make` directly, as a chunk of a chunked body. Returns `None`, without calling `make`, if the HTTP
+    /// library is writing or a direct write is not finished. Otherwise returns the number of bytes, and true if all were
+    /// written. If not, the caller must ensure that [`SharedWriter::poll_unwritten`] writes the rest.
     pub(crate) fn try_write_chunk(&self, make: impl FnOnce() -> Chunks) -> Option<(usize, bool)> {
         let mut writing = self.0.lock();
         if !writing.is_http_idle || writing.unwritten.has_remaining() {

@@ -97,8 +97,9 @@ impl Transport {
         self.shared.connection_slots.set_max(count);
     }
 
-    /// Sends each message to the member in its `to` field. Messages to the same member keep their order. Messages that cannot be
-    /// sent are dropped and reported to the [`Receiver`]. Messages without a recipient are ignored.
+    /// Sends each message to the member in its `to` field, and never blocks. Messages keep their order only within one stream.
+    /// Those that cannot be sent are dropped and reported to the [`Receiver`]; for an unknown member only snapshots are
+    /// reported. Messages without a recipient are ignored.
     pub fn send(&self, mut messages: Vec<Message>) {
         // A stable sort keeps the order of messages to the same peer.
         messages.sort_by_key(Message::to);
@@ -109,7 +110,8 @@ impl Transport {
         }
     }
 
-    /// Sends messages to one member, which is a peer or a remote. Drops them if the member is unknown.
+    /// Sends messages to one member, which is a peer or a remote. If the member is unknown, drops them and reports a snapshot
+    /// as failed.
     fn send_to(&self, to: MemberId, messages: Vec<Message>) {
         if to == MemberId(0) {
             return;
@@ -189,7 +191,7 @@ impl Transport {
         }
     }
 
-    /// Removes all peers.
+    /// Removes all peers, but not the remotes. Their streams first send their queued messages.
     pub fn clear_peers(&self) {
         let peers = std::mem::take(&mut *self.shared.peers.write());
         for (id, peer) in peers {
@@ -198,7 +200,8 @@ impl Transport {
         }
     }
 
-    /// Adds a member that is not known from the log yet. It gets its messages as POST requests until it becomes a peer.
+    /// Adds a member that is not known from the log yet. It gets its messages as POST requests until it becomes a peer. Does
+    /// nothing for a known or removed member, or if there are too many remotes.
     ///
     /// # Errors
     ///
@@ -222,7 +225,7 @@ impl Transport {
         active.count()
     }
 
-    /// Returns the metrics of all current and former peers.
+    /// Returns the metrics of all current and former peers, and last those of unknown senders with the id 0.
     #[must_use]
     pub fn metrics(&self) -> Vec<PeerMetrics> {
         let peers = self.shared.peers.read();

@@ -71,6 +71,7 @@ impl PeerUrl {
         &self.text
     }
 
+    /// Returns `host:port`, or `localhost` for a Unix socket whose URL has no such part.
     pub(crate) fn authority(&self) -> &str {
         &self.authority
     }

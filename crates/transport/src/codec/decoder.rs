@@ -209,7 +209,8 @@ impl Decoder {
         }
     }
 
-    /// Decodes a message of `bytes` bytes, which must be in the buffer.
+    /// Decodes a message of `bytes` bytes, which must be in the buffer. On a `MsgApp` stream it also records the term and the
+    /// last index, from which the next message may continue.
     fn read_message(&mut self, bytes: usize) -> Result<Message, Error> {
         let message = decode_message(&self.buffer[..bytes], self.bytes_max)?;
         self.buffer.advance(bytes);

@@ -137,6 +137,7 @@ impl EntryParts {
         1 + encoded_len_varint(self.len as u64) + self.len
     }
 
+    /// Writes the entry as a field of a message. Large data is referenced, not copied.
     fn write(self, writer: &mut Writer) {
         encode_key(
             MESSAGE_ENTRIES,

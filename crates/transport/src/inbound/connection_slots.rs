@@ -97,8 +97,8 @@ impl ConnectionSlots {
         })
     }
 
-    /// Closes the connection that has been idle for the longest time, if there is one. The listener calls this when the process
-    /// has no free file descriptor.
+    /// Tells the connection that has been idle longest to close, unless an evicted connection is still open. The listener calls
+    /// this when the process has no free file descriptor.
     pub(crate) fn evict_idle(&self) {
         self.state.lock().evict_idle();
     }

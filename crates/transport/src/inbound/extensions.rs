@@ -28,7 +28,8 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(50);
 
 const TIMED_OUT_TEXT: &str = "lease: not answered in time";
 
-/// Handles `POST /quorate/TOPIC`.
+/// Handles `POST /quorate/TOPIC`: checks the sender and the checksum, and answers a batch of lease requests or passes the
+/// request to the service. A rejection by the service has status 409.
 pub(super) async fn exchange(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpAnswer {
     if request.method() != Method::POST {
         return method_not_allowed(Some("POST"));
@@ -60,7 +61,8 @@ pub(super) async fn exchange(shared: &Arc<Shared>, request: Request<Incoming>) -
     }
 }
 
-/// Handles a batch of lease requests concurrently.
+/// Handles an encoded batch of lease requests concurrently, and returns the encoded responses. A request that takes much longer
+/// than the first one to finish gets a timeout as its response.
 async fn handle_lease_requests(shared: &Arc<Shared>, body: Bytes) -> Result<Bytes, RejectReason> {
     let Some(requests) = decode_requests(body) else {
         return Err(RejectReason::Other(

@@ -14,7 +14,7 @@ pub(super) enum RouteTarget {
     Redirect(String),
 }
 
-/// Returns the target of a URI.
+/// Returns the decoded path of a URI, or a redirect if the path is not clean or lacks a required slash at its end.
 ///
 /// Source: Go 1.26 net/http server.go `ServeMux.findHandler`, `cleanPath`, `Redirect`. Differs from Go: a path with an encoded
 /// slash never matches a route.

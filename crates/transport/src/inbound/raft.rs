@@ -72,7 +72,7 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
     let counters = shared.registry.of_sender(Some(from));
     counters.received_bytes.add(body.len());
     if check_message(shared, &message).is_ok() {
-        // Known members are reported when they open a stream.
+        // Only unknown senders are passed to `contacted` here. For peers this happens when they open a stream.
         if sender_in_header == Some(from) && !shared.peers.read().contains_key(&from) {
             shared.receiver.contacted(from, urls);
         }

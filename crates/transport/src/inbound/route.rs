@@ -28,7 +28,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Source: Go 1.26 net/http server.go `maxPostHandlerReadBytes`.
 const IGNORED_BYTES_MAX: u64 = 256 << 10;
 
-/// Handles one request.
+/// Redirects a request with an unclean path, and passes any other to its handler. Responds with status 503 after the transport
+/// was stopped.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/etcdhttp/peer.go `newPeerHandler`.
 pub(super) async fn handle(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpResponse {
@@ -122,14 +123,16 @@ pub(super) fn check_sender(
     })
 }
 
-/// Stores the peer URLs of a sender that is not known from the log yet.
+/// Adds the sender of a request as a remote, so that it gets responses before it is known from the log. Does nothing if the
+/// headers lack its id or its peer URLs.
 pub(super) fn add_remote_from_request(shared: &Arc<Shared>, request: &Request<Incoming>) {
     if let Some(id) = id_in(request.headers(), SERVER_FROM) {
         add_remote_with_id(shared, id, request);
     }
 }
 
-/// Stores the peer URLs of a member if the request contains them.
+/// Adds the member `id` as a remote with the peer URLs in the request, unless it is known already. Ignores missing or invalid
+/// URLs.
 pub(super) fn add_remote_with_id(
     shared: &Arc<Shared>,
     id: quorate_proto::MemberId,
@@ -153,7 +156,8 @@ pub(super) fn peer_urls(request: &Request<Incoming>) -> Vec<String> {
     })
 }
 
-/// Reads the body of a request, up to `bytes_max`.
+/// Reads the whole body of a request. Fails if it exceeds `bytes_max` or the memory budget of all requests, or if it arrives
+/// too slowly.
 pub(super) async fn read_body(
     shared: &Shared,
     mut body: Incoming,
@@ -179,7 +183,7 @@ pub(super) async fn read_body(
         .unwrap_or(Err(Error::TimedOut("the body does not end")))
 }
 
-/// Waits for the next bytes of a body. Returns `None` at its end.
+/// Waits for the next bytes of a body, and fails if none arrive within `silence_max`. Returns `None` at its end.
 pub(super) async fn next_data(
     body: &mut Incoming,
     silence_max: Duration,

@@ -130,7 +130,8 @@ fn decode_error_text(cause: &Error) -> String {
     format!("failed to decode raft message ({text})")
 }
 
-/// Rejects messages that are not a snapshot for this member, before anything is stored.
+/// Rejects a message, before anything is stored, unless it is a `MsgSnap` with an index, for this member, and from a member
+/// that was not removed.
 fn check(shared: &Shared, message: &Message) -> Result<(), ErrorResponse> {
     if message.r#type() != MessageType::MsgSnap {
         let refused = error(StatusCode::BAD_REQUEST, "wrong raft message type");
@@ -236,7 +237,8 @@ enum WriteCommand {
     End,
 }
 
-/// Stores an image, passes it to the receiver with its message, and returns its format. An incomplete image is removed.
+/// Stores an image, passes it to the receiver with its message, and returns its format. An incomplete image is removed. Fails
+/// at once if too many snapshots are being received.
 ///
 /// `rest` is the start of the image, which was already read from `body` together with the message.
 async fn store(
@@ -284,8 +286,8 @@ async fn store(
     Ok(written?)
 }
 
-/// Writes the queued chunks to a new image and makes it durable for the raft index `index`. Returns its path and
-/// format. Blocks the thread.
+/// Writes the queued chunks to a new image and makes it durable for the raft index `index`. Returns its path and format. Blocks
+/// the thread. Fails if the image is empty or the queue closes before `End`.
 fn write(
     images: &dyn ImageStore,
     mut queue: mpsc::Receiver<WriteCommand>,

@@ -19,15 +19,15 @@ use crate::headers::SERVER_VERSION;
 /// Maximum time for receiving the headers of a request.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Responds to every request on a listener that this member has not started yet. Members that bootstrap a cluster together send
-/// requests to each other first, and this way none of them waits. The function runs until it is dropped. It needs a tokio runtime
-/// with time and I/O enabled.
+/// Responds to every request on a listener with status 503, which says that this member has not started yet. Members that
+/// bootstrap a cluster together send requests to each other first, and this way none of them waits. The function runs until it
+/// is dropped. It needs a tokio runtime with time and I/O enabled.
 ///
 /// Differs from etcd, where these requests wait until they time out.
 ///
 /// # Errors
 ///
-/// If the listener cannot be registered with the runtime.
+/// If `server_version` is not valid in a header, or if the listener cannot be registered with the runtime.
 ///
 /// # Cancel safety
 ///
@@ -43,7 +43,7 @@ pub async fn answer_while_starting(
 ///
 /// # Errors
 ///
-/// If the listener cannot be registered with the runtime.
+/// If `server_version` is not valid in a header, or if the listener cannot be registered with the runtime.
 ///
 /// # Cancel safety
 ///

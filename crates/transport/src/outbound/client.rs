@@ -320,6 +320,7 @@ impl PeerClient {
     }
 }
 
+/// Creates a `GET` request without a body, which may be repeated.
 fn get(path: &str, timeout: Duration) -> PeerRequest {
     PeerRequest {
         method: Method::GET,
@@ -332,6 +333,7 @@ fn get(path: &str, timeout: Duration) -> PeerRequest {
     }
 }
 
+/// Creates a `POST` request with a Protobuf body, which may be repeated.
 fn lease_request(path: &str, body: Vec<u8>, timeout: Duration) -> PeerRequest {
     let mut call = get(path, timeout);
     call.method = Method::POST;

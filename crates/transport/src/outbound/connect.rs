@@ -74,7 +74,8 @@ async fn dial(authority: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
     dial_any(found.filter(is_fit).collect(), from).await
 }
 
-/// Connects to the first reachable address. An address that does not respond must not delay the others.
+/// Dials the addresses in turn, and returns the first connection that succeeds. The next attempt starts after a failure or a
+/// short delay, so that an address that does not respond does not hold up the others.
 async fn dial_any(addresses: Vec<SocketAddr>, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut failed = io::Error::new(
         io::ErrorKind::AddrNotAvailable,

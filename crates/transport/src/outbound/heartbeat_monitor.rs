@@ -18,7 +18,7 @@ pub(super) struct HeartbeatMonitor {
 }
 
 impl HeartbeatMonitor {
-    /// Records a received heartbeat.
+    /// Records a received heartbeat, and updates the longest interval between two of them.
     pub(super) fn record(&mut self, now: Instant) {
         let Some(last) = self.last.replace(now) else {
             return;
@@ -33,8 +33,8 @@ impl HeartbeatMonitor {
         }
     }
 
-    /// Returns the maximum time for which the stream may be silent, at least `read_timeout`. `is_quorate` is true if
-    /// the peer is a Quorate member.
+    /// Returns the maximum time for which the stream may be silent, at least `read_timeout`. It is fixed for a Quorate peer
+    /// (`is_quorate`). For any other it is three measured intervals, or unlimited before two heartbeats have arrived.
     pub(super) fn silence_max(&self, read_timeout: Duration, is_quorate: bool) -> Duration {
         let peer_timeout = if is_quorate {
             CONNECTION_TIMEOUT_DEFAULT

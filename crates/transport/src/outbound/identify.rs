@@ -77,7 +77,7 @@ async fn identify(
 /// of this cluster.
 async fn has_peer(shared: &Shared, url: &PeerUrl, id: MemberId, timeout: Duration) -> Option<bool> {
     let mut headers = shared.identity.request_headers();
-    // The other member would store these URLs for the member in the path.
+    // Otherwise the other member would store this member's URLs as those of `id`.
     headers.remove(PEER_URLS);
     headers.insert(RAFT_TO, HeaderValue::from_static("0"));
     let call = PeerRequest {

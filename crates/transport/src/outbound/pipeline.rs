@@ -59,7 +59,8 @@ impl Pipeline {
     }
 }
 
-/// Sends queued messages until the task is aborted.
+/// Posts queued messages one at a time until the task is aborted. After a failure it drops the message, marks the peer as
+/// inactive, and reports it to raft as unreachable.
 ///
 /// # Cancel safety
 ///
@@ -119,7 +120,8 @@ async fn post(shared: &Shared, peer: &PeerState, message: &Message) -> Result<us
     posted.map(|()| bytes)
 }
 
-/// Checks the response to a message that was created by the member `author`.
+/// Converts the response to a posted message into an error, unless its status is 204. `author` is the member that created the
+/// message. If the response says that this member was removed, also reports that to the receiver.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/util.go `checkPostResponse`. Differs from etcd: a 403 stops this member
 /// only if it says that this member was removed. The member continues if a message reached a wrong member, or if raft only

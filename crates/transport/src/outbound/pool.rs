@@ -240,7 +240,7 @@ async fn dial(url: &PeerUrl, options: &DialOptions) -> Result<SendRequest<Reques
     Ok(sender)
 }
 
-/// Creates a request.
+/// Creates an HTTP request with the `Host` header of `url`. Fails if the path or the host is invalid.
 pub(crate) fn build_request(
     url: &PeerUrl,
     method: Method,
@@ -260,7 +260,7 @@ pub(crate) fn build_request(
     Ok(request)
 }
 
-/// Reads a body of at most `bytes_max` bytes.
+/// Reads a whole body. Fails if it has more than `bytes_max` bytes.
 pub(crate) async fn read_whole(mut body: Incoming, bytes_max: usize) -> Result<Bytes, Error> {
     let mut whole = BytesMut::new();
     while let Some(frame) = body.frame().await {

@@ -25,7 +25,8 @@ const CLOCK_DIFFERENCE_NS_MAX: u64 = 1_000_000_000;
 const DRIFT: &str = "prober found high clock drift";
 const UNHEALTHY: &str = "prober detected unhealthy status";
 
-/// Sends probes to a peer until the task is aborted.
+/// Probes a peer periodically until the task is aborted. Records the round-trip time and the clock difference in the metrics,
+/// and warns about failed probes and clock drift.
 ///
 /// # Cancel safety
 ///
@@ -68,8 +69,8 @@ pub(crate) async fn run_probe(shared: Arc<Shared>, peer: Arc<PeerState>) {
     }
 }
 
-/// Returns true if the peer's clock is certainly wrong. The request or the response may have used all of the round-trip time, for
-/// example because the peer was paused.
+/// Returns true if the clocks certainly differ by more than a second. The measurement may be wrong by half the round-trip time,
+/// for example if the peer was paused.
 fn has_clock_drift(round_trip: Duration, difference_ns: i64) -> bool {
     let unknown_ns = round_trip.as_nanos() / 2;
     u128::from(difference_ns.unsigned_abs()) > u128::from(CLOCK_DIFFERENCE_NS_MAX) + unknown_ns

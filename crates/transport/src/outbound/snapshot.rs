@@ -218,7 +218,7 @@ impl ImageReadAhead {
     }
 }
 
-/// Waits until the image was read completely, and then for the time that the receiver has to store it.
+/// Waits until the thread has stopped reading the image, and then for `store_timeout`, in which the peer must store it.
 async fn wait_for_store_timeout(ended: oneshot::Receiver<()>, store_timeout: Duration) {
     // The body of the request shows if the reading failed, so this result does not matter.
     let _ = ended.await;

@@ -43,7 +43,8 @@ const IGNORED: &str = "request sent was ignored by remote peer";
 /// Maximum size of a rejection in bytes.
 const REJECTION_BYTES_MAX: usize = 4096;
 
-/// Keeps a stream from a peer open until the task is aborted.
+/// Opens a stream from a peer and passes its messages to the receiver, until the task is aborted. Opens it again whenever it
+/// ends, with a growing pause after failed attempts.
 ///
 /// # Cancel safety
 ///
@@ -109,7 +110,7 @@ struct OpenedStream {
     checksummed: bool,
 }
 
-/// Connects to the current URL of the peer and requests the stream.
+/// Requests a stream at the selected URL of the peer, with a time limit. After a failure it selects the next URL.
 async fn open_stream(
     shared: &Shared,
     peer: &PeerState,
@@ -126,7 +127,8 @@ async fn open_stream(
     opened
 }
 
-/// Connects to `url`, requests a stream, and checks the response. Records whether the peer is a Quorate member.
+/// Connects to `url`, requests a stream, and checks the response. Records whether the peer is a Quorate member, and tells the
+/// receiver if the response says that this member was removed.
 async fn request_stream(
     shared: &Shared,
     peer: &PeerState,
@@ -267,7 +269,7 @@ impl StallDetector {
     /// is still incomplete after this read.
     fn detect_stall(&mut self, bytes: usize, is_under_way: bool) -> bool {
         let now = Instant::now();
-        // Heartbeats alone arrive more often than this. So one of the two members was paused, and more data will follow.
+        // Heartbeats leave no gap this long. So one of the two members was paused, and the stream has not stalled.
         let was_pause =
             now - std::mem::replace(&mut self.last, now) > CONNECTION_TIMEOUT_DEFAULT / 2;
         let before = self.under_way.filter(|_| is_under_way && !was_pause);
@@ -312,8 +314,8 @@ fn decode_batches(
     Ok(())
 }
 
-/// Waits for the next bytes. If the stream is silent for too long, it fails only after the peer has responded on another
-/// connection. A peer that does not respond at all is paused or unreachable. Its data on this stream will arrive later.
+/// Waits for the next bytes. After `silence_max` it marks the peer as inactive, but fails only once the peer has responded on
+/// another connection. A peer that does not respond at all is paused or unreachable. Its data on this stream will arrive later.
 async fn next_frame(
     shared: &Shared,
     peer: &PeerState,
@@ -336,6 +338,7 @@ async fn next_frame(
     came.unwrap_or_else(|| Err(silent()))
 }
 
+/// Waits for the next bytes of a stream. Fails with `Error::Closed` at its end.
 async fn next_data(body: &mut Incoming) -> Result<Bytes, Error> {
     loop {
         let frame = body.frame().await.ok_or(Error::Closed)?;
@@ -359,7 +362,8 @@ async fn wait_for_probe_response(shared: &Shared, peer: &PeerState) {
     }
 }
 
-/// Passes all complete messages to the receiver.
+/// Passes all complete messages to the receiver, or drops them while the peer is paused. Link heartbeats go to `heartbeats`
+/// instead. The messages before a decoding error are still delivered.
 fn deliver(
     peer: &PeerState,
     decoder: &mut Decoder,

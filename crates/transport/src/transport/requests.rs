@@ -17,7 +17,7 @@ impl Transport {
         PeerClient::with_pool(Arc::clone(&self.shared.pool))
     }
 
-    /// Same as [`PeerClient::versions`].
+    /// Requests the versions of the member at `urls`, as [`PeerClient::versions`] does.
     ///
     /// # Errors
     ///
@@ -36,7 +36,7 @@ impl Transport {
         run_on_runtime(&self.shared.handle, request).await
     }
 
-    /// Same as [`PeerClient::downgrade_enabled`].
+    /// Asks the member at `urls` whether a downgrade is in progress, as [`PeerClient::downgrade_enabled`] does.
     ///
     /// # Errors
     ///
@@ -55,7 +55,8 @@ impl Transport {
         run_on_runtime(&self.shared.handle, request).await
     }
 
-    /// Same as [`PeerClient::hash_kv`], for the cluster of this member.
+    /// Requests the hash of the keys at a revision from the member at `urls`, as [`PeerClient::hash_kv`] does for the cluster
+    /// of this member.
     ///
     /// # Errors
     ///
@@ -76,7 +77,7 @@ impl Transport {
         run_on_runtime(&self.shared.handle, request).await
     }
 
-    /// Same as [`PeerClient::promote`].
+    /// Asks the leader at `urls` to promote a learner, as [`PeerClient::promote`] does. Returns the new list of members.
     ///
     /// # Errors
     ///
@@ -97,8 +98,8 @@ impl Transport {
         run_on_runtime(&self.shared.handle, request).await
     }
 
-    /// Same as [`PeerClient::renew_lease`]. Requests to a Quorate leader are sent in batches on one connection. Requests to an
-    /// etcd leader are sent one by one.
+    /// Renews a lease at the leader and returns the new TTL in seconds, as [`PeerClient::renew_lease`] does. Requests to a
+    /// Quorate leader are sent in batches on one connection. Requests to an etcd leader are sent one by one.
     ///
     /// # Errors
     ///
@@ -125,8 +126,8 @@ impl Transport {
         self.run_with_timeout(timeout, request).await
     }
 
-    /// Same as [`PeerClient::time_to_live`]. Requests to a Quorate leader are sent in batches on one connection if `keys` is
-    /// false. Requests for keys are sent one by one, because there may be many keys.
+    /// Requests the TTL of a lease from the leader, as [`PeerClient::time_to_live`] does. Requests to a Quorate leader are sent
+    /// in batches on one connection if `keys` is false. Requests for keys are sent one by one, because there may be many keys.
     ///
     /// # Errors
     ///

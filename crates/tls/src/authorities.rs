@@ -131,6 +131,7 @@ impl Authorities {
         Ok(authorities)
     }
 
+    /// Creates authorities without hints. Skips certificates that `webpki` cannot use as a trust anchor.
     fn from_certificates(certificates: Vec<Certificate>, validity: Option<Validity>) -> Self {
         let with_anchor = |certificate: Certificate| {
             let der = CertificateDer::from(&certificate.der[..]);
@@ -146,7 +147,7 @@ impl Authorities {
         }
     }
 
-    /// Verifies that the chain leads to one of the authorities.
+    /// Verifies that the leaf is valid, and that it is one of the authorities or its chain leads to one.
     ///
     /// Source: Go 1.26 crypto/x509/verify.go `Verify`.
     pub(crate) fn verify(&self, chain: &Chain<'_>) -> Result<(), ChainError> {
@@ -186,13 +187,14 @@ impl Authorities {
         ends.fold(chain.leaf.validity().1, Duration::min)
     }
 
+    /// Verifies the chain with `webpki`, and also checks that each authority in the path may issue certificates.
     fn verify_with_webpki(&self, chain: &Chain<'_>) -> Result<(), webpki::Error> {
         let leaf = CertificateDer::from(&chain.leaf.der[..]);
         let intermediates = chain.intermediates.iter();
         let intermediates: Vec<CertificateDer<'_>> =
             intermediates.map(|one| one.der[..].into()).collect();
-        // `webpki` looks only at the name, the key and the name constraints of a trusted authority, and at no key usage of an
-        // intermediate one.
+        // `webpki` checks only the name, the key and the name constraints of a trusted authority, and ignores the key usage of
+        // intermediate ones. This closure adds the missing checks.
         let check_authority = |path: &VerifiedPath<'_>| {
             let mut trusted = self.anchors.iter().zip(&self.certificates);
             let below = path.intermediate_certificates().count();

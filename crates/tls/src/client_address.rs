@@ -62,6 +62,7 @@ async fn has_reverse_name(patterns: Vec<String>, address: IpAddr) -> io::Result<
     Ok(names.iter().any(is_named))
 }
 
+/// Returns true if a DNS look-up of `name` gives `address`.
 async fn resolves_to(name: String, address: IpAddr) -> io::Result<bool> {
     let found = tokio::net::lookup_host((name.as_str(), 0)).await;
     let mut found = found.map_err(|error| io::Error::other(format!("lookup {name}: {error}")))?;

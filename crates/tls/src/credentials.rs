@@ -72,7 +72,7 @@ impl<C> ConfigCache<C> {
         })
     }
 
-    /// Returns the configuration for the files as they are now.
+    /// Returns the configuration for the files as they are now. It is built again only if a file was reloaded.
     pub(crate) fn config(&self) -> Result<Arc<C>, Error> {
         let credentials = Credentials {
             identity: self.identity.as_ref().map(Watched::current),

@@ -46,7 +46,7 @@ impl Files {
             .map_err(|reason| Error::of_file(path, format!("{reason}; write the whole file again")))
     }
 
-    /// Returns all certificates of a file, at least one.
+    /// Parses all certificates of a file. Fails if there is none, or if one is malformed.
     pub(crate) fn certificates(&self, path: &Path) -> Result<Vec<Certificate>, Error> {
         let blocks = self.blocks(path)?;
         let certificates = blocks.iter().filter(|block| block.label == "CERTIFICATE");
@@ -69,6 +69,7 @@ impl Files {
     }
 }
 
+/// Reads a file of at most 64 MiB. The error tells the operator what to do.
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let result =

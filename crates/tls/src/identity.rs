@@ -104,6 +104,7 @@ fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error>
     }
 }
 
+/// Returns the bits of the public key that belongs to a private key; `None` if its algorithm does not provide them.
 fn public_key(key: &dyn SigningKey) -> Option<Vec<u8>> {
     let info = key.public_key()?;
     let info = SubjectPublicKeyInfoRef::from_der(&info).ok()?;

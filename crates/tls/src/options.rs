@@ -88,7 +88,7 @@ impl TlsOptions {
         self.versions().map(drop)
     }
 
-    /// Returns the certificate of outgoing connections and its key.
+    /// Returns the certificate and key files for outgoing connections: the client pair if it is set, or else the server pair.
     pub(crate) fn outgoing_pair(&self) -> Option<(&PathBuf, &PathBuf)> {
         let own = self
             .client_cert_file
@@ -97,7 +97,7 @@ impl TlsOptions {
         own.or_else(|| self.cert_file.as_ref().zip(self.key_file.as_ref()))
     }
 
-    /// Returns the accepted versions of TLS.
+    /// Returns the accepted versions of TLS, the newest first. Fails if the minimum is above the maximum.
     pub(crate) fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
         let min = self.min_version.unwrap_or(TlsVersion::Tls12);
         let max = self.max_version.unwrap_or(TlsVersion::Tls13);

@@ -28,7 +28,7 @@ const YEARS_MAX: u32 = 7_000;
 ///
 /// # Errors
 ///
-/// If `years` is 0, or if the files cannot be written.
+/// If `years` is 0, if the existing files cannot be used, or if new ones cannot be generated or written.
 pub fn self_signed(dir: &Path, hosts: &[String], years: u64) -> Result<(PathBuf, PathBuf), Error> {
     if years == 0 {
         return Err(Error::new(
@@ -57,7 +57,7 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u64) -> Result<(PathBuf,
         .map_err(|error| Error::new(format!("cannot generate x509 certificate: {error}")))?;
     let write = || {
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        // The certificate goes first and comes last, so that a crash leaves no two files that do not belong together.
+        // The certificate is removed first and written last, so that a crash never leaves it with the wrong key.
         fs::remove_file(&cert_file).or_else(ignore_not_found)?;
         write_whole(&key_file, &key, 0o600)?;
         write_whole(&cert_file, &certificate, 0o644)
@@ -86,7 +86,7 @@ fn generate(
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
-/// Writes a file that is whole or missing after a crash.
+/// Writes a file through a synced temporary file and a rename, so that a crash leaves no partial file at `path`.
 fn write_whole(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     fs::remove_file(&temporary).or_else(ignore_not_found)?;

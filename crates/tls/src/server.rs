@@ -100,7 +100,7 @@ impl ServerTls {
         self.0.refresh()
     }
 
-    /// Performs the handshake of an accepted socket whose client has no IP address.
+    /// Performs the handshake of an accepted socket, without comparing the client's certificate with its IP address.
     ///
     /// # Errors
     ///
@@ -155,8 +155,8 @@ impl ServerTls {
         })
     }
 
-    /// Compares the client's certificate with its address. The verifier cannot do so: it does not run for resumed sessions, and it
-    /// cannot wait for DNS.
+    /// Compares the client's certificate with its address, if both exist and the options say so. The verifier cannot do so: it
+    /// does not run for resumed sessions, and it cannot wait for DNS.
     async fn check_client(
         &self,
         connection: &ServerConnection,

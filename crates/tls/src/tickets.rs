@@ -24,7 +24,7 @@ pub(crate) async fn with_tickets<T>(handshake: impl Future<Output = T>) -> T {
 
 /// Sets the expiry, since the Unix epoch, of the session tickets that the current handshake issues.
 pub(crate) fn end_tickets_at(expiry: Duration) {
-    // The handshake of a client has no tickets.
+    // This fails on the client side of a handshake, which issues no tickets.
     let _ = EXPIRY_S.try_with(|known| known.set(expiry.as_secs()));
 }
 

@@ -56,7 +56,7 @@ impl VerifiedChains {
         validity.contains(&now).then_some(validity.end)
     }
 
-    /// Records that a chain is valid in this time.
+    /// Caches that a chain is valid in this period. A very large chain is not cached, and a full cache is emptied first.
     pub(crate) fn insert(&self, key: ChainKey, validity: Range<Duration>) {
         let bytes = key.0.len();
         if bytes > CHAIN_BYTES_MAX {

@@ -58,7 +58,8 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// Verifies the chain of a server with this name, or of a client if there is no name.
+    /// Verifies the chain of a server with this name, or of a client if there is no name. On success it caches the chain and
+    /// limits session tickets to its expiry; on failure it stores the reason for `with_reason`.
     fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -89,7 +90,7 @@ impl Verifier {
                 (None, (BAD_CERTIFICATE, text))
             }
         };
-        // The reason has no reader outside of `with_reason`.
+        // This fails only outside of `with_reason`, where nobody reads the reason.
         let _ = REASON.try_with(|reason| reason.set(Some(Reason { text, certificate })));
         Err(error.into())
     }
@@ -141,7 +142,8 @@ impl Verifier {
         Ok(expiry)
     }
 
-    /// Returns true if the certificate has an allowed common name or host name. As in etcd, this holds for servers too.
+    /// Returns true if the certificate has an allowed common name or host name, or if the options list none. As in etcd, this
+    /// check applies to servers too.
     fn is_allowed(&self, leaf: &Certificate) -> bool {
         let (common_names, hosts) = (&self.options.allowed_cns, &self.options.allowed_hostnames);
         (common_names.is_empty() || common_names.contains(&leaf.common_name))
@@ -178,6 +180,7 @@ impl Verifier {
     }
 }
 
+/// Returns the public key of a certificate with its algorithm, in DER.
 fn public_key(
     der: &CertificateDer<'_>,
 ) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {

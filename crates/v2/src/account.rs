@@ -80,8 +80,8 @@ impl Role {
         }
     }
 
-    /// Returns true if the role may access a path, as the client has sent it. A recursive access needs a pattern that
-    /// ends in `*`.
+    /// Returns true if the role may access a path, as the client has sent it. A recursive access needs a pattern that ends in
+    /// `*`. The role `root` may access everything.
     pub(crate) fn allows(&self, path: &[u8], is_write: bool, is_recursive: bool) -> bool {
         let kv = &self.permissions.kv;
         let patterns = if is_write { &kv.write } else { &kv.read };
@@ -99,7 +99,8 @@ impl Permissions {
     }
 }
 
-/// Decodes the first JSON value as Go does: names of fields in any case, and `null` like a missing field.
+/// Decodes the first JSON value as Go does: names of fields in any case, and `null` like a missing field. Returns `None` unless
+/// it is `null` or an object that fits `T`.
 pub(crate) fn from_go_json<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
     /// Lowercases the field names of nested objects, and drops fields that are `null`.
     fn normalize(value: Value) -> Value {

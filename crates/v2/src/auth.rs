@@ -102,7 +102,7 @@ impl Tree<'_> {
         Ok(switch.is_some_and(|switch| switch.value != "false"))
     }
 
-    /// Returns a user with the hash of its password.
+    /// Returns a user with the hash of its password; `None` if its record is missing or invalid.
     ///
     /// # Errors
     /// The store fails.
@@ -119,7 +119,8 @@ impl Tree<'_> {
         Ok(Some(user))
     }
 
-    /// Returns true if a user, or with `None` a guest, may access a path as the client has sent it.
+    /// Returns true if a user, or with `None` a guest, may access a path as the client has sent it. For a guest, `is_recursive`
+    /// is ignored.
     ///
     /// # Errors
     /// The store fails.
@@ -219,6 +220,7 @@ impl Tree<'_> {
         })
     }
 
+    /// Returns a role; `None` if its record is missing or invalid. The role `root` always exists.
     fn role(&self, name: &str) -> Result<Option<Role>, Error> {
         if name == ROOT {
             return Ok(Some(Role::with_all_permissions(ROOT)));
@@ -246,7 +248,7 @@ impl Tree<'_> {
             .collect())
     }
 
-    /// Subtracts the size of a user's roles from `bytes_left`, before they are decoded.
+    /// Subtracts the stored size of a user's roles from `bytes_left`, without decoding them. Fails if too little is left.
     fn charge_roles(&self, user: &User, bytes_left: &mut usize) -> Result<(), Error> {
         for name in user.roles.iter().flatten() {
             let record = self.record(&self.layout.role(name))?;
@@ -333,7 +335,7 @@ impl Tree<'_> {
         Ok(ops)
     }
 
-    /// Returns the user after a `PUT`, and the status of the response.
+    /// Returns the user that a `PUT` creates or changes, and the status of the response. Stores nothing.
     fn changed_user(&self, body: &UserBody) -> Result<(User, u16), Error> {
         let (new, name) = (&body.user, &body.user.name);
         let has_roles = new.roles.iter().flatten().next().is_some();

@@ -177,7 +177,8 @@ impl Dump {
         out
     }
 
-    /// Checks that each node has a directory as its parent, and no index above that of the tree.
+    /// Checks that each node has a directory as its parent and no index above that of the tree, and that the index of the tree
+    /// is far from an overflow.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.index > u64::MAX / 4 {
             return Err(invalid("the index of the tree is too large"));

@@ -112,7 +112,8 @@ impl ExpiryQueue {
         due.map(|(_, path)| path)
     }
 
-    /// Removes a node, for example one for which [`Tree::plan_expiry`](crate::Tree::plan_expiry) has found nothing to do.
+    /// Removes a node from the queue only, for example one for which [`Tree::plan_expiry`](crate::Tree::plan_expiry) has found
+    /// nothing to do.
     pub fn remove(&mut self, path: &KeyPath) {
         if let Some(times) = self.times.remove(path) {
             self.by_time.remove(&(times.due_ns, path.clone()));

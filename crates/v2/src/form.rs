@@ -29,7 +29,8 @@ const NAMES: [&str; 14] = [
 pub(crate) struct Form<'a>([Option<Cow<'a, [u8]>>; NAMES.len()]);
 
 impl<'a> Form<'a> {
-    /// Decodes a form and a query. Values of the form come first.
+    /// Decodes a form body and a query, and keeps the first value of each known parameter; the body comes first. Fails at an
+    /// invalid escape.
     pub(crate) fn parse(body: &'a [u8], query: &'a [u8]) -> Result<Self, Error> {
         let mut form = Self(Default::default());
         let pairs = |text: &'a [u8]| text.split(|byte| matches!(byte, b'&' | b';'));

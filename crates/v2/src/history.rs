@@ -225,7 +225,8 @@ pub(crate) fn changes_of(layout: &Layout, revision: &RevisionEvents) -> Result<V
     let Some(action) = Action::from_name(&decode(&action.record)?.value) else {
         return Ok(Vec::new());
     };
-    // The other keys are new ancestors, or removed descendants.
+    // The write's own node has the longest path of a put, or the shortest of a removal. The other keys are its new ancestors,
+    // or its removed descendants.
     let changes = changes.filter(|change| change.action.is_removal() == action.is_removal());
     let length = |change: &Change| change.path.as_bytes().len();
     let change = if action.is_removal() {
@@ -343,7 +344,8 @@ impl Tree<'_> {
         Ok(action.map_or((0, 0), |action| (action.mod_revision, action.version)))
     }
 
-    /// Returns the ranges of revisions that may have changes, the oldest first.
+    /// Returns the half-open ranges of revisions in `from..to` to search, the oldest first: the whole range if it is short, or
+    /// else only the writes of the v2 API.
     fn spans_to_search(&self, from: i64, to: i64) -> Result<Vec<(i64, i64)>, Error> {
         if to.saturating_sub(from) <= SCAN_REVISIONS_MAX {
             return Ok(vec![(from, to)]);

@@ -119,8 +119,8 @@ impl WatchHub {
         }
     }
 
-    /// Reads one batch of new revisions, and queues their changes for the watchers. Returns true if more revisions
-    /// remain.
+    /// Reads one batch of new revisions, and queues their changes for the watchers. Returns true if more revisions remain.
+    /// After an import or an error of the store, it closes all watchers.
     pub fn advance(&mut self, layout: &Layout, reader: &Reader) -> bool {
         let end = reader.event_log().last_revision() + 1;
         if self.by_path.is_empty() || self.revision + 1 >= end {
@@ -141,7 +141,8 @@ impl WatchHub {
         std::mem::take(&mut self.ready)
     }
 
-    /// Takes the next output of a watcher.
+    /// Takes the next output of a watcher. An unknown watcher gives `End`, and so does one whose event cannot be read from the
+    /// store; that one is removed.
     pub fn take(
         &mut self,
         now_ns: i64,

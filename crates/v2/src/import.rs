@@ -125,6 +125,7 @@ fn put_node(layout: &Layout, node: &Node) -> Vec<RequestOp> {
     ops
 }
 
+/// Returns the size of the key and the value of a put; 0 for any other operation.
 fn put_bytes(op: &RequestOp) -> usize {
     match &op.request {
         Some(Request::RequestPut(put)) => put.key.len() + put.value.len(),

@@ -236,11 +236,12 @@ impl Indexes {
     }
 }
 
+/// Encodes the value of a `ttl` key: the expiration in nanoseconds since 1970, and the granted TTL in seconds.
 pub(crate) fn format_ttl(expiration_ns: i64, ttl_s: u64) -> Bytes {
     format!("{} {ttl_s}", expiration_ns.max(0)).into()
 }
 
-/// Returns the expiration in nanoseconds since 1970, and the granted TTL in seconds.
+/// Parses the value of a `ttl` key into the expiration in nanoseconds since 1970 and the granted TTL in seconds.
 pub(crate) fn parse_ttl(value: &[u8]) -> Option<(i64, u64)> {
     let (expiration_ns, ttl_s) = parse_pair(value)?;
     Some((i64::try_from(expiration_ns).ok()?, ttl_s))

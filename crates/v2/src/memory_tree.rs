@@ -40,7 +40,7 @@ impl MemoryTree {
         Ok(self.event(now_ns, Action::Get, node, None))
     }
 
-    /// Changes the tree.
+    /// Applies a write to the tree, and returns its event.
     ///
     /// # Errors
     /// The error of the write, which then changes nothing.
@@ -100,7 +100,7 @@ impl MemoryTree {
         (*expiration_ns <= now_ns).then(|| path.clone())
     }
 
-    /// Removes a node if its time is over.
+    /// Removes a node with its descendants and returns the event; `None` if the node is missing or has not expired.
     pub fn expire(&mut self, now_ns: i64, path: &KeyPath) -> Option<Event> {
         let node = self.nodes.get(path)?.clone();
         (node.expiration_ns? <= now_ns).then(|| self.remove(now_ns, Action::Expire, node))
@@ -194,6 +194,7 @@ impl MemoryTree {
         self.nodes.range::<[u8], _>(below).map(|(_, node)| node)
     }
 
+    /// Returns the children of a directory that are not hidden, with their own descendants if `is_recursive`.
     fn children(&self, dir: &KeyPath, is_recursive: bool) -> Vec<Node> {
         let is_listed = |node: &&Node| node.path.parent() == *dir && !node.path.is_hidden_from(dir);
         let mut children: Vec<Node> = self.descendants(dir).filter(is_listed).cloned().collect();

@@ -102,13 +102,13 @@ impl KeyPath {
         rest.starts_with(b"/").then_some(rest)
     }
 
-    /// Returns true if a name after the ancestor begins with `_`.
+    /// Returns true if this path is below `ancestor`, and one of its names below it begins with `_`, which hides a node.
     pub fn is_hidden_from(&self, ancestor: &Self) -> bool {
         self.below(ancestor)
             .is_some_and(|rest| rest.windows(2).any(|pair| pair == b"/_"))
     }
 
-    /// Returns the child whose name is a number of 20 digits.
+    /// Returns the path of the child that is named by `number`, padded to 20 digits. Fails if the path exceeds a limit.
     pub(crate) fn numbered_child(&self, number: u64) -> Result<Self, Error> {
         let name = format!("/{number:020}");
         Self([self.as_bytes(), name.as_bytes()].concat().into()).within_limits()

@@ -295,7 +295,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Plans a set or a creation.
+    /// Adds the comparisons and operations of a set or a creation to the draft, including those for missing ancestors. Fails if
+    /// an ancestor is a file, if a directory is in the way, or if a creation finds any node there.
     fn create(&self, draft: &mut Draft, write: &Write) -> Result<(), Error> {
         let (layout, path) = (self.layout, draft.plan.node.path.clone());
         let is_set = draft.plan.action == Action::Set;
@@ -336,8 +337,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Adds comparisons that each ancestor is still a directory or still missing. Returns the puts that create the
-    /// missing ones.
+    /// Adds comparisons that each ancestor is still a directory or still missing. Returns the puts that create the missing
+    /// ones. Fails if an ancestor is a file.
     fn require_ancestors(
         &self,
         draft: &mut Draft,
@@ -468,7 +469,7 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Returns true if there are keys at a depth below a directory.
+    /// Returns true if there is a node below `dir` whose whole path has `depth` names.
     fn has_level(&self, dir: &KeyPath, depth: usize) -> Result<bool, Error> {
         let (key, range_end) = self.layout.level(Part::Node, depth, dir);
         let request = RangeRequest {

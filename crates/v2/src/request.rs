@@ -212,7 +212,8 @@ impl Operation {
 }
 
 impl Write {
-    /// Returns the time at which the node expires. Differs from etcd: a time after the year 2262 does not overflow.
+    /// Returns the time at which the node expires; `None` without a TTL. Differs from etcd: a time after the year 2262 does not
+    /// overflow.
     pub(crate) fn expiration_ns(&self, now_ns: i64) -> Option<i64> {
         let ttl_s = i64::try_from(self.ttl_s?).unwrap_or(i64::MAX);
         Some(now_ns.saturating_add(ttl_s.saturating_mul(NANOS_PER_SECOND)))

@@ -22,7 +22,8 @@ pub struct Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    /// Calls `read` with the tree at the current revision. Calls it again if a compaction removes this revision meanwhile.
+    /// Calls `read` with the tree at the current revision. Calls it again, a limited number of times, if a compaction removes
+    /// this revision meanwhile.
     ///
     /// # Errors
     /// Those of `read`; [`ErrorCode::RaftInternal`] while an import runs.
@@ -40,6 +41,7 @@ impl<'a> Tree<'a> {
         Err(StoreError::Compacted.into())
     }
 
+    /// Returns the tree at the current revision of the store. Fails while an import runs.
     fn current(layout: &'a Layout, reader: &'a Reader) -> Result<Self, Error> {
         let mut tree = Self {
             layout,
@@ -105,11 +107,13 @@ impl<'a> Tree<'a> {
         }
     }
 
+    /// Returns true if `path` has the key of a directory (`is_dir`) or of a file.
     pub(crate) fn has_node(&self, path: &KeyPath, is_dir: bool) -> Result<bool, Error> {
         Ok(self.record(&self.layout.node(path, is_dir))?.is_some())
     }
 
-    /// Returns a node without children, and the mod revision of its key.
+    /// Returns the node at `path` without children, and the mod revision of its key; `None` if it is missing. A directory hides
+    /// a file of the same path.
     pub(crate) fn find(&self, path: &KeyPath) -> Result<Option<(Node, i64)>, Error> {
         if path.is_root() {
             let root = Node {
@@ -156,7 +160,8 @@ impl<'a> Tree<'a> {
         Ok(is_dir)
     }
 
-    /// Reads a range, and subtracts its records from `limit`.
+    /// Reads a key range at this tree's revision, and subtracts the number and size of its records from `limit`. Fails if they
+    /// exceed it.
     pub(crate) fn records(
         &self,
         (key, range_end): (Bytes, Bytes),
@@ -179,7 +184,8 @@ impl<'a> Tree<'a> {
         records.iter().map(decode).collect()
     }
 
-    /// Returns the children of a directory, with their descendants down to a depth.
+    /// Returns the children of a directory, with their descendants whose paths have up to `depth_max` names. Hidden nodes are
+    /// left out.
     fn list(
         &self,
         dir: &KeyPath,
@@ -210,7 +216,7 @@ impl<'a> Tree<'a> {
         Ok(children)
     }
 
-    /// Returns the nodes at a depth below a directory, ordered by path.
+    /// Returns the nodes below `dir` whose whole paths have `depth` names, ordered by path and without children.
     fn level(
         &self,
         dir: &KeyPath,

@@ -66,7 +66,8 @@ pub fn decode<M: Decodable>(data: &Bytes) -> Result<M, DecodeError> {
     M::decode(data.clone()).or_else(|_| decode_lenient(data))
 }
 
-/// Decodes a message that `prost` rejects.
+/// Decodes a message that `prost` has rejected, by Go's rules: it drops fields with an unexpected wire type, and accepts deeply
+/// nested transactions.
 fn decode_lenient<M: Decodable>(data: &Bytes) -> Result<M, DecodeError> {
     let mut message = M::default();
     let target: &mut dyn Any = &mut message;
@@ -120,7 +121,8 @@ fn decode_operation(data: Bytes, level: usize) -> Result<RequestOp, DecodeError>
     Ok(RequestOp { request })
 }
 
-/// Decodes the parts of a request as one message. `number` is its field number. Returns `None` if there are no parts.
+/// Decodes the parts of a request as one message. `number` is its field number in `RequestOp`, and `level` is the nesting depth
+/// of its transaction. Returns `None` if there are no parts.
 fn decode_request(
     number: u32,
     parts: Vec<Bytes>,

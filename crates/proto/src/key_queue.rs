@@ -133,7 +133,8 @@ impl KeyQueue {
         }
     }
 
-    /// Creates a transaction that reads the position of a key.
+    /// Creates a transaction that reads a key and the next older one in the queue. `QueuedKey::position` interprets the
+    /// response.
     pub fn find(&self, entry: &QueuedKey) -> TxnRequest {
         let next_older = RangeRequest {
             sort_order: SortOrder::Descend.into(),

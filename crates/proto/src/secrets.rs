@@ -7,7 +7,7 @@ use crate::etcdserverpb::{
     InternalAuthenticateRequest,
 };
 
-/// Replaces a secret, so that the output only shows whether there is one.
+/// Returns `***` in place of a secret, or an empty text if the secret is empty.
 fn redacted(secret: impl AsRef<[u8]>) -> &'static str {
     if secret.as_ref().is_empty() {
         ""

@@ -30,7 +30,7 @@ impl Version {
         Self::parse(text).or_else(|| Self::parse(&format!("{text}.0")))
     }
 
-    /// Returns the only version to which a cluster of this version can be downgraded.
+    /// Returns the previous minor version, the only one to which a cluster can be downgraded; `None` for `X.0`.
     #[must_use]
     pub fn previous_minor(self) -> Option<Self> {
         let minor = self.minor.checked_sub(1)?;

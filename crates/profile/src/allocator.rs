@@ -37,7 +37,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for SamplingAllocator<A> {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // The sample goes first: once the block is free, another thread may sample the same address.
+        // The sample is removed first: once the block is free, another thread may sample the same address.
         if heap::is_enabled() {
             heap::freeing(block.addr());
         }

@@ -66,7 +66,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    /// Starts timers for new threads, and deletes those of threads that have ended.
+    /// Starts timers for new threads, and deletes those of threads that have ended. Fails if no thread has a timer afterwards.
     fn update_threads(&mut self) -> io::Result<()> {
         let ids = thread_ids()?;
         self.threads.retain(|id, _| ids.contains(id));

@@ -156,7 +156,7 @@ fn sample(address: usize, size: usize, left: usize) {
 /// Records that a block is about to be freed, if it was sampled.
 #[inline(never)]
 pub(crate) fn freeing(address: usize) {
-    // The program has passed the block from the allocating thread to this one, which orders this load after the count.
+    // A relaxed load is enough: passing the block from the allocating thread to this one has made its increment visible.
     let count = filter_count(address);
     if count.load(Relaxed) == 0 {
         return;
@@ -178,7 +178,7 @@ fn filter_count(address: usize) -> &'static AtomicU8 {
     &FILTER[usize::try_from(hash).unwrap_or(0)]
 }
 
-/// Returns the bytes until the next sample, at least 1.
+/// Draws the random number of allocated bytes until the next sample, at least 1.
 fn next_distance() -> usize {
     let bits = SplitMix64::new(NEXT_SEED.fetch_add(1, Relaxed)).next_u64();
     let uniform = ((bits >> 11) + 1) as f64 / (1_u64 << 53) as f64;

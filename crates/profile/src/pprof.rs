@@ -15,6 +15,7 @@ use crate::modules::loaded_modules;
 use crate::profile::{self, Profile};
 use crate::symbols::{Frame, Symbols};
 
+/// Encodes a profile as pprof's Protobuf message, compressed with gzip.
 pub(crate) fn encode(profile: &Profile, symbols: &Symbols) -> Vec<u8> {
     let mut builder = Builder::default();
     builder.text("");
@@ -51,6 +52,7 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
+    /// Adds everything but the samples: the value types, the period, the times, and a mapping for each loaded module.
     fn add_header(&mut self, profile: &Profile) {
         let types = profile.kind.value_types();
         self.message.sample_types = types.iter().map(|kind| self.value_type(*kind)).collect();

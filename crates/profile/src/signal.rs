@@ -124,7 +124,7 @@ impl Drop for SampleReader {
     }
 }
 
-/// Converts the negative result of a C function into the error in `errno`.
+/// Returns the result of a C function, or the error in `errno` if the result is negative.
 fn check(result: c_int) -> io::Result<c_int> {
     if result < 0 {
         return Err(io::Error::last_os_error());

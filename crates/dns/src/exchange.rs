@@ -54,6 +54,7 @@ fn query(name: &Name<Vec<u8>>, kind: Rtype) -> Option<Message<Vec<u8>>> {
     Some(message.into_message())
 }
 
+/// Sends a query over UDP and waits for its response, without a time limit. Ignores other packets.
 async fn over_udp(server: SocketAddr, query: &Message<Vec<u8>>) -> io::Result<Message<Vec<u8>>> {
     let any: IpAddr = match server {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),

@@ -134,7 +134,8 @@ impl Resolver {
         Ok(records)
     }
 
-    /// Returns at least one record of this kind, for the name itself or for the name in a search domain.
+    /// Asks for the records of this kind, for the name itself and in each search domain, and returns those of the first name
+    /// that has any. Otherwise fails with the last error, or after 30 seconds.
     async fn lookup(&self, name: &str, kind: Rtype) -> io::Result<Vec<Record>> {
         let conf = self.conf().await;
         let mut last = (None, no_such_host());
@@ -205,7 +206,8 @@ async fn ask_servers(
     last
 }
 
-/// Returns the records of this kind in a response. A name that is no host name is left out, since it would end up in URLs and logs.
+/// Returns the records of this kind in a response, or `NotFound` if there are none. A name that is no host name is left out,
+/// since it would end up in URLs and logs.
 fn records(response: &Message<Vec<u8>>, kind: Rtype) -> io::Result<Vec<Record>> {
     match response.header().rcode() {
         Rcode::NOERROR => {}

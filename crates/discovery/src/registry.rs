@@ -72,7 +72,7 @@ impl Registry {
         self.is_complete() && self.members.iter().all(|member| member.key != key)
     }
 
-    /// Returns the members in the format of `--initial-cluster`.
+    /// Returns the members in the format of `--initial-cluster`. Fails if one has an invalid URL.
     pub(crate) fn initial_cluster(&self) -> Result<String, Error> {
         let members: Vec<&str> = self
             .members

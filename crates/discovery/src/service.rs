@@ -133,6 +133,7 @@ struct Discovery<'a> {
 }
 
 impl<'a> Discovery<'a> {
+    /// Creates the client of the discovery service, and logs in if the options have a user and a password.
     async fn new(options: &'a ServiceOptions) -> Result<Self, Error> {
         let mut settings = Settings::default();
         settings.endpoints.clone_from(&options.endpoints);
@@ -276,7 +277,7 @@ impl<'a> Discovery<'a> {
         ))
     }
 
-    /// Adds the members that register after `revision`, until the cluster is complete.
+    /// Adds the members that register after `revision`, until the cluster is complete. Fails if the watch ends before that.
     async fn watch(&self, registry: &mut Registry, revision: i64) -> Result<(), String> {
         let (key, end) = self.members_range();
         let create = WatchCreateRequest {

@@ -128,7 +128,8 @@ fn services(base: &str, name: &str) -> [(&'static str, String); 2] {
     ]
 }
 
-/// Looks up the members in the SRV records with and without TLS, and marks this one. Fails if there is none.
+/// Looks up the members in the SRV records with and without TLS, and marks this member's own records. Fails if no member is
+/// found, or if an own URL cannot be resolved.
 async fn all_members(options: &SrvOptions) -> Result<Vec<Member>, Error> {
     let mut own = Vec::new();
     for url in &options.advertise_peer_urls {

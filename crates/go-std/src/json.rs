@@ -11,7 +11,7 @@ const HTML: [(char, &str); 5] = [
     ('\u{2029}', "\\u2029"),
 ];
 
-/// Adds Go's escapes to the JSON of another encoder.
+/// Escapes `&`, `<`, `>`, U+2028 and U+2029 in the JSON of another encoder, as Go does.
 #[must_use]
 pub fn escape_html(json: String) -> String {
     HTML.iter().fold(json, |json, (character, escape)| {
@@ -23,7 +23,7 @@ pub fn escape_html(json: String) -> String {
     })
 }
 
-/// Appends a quoted string. Bytes that are not UTF-8 become replacement characters.
+/// Appends `bytes` as a JSON string with Go's escapes. Bytes that are not UTF-8 become replacement characters.
 pub fn push_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     for chunk in bytes.utf8_chunks() {

@@ -4,7 +4,7 @@
 
 use crate::url_escape::{Part, escape};
 
-/// Removes empty segments and `.`, and resolves `..`. A slash at the end stays.
+/// Removes empty segments and `.`, and resolves `..`. The result begins with a slash, and a slash at the end stays.
 #[must_use]
 pub fn clean(path: &str) -> String {
     let mut segments = Vec::new();

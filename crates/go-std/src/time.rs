@@ -31,7 +31,7 @@ pub fn push_rfc3339_micros(text: &mut String, micros: u64) {
     let _ = write!(text, ".{:06}Z", micros % MICROS_PER_S);
 }
 
-/// Appends date and time of day, without fraction and time zone.
+/// Appends the UTC date and time of day for `seconds` since 1970, without fraction and time zone.
 fn push_seconds(text: &mut String, seconds: i64) {
     let (days, of_day) = (seconds.div_euclid(S_PER_DAY), seconds.rem_euclid(S_PER_DAY));
     let (year, month, day) = civil_from_days(days);

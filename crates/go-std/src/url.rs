@@ -95,6 +95,7 @@ impl fmt::Display for Url {
     }
 }
 
+/// Parses a URL whose `#` and fragment were cut off. The error is Go's reason, without the URL.
 fn parse_before_fragment(text: &str) -> Result<Url, String> {
     if text.bytes().any(|byte| byte.is_ascii_control()) {
         return Err("net/url: invalid control character in URL".to_owned());
@@ -238,8 +239,8 @@ fn check_port(port: &str) -> Result<(), String> {
     ))
 }
 
-/// Splits a host without its brackets from the port, which may be empty. Returns `None` if there is no port, or if a
-/// host with colons is not in brackets.
+/// Splits `host:port` into the host, without its brackets, and the port, which may be empty. Returns `None` if there is no
+/// port, or if a host with colons is not in brackets.
 ///
 /// Source: Go 1.26 net/ipsock.go `SplitHostPort`.
 #[must_use]

@@ -13,7 +13,7 @@ mod utilities;
 
 use std::env;
 use std::fs;
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -247,4 +247,32 @@ fn unresponsive_endpoint_does_not_block_quoratectl() {
     let dir = tempfile::tempdir().unwrap();
     let mut session = Session::new(program(dir.path()), endpoints);
     assert_eq!(session.run("put a b", ""), "OK\nexit 0");
+}
+
+#[test]
+fn lease_is_reported_as_expired_while_no_server_is_reachable() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let mut server = setup.start().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let program = program(dir.path());
+    let command = |args: &[&str]| {
+        let mut command = Command::new(&program);
+        command.args(["--endpoints", &setup.endpoint(), "lease"]);
+        command.args(args).stdout(Stdio::piped());
+        command
+    };
+    let granted = String::from_utf8(command(&["grant", "5"]).output().unwrap().stdout).unwrap();
+    let id = granted.split(' ').nth(1).unwrap();
+    let mut child = command(&["keep-alive", id]).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    assert!(lines.next().unwrap().unwrap().contains("keepalived"));
+    server.kill().unwrap();
+    let begun = Instant::now();
+    while child.try_wait().unwrap().is_none() && begun.elapsed() < LIMIT {
+        thread::sleep(Duration::from_millis(50));
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let last = lines.last().map(Result::unwrap);
+    assert_eq!(last, Some(format!("lease {id} expired or revoked.")));
 }

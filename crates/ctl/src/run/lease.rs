@@ -218,7 +218,15 @@ async fn renew(
     expires: &mut Option<Instant>,
     show: &impl Fn(&LeaseKeepAliveResponse) -> Outcome,
 ) -> Outcome<StopReason> {
-    let Ok((sender, mut answers)) = open(s, id).await else {
+    // Opening waits for a reachable server, and others may get the lease's lock meanwhile.
+    let opened = match expires {
+        Some(at) => tokio::time::timeout_at(*at, open(s, id)).await,
+        None => Ok(open(s, id).await),
+    };
+    let Ok(opened) = opened else {
+        return Ok(StopReason::Expired);
+    };
+    let Ok((sender, mut answers)) = opened else {
         s.client.drop_channel();
         return Ok(StopReason::Broken);
     };

@@ -26,7 +26,8 @@ const WATCH_SPANS_MAX: usize = 1_024;
 #[derive(Debug)]
 pub(crate) struct StreamSpans {
     method: Method,
-    request: Option<RequestSpan>,
+    /// Spans of the requests without a response, the oldest first. **Limit:** the renewals that a stream runs at once.
+    requests: VecDeque<Option<RequestSpan>>,
     /// Number of requests that create a watcher, and of their responses, which come in the same order.
     creations: u64,
     responses: u64,
@@ -40,7 +41,7 @@ impl StreamSpans {
     pub(super) fn new(call: CallSpan, method: Method) -> Self {
         Self {
             method,
-            request: None,
+            requests: VecDeque::new(),
             creations: 0,
             responses: 0,
             unanswered: VecDeque::new(),
@@ -52,8 +53,11 @@ impl StreamSpans {
     /// Starts the span for a request message, or ends the span of the watcher that the message cancels.
     pub(crate) fn handle_request(&mut self, body: &Bytes) {
         if self.method != Method::WatchWatch {
-            self.request = RequestSpan::start(&self.call.0, self.method, body);
-            return;
+            if self.method != Method::LeaseKeepAlive {
+                self.requests.clear();
+            }
+            let span = RequestSpan::start(&self.call.0, self.method, body);
+            return self.requests.push_back(span);
         }
         match decode(body).map(|request: pb::WatchRequest| request.request_union) {
             Ok(Some(RequestUnion::CreateRequest(create))) => {
@@ -73,7 +77,7 @@ impl StreamSpans {
     /// Ends the span of a lease renewal, or matches watch responses with the spans of watchers that are being created.
     pub(crate) fn handle_response(&mut self, message: &Message) {
         if self.method == Method::LeaseKeepAlive {
-            self.request = None;
+            self.requests.pop_front();
         }
         // The responses of a stream are only decoded while a watcher is being created. A later part of a large
         // response has no length prefix.

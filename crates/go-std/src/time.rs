@@ -65,6 +65,7 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
     }
     let in_range = (1..=12).contains(&month)
         && (1..=31).contains(&day)
+        && civil_from_days(days_from_civil(year, month, day)) == (year, month, day)
         && hour < 24
         && minute < 60
         && second < 61;
@@ -168,6 +169,7 @@ mod tests {
             "2026-11-21",
             "2026-11-21T12:00:00",
             "2026-13-21T12:00:00Z",
+            "2026-02-29T12:00:00Z",
             "2026-11-21T12:00:00.Z",
             "2026-11-21T12:00:00+0100",
             "2026-11-21T12:00:00Zx",

@@ -98,11 +98,13 @@ pub fn load(
             format!("an argument is not valid UTF-8\n{}", help::USAGE),
         ));
     };
-    // Variables whose name or value is not valid UTF-8 are ignored.
-    let variables: Vec<(String, String)> = variables
-        .into_iter()
-        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
+    let variables = match to_text(variables) {
+        Ok(variables) => variables,
+        Err(name) => {
+            let text = format!("the variable {name} is not valid UTF-8\n");
+            return Loaded::Exit(Exit::with_output(2, "", text));
+        }
+    };
     let mut flags = FlagSet::new();
     match read(&args, variables, &mut flags, &mut notices) {
         Ok(Outcome::Start { from_file }) => build_config(&args, &mut flags, from_file, notices),
@@ -115,6 +117,21 @@ pub fn load(
             notices,
         )),
     }
+}
+
+/// Returns the variables that are valid UTF-8. Fails with the name of an `ETCD_*` variable whose value is not.
+fn to_text(
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<Vec<(String, String)>, String> {
+    let mut texts = Vec::new();
+    for (name, value) in variables {
+        match (name.into_string(), value.into_string()) {
+            (Ok(name), Ok(value)) => texts.push((name, value)),
+            (Ok(name), Err(_)) if name.starts_with("ETCD_") => return Err(name),
+            _ => {}
+        }
+    }
+    Ok(texts)
 }
 
 enum Outcome {

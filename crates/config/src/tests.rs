@@ -85,6 +85,20 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
 }
 
 #[test]
+fn own_variable_that_is_not_text_is_an_error() {
+    use std::os::unix::ffi::OsStringExt as _;
+    let load_with = |name: &str| {
+        let value = std::ffi::OsString::from_vec(vec![b'd', 0xff]);
+        load(["quorate".into()], [(name.into(), value)])
+    };
+    assert!(matches!(load_with("OTHER"), Loaded::Start { .. }));
+    let Loaded::Exit(exit) = load_with("ETCD_DATA_DIR") else {
+        panic!("it would start in another directory");
+    };
+    assert!(output_text(&exit).contains("ETCD_DATA_DIR is not valid UTF-8"));
+}
+
+#[test]
 fn v2_api_is_enabled_by_flag_variable_or_file() {
     let prefix = |args: &[&str], variables| match load_with(args, variables) {
         Loaded::Start { config, .. } => config.v2_prefix,

@@ -55,7 +55,7 @@ pub(crate) fn force_new_cluster(
     log.hard_state.commit = entries.last().map_or(last, |e| e.index);
     tracing::info!(
         commit_index = log.hard_state.commit,
-        removed_members = entries.len(),
+        removed_members = members.keys().filter(|id| **id != own).count(),
         "forcing restart member"
     );
     let batch = Batch {

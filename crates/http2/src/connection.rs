@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 pub use self::refuse::Refusal;
 use crate::config::Config;
 use crate::error::{Error, ErrorCode};
-use crate::frame::{PREFACE, kind};
+use crate::frame::{HEADER_BYTES, PREFACE, kind};
 use crate::head::RequestHead;
 use crate::header_cache::KnownHeads;
 use crate::hpack::{Decoder, Encoder};
@@ -359,6 +359,9 @@ impl<B: Buf> Connection<B> {
     fn reset_stream(&mut self, id: u32, code: ErrorCode) {
         self.output
             .push_frame(kind::RST_STREAM, 0, id, &code.0.to_be_bytes());
+        if code != ErrorCode::NO_ERROR && code != ErrorCode::CANCEL {
+            self.control_bytes += HEADER_BYTES;
+        }
         self.last_reset_id = self.last_reset_id.max(id);
         self.remove_stream(id);
     }

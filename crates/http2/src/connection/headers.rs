@@ -155,6 +155,7 @@ impl<B: Buf> Connection<B> {
     /// Responds with status 431 to a request whose header is too long. Source: RFC 6585 section 5.
     fn reject_large_header_list(&mut self, id: u32) {
         let fields = [(":status", &b"431"[..])].into_iter();
+        self.control_bytes += HEADER_BYTES;
         // This cannot fail, since the caller has just opened the stream.
         let _ = self.send_header(StreamId(id), fields, true);
     }

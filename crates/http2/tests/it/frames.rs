@@ -374,11 +374,13 @@ fn frame_floods_close_connection() {
         ]
         .concat()
     };
-    let floods: [&dyn Fn(u32) -> Vec<u8>; 4] = [
+    let floods: [&dyn Fn(u32) -> Vec<u8>; 5] = [
         &|_| ping.clone(),
         &|_| settings.clone(),
         &|_| empty.clone(),
         &open_and_reset,
+        // A request without a method, which is reset.
+        &|i| frame(HEADERS, 4, 2 * i + 3, &POST[1..]),
     ];
     for (number, flood) in floods.into_iter().enumerate() {
         let mut connection = connection(Config::default());

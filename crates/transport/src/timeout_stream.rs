@@ -123,6 +123,7 @@ impl WriteTimeout {
 }
 
 impl AsyncRead for TimeoutStream {
+    /// Reads without a time limit. At the end of the stream, stays pending while a `DeferEofGuard` exists.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

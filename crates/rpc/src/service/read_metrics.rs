@@ -13,68 +13,75 @@ use crate::status::Status;
 type ReadResult = Result<(Message, String), Status>;
 
 /// Records the metrics of a range whose call began at `begun`, reports it if it was slow, and returns its response.
-/// `gave` has the response and its number of key-values.
+/// `result` has the response and its number of key-values.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Range`.
 pub(super) fn record_range(
     context: &Context,
     begun: Instant,
     request: &pb::RangeRequest,
-    gave: Result<(Message, usize), Status>,
+    result: Result<(Message, usize), Status>,
 ) -> Result<Message, Status> {
     let took = begun.elapsed();
     let metrics = &context.metrics;
-    metrics.record_range(gave.is_ok(), took);
+    metrics.record_range(result.is_ok(), took);
     let work = OpCounts {
         ranges: 1,
         ..OpCounts::default()
     };
-    if !metrics.record_read(ReadKind::Range, gave.is_ok(), took, work) {
-        return gave.map(|(answer, _)| answer);
+    if !metrics.record_read(ReadKind::Range, result.is_ok(), took, work) {
+        return result.map(|(answer, _)| answer);
     }
-    let gave = gave.map(|(answer, kvs)| {
+    let result = result.map(|(answer, kvs)| {
         let text = format!("range_response_count:{kvs} size:{}", answer.body_len());
         (answer, text)
     });
-    report_slow_read(context, took, "read-only range ", range_text(request), gave)
+    report_slow_read(
+        context,
+        took,
+        "read-only range ",
+        range_text(request),
+        result,
+    )
 }
 
 /// Records the metrics of a read-only transaction whose call began at `begun`, reports it if it was slow, and returns
-/// its response. `gave` has the response, the counts of its operations, and the number of their responses.
+/// its response. `result` has the response, the counts of its operations, and the number of their responses.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Txn`.
 pub(super) fn record_txn(
     context: &Context,
     begun: Instant,
     request: &pb::TxnRequest,
-    gave: Result<(Message, (OpCounts, usize)), Status>,
+    result: Result<(Message, (OpCounts, usize)), Status>,
 ) -> Result<Message, Status> {
     let took = begun.elapsed();
-    let work = gave
+    let work = result
         .as_ref()
         .map_or_else(|_| OpCounts::default(), |(_, (work, _))| *work);
     let is_slow = context
         .metrics
-        .record_read(ReadKind::Txn, gave.is_ok(), took, work);
+        .record_read(ReadKind::Txn, result.is_ok(), took, work);
     if !is_slow {
-        return gave.map(|(answer, _)| answer);
+        return result.map(|(answer, _)| answer);
     }
-    let gave = gave.map(|(answer, (_, responses))| {
+    let result = result.map(|(answer, (_, responses))| {
         let text = format!("responses:{responses} size:{}", answer.body_len());
         (answer, text)
     });
-    report_slow_read(context, took, "read-only txn ", txn_text(request), gave)
+    report_slow_read(context, took, "read-only txn ", txn_text(request), result)
 }
 
-/// Reports a slow read and returns its response.
+/// Reports a read that the caller has found slow, and returns `result` without its summary. `prefix` names the kind of
+/// read in the log.
 fn report_slow_read(
     context: &Context,
     took: std::time::Duration,
     prefix: &'static str,
     request: String,
-    gave: ReadResult,
+    result: ReadResult,
 ) -> Result<Message, Status> {
-    let (response, error) = match &gave {
+    let (response, error) = match &result {
         Ok((_, response)) => (response.clone(), None),
         Err(status) => (String::new(), Some(status.message().to_owned())),
     };
@@ -86,5 +93,5 @@ fn report_slow_read(
         response,
         error,
     });
-    gave.map(|(answer, _)| answer)
+    result.map(|(answer, _)| answer)
 }

@@ -49,6 +49,7 @@ pub(super) trait ReadRequest: Send + Sync + 'static {
 }
 
 impl ReadRequest for pb::RangeRequest {
+    /// Number of key-values in the response.
     type Summary = usize;
 
     fn read_small(&self, reader: &Reader, view: &MemberStatus) -> Result<(Message, usize), Error> {
@@ -83,6 +84,7 @@ impl ReadRequest for pb::RangeRequest {
 }
 
 impl ReadRequest for pb::TxnRequest {
+    /// Counts of the operations, and the number of their responses.
     type Summary = (OpCounts, usize);
 
     fn read_small(
@@ -132,21 +134,21 @@ pub(super) fn read_inline_or_on_pool(
     (permitted, identity): (Result<(), Status>, Identity),
     request: impl ReadRequest,
 ) -> UnaryResponse {
-    let made = permitted.map(|()| request.read_small(&context.reader(), &context.handles.view));
-    let gave = match made {
+    let read = permitted.map(|()| request.read_small(&context.reader(), &context.handles.view));
+    let result = match read {
         Ok(Err(Error::TooLarge)) => {
             let (context, request) = (context.clone(), Arc::new(request));
             return UnaryResponse::later(async move {
-                let made = read_large(&context, request.clone()).await;
-                let gave = made.and_then(|made| recheck_auth(&context, &identity, made));
-                request.record(&context, begun, gave)
+                let read = read_large(&context, request.clone()).await;
+                let result = read.and_then(|read| recheck_auth(&context, &identity, read));
+                request.record(&context, begun, result)
             });
         }
         Ok(Err(error)) => Err(error.into()),
-        Ok(Ok(made)) => recheck_auth(context, &identity, made),
+        Ok(Ok(read)) => recheck_auth(context, &identity, read),
         Err(status) => Err(status),
     };
-    UnaryResponse::Now(request.record(context, begun, gave))
+    UnaryResponse::Now(request.record(context, begun, result))
 }
 
 /// Measures and encodes a large read on the blocking pool. Returns its response and its summary for the metrics.

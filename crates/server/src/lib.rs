@@ -1,6 +1,6 @@
 //! The quorate server: threads, recovery and shutdown.
 //!
-//! This crate connects the parts. The crates below it make the decisions. [`run`] opens the data directory
+//! This crate connects the parts. The crates below it make the decisions. [`run()`] opens the data directory
 //! ([`bootstrap`]), restores all replicated state ([`recovery`]), and starts the threads.
 //!
 //! | thread | work |

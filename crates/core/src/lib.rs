@@ -137,7 +137,6 @@ mod actions;
 mod admission;
 mod alarms;
 mod api;
-mod apply;
 mod auth_operation;
 mod auto_compaction;
 mod cluster;
@@ -166,6 +165,7 @@ mod renamed;
 mod rng;
 mod size_text;
 mod status;
+mod stores;
 mod url_similarity;
 mod v2_request;
 mod v2_store;
@@ -191,7 +191,6 @@ pub use api::{
     ApplyResult, AuthResponse, DowngradeAction, MemberChange, Proposal, Request, Submission,
     SubmitResult, Token,
 };
-pub use apply::{Stores, response_limit};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
 pub use config::{Bounds, Config, request_timeout_ms};
@@ -222,4 +221,5 @@ pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use renamed::*;
 pub use size_text::humanized;
 pub use status::MemberStatus;
+pub use stores::{Stores, response_limit};
 pub use v2_request::V2Request;

@@ -1,8 +1,8 @@
-//! The member: drives raft with asynchronous persistence, and handles proposals, reads and committed entries.
+//! The member: its state, its start and stop, and its ticks. Each file in `member/` adds one job, such as `replication.rs`.
 use std::sync::Arc;
 
 use quorate_backend::Applied as AppliedPoint;
-use quorate_wal::Synced;
+use quorate_proto::MemberId;
 use raft::RawNode;
 use raft::eraftpb::{Entry, HardState, Message};
 
@@ -21,7 +21,6 @@ use self::pause_detection::PauseDetector;
 use self::peer_messages::LastRejection;
 use self::pending_proposals::PendingProposals;
 use self::pending_syncs::PendingSyncs;
-use self::propose::without_cancelled_proposals;
 use self::publish_attributes::PublishState;
 use self::quota_monitor::QuotaMonitor;
 use self::raft_start::{raft_config, start_raft};
@@ -29,7 +28,6 @@ use self::received_snapshot::ReceivedSnapshot;
 use self::removal::PendingRemovals;
 use self::stalled_writes::StalledWrites;
 use crate::actions::Actions;
-use crate::apply::Stores;
 use crate::auto_compaction::AutoCompactor;
 use crate::config::Config;
 use crate::convert::{conf_state_to_raft, wal_entry_to_raft};
@@ -38,14 +36,17 @@ use crate::handles::{CurrentStores, StoreHandles};
 use crate::ids::RequestIds;
 use crate::memory_log::{EntryId, MemoryLog};
 use crate::quota::Quota;
-use crate::read_index::{AfterRead, OWN_READ, ReadIndexQueue};
+use crate::read_index::{OWN_READ, ReadIndexQueue};
 use crate::reconfig_check::ActivePeers;
 use crate::rng::SplitMix64;
 use crate::status::MemberStatus;
+use crate::stores::Stores;
 use crate::waiters::Waiters;
-use crate::{Error, Submission, SubmitResult, Token};
+use crate::{Error, SubmitResult, Token};
 
-mod apply_committed;
+mod apply;
+mod apply_auth;
+mod apply_conf_change;
 mod apply_wait;
 mod cluster_version;
 mod compaction;
@@ -60,20 +61,23 @@ mod leases;
 mod log_snapshots;
 mod member_changes;
 mod metrics;
+mod nospace_alarm;
+mod outgoing_messages;
 mod outgoing_snapshots;
+mod own_proposals;
 mod pause_detection;
 mod peer_messages;
 mod pending_proposals;
 mod pending_syncs;
-mod propose;
 mod publish_attributes;
 mod quota_monitor;
 mod raft_start;
 mod reads;
-mod ready;
 mod received_snapshot;
 mod removal;
+mod replication;
 mod stalled_writes;
+mod timeouts;
 
 pub use lease_lists::ListJob;
 pub use metrics::Stopwatch;
@@ -322,49 +326,6 @@ impl Member {
         self.detect_pause();
     }
 
-    /// Handles a batch of submissions. Each gets exactly one result, unless it is cancelled.
-    pub fn handle_submissions(&mut self, submissions: Vec<Submission>) {
-        self.is_write_stalled = self.is_flush_behind();
-        let mut entries = Vec::new();
-        let mut entry_bytes = 0;
-        for submission in without_cancelled_proposals(submissions) {
-            if entry_bytes > self.config.bounds.proposed_bytes {
-                self.propose(std::mem::take(&mut entries));
-                self.process_ready();
-                entry_bytes = 0;
-            }
-            match submission {
-                Submission::Propose(proposal) => {
-                    let next = entries.len();
-                    self.prepare_proposal(proposal, &mut entries);
-                    entry_bytes += entries.get(next).map_or(0, |e| e.data.len());
-                }
-                Submission::ReadIndex { token } => {
-                    self.enqueue_read(self.caller(token), AfterRead::Reply)
-                }
-                Submission::LeaseRenew { token, id } => self.renew(self.caller(token), id),
-                Submission::LeaseTimeToLive { token, id, keys } => {
-                    self.time_to_live(token, id, keys)
-                }
-                Submission::LeaseLeases { token } => self.list_leases(token),
-                Submission::LeaseKeys { token, id } => self.lease_keys(token, id),
-                Submission::ChangeMembers { token, change } => {
-                    self.change_members(token, change, &mut entries);
-                }
-                Submission::Downgrade {
-                    token,
-                    action,
-                    version,
-                } => self.downgrade(token, action, &version),
-                Submission::Digest { token, index } => self.reply_digest(token, index),
-                Submission::MoveLeader { token, target } => self.move_leader(token, target),
-                Submission::Cancel { token } => self.cancel(token),
-            }
-        }
-        self.propose(entries);
-        self.process_ready();
-    }
-
     /// Sets the clock to the monotonic `now_ms`, ticks raft, and runs the periodic work: timeouts, lease expiry,
     /// version and quota checks, flushes and snapshots.
     pub fn handle_tick(&mut self, now_ms: u64) {
@@ -394,12 +355,6 @@ impl Member {
         }
         self.flush_when_due();
         self.snapshot_when_due();
-    }
-
-    /// Handles a completed log sync: all batches up to the ticket in `synced` are on stable storage.
-    pub fn handle_synced(&mut self, synced: &Synced) {
-        self.finish_syncs(synced.ticket());
-        self.process_ready();
     }
 
     /// Stops the member with a fatal error. Only the first reason is kept. Raft is driven no further, and
@@ -437,6 +392,30 @@ impl Member {
         for token in tokens {
             self.reply(token, SubmitResult::Failed(Error::Stopped));
         }
+    }
+
+    /// Copies term, leader and log indexes from raft to the status that other threads read.
+    fn update_raft_status(&self) {
+        let raft = &self.node.raft;
+        let log = &raft.raft_log;
+        self.shared_status.set_raft(
+            raft.term,
+            MemberId(raft.leader_id),
+            log.last_index(),
+            log.committed,
+        );
+        // Learners may already have applied entries that this member may not apply yet.
+        let reads_at_once =
+            self.is_caught_up_leader() && self.is_sole_voter() && !self.is_apply_blocked();
+        self.shared_status.set_linearizable_reads(reads_at_once);
+        let held_bytes = self.node.store().entry_bytes();
+        let is_long = held_bytes > self.config.bounds.held_bytes / 2;
+        self.shared_status.set_long_log(is_long);
+    }
+
+    /// Copies the members and versions to the status that other threads read.
+    fn update_cluster_status(&self) {
+        self.shared_status.set_cluster(&self.stores.cluster);
     }
 
     /// Removes a disconnected caller from all queues.

@@ -8,6 +8,7 @@ use super::Member;
 use super::apply_wait::WaitingRequest;
 use crate::actions::LogEvent;
 use crate::read_index::AfterRead;
+use crate::versions::Version;
 use crate::waiters::{Caller, Waiter};
 use crate::{Error, Request, SubmitResult, Token};
 
@@ -260,6 +261,25 @@ impl Member {
         let last = self.node.raft.raft_log.last_index();
         let applied = self.applied.index;
         self.lease_renewals.add_checkpoints(ids, last, applied);
+    }
+
+    /// Returns an unused positive lease id. Source: etcd v3.7.1 v3_server.go LeaseGrant.
+    pub(super) fn pick_lease_id(&mut self) -> i64 {
+        loop {
+            let id = (self.ids.next() & (u64::MAX >> 1)).cast_signed();
+            if id != 0 && !self.stores.lessor.exists(LeaseId(id)) {
+                return id;
+            }
+        }
+    }
+
+    /// Returns true if the cluster version is 3.6 or higher. All members then store lease checkpoints, whatever their
+    /// settings.
+    ///
+    /// Source: etcd v3.7.1 server/lease/lessor.go shouldPersistCheckpoints.
+    pub(super) fn stores_checkpoints(&self) -> bool {
+        let version = Version::parse(self.stores.cluster.version());
+        version.is_some_and(|version| (version.major, version.minor) >= (3, 6))
     }
 }
 

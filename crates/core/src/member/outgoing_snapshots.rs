@@ -1,10 +1,18 @@
-//! Snapshots that are being sent to followers, for which the log after them is kept.
+//! Snapshots that a leader sends to followers, and the log that it keeps for them meanwhile.
+//!
+//! If a follower needs entries that are no longer in memory, raft's `Ready` has a `MsgSnap` for it. `send_snapshot` then puts the
+//! message into `Actions::send`, and a read transaction into `Actions::images`. The server encodes and sends that state
+//! (`server/src/snapshot/sender.rs`), and reports the result to [`Member::handle_snapshot_sent`].
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
+use raft::eraftpb::Message;
 use raft::{ProgressTracker, SnapshotStatus};
 
 use super::Member;
+use crate::actions::SnapshotSource;
+use crate::convert::message_from_raft;
+use crate::v2_store::snapshot_data;
 
 /// Time for which the log after a sent snapshot is kept, in milliseconds. Source: etcd v3.7.1 releaseDelayAfterSnapshot.
 const RELEASE_DELAY_MS: u64 = 30_000;
@@ -83,6 +91,29 @@ impl OutgoingSnapshots {
 }
 
 impl Member {
+    /// Sends a snapshot message with a read transaction of the current state. Reports it as failed instead if it would
+    /// have to wait for the log (`waits`), or if the state at its index cannot be read.
+    pub(super) fn send_snapshot(&mut self, mut message: Message, waits: bool) {
+        let (to, index) = (message.to, message.get_snapshot().get_metadata().index);
+        let is_now = index == self.stores.backend.applied().index;
+        match self.stores.backend.read() {
+            Ok(state) if is_now && !waits => {
+                self.outgoing_snapshots.add(to, index, self.now_ms);
+                let cluster = &self.stores.cluster;
+                let data = snapshot_data(cluster.members(), cluster.removed(), cluster.version());
+                message.mut_snapshot().data = data.into();
+                self.actions.images.push(SnapshotSource {
+                    to: MemberId(to),
+                    index,
+                    state,
+                });
+                self.actions.send.push(message_from_raft(message));
+            }
+            // Raft sends another one after the follower's next heartbeat response.
+            _ => self.outgoing_snapshots.add_unsent(to),
+        }
+    }
+
     /// Handles the end of sending a snapshot to a member. `ok` is true if the snapshot has arrived.
     pub fn handle_snapshot_sent(&mut self, id: MemberId, ok: bool) {
         self.outgoing_snapshots.finish(id.0, ok, self.now_ms);

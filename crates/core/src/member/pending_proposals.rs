@@ -1,6 +1,7 @@
 //! Proposals that wait for a leader.
 use raft::eraftpb::{Entry, EntryType};
 
+use super::Member;
 use crate::waiters::Waiters;
 use crate::{envelope, message_validation};
 
@@ -80,6 +81,34 @@ impl PendingProposals {
     pub(super) fn take_forwarded(&mut self) -> Vec<(Vec<Entry>, u64)> {
         self.forwarded_bytes = 0;
         std::mem::take(&mut self.forwarded)
+    }
+}
+
+impl Member {
+    /// Keeps proposals of another member for the next leader, up to the limit of uncommitted entries.
+    pub(super) fn queue_forward(&mut self, entries: Vec<Entry>) {
+        let ends_ms = self.now_ms + self.config.request_timeout_ms();
+        let bytes_max = self.config.bounds.uncommitted_bytes;
+        self.pending_proposals
+            .add_forwarded(entries, ends_ms, bytes_max);
+    }
+
+    /// Proposes the entries that waited for a leader, once there is a settled one. Drops those that nobody waits for
+    /// any more.
+    pub(super) fn propose_pending(&mut self) {
+        if self.is_leadership_moving() {
+            return;
+        }
+        for (entries, ends_ms) in self.pending_proposals.take_forwarded() {
+            if self.is_leadership_moving() {
+                self.queue_forward(entries);
+            } else if self.now_ms <= ends_ms {
+                let _ = self.step_proposal(entries);
+            }
+        }
+        // Proposals that already have a result must not be applied later.
+        let entries = self.pending_proposals.take_awaited(&self.waiters);
+        self.propose(entries);
     }
 }
 

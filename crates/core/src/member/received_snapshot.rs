@@ -1,5 +1,14 @@
 //! Received snapshots: their way into the log, and their installation in place of the old stores.
 //!
+//! The received file is durable before its `MsgSnap` reaches raft (`server/src/snapshot/receiver.rs`). Then:
+//!
+//! | when | function | action for the server |
+//! |---|---|---|
+//! | raft has accepted the snapshot, and its `Ready` has it | `reset_log`, `save_received_snapshot` | `save_snapshots`: write a small file with its index and term |
+//! | that file is durable | `finish_saving_snapshot` | `persist`: write the snapshot's mark to the log |
+//! | the mark is durable | `start_install` | `install`: replace the database, and restore stores from it |
+//! | the stores are restored | [`Member::handle_installed`] | close the old stores |
+//!
 //! If a member is killed while it installs a snapshot, the next start finds one of these states:
 //!
 //! | state found | killed | action |
@@ -16,6 +25,7 @@
 //! replaces the old one with a single rename. `image/received.rs` has the names and the work on these files.
 use quorate_proto::{MemberId, raftpb};
 use quorate_wal::Batch;
+use raft::eraftpb::Snapshot;
 
 use super::log_snapshots::snapshot_body;
 use super::{Member, Stores};
@@ -84,6 +94,22 @@ impl Member {
     pub(super) fn is_snapshot_wanted(&self, index: u64) -> bool {
         let unstable = self.node.snap().map(|s| s.get_metadata().index);
         unstable == Some(index) || self.received_snapshot.has_index(index)
+    }
+
+    /// Clears the log in memory and continues it after a received snapshot. Returns the position of the snapshot, or
+    /// `None` and does nothing if the snapshot is empty.
+    pub(super) fn reset_log(&mut self, snapshot: &Snapshot) -> Option<EntryId> {
+        let metadata = snapshot.get_metadata();
+        let position = EntryId {
+            index: metadata.index,
+            term: metadata.term,
+        };
+        if position.index == 0 {
+            return None;
+        }
+        let conf_state = metadata.get_conf_state().clone();
+        self.node.mut_store().reset(position, conf_state);
+        Some(position)
     }
 
     /// Asks the driver to save the snapshot file of a received snapshot. `batch` records the snapshot in the log, and

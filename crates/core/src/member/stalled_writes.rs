@@ -3,6 +3,7 @@ use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;
 
+use super::Member;
 use super::pending_proposals::request_id;
 use crate::waiters::Waiters;
 
@@ -57,6 +58,17 @@ impl StalledWrites {
             }
         }
         taken
+    }
+}
+
+impl Member {
+    /// Proposes the next batch of the writes that waited for a flush, if it has caught up.
+    pub(super) fn propose_stalled(&mut self) {
+        if !self.stalled_writes.is_empty() && !self.is_flush_behind() {
+            let bytes_max = self.config.bounds.proposed_bytes;
+            let entries = self.stalled_writes.take_awaited(&self.waiters, bytes_max);
+            self.propose(entries);
+        }
     }
 }
 

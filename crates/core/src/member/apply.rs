@@ -1,35 +1,62 @@
-//! Applying of committed entries, and the replies to their callers.
+//! Applying of committed entries to the stores, and the replies to their callers.
 //!
-//! The entries come from raft's `Ready`. `Stores::apply` checks alarms, permissions and quota, and calls the store of the
-//! request: for a put, `Store::put_within` in `mvcc/src/store.rs`. The replies become `Actions::replies`, which the server's
-//! raft loop delivers to the connection threads by their tokens.
-use prost::Message as _;
-use quorate_backend::{Applied as AppliedPoint, ApplyTxn, Table};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::raftpb;
-use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+//! 1. `apply_committed` gets the entries from raft's `Ready` (`replication.rs`), and opens one transaction for all of them.
+//! 2. `Stores::apply` checks alarms, permissions and quota, and calls the store of each request: for a put, `Store::put_within`
+//!    (`mvcc/src/store.rs`).
+//! 3. The transaction is committed to the backend's memtable, which is flushed later, and the stores publish their new state.
+//! 4. `finish_replies` puts the result of each waiter into `Actions::replies`. The server delivers them by their tokens.
+use quorate_auth::Identity;
+use quorate_backend::{Applied as AppliedPoint, ApplyTxn};
+use quorate_lease::Lessor;
+use quorate_mvcc::{CompactionJob, LeaseChanges, ReadLimit, WriteResult};
+use quorate_proto::LeaseId;
+use quorate_proto::etcdserverpb::AlarmType;
+use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
-use crate::actions::{LogEvent, MemberChangeKind, PeerChange};
-use crate::apply::{ApplyContext, Effects, response_limit};
-use crate::convert::{CONF_STATE_KEY, conf_change_to_raft, conf_state_json};
+use crate::actions::LogEvent;
 use crate::envelope::{self, Content};
 use crate::memory_log::EntryId;
-use crate::versions::Version;
+use crate::quota::{self, Quota};
+use crate::stores::{Stores, response_limit};
 use crate::waiters::Waiter;
-use crate::{ApplyResult, ChangeError, ClusterMember, Error, Request, SubmitResult, Token, digest};
+use crate::{ApplyResult, Error, Request, SubmitResult, Token, digest};
 
 /// A batch of entries that is being applied.
-struct ApplyBatch {
-    txn: ApplyTxn,
+pub(super) struct ApplyBatch {
+    pub(super) txn: ApplyTxn,
     effects: Effects,
     replies: Vec<(Waiter, Result<ApplyResult, Error>)>,
-    changes: Vec<(Token, SubmitResult)>,
+    /// Results of configuration changes.
+    pub(super) changes: Vec<(Token, SubmitResult)>,
     /// True if a request exceeded the quota.
     out_of_space: bool,
     /// True if members or their roles changed. The configuration is stored and shown once per batch, because a new
     /// cluster adds each initial member with its own entry.
-    is_reconfigured: bool,
+    pub(super) is_reconfigured: bool,
+}
+
+/// Context in which an entry is applied.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ApplyContext {
+    pub(super) index: u64,
+    pub(super) now_ms: u64,
+    pub(super) persist_checkpoints: bool,
+    /// Limit of the response; `None` if no client of this member waits for it.
+    pub(super) response_limit: Option<ReadLimit>,
+}
+
+/// Effects of a batch of applied entries that the member must handle.
+#[derive(Default)]
+pub(super) struct Effects {
+    pub(super) compaction: Option<CompactionJob>,
+    pub(super) revoked: Vec<LeaseId>,
+    /// Number of keys that were deleted with their leases. During a NOSPACE alarm, also of those with a lease that a client deleted.
+    pub(super) revoked_keys: u64,
+    /// True if a client deleted keys without a lease during a NOSPACE alarm.
+    pub(super) deleted_while_full: bool,
+    pub(super) cluster_changed: bool,
+    pub(super) alarms_changed: bool,
 }
 
 impl Member {
@@ -69,7 +96,9 @@ impl Member {
             is_reconfigured,
         } = batch;
         txn.commit(self.applied.digest);
-        self.stores.publish();
+        // Readers and watchers see the batch from here on. The server then wakes the threads that have watchers.
+        self.stores.auth.publish();
+        self.stores.kv.publish();
         self.actions.published = true;
         self.shared_status.set_applied(last.index);
         self.node.mut_store().set_snapshot_at(Some(EntryId {
@@ -210,15 +239,6 @@ impl Member {
         }
     }
 
-    /// Returns true if the cluster version is 3.6 or higher. All members then store lease checkpoints, whatever their
-    /// settings.
-    ///
-    /// Source: etcd v3.7.1 server/lease/lessor.go shouldPersistCheckpoints.
-    fn stores_checkpoints(&self) -> bool {
-        let version = Version::parse(self.stores.cluster.version());
-        version.is_some_and(|version| (version.major, version.minor) >= (3, 6))
-    }
-
     /// Applies an empty entry, and makes pending member changes and the current ReadIndex request be sent again. The
     /// first one of a term shows its leader that all entries of earlier terms are applied, so it promotes its lessor.
     /// Later ones replace member changes that raft dropped while another one was pending. They must not promote the
@@ -234,117 +254,6 @@ impl Member {
         }
         self.mark_conf_changes_lost();
         self.ask_read_index(true);
-    }
-
-    /// Applies a configuration change to the cluster and to raft, and adds the result for its caller to the batch.
-    /// Returns true if it was rejected. An error is fatal.
-    ///
-    /// The log keeps etcd's bytes. Only this function translates them for raft.
-    fn apply_conf_change(&mut self, batch: &mut ApplyBatch, entry: &Entry) -> Result<bool, String> {
-        let change = raftpb::ConfChange::decode(entry.data.clone()).map_err(|e| e.to_string())?;
-        let rejection = self.stores.cluster.validate(&change).err();
-        if rejection == Some(ChangeError::UnknownType) {
-            return Err("it is a configuration change of a newer version".to_owned());
-        }
-        let own = self.config.member_id;
-        let peer = if let Some(error) = rejection {
-            let why = error.to_string();
-            self.actions
-                .notices
-                .push(LogEvent::ConfigurationRefused(why));
-            None
-        } else {
-            let before = self.stores.cluster.member(change.node_id()).cloned();
-            let applied = self.stores.cluster.apply_change(&mut batch.txn, &change);
-            self.log_member_change(&change, before);
-            Some(applied)
-        };
-        batch.is_reconfigured |= rejection.is_none();
-        if let Some(translated) = conf_change_to_raft(&change, rejection.is_some())
-            && !self.adds_known_voter(&translated)
-        {
-            let conf = self
-                .node
-                .apply_conf_change(&translated)
-                .map_err(|e| e.to_string())?;
-            let is_voter = conf.voters.contains(&own.0);
-            self.node.mut_store().set_conf_state(conf);
-            if self.is_leader() && !is_voter {
-                // This leader is no voter any more and must step down. Without its own `Progress`, raft panics when the
-                // next entry commits.
-                let term = self.node.raft.term;
-                self.node.raft.become_follower(term, 0);
-            }
-        }
-        match peer {
-            Some(PeerChange::Remove { id }) if id == own => self.actions.removed = true,
-            Some(PeerChange::Add { id, .. } | PeerChange::Update { id, .. }) if id == own => {}
-            Some(peer) => self.actions.peers.push(peer),
-            None => {}
-        }
-        self.log_snapshots.set_conf_index(entry.index);
-        self.mark_conf_changes_lost();
-        if let Some((token, id)) = self.waiters.take_change(change.id.unwrap_or(0)) {
-            let outcome = match rejection {
-                Some(error) => SubmitResult::Failed(Error::Membership(error)),
-                None => {
-                    let kind = change.r#type().as_str_name();
-                    let notice = LogEvent::ChangeApplied { kind, id: id.0 };
-                    self.actions.notices.push(notice);
-                    SubmitResult::Members {
-                        id,
-                        members: self.stores.cluster.to_wire(),
-                    }
-                }
-            };
-            batch.changes.push((token, outcome));
-        }
-        Ok(rejection.is_some())
-    }
-
-    /// Returns true if this member does not lead and the change adds a voter that raft already has, so raft need not
-    /// get it. Raft starts with all initial voters, and each addition would make it visit all of them.
-    fn adds_known_voter(&self, change: &ConfChange) -> bool {
-        !self.is_leader()
-            && change.get_change_type() == ConfChangeType::AddNode
-            && self
-                .node
-                .store()
-                .conf_state()
-                .voters
-                .contains(&change.node_id)
-    }
-
-    /// Writes raft's configuration to the `meta` table, and logs it. As in etcd, this also follows a mere update of
-    /// URLs: the old row may belong to another cluster, and hashes cover it.
-    fn store_conf_state(&mut self, txn: &mut ApplyTxn) {
-        let conf = self.node.store().conf_state().clone();
-        txn.put(Table::Meta, CONF_STATE_KEY, conf_state_json(&conf).into());
-        self.actions.notices.push(LogEvent::ConfigurationChanged {
-            voters: conf.voters,
-            learners: conf.learners,
-        });
-    }
-
-    /// Logs an applied member change. `before` is the member before the change; `None` if it was added.
-    fn log_member_change(&mut self, change: &raftpb::ConfChange, before: Option<ClusterMember>) {
-        let id = change.node_id();
-        let now = self.stores.cluster.member(id).cloned();
-        let kind = match (&before, &now) {
-            (Some(_), None) => MemberChangeKind::Removed,
-            (Some(before), Some(now)) if before.is_learner && !now.is_learner => {
-                MemberChangeKind::Promoted
-            }
-            (Some(_), Some(_)) => MemberChangeKind::Updated,
-            (None, _) => MemberChangeKind::Added,
-        };
-        let member = now.or(before).unwrap_or_default();
-        self.actions.notices.push(LogEvent::MemberChanged {
-            kind,
-            id,
-            urls: member.peer_urls,
-            is_learner: member.is_learner,
-        });
     }
 
     /// Acts on the effects of an applied batch: updates metrics and status, replies to renewals of revoked leases, and
@@ -384,9 +293,7 @@ impl Member {
                 Waiter::Client {
                     caller, request, ..
                 } => match result {
-                    Err(Error::NoSpace)
-                        if !self.stores.alarms.is_active(pb::AlarmType::Nospace) =>
-                    {
+                    Err(Error::NoSpace) if !self.stores.alarms.is_active(AlarmType::Nospace) => {
                         over_quota.push(caller);
                     }
                     Err(error) => self.reply(caller.token, SubmitResult::Failed(error)),
@@ -408,33 +315,9 @@ impl Member {
             }
         }
         self.shared_status.set_pending(self.waiters.len() as u64);
-        let alarm_is_due = out_of_space && !self.stores.alarms.is_active(pb::AlarmType::Nospace);
+        let alarm_is_due = out_of_space && !self.stores.alarms.is_active(AlarmType::Nospace);
         if alarm_is_due || !over_quota.is_empty() {
-            // As in etcd, the alarm is raised first, and the callers get their reply afterwards.
-            self.actions.notices.push(LogEvent::QuotaExceeded);
-            let mut waiter_ids = Vec::with_capacity(over_quota.len());
-            for caller in over_quota {
-                let id = self.ids.next();
-                self.register(id, Waiter::AwaitingNospaceAlarm(caller));
-                waiter_ids.push(id);
-            }
-            let alarm = Request::Alarm(pb::AlarmRequest {
-                action: pb::alarm_request::AlarmAction::Activate.into(),
-                member_id: self.config.member_id.0,
-                alarm: pb::AlarmType::Nospace.into(),
-            });
-            let mut entries = Vec::new();
-            self.add_own_proposal(&alarm, Waiter::Alarm(waiter_ids), &mut entries);
-            self.propose(entries);
-        }
-    }
-
-    /// Replies `NoSpace` to the callers with these request ids, which were waiting for the NOSPACE alarm.
-    pub(super) fn reply_no_space(&mut self, ids: Vec<u64>) {
-        for id in ids {
-            if let Some(Waiter::AwaitingNospaceAlarm(caller)) = self.waiters.take(id) {
-                self.reply(caller.token, SubmitResult::Failed(Error::NoSpace));
-            }
+            self.raise_nospace_alarm(over_quota);
         }
     }
 
@@ -447,5 +330,154 @@ impl Member {
             }
             _ => self.reply(token, outcome),
         }
+    }
+}
+
+impl Stores {
+    /// Applies one request. The checks have the same order as in etcd's chain of appliers: corrupt alarm, capped
+    /// (NOSPACE alarm), auth, quota, backend. A request that only exceeds the quota is applied, and returns `NoSpace`.
+    ///
+    /// Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go.
+    fn apply(
+        &mut self,
+        txn: &mut ApplyTxn,
+        ctx: ApplyContext,
+        identity: &Identity,
+        request: &Request,
+        quota: &Quota,
+        effects: &mut Effects,
+    ) -> Result<ApplyResult, Error> {
+        match request {
+            Request::ClusterVersionSet(r) => {
+                self.cluster.apply_version(txn, &r.ver);
+                effects.cluster_changed = true;
+                return Ok(ApplyResult::Done);
+            }
+            Request::ClusterMemberAttrSet(r) => {
+                self.cluster.apply_attributes(txn, r);
+                effects.cluster_changed = true;
+                return Ok(ApplyResult::Done);
+            }
+            Request::DowngradeInfoSet(r) => {
+                self.cluster.apply_downgrade(txn, r.enabled, &r.ver);
+                effects.cluster_changed = true;
+                return Ok(ApplyResult::Done);
+            }
+            _ => {}
+        }
+        self.check_alarms(request)?;
+        self.check_auth(identity, request)?;
+        let cost = quota::cost(request);
+        let fits = cost == 0 || quota.check_room(cost);
+        let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
+            && self.alarms.is_active(AlarmType::Nospace);
+        let before = may_free_space.then(|| self.key_counts());
+        let applied = self.apply_to_backend(txn, ctx, request, effects);
+        if let Some((keys_before, leased_before)) = before {
+            let (keys, leased) = self.key_counts();
+            let deleted_leased = leased_before.saturating_sub(leased);
+            effects.revoked_keys += deleted_leased as u64;
+            effects.deleted_while_full |= keys_before.saturating_sub(keys) > deleted_leased;
+        }
+        match applied {
+            Ok(_) | Err(Error::AnswerTooLarge) if !fits => Err(Error::NoSpace),
+            applied => applied,
+        }
+    }
+
+    /// Executes a request that has passed the checks of alarms and permissions.
+    fn apply_to_backend(
+        &mut self,
+        txn: &mut ApplyTxn,
+        ctx: ApplyContext,
+        request: &Request,
+        effects: &mut Effects,
+    ) -> Result<ApplyResult, Error> {
+        let Self { kv, lessor, .. } = self;
+        Ok(match request {
+            Request::Put(r) => {
+                let written =
+                    kv.put_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
+                update_lease_attachments(lessor, &written.result.changes);
+                ApplyResult::Put(into_response(written)?)
+            }
+            Request::DeleteRange(r) => {
+                let written = kv.delete_range_within(txn, r, ctx.response_limit)?;
+                update_lease_attachments(lessor, &written.result.changes);
+                ApplyResult::DeleteRange(into_response(written)?)
+            }
+            Request::Txn(r) => {
+                let written =
+                    kv.txn_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
+                update_lease_attachments(lessor, &written.result.changes);
+                ApplyResult::Txn(into_response(written)?)
+            }
+            Request::Compaction(r) => {
+                effects.compaction = Some(kv.compact(txn, r.revision)?);
+                ApplyResult::Compaction {
+                    revision: kv.current_revision(),
+                }
+            }
+            Request::LeaseGrant(r) => {
+                let granted = lessor.grant(txn, LeaseId(r.id), r.ttl, ctx.now_ms)?;
+                ApplyResult::LeaseGrant {
+                    id: granted.id,
+                    ttl_s: granted.ttl_s,
+                }
+            }
+            Request::LeaseRevoke(r) => self.revoke(txn, LeaseId(r.id), effects)?,
+            Request::LeaseCheckpoint(r) => {
+                for checkpoint in &r.checkpoints {
+                    let id = LeaseId(checkpoint.id);
+                    lessor.checkpoint(txn, id, checkpoint.remaining_ttl, ctx.persist_checkpoints);
+                }
+                ApplyResult::Done
+            }
+            Request::Alarm(r) => {
+                effects.alarms_changed = true;
+                ApplyResult::Alarm(self.alarms.apply(txn, r))
+            }
+            _ => ApplyResult::Auth {
+                answer: self.apply_auth(txn, ctx, request)?,
+                revision: self.kv.current_revision(),
+            },
+        })
+    }
+
+    /// Revokes a lease and deletes its keys.
+    fn revoke(
+        &mut self,
+        txn: &mut ApplyTxn,
+        id: LeaseId,
+        effects: &mut Effects,
+    ) -> Result<ApplyResult, Error> {
+        let keys = self.lessor.keys(id).ok_or(quorate_lease::Error::NotFound)?;
+        let changes = self.kv.delete_keys(txn, &keys)?;
+        self.lessor.revoke(txn, id)?;
+        update_lease_attachments(&mut self.lessor, &changes);
+        effects.revoked.push(id);
+        effects.revoked_keys += keys.len() as u64;
+        Ok(ApplyResult::LeaseRevoke {
+            revision: self.kv.current_revision(),
+        })
+    }
+}
+
+/// Returns the result of a write, or an error if its response was too large.
+fn into_response<R>(written: WriteResult<R>) -> Result<R, Error> {
+    if written.is_answer_too_large {
+        Err(Error::AnswerTooLarge)
+    } else {
+        Ok(written.result)
+    }
+}
+
+/// Updates the lessor's record of which keys are attached to which leases.
+fn update_lease_attachments(lessor: &mut Lessor, changes: &LeaseChanges) {
+    for (key, lease) in &changes.attached {
+        lessor.attach(key.clone(), LeaseId(*lease));
+    }
+    for key in &changes.deleted {
+        lessor.detach(key);
     }
 }

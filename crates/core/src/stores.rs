@@ -1,0 +1,85 @@
+//! All replicated state of a member, and the checks that a committed request must pass before it changes that state.
+use quorate_auth::{AuthStore, Identity, Stage};
+use quorate_backend::Backend;
+use quorate_lease::Lessor;
+use quorate_mvcc::{ReadLimit, Store};
+use quorate_proto::etcdserverpb::{self as pb, AlarmType};
+
+use crate::alarms::Alarms;
+use crate::cluster::Cluster;
+use crate::{Error, Request, quota};
+
+/// Maximum number of keys that are read for the response to a replicated request.
+const RESPONSE_KEYS_MAX: usize = 4_000_000;
+/// Maximum size of such a response in memory, in bytes, approximately.
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
+
+/// Returns how much the member may read and hold in memory for the response to a replicated request. Two values of the
+/// maximum size always fit.
+///
+/// The member reads this data while it applies entries, when it can do nothing else. A caller can check before it
+/// proposes whether the response will fit: [`Reader::response_bytes`](quorate_mvcc::Reader::response_bytes).
+///
+/// Differs from etcd, which builds responses of any size, and then rejects those of 2 GiB or more.
+pub fn response_limit(max_request_bytes: usize) -> ReadLimit {
+    ReadLimit {
+        keys_max: RESPONSE_KEYS_MAX,
+        bytes_max: RESPONSE_BYTES_MAX.max(max_request_bytes.saturating_mul(2)),
+    }
+}
+
+/// All replicated state, restored from the backend. [`crate::Member`] starts with it.
+pub struct Stores {
+    /// Backend that stores all of them.
+    pub backend: Backend,
+    /// Keys and values.
+    pub kv: Store,
+    /// Leases.
+    pub lessor: Lessor,
+    /// Users and roles.
+    pub auth: AuthStore,
+    /// Alarms.
+    pub alarms: Alarms,
+    /// Members and versions.
+    pub cluster: Cluster,
+}
+
+impl Stores {
+    /// Returns the number of all keys, and of those with a lease.
+    pub(crate) fn key_counts(&self) -> (usize, usize) {
+        (self.kv.reader().keys_total(), self.lessor.key_count())
+    }
+
+    /// Rejects a request that an active CORRUPT or NOSPACE alarm forbids.
+    pub(crate) fn check_alarms(&self, request: &Request) -> Result<(), Error> {
+        let writes = matches!(
+            request,
+            Request::Put(_)
+                | Request::DeleteRange(_)
+                | Request::Txn(_)
+                | Request::Compaction(_)
+                | Request::LeaseGrant(_)
+                | Request::LeaseRevoke(_)
+        );
+        if writes && self.alarms.is_active(AlarmType::Corrupt) {
+            return Err(Error::Corrupt);
+        }
+        if quota::cost(request) > 0 && self.alarms.is_active(AlarmType::Nospace) {
+            return Err(Error::NoSpace);
+        }
+        Ok(())
+    }
+
+    /// Rejects a request that its user may not make.
+    pub(crate) fn check_auth(&self, identity: &Identity, request: &Request) -> Result<(), Error> {
+        let keys_of = |id| self.lessor.keys(id).unwrap_or_default();
+        Ok(self
+            .auth
+            .authorize(identity, Stage::Apply, &request.operation(), keys_of)?)
+    }
+
+    /// Returns all active alarms, for clients.
+    pub(crate) fn alarm_list(&self) -> Vec<pb::AlarmMember> {
+        self.alarms.list(AlarmType::None as i32)
+    }
+}

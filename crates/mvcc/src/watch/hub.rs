@@ -1,4 +1,4 @@
-//! The watch hub and its public methods: streams, requests of clients, timers and responses.
+//! The watch hub: its state, its streams, and the requests of clients. `delivery.rs` has the way of an event through it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
@@ -15,7 +15,7 @@ use super::slab::Slab;
 use super::stream::Streams;
 use super::watcher::{State, Watcher};
 use super::watcher_group::{WatchFilter, WatcherGroups};
-use crate::{Error, KeyRange, Reader};
+use crate::{KeyRange, Reader};
 
 /// Manages the watchers of all streams on one thread. It accepts their requests and returns their responses.
 ///
@@ -82,7 +82,7 @@ pub struct WatchHub<H = Reader> {
     /// Time of the next progress notifications of each stream, in milliseconds.
     progress_deadlines: BTreeSet<(u64, u32)>,
     /// Closed streams whose watchers are not removed yet.
-    closing_streams: VecDeque<u32>,
+    pub(super) closing_streams: VecDeque<u32>,
     random: SplitMix64,
 }
 
@@ -303,40 +303,6 @@ impl<H: History> WatchHub<H> {
         self.progress_deadlines.first().map(|&(due_ms, _)| due_ms)
     }
 
-    /// Does a limited amount of work: sends events and progress notifications, and removes the watchers of closed
-    /// streams. Returns true if there is more to do right away.
-    ///
-    /// # Errors
-    /// The backend cannot be read. No watcher has skipped any events, and a later call tries again.
-    pub fn advance(&mut self) -> Result<bool, Error> {
-        self.step_synced()?;
-        self.step_catch_up()?;
-        self.step_progress();
-        self.step_close();
-        Ok(
-            self.synced_revision < self.source.event_log().last_revision()
-                || !self.unsynced.is_empty()
-                || !self.progress_rounds.is_empty()
-                || !self.closing_streams.is_empty(),
-        )
-    }
-
-    /// Returns the streams that have new responses, or responses left after [`take`](WatchHub::take), since the last call.
-    pub fn take_ready(&mut self) -> Vec<StreamId> {
-        self.streams.take_ready()
-    }
-
-    /// Takes responses off a stream's queue: as many as `bytes_max` allows, but at least one if there is one, and none after a
-    /// deferred one. Watchers that waited for the stream to drain resume with the next [`advance`](WatchHub::advance).
-    pub fn take(&mut self, stream: StreamId, bytes_max: usize) -> Vec<WatchResponse> {
-        let mut out = Vec::new();
-        if let Some(at) = self.streams.resolve(stream) {
-            self.streams.take(at, bytes_max, &mut out);
-            self.resume_victims(at);
-        }
-        out
-    }
-
     /// Returns the number of responses that were queued since the hub was created.
     pub fn responses_queued(&self) -> u64 {
         self.streams.responses_queued
@@ -409,7 +375,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Removes up to `watchers_per_step` watchers of closed streams, and each closed stream that has none left.
-    fn step_close(&mut self) {
+    pub(super) fn step_close(&mut self) {
         for _ in 0..self.options.watchers_per_step {
             let Some(&at) = self.closing_streams.front() else {
                 return;

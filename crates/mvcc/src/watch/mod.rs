@@ -20,6 +20,7 @@
 
 mod catch_up;
 mod deferred;
+mod delivery;
 mod encode;
 mod history;
 mod hub;
@@ -32,7 +33,6 @@ mod progress;
 mod range_index;
 mod slab;
 mod stream;
-mod synced;
 mod watcher;
 mod watcher_group;
 mod watcher_state;

@@ -1,8 +1,8 @@
-//! Delivery of new events to the watchers that have all earlier ones.
+//! Delivery of events: from the event log to the queues of the streams, and out of them.
 //!
-//! `WatchHub::advance` calls `step_synced`. It finds the watchers of each event by their key ranges, encodes the event once for
-//! all of them, and queues a response on each watcher's stream. The owner of the hub takes the responses from there
-//! (`rpc/src/service/watch.rs`).
+//! [`WatchHub::advance`] reads the revisions after the hub's cursor from the log. `deliver` finds the watchers of each event by
+//! their key ranges, encodes the event once for all of them, and queues a response on each watcher's stream. The owner of the
+//! hub gets these streams from [`WatchHub::take_ready`], and their responses from [`WatchHub::take`].
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use super::encode::{BatchBuilder, EventBatch};
 use super::history::{History, PrevKvCache};
 use super::hub::WatchHub;
 use super::interval_tree::Ranges as _;
+use super::message::{StreamId, WatchResponse};
 use super::packed_range::PackedRange;
 use super::slab::Slab;
 use super::stream::SendResult;
@@ -36,6 +37,40 @@ struct WatcherBatch {
 }
 
 impl<H: History> WatchHub<H> {
+    /// Does a limited amount of work: sends events and progress notifications, and removes the watchers of closed
+    /// streams. Returns true if there is more to do right away.
+    ///
+    /// # Errors
+    /// The backend cannot be read. No watcher has skipped any events, and a later call tries again.
+    pub fn advance(&mut self) -> Result<bool, Error> {
+        self.step_synced()?;
+        self.step_catch_up()?;
+        self.step_progress();
+        self.step_close();
+        Ok(
+            self.synced_revision < self.source.event_log().last_revision()
+                || !self.unsynced.is_empty()
+                || !self.progress_rounds.is_empty()
+                || !self.closing_streams.is_empty(),
+        )
+    }
+
+    /// Returns the streams that have new responses, or responses left after [`take`](WatchHub::take), since the last call.
+    pub fn take_ready(&mut self) -> Vec<StreamId> {
+        self.streams.take_ready()
+    }
+
+    /// Takes responses off a stream's queue: as many as `bytes_max` allows, but at least one if there is one, and none after a
+    /// deferred one. Watchers that waited for the stream to drain resume with the next [`advance`](WatchHub::advance).
+    pub fn take(&mut self, stream: StreamId, bytes_max: usize) -> Vec<WatchResponse> {
+        let mut out = Vec::new();
+        if let Some(at) = self.streams.resolve(stream) {
+            self.streams.take(at, bytes_max, &mut out);
+            self.resume_victims(at);
+        }
+        out
+    }
+
     /// Sends the next revisions of the log to the synced watchers, until the step's limit is reached or a stream becomes half
     /// full. If the log no longer has the next revision, the watchers become unsynced instead.
     ///

@@ -1,74 +1,60 @@
 //! Client of the raft loop for connection threads. Submissions and results are exchanged in batches.
 //!
-//! The member decides the result and the timeout of each request (`core/src/waiters.rs`), and returns the result with a
-//! token. This client only maps tokens to waiting tasks. Each connection thread has its own map, so a request takes no lock
-//! and needs no channel of its own.
+//! 1. [`RaftClient::propose`] gives a write a token. It joins the outgoing submissions when admission allows, which is at once
+//!    unless the member is busy. Other requests need no admission.
+//! 2. The task [`RaftClient::run`] appends them to the queue of the raft loop (`server/src/raft_loop.rs`).
+//! 3. The raft loop delivers each result with its token to the thread's inbox ([`Mailboxes`]), which wakes that task again.
+//! 4. The task completes the future that waits under the token.
 //!
-//! Writes of clients first pass the thread's [`Admission`], where they may wait or be refused. Nothing else waits there.
+//! The member decides the result and the timeout of each request (`core/src/waiters.rs`). This client only maps tokens to
+//! waiting tasks. Each connection thread has its own map, so a request takes no lock and needs no channel of its own.
 use std::cell::RefCell;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Instant;
 
+use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
+use quorate_auth::Identity;
 use quorate_core::{
-    Admission, AdmissionLimits, Admitted, Error, Proposal, ReplySink, RequestQueue, Submission,
-    SubmitResult, Ticket, Token,
+    Admission, AdmissionLimits, ApplyResult, Error, Proposal, ReplySink, Request, RequestQueue,
+    Submission, SubmitResult, Token,
 };
 
+use self::waiters::{Stage, Waiters, thread_of};
 use crate::api_server::THREADS_MAX;
 use crate::connection_info::CallOrigin;
 use crate::metrics::ThreadMetrics;
+use crate::status::Status;
 
-mod flow;
-mod writes;
+mod admission;
+mod classify;
+mod waiters;
 
-pub(crate) use flow::first_key_of_txn;
-pub(crate) use writes::{PassedWrites, WriteSource};
-
-/// Maximum number of waiting requests per thread; more fail with [`Error::TooManyRequests`].
-const WAITERS_MAX: usize = 1 << 20;
-
-/// Builds the token of a request.
-///
-/// **Shape**: 8 bits of thread, 24 bits of generation, 32 bits of slot, from the top.
-fn token(thread: usize, generation: u32, slot: u32) -> Token {
-    let thread = u64::try_from(thread).unwrap_or(u64::MAX);
-    Token(thread << 56 | u64::from(generation & GENERATION_MASK) << 32 | u64::from(slot))
-}
-
-const GENERATION_MASK: u32 = 0x00ff_ffff;
-
-fn thread_of(token: Token) -> usize {
-    let [thread, ..] = token.0.to_be_bytes();
-    usize::from(thread)
-}
-
-fn generation_of(token: Token) -> u32 {
-    u32::try_from(token.0 >> 32).unwrap_or(0) & GENERATION_MASK
-}
-
-fn slot_of(token: Token) -> usize {
-    usize::try_from(token.0 & u64::from(u32::MAX)).unwrap_or(usize::MAX)
-}
+pub(crate) use admission::{PassedWrites, WriteSource};
+pub(crate) use classify::first_key_of_txn;
 
 /// Inbox of one connection thread.
 #[derive(Debug, Default)]
 struct Mailbox {
-    /// **Limit:** at most one result for each waiting request of the thread, so [`WAITERS_MAX`] and those of requests
+    /// **Limit:** at most one result for each waiting request of the thread, so `WAITERS_MAX` and those of requests
     /// cancelled meanwhile.
     outcomes: Mutex<Vec<(Token, SubmitResult)>>,
+    /// Highest number of waiting requests since the last [`Mailboxes::take_waiters_peak`].
+    waiters_peak: AtomicUsize,
+    /// Wakes [`RaftClient::run`].
+    waker: AtomicWaker,
+    /// True if new state was published since the last [`RaftClient::take_published`].
     published: AtomicBool,
     /// True if the thread has watch streams, and must be woken when new state is published.
     has_watch_streams: AtomicBool,
-    /// Highest number of waiting requests since the last [`Mailboxes::take_waiters_peak`].
-    waiters_peak: AtomicUsize,
-    waker: AtomicWaker,
+    /// Wakes the watch driver.
+    watch_waker: AtomicWaker,
 }
 
 /// Inboxes of all connection threads, to which the raft loop delivers its results. Cheap to clone.
@@ -120,7 +106,7 @@ impl ReplySink for Mailboxes {
         for mailbox in &*self.0 {
             let was_published = mailbox.published.swap(true, Ordering::SeqCst);
             if !was_published && mailbox.has_watch_streams.load(Ordering::SeqCst) {
-                mailbox.waker.wake();
+                mailbox.watch_waker.wake();
             }
         }
     }
@@ -141,86 +127,8 @@ impl Mailbox {
     }
 }
 
-#[derive(Debug)]
-enum State {
-    Free,
-    Waiting(Option<Waker>),
-    Done(SubmitResult),
-}
-
-#[derive(Debug)]
-struct Slot {
-    generation: u32,
-    state: State,
-    stage: Stage,
-}
-
-/// Place of a request that has no result yet.
-#[derive(Debug, Default)]
-enum Stage {
-    /// It was submitted without admission.
-    #[default]
-    Submitted,
-    /// It waits for admission.
-    Queued(Ticket),
-    Admitted(Admitted),
-}
-
 /// Write that waits for admission, and its origin.
 type Queued = Box<(Proposal, CallOrigin)>;
-
-#[derive(Debug, Default)]
-struct Waiters {
-    slots: Vec<Slot>,
-    free: Vec<u32>,
-}
-
-impl Waiters {
-    /// Returns the number of slots in use.
-    fn len(&self) -> usize {
-        self.slots.len() - self.free.len()
-    }
-
-    /// Takes a free slot for a request of `thread`, and returns its token. Returns `None` if too many are in use.
-    fn acquire(&mut self, thread: usize) -> Option<Token> {
-        let slot = match self.free.pop() {
-            Some(slot) => slot,
-            None if self.slots.len() >= WAITERS_MAX => return None,
-            None => {
-                self.slots.push(Slot {
-                    generation: 0,
-                    state: State::Free,
-                    stage: Stage::Submitted,
-                });
-                u32::try_from(self.slots.len() - 1).expect("there are fewer waiters than that")
-            }
-        };
-        let at = usize::try_from(slot).expect("a slot's number indexes memory");
-        self.slots[at].state = State::Waiting(None);
-        Some(token(thread, self.slots[at].generation, slot))
-    }
-
-    /// Sets how far a request has come through admission, and returns its former stage.
-    fn replace_stage(&mut self, token: Token, stage: Stage) -> Stage {
-        let slot = self.slot(token);
-        slot.map_or(Stage::Submitted, |s| std::mem::replace(&mut s.stage, stage))
-    }
-
-    /// Returns the slot of a token, or `None` if the slot was released since the token was made.
-    fn slot(&mut self, token: Token) -> Option<&mut Slot> {
-        let slot = self.slots.get_mut(slot_of(token))?;
-        (slot.generation == generation_of(token)).then_some(slot)
-    }
-
-    /// Frees the slot of a token. A result that still arrives for the token is then ignored.
-    fn release(&mut self, token: Token) {
-        let Some(slot) = self.slot(token) else { return };
-        slot.state = State::Free;
-        slot.generation = slot.generation.wrapping_add(1) & GENERATION_MASK;
-        self.free
-            .push(u32::try_from(slot_of(token)).expect("a slot's number is 32 bits of its token"));
-    }
-}
 
 /// Client of the raft loop for one connection thread.
 pub(crate) struct RaftClient {
@@ -228,7 +136,7 @@ pub(crate) struct RaftClient {
     queue: Arc<dyn RequestQueue>,
     mailboxes: Mailboxes,
     waiters: RefCell<Waiters>,
-    /// Submissions since the last exchange. **Limit:** those of [`WAITERS_MAX`] requests and their cancellations.
+    /// Submissions since the last exchange. **Limit:** those of `WAITERS_MAX` requests and their cancellations.
     outgoing: RefCell<Vec<Submission>>,
     driver_waker: RefCell<Option<Waker>>,
     admission: RefCell<Admission<Queued>>,
@@ -256,6 +164,29 @@ impl RaftClient {
             started: Instant::now(),
             metrics,
         })
+    }
+
+    /// Submits a request to be proposed to raft, and returns the future of its result. `raw` has its bytes as the client
+    /// sent them, if they can be reused.
+    pub(crate) fn propose(
+        self: &Rc<Self>,
+        request: Request,
+        raw: Option<Bytes>,
+        identity: Identity,
+    ) -> ProposalFuture {
+        let (op, started) = (request.op(), Instant::now());
+        let proposal = Proposal {
+            token: Token(0),
+            request,
+            raw,
+            identity,
+        };
+        let result = self.admit(started, proposal);
+        ProposalFuture {
+            op,
+            started,
+            result,
+        }
     }
 
     /// Queues the submission that `build` creates for a new token, and returns the future of its result. The next
@@ -299,15 +230,21 @@ impl RaftClient {
         }
     }
 
-    /// Delivers results to their waiters and sends queued submissions to the raft loop. Returns true if new state was
-    /// published since the last call.
+    /// Exchanges batches with the raft loop, as long as the thread lives.
+    pub(crate) async fn run(self: Rc<Self>) {
+        poll_fn(|cx| {
+            self.exchange_batches(cx);
+            Poll::<()>::Pending
+        })
+        .await;
+    }
+
+    /// Delivers results to their waiters and sends queued submissions to the raft loop.
     ///
     /// Registers the calling task to be woken again. It then runs after the tasks that are already runnable, which is
-    /// what makes the batches. Newly published state wakes the thread only if `watches` is true. A thread that starts
-    /// to watch must therefore call this first and read the state afterwards.
-    pub(crate) fn exchange_batches(&self, cx: &mut Context<'_>, watches: bool) -> bool {
+    /// what makes the batches.
+    fn exchange_batches(&self, cx: &Context<'_>) {
         let mailbox = &self.mailboxes.0[self.thread];
-        mailbox.has_watch_streams.store(watches, Ordering::SeqCst);
         mailbox.waker.register(cx.waker());
         *self.driver_waker.borrow_mut() = Some(cx.waker().clone());
         let waiting = self.waiters.borrow().len();
@@ -339,25 +276,28 @@ impl RaftClient {
                 *slot = outgoing;
             }
         }
-        mailbox.published.swap(false, Ordering::SeqCst)
     }
 
-    /// Stores the result of a request, reports it to admission, and wakes the waiting task.
-    fn complete(&self, token: Token, outcome: SubmitResult) {
+    /// Reports the result of a request to admission, and hands it to the waiting task.
+    fn complete(&self, token: Token, result: SubmitResult) {
         let mut waiters = self.waiters.borrow_mut();
-        // A cancelled request has released its slot; its result is discarded.
-        let Some(slot) = waiters.slot(token) else {
-            return;
-        };
-        if let Stage::Admitted(call) = std::mem::take(&mut slot.stage) {
-            self.admission.borrow_mut().handle_result(call, &outcome);
+        if let Stage::Admitted(call) = waiters.replace_stage(token, Stage::Submitted) {
+            self.admission.borrow_mut().handle_result(call, &result);
         }
-        if let State::Waiting(waker) = std::mem::replace(&mut slot.state, State::Done(outcome)) {
-            drop(waiters);
-            if let Some(waker) = waker {
-                waker.wake();
-            }
-        }
+        waiters.complete(token, result);
+    }
+
+    /// Returns true if the raft loop has published new state since the last call.
+    ///
+    /// The next publication wakes the calling task only if `is_watching` is true. A thread that starts to watch must
+    /// therefore call this first, and read the state afterwards.
+    pub(crate) fn take_published(&self, cx: &Context<'_>, is_watching: bool) -> bool {
+        let mailbox = &self.mailboxes.0[self.thread];
+        mailbox
+            .has_watch_streams
+            .store(is_watching, Ordering::SeqCst);
+        mailbox.watch_waker.register(cx.waker());
+        mailbox.published.swap(false, Ordering::SeqCst)
     }
 }
 
@@ -385,13 +325,6 @@ pub(crate) struct SubmitFuture {
     token: Option<Token>,
 }
 
-impl SubmitFuture {
-    /// Returns true if the request was refused at once, with [`Error::TooManyRequests`].
-    pub(crate) fn is_refused(&self) -> bool {
-        self.token.is_none()
-    }
-}
-
 impl Future for SubmitFuture {
     type Output = SubmitResult;
 
@@ -399,24 +332,7 @@ impl Future for SubmitFuture {
         let Some(token) = self.token else {
             return Poll::Ready(SubmitResult::Failed(Error::TooManyRequests));
         };
-        let mut waiters = self.client.waiters.borrow_mut();
-        let slot = waiters
-            .slot(token)
-            .expect("a waiter's slot is its own until it is done");
-        match &mut slot.state {
-            State::Waiting(waker) => {
-                if !waker.as_ref().is_some_and(|w| w.will_wake(cx.waker())) {
-                    *waker = Some(cx.waker().clone());
-                }
-                return Poll::Pending;
-            }
-            State::Done(_) | State::Free => {}
-        }
-        let State::Done(outcome) = std::mem::replace(&mut slot.state, State::Free) else {
-            unreachable!("a slot is not free while its waiter waits")
-        };
-        waiters.release(token);
-        drop(waiters);
+        let outcome = ready!(self.client.waiters.borrow_mut().poll_result(token, cx));
         self.token = None;
         Poll::Ready(outcome)
     }
@@ -429,10 +345,52 @@ impl Drop for SubmitFuture {
     }
 }
 
+/// Future of a proposed request's result. Records its duration, unless it was refused with "too many requests".
+pub(crate) struct ProposalFuture {
+    /// Index of the request's kind.
+    op: usize,
+    started: Instant,
+    result: SubmitFuture,
+}
+
+impl ProposalFuture {
+    /// Returns true if the request was refused at once, with "too many requests". Call it before the future is awaited.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.result.token.is_none()
+    }
+}
+
+impl Future for ProposalFuture {
+    type Output = Result<ApplyResult, Status>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = ready!(Pin::new(&mut self.result).poll(cx));
+        if !matches!(result, SubmitResult::Failed(Error::TooManyRequests)) {
+            let was_dropped = matches!(
+                result,
+                SubmitResult::Failed(Error::ProposalDropped | Error::DeadlineExceeded)
+            );
+            let metrics = &self.result.client.metrics;
+            metrics.replicated(self.op, !was_dropped, self.started.elapsed());
+        }
+        Poll::Ready(match result {
+            SubmitResult::Applied(applied) => Ok(applied),
+            other => Err(unexpected_result_status(other)),
+        })
+    }
+}
+
+/// Returns the status for the error in `SubmitResult::Failed`. Panics for any other result, which is of the wrong kind.
+pub(crate) fn unexpected_result_status(outcome: SubmitResult) -> Status {
+    match outcome {
+        SubmitResult::Failed(error) => Status::from(error),
+        other => unreachable!("the engine answers in kind, not with {other:?}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
-
+    use super::waiters::{slot_of, token};
     use super::*;
 
     /// Stores submissions, up to a capacity.
@@ -481,8 +439,12 @@ mod tests {
         )
     }
 
-    pub(super) async fn exchange_batches(client: &RaftClient) -> bool {
-        poll_fn(|cx| Poll::Ready(client.exchange_batches(cx, true))).await
+    pub(super) async fn exchange_batches(client: &RaftClient) {
+        poll_fn(|cx| {
+            client.exchange_batches(cx);
+            Poll::Ready(())
+        })
+        .await;
     }
 
     #[test]
@@ -511,7 +473,7 @@ mod tests {
                 exchange_batches(&raft_client).await;
                 assert!(matches!(first.await, SubmitResult::ReadReady));
                 assert!(matches!(second.await, SubmitResult::LeaseLeases(_)));
-                assert_eq!(raft_client.waiters.borrow().slots.len(), 2, "round {round}");
+                assert!(tokens.iter().all(|t| slot_of(*t) < 2), "round {round}");
             }
         });
     }
@@ -574,14 +536,24 @@ mod tests {
     }
 
     #[test]
-    fn repeated_publications_are_reported_to_thread_once() {
-        block_on(async {
-            let (raft_client, _, mut mailboxes) = client(1);
-            assert!(!exchange_batches(&raft_client).await);
+    fn publications_wake_only_a_watching_thread_and_are_reported_once() {
+        #[derive(Default)]
+        struct Wakes(AtomicUsize);
+        impl std::task::Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        let (raft_client, _, mut mailboxes) = client(1);
+        let wakes = Arc::new(Wakes::default());
+        let waker = Waker::from(wakes.clone());
+        let cx = Context::from_waker(&waker);
+        for is_watching in [false, true] {
+            assert!(!raft_client.take_published(&cx, is_watching));
             mailboxes.published();
             mailboxes.published();
-            assert!(exchange_batches(&raft_client).await);
-            assert!(!exchange_batches(&raft_client).await);
-        });
+            assert_eq!(wakes.0.load(Ordering::Relaxed), usize::from(is_watching));
+            assert!(raft_client.take_published(&cx, is_watching));
+        }
     }
 }

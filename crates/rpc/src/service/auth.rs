@@ -67,11 +67,11 @@ pub(super) fn authenticate(context: &Rc<Context>, body: Bytes) -> UnaryResponse 
                 simple_token,
                 ..pb::InternalAuthenticateRequest::default()
             };
-            let wait = context.propose(Request::Authenticate(assign), None, Identity::NONE);
-            let (revision, token) = match time_budget
-                .wait_for(context.wait_for_proposal(wait))
-                .await?
-            {
+            let wait =
+                context
+                    .raft_client
+                    .propose(Request::Authenticate(assign), None, Identity::NONE);
+            let (revision, token) = match time_budget.wait_for(wait).await? {
                 ApplyResult::Auth {
                     revision,
                     answer: AuthResponse::Token(token),
@@ -134,10 +134,7 @@ pub(super) fn handle_replicated_request(
         check_password(method, &body)?;
         let identity = context.identity(&credentials).await?;
         let request = decode_request(&context, &identity, method, body).await?;
-        match context
-            .wait_for_proposal(context.propose(request, None, identity))
-            .await?
-        {
+        match context.raft_client.propose(request, None, identity).await? {
             ApplyResult::Auth { revision, answer } => {
                 Ok(response(method, context.header(revision), answer))
             }

@@ -9,11 +9,12 @@ use quorate_go_std::Url;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
-use super::context::{Context, decode, unexpected_result_status};
+use super::context::{Context, decode};
 use super::credentials::Credentials;
 use super::on_leader::run_on_leader;
 use crate::leader_client::LeaderError;
 use crate::message::Message;
+use crate::raft_client::unexpected_result_status;
 use crate::service_api::UnaryResponse;
 use crate::status::Status;
 

@@ -23,7 +23,7 @@ use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::clock::Clock;
 use crate::leader_client::LeaderLink;
 use crate::metrics::{Registry, ThreadMetrics};
-use crate::raft_client::{Mailboxes, RaftClient};
+use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
 use crate::status::Status;
 
 /// Interval at which expired tokens are removed, in milliseconds.
@@ -90,9 +90,6 @@ pub(crate) struct Context {
     pub(crate) registry: Arc<Registry>,
     pub(crate) raft_client: Rc<RaftClient>,
     pub(crate) watch_driver: WatchDriver,
-    /// True if the v2 API has watchers, for which new revisions notify `published`.
-    pub(super) has_v2_watchers: Cell<bool>,
-    pub(super) published: tokio::sync::Notify,
     /// Stores, with the generation at which they were read.
     cached_stores: RefCell<(u64, StoreHandles)>,
     clock: Clock,
@@ -148,8 +145,6 @@ impl Context {
             options,
             registry,
             watch_driver: watch,
-            has_v2_watchers: Cell::new(false),
-            published: tokio::sync::Notify::new(),
             cached_stores: RefCell::new((generation, current)),
             clock,
             leader_watchdog: LeaderWatchdog::default(),
@@ -395,14 +390,6 @@ impl Context {
     /// Waits until there has been no leader for three election timeouts.
     pub(crate) async fn wait_for_leader_loss(&self) {
         self.leader_watchdog.lost.notified().await;
-    }
-}
-
-/// Returns the status for the error in `SubmitResult::Failed`. Panics for any other result, which is of the wrong kind.
-pub(crate) fn unexpected_result_status(outcome: SubmitResult) -> Status {
-    match outcome {
-        SubmitResult::Failed(error) => Status::from(error),
-        other => unreachable!("the engine answers in kind, not with {other:?}"),
     }
 }
 

@@ -1,8 +1,7 @@
 //! The service `KV`.
 //!
 //! The connection's task calls these functions with the bytes of a request, and sends the response that they return. A write
-//! ends in [`replicate`]: `Context::propose` (`proposal.rs`) lets it wait for admission, and submits it with a token. The raft loop
-//! (`server/src/raft_loop.rs`) gets it in a batch. Its result comes back with that token, and ends `wait_for_proposal`.
+//! ends in [`replicate`], which hands it to `RaftClient::propose` (`raft_client.rs`) and encodes the result.
 mod read;
 
 use std::rc::Rc;
@@ -79,7 +78,7 @@ fn read_range(
 /// Rejects a request that exceeds the quota. First raises this member's `NOSPACE` alarm, unless it is active already.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/quota.go.
-fn raise_alarm_and_reject(context: &Rc<Context>) -> UnaryResponse {
+pub(super) fn reject_over_quota(context: &Rc<Context>) -> UnaryResponse {
     let member_id = context.handles.view.member_id().0;
     let alarm = i32::from(pb::AlarmType::Nospace);
     let is_raised = context
@@ -97,11 +96,10 @@ fn raise_alarm_and_reject(context: &Rc<Context>) -> UnaryResponse {
         member_id,
         alarm,
     });
-    let wait = context.propose(request, None, Identity::NONE);
-    let context = context.clone();
+    let wait = context.raft_client.propose(request, None, Identity::NONE);
     UnaryResponse::later(async move {
         // The request is rejected whether the alarm could be raised or not.
-        let _ = context.wait_for_proposal(wait).await;
+        let _ = wait.await;
         Err(Status::NO_SPACE)
     })
 }
@@ -111,14 +109,9 @@ pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
     !context.stores().quota.check_room(cost_bytes)
 }
 
-/// Raises the `NOSPACE` alarm and rejects a request that exceeds the quota, as [`put`] and [`txn`] do.
-pub(super) fn reject_over_quota(context: &Rc<Context>) -> UnaryResponse {
-    raise_alarm_and_reject(context)
-}
-
 /// Proposes a request as the caller, and turns its result into the response with `encode`. `raw` has the request's
 /// bytes as the client sent them, so that they need not be encoded again.
-pub(super) fn replicate(
+fn replicate(
     context: &Rc<Context>,
     credentials: &Credentials,
     request: Request,
@@ -131,22 +124,20 @@ pub(super) fn replicate(
             Err(status) => return UnaryResponse::Now(Err(status)),
         };
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
-        let wait = context.propose(request, raw, identity);
+        let wait = context.raft_client.propose(request, raw, identity);
         if wait.is_refused() {
             return UnaryResponse::Now(Err(Status::REQUEST_TOO_MANY_REQUESTS));
         }
         let context = context.clone();
         return UnaryResponse::later(async move {
-            let applied = context.wait_for_proposal(wait).await?;
+            let applied = wait.await?;
             Ok(encode(&context, applied))
         });
     }
     let (context, credentials) = (context.clone(), credentials.clone());
     UnaryResponse::later(async move {
         let identity = context.identity(&credentials).await?;
-        let applied = context
-            .wait_for_proposal(context.propose(request, raw, identity))
-            .await?;
+        let applied = context.raft_client.propose(request, raw, identity).await?;
         Ok(encode(&context, applied))
     })
 }
@@ -164,8 +155,8 @@ fn replicate_with_reserved_memory(
     UnaryResponse::later(async move {
         let identity = context.identity(&credentials).await?;
         let permit = reserve_response_memory(&context, &identity, reads).await?;
-        let proposed = context.propose(request, Some(raw), identity);
-        let answer = encode(&context, context.wait_for_proposal(proposed).await?);
+        let proposed = context.raft_client.propose(request, Some(raw), identity);
+        let answer = encode(&context, proposed.await?);
         Ok(match permit {
             Some(room) => answer.with_permit(room),
             None => answer,
@@ -227,13 +218,14 @@ pub(super) fn panic_on_unexpected_result(applied: &ApplyResult) -> ! {
     unreachable!("the engine answers in kind, not with {applied:?}")
 }
 
+/// Handles `Put`: checks the quota and the request, and replicates it.
 pub(super) fn put(context: &Rc<Context>, credentials: &Credentials, body: Bytes) -> UnaryResponse {
     let request: pb::PutRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
     if exceeds_quota(context, put_cost(&request)) {
-        return raise_alarm_and_reject(context);
+        return reject_over_quota(context);
     }
     if let Err(error) = validate::put(&request) {
         return UnaryResponse::Now(Err(error.into()));
@@ -252,6 +244,7 @@ pub(super) fn put(context: &Rc<Context>, credentials: &Credentials, body: Bytes)
     )
 }
 
+/// Handles `DeleteRange`. First reserves memory if the response has the previous values of a range.
 pub(super) fn delete_range(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -287,13 +280,14 @@ pub(super) fn delete_range(
     replicate_with_reserved_memory(context, credentials, request, reads, encode)
 }
 
+/// Handles `Txn`. A transaction without writes is read locally, and does not enter the log.
 pub(super) fn txn(context: &Rc<Context>, credentials: &Credentials, body: Bytes) -> UnaryResponse {
     let request: pb::TxnRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
     if exceeds_quota(context, txn_cost(&request)) {
-        return raise_alarm_and_reject(context);
+        return reject_over_quota(context);
     }
     if let Err(error) = validate::txn(&request, &context.limits()) {
         return UnaryResponse::Now(Err(error.into()));
@@ -363,6 +357,7 @@ fn read_txn(
     read_inline_or_on_pool(context, begun, (permitted, identity), request)
 }
 
+/// Handles `Compact`.
 pub(super) fn compact(
     context: &Rc<Context>,
     credentials: &Credentials,
@@ -376,8 +371,10 @@ pub(super) fn compact(
     UnaryResponse::later(async move {
         let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Compact)?;
-        let wait = context.propose(Request::Compaction(request), Some(body), identity);
-        match context.wait_for_proposal(wait).await? {
+        let wait = context
+            .raft_client
+            .propose(Request::Compaction(request), Some(body), identity);
+        match wait.await? {
             ApplyResult::Compaction { .. } => Ok(Message::encode(&pb::CompactionResponse {
                 header: Some(context.header_now()),
             })),

@@ -8,13 +8,14 @@ use quorate_core::{ApplyResult, Request, Submission, SubmitResult};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 
-use super::context::{Context, decode, decode_ref, unexpected_result_status};
+use super::context::{Context, decode, decode_ref};
 use super::credentials::Credentials;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use super::on_leader::run_on_leader;
 use crate::leader_client::LeaseTime;
 use crate::message::Message;
 use crate::metrics::StreamApi;
+use crate::raft_client::unexpected_result_status;
 use crate::service_api::{RequestStream, ResponseSink, UnaryResponse};
 use crate::status::{Code, Status};
 
@@ -39,7 +40,8 @@ pub(super) fn grant(
         let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::LeaseGrant)?;
         match context
-            .wait_for_proposal(context.propose(request, Some(body), identity))
+            .raft_client
+            .propose(request, Some(body), identity)
             .await?
         {
             ApplyResult::LeaseGrant { id, ttl_s } => Ok(Message::encode(&pb::LeaseGrantResponse {
@@ -66,8 +68,10 @@ pub(super) fn revoke(
     UnaryResponse::later(async move {
         let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::LeaseRevoke(LeaseId(request.id)))?;
-        let wait = context.propose(Request::LeaseRevoke(request), Some(body), identity);
-        match context.wait_for_proposal(wait).await? {
+        let wait = context
+            .raft_client
+            .propose(Request::LeaseRevoke(request), Some(body), identity);
+        match wait.await? {
             ApplyResult::LeaseRevoke { revision } => {
                 Ok(Message::encode(&pb::LeaseRevokeResponse {
                     header: Some(context.header(revision)),

@@ -10,12 +10,13 @@ use quorate_core::{
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
-use super::context::{Context, decode, unexpected_result_status};
+use super::context::{Context, decode};
 use super::credentials::Credentials;
 use super::kv::panic_on_unexpected_result;
 use crate::alarm_text::alarm_text;
 use crate::blocking::hash_store_on_pool;
 use crate::message::Message;
+use crate::raft_client::unexpected_result_status;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
 
@@ -36,7 +37,8 @@ pub(super) fn alarm(
         let identity = context.identity(&credentials).await?;
         context.authorize(&identity, &Operation::Alarm(&request))?;
         match context
-            .wait_for_proposal(context.propose(Request::Alarm(request), Some(body), identity))
+            .raft_client
+            .propose(Request::Alarm(request), Some(body), identity)
             .await?
         {
             ApplyResult::Alarm(alarms) => Ok(Message::encode(&pb::AlarmResponse {

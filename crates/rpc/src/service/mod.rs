@@ -15,12 +15,10 @@ mod lock;
 mod lock_queue;
 mod maintenance;
 mod on_leader;
-mod proposal;
 mod range_stream;
 mod read_metrics;
 mod reflection;
 mod snapshot;
-mod thread_task;
 mod v2;
 mod watch;
 mod watch_driver;
@@ -65,8 +63,8 @@ impl std::fmt::Debug for Services {
 
 impl Services {
     /// Creates the services of the connection thread with index `thread`. Must be called inside
-    /// [`ConnectionThread::run`](crate::ConnectionThread::run), since it spawns the task that exchanges batches with
-    /// the raft loop.
+    /// [`ConnectionThread::run`](crate::ConnectionThread::run), since it spawns the tasks of the raft client and
+    /// the watch driver.
     pub fn new(
         thread: usize,
         handles: Handles,
@@ -76,7 +74,9 @@ impl Services {
         options: ServiceOptions,
     ) -> Self {
         let context = Context::new(thread, handles, mailboxes, registry, clock, options);
-        tokio::task::spawn_local(thread_task::run(context.clone()));
+        tokio::task::spawn_local(context.raft_client.clone().run());
+        let shared = context.clone();
+        tokio::task::spawn_local(async move { shared.watch_driver.run(&shared.raft_client).await });
         Self {
             context,
             has_client_cert_auth: false,

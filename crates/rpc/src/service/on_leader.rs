@@ -4,8 +4,9 @@ use std::time::Duration;
 use quorate_core::{Error, Submission, SubmitResult, Token};
 use quorate_proto::MemberId;
 
-use super::context::{Context, unexpected_result_status};
+use super::context::Context;
 use crate::leader_client::{LeaderClient, LeaderError, LeaderFuture};
+use crate::raft_client::unexpected_result_status;
 use crate::status::Status;
 
 /// Pause before a request is sent again to a leader that does not respond.

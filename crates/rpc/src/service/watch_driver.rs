@@ -1,11 +1,11 @@
 //! Driver of a connection thread's watch hub, and the streams that wait for it.
 //!
-//! The thread calls [`WatchDriver::advance`] when the raft loop has published new revisions. Each step of the hub reads the
-//! event log, and queues responses for the streams of the matching watchers (`mvcc/src/watch/synced.rs`). The streams that are
-//! woken send them (`watch.rs`).
+//! After `Store::publish` has appended new revisions to the event log, the raft loop wakes the task [`WatchDriver::run`] of each
+//! thread that has watch streams. The task advances the hub, which reads the log and queues responses for the matching watchers
+//! (`mvcc/src/watch/delivery.rs`). Then it wakes their streams, which send the responses (`watch.rs`).
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::future::Future as _;
+use std::future::{Future as _, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
@@ -13,9 +13,11 @@ use std::time::{Duration, Instant};
 
 use quorate_core::{CurrentStores, RequestQueue};
 use quorate_mvcc::{DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchHub};
+use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
 use crate::connection_info::CallOrigin;
+use crate::raft_client::RaftClient;
 use crate::status::{Code, Status};
 
 /// Approximate time that a client needs to read one watch response. After sending many responses, the driver pauses for
@@ -39,15 +41,18 @@ const QUEUED_RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The thread's watch hub, and the streams that wait for it.
 pub(crate) struct WatchDriver {
     pub(crate) hub: RefCell<WatchHub<Reader>>,
-    pub(super) wakers: RefCell<BTreeMap<StreamId, Waker>>,
-    pub(super) is_due: Cell<bool>,
-    pub(super) driver_waker: RefCell<Option<Waker>>,
+    /// True if the v2 API has watchers. It has a hub of its own, whose task waits for `v2_published`.
+    pub(super) has_v2_watchers: Cell<bool>,
+    pub(super) v2_published: Notify,
+    wakers: RefCell<BTreeMap<StreamId, Waker>>,
+    is_due: Cell<bool>,
+    driver_waker: RefCell<Option<Waker>>,
     /// Timer of the current pause, if any.
-    pub(super) throttle: RefCell<Option<Pin<Box<Sleep>>>>,
-    pub(super) queue: Arc<dyn RequestQueue>,
-    pub(super) current_stores: CurrentStores,
+    throttle: RefCell<Option<Pin<Box<Sleep>>>>,
+    queue: Arc<dyn RequestQueue>,
+    current_stores: CurrentStores,
     /// Generation of the store that the hub reads.
-    pub(super) generation: Cell<u64>,
+    generation: Cell<u64>,
 }
 
 impl WatchDriver {
@@ -60,6 +65,8 @@ impl WatchDriver {
     ) -> Self {
         Self {
             hub: RefCell::new(hub.with_deferred_events(QUEUED_RESPONSE_BYTES_MAX)),
+            has_v2_watchers: Cell::new(false),
+            v2_published: Notify::new(),
             wakers: RefCell::default(),
             is_due: Cell::new(false),
             driver_waker: RefCell::new(None),
@@ -68,6 +75,30 @@ impl WatchDriver {
             current_stores,
             generation: Cell::new(generation),
         }
+    }
+
+    /// Advances the hub after each publication of the raft loop, and after each [`WatchDriver::schedule`], as long as the
+    /// thread lives.
+    pub(super) async fn run(&self, raft_client: &RaftClient) {
+        poll_fn(|cx| {
+            *self.driver_waker.borrow_mut() = Some(cx.waker().clone());
+            let is_watching = self.has_v2_watchers.get() || self.hub.borrow().stats().streams > 0;
+            if raft_client.take_published(cx, is_watching) {
+                self.is_due.set(true);
+                if self.has_v2_watchers.get() {
+                    self.v2_published.notify_one();
+                }
+            }
+            if self.is_due.get() && self.poll_throttle(cx).is_ready() {
+                let has_more = self.advance();
+                self.is_due.set(has_more);
+                if has_more {
+                    cx.waker().wake_by_ref();
+                }
+            }
+            Poll::<()>::Pending
+        })
+        .await;
     }
 
     /// Wakes the driver task, so that it advances the watch hub.
@@ -135,7 +166,7 @@ impl WatchDriver {
     }
 
     /// Becomes ready when the pause after many responses is over.
-    pub(super) fn poll_throttle(&self, cx: &mut task::Context<'_>) -> Poll<()> {
+    fn poll_throttle(&self, cx: &mut task::Context<'_>) -> Poll<()> {
         let mut pause = self.throttle.borrow_mut();
         if let Some(sleep) = pause.as_mut() {
             task::ready!(sleep.as_mut().poll(cx));
@@ -146,7 +177,7 @@ impl WatchDriver {
 
     /// Advances the hub by a limited number of steps and wakes the streams that have output. Returns true if there is
     /// more to do at once.
-    pub(super) fn advance(&self) -> bool {
+    fn advance(&self) -> bool {
         let mut hub = self.hub.borrow_mut();
         let generation = self.current_stores.generation();
         if self.generation.replace(generation) != generation {

@@ -68,9 +68,12 @@ async fn step(
         if let Some(plan) = &plan {
             api.fit_to_quota(plan, &mut txn);
         }
-        let proposal = context.propose(Request::Txn(txn), None, context.auth().root_identity());
+        let proposal =
+            context
+                .raft_client
+                .propose(Request::Txn(txn), None, context.auth().root_identity());
         removals.push(async move {
-            let result = context.wait_for_proposal(proposal).await;
+            let result = proposal.await;
             let has_succeeded = matches!(&result, Ok(ApplyResult::Txn(result)) if result.succeeded);
             if has_succeeded && plan.is_some() {
                 api.shared.stats.count_expiry();

@@ -13,8 +13,8 @@ use super::access::{Need, denied_by_v3, to_message};
 use super::response::{self, Reply, with_cluster_id};
 use super::{Api, Exchange};
 use crate::gateway::HttpBody;
+use crate::raft_client::unexpected_result_status;
 use crate::service::cluster::reject_urls_in_use;
-use crate::service::context::unexpected_result_status;
 use crate::status::Status;
 
 #[derive(Serialize)]

@@ -187,8 +187,10 @@ impl Api {
         if cost_bytes > 0 && exceeds_quota(context, cost_bytes) {
             reject_over_quota(context).wait().await?;
         }
-        let proposal = context.propose(Request::Txn(txn), None, identity);
-        match context.wait_for_proposal(proposal).await? {
+        let proposal = context
+            .raft_client
+            .propose(Request::Txn(txn), None, identity);
+        match proposal.await? {
             ApplyResult::Txn(result) => Ok(result),
             other => panic_on_unexpected_result(&other),
         }

@@ -46,7 +46,7 @@ pub(super) async fn begin(
         ))
     })?;
     api.shared.stats.add_watcher();
-    if !api.context.has_v2_watchers.replace(true) {
+    if !api.context.watch_driver.has_v2_watchers.replace(true) {
         // The raft loop wakes this thread for new revisions only after the driver has told it to.
         api.context.watch_driver.schedule();
     }
@@ -84,7 +84,7 @@ pub(super) async fn deliver(api: Rc<Api>) {
             continue;
         }
         tokio::select! {
-            () = context.published.notified() => {}
+            () = context.watch_driver.v2_published.notified() => {}
             () = context.stopping() => {}
         }
     }
@@ -145,6 +145,7 @@ impl Drop for WatchBody {
         watchers.wakers.remove(&self.id);
         self.api
             .context
+            .watch_driver
             .has_v2_watchers
             .set(!watchers.hub.is_empty());
         self.api.shared.stats.remove_watcher();

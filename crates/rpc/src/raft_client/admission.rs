@@ -1,4 +1,4 @@
-//! Proposals on their way through admission.
+//! Admission of writes: each is submitted at once, waits for the turn of its connection, or is refused.
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -6,7 +6,8 @@ use quorate_core::{
     Admission, AdmissionError, Error, Flow, OPERATION_COST, Proposal, Submission, SubmitResult,
 };
 
-use super::{Queued, RaftClient, Stage, SubmitFuture, flow};
+use super::waiters::Stage;
+use super::{Queued, RaftClient, SubmitFuture, classify};
 use crate::connection_info::CallOrigin;
 use crate::http2::InputBacklog;
 use crate::metrics::RefusedCall;
@@ -49,8 +50,8 @@ impl PassedWrites {
 impl RaftClient {
     /// Submits a proposal as soon as admission allows it, and returns the future of its result, which is an error if admission
     /// refuses it. The proposal gets a new token, and counts towards the connection of the call that is being polled.
-    pub(crate) fn propose(self: &Rc<Self>, now: Instant, mut proposal: Proposal) -> SubmitFuture {
-        let Some(cost) = flow::cost(&proposal) else {
+    pub(super) fn admit(self: &Rc<Self>, now: Instant, mut proposal: Proposal) -> SubmitFuture {
+        let Some(cost) = classify::cost(&proposal) else {
             return self.submit(|token| Submission::Propose(Proposal { token, ..proposal }));
         };
         self.set_time(now);
@@ -74,7 +75,7 @@ impl RaftClient {
             Stage::Admitted(call)
         } else {
             let origin = CallOrigin::current();
-            let flow = flow::flow(origin.connection, &proposal);
+            let flow = classify::flow(origin.connection, &proposal);
             if let Err(refusal) = admission.check(flow) {
                 return refuse(refusal, &proposal);
             }
@@ -99,7 +100,7 @@ impl RaftClient {
             if admission.waiting_calls() == 0 {
                 return Ok(());
             }
-            let flow = flow::of_key(write.origin.connection, write.user, write.key);
+            let flow = classify::of_key(write.origin.connection, write.user, write.key);
             admission.check_behind(flow, passed.cost(flow))?;
             passed.add(flow);
             Ok(())
@@ -169,7 +170,7 @@ impl RaftClient {
             reason: refusal.name(),
             remote: write.origin.remote,
             user: write.user,
-            prefix: flow::prefix(write.key),
+            prefix: classify::prefix(write.key),
         });
     }
 }
@@ -179,7 +180,7 @@ impl<'a> WriteSource<'a> {
         Self {
             origin,
             user: &proposal.identity.username,
-            key: flow::key(&proposal.request),
+            key: classify::key(&proposal.request),
         }
     }
 }
@@ -201,7 +202,7 @@ fn check_input_backlog(admission: &mut Admission<Queued>) -> Result<(), Admissio
 mod tests {
     use quorate_core::{ApplyResult, ReplySink as _, Request};
 
-    use super::super::flow::tests::{proposal, put};
+    use super::super::classify::tests::{proposal, put};
     use super::super::tests::{TestQueue, block_on, client, exchange_batches};
     use super::*;
 
@@ -210,7 +211,7 @@ mod tests {
             connection,
             ..CallOrigin::UNKNOWN
         };
-        origin.enter(|| client.propose(Instant::now(), proposal))
+        origin.enter(|| client.admit(Instant::now(), proposal))
     }
 
     /// Answers all that the client submits, until it submits no more. Returns the requests in their order.
@@ -267,7 +268,7 @@ mod tests {
                 timeout_ms: Some(0),
                 ..CallOrigin::UNKNOWN
             };
-            let late = origin.enter(|| client.propose(Instant::now(), put("late")));
+            let late = origin.enter(|| client.admit(Instant::now(), put("late")));
             assert_eq!(serve(&client, &queue).await, [put("first").request]);
             let outcome = late.await;
             assert!(matches!(
@@ -293,7 +294,7 @@ mod tests {
         let _waits: Vec<_> = (0..30).map(|_| propose(&client, 2, put("a/1"))).collect();
         assert!(is_shed(2, "a/2"));
         assert!(!is_shed(2, "b/2") && !is_shed(4, "a/2"));
-        let cost = |key: &str| passed.cost(flow::of_key(2, "", key.as_bytes()));
+        let cost = |key: &str| passed.cost(classify::of_key(2, "", key.as_bytes()));
         assert_eq!([cost("a/"), cost("b/")], [0, OPERATION_COST]);
     }
 
@@ -302,8 +303,8 @@ mod tests {
         block_on(async {
             let (client, _, _) = client(100);
             let mut waits: Vec<_> = (0..30).map(|_| propose(&client, 2, put("a"))).collect();
-            assert_eq!(waits.iter().filter(|wait| wait.is_refused()).count(), 9);
-            assert!(!propose(&client, 4, put("a")).is_refused());
+            assert_eq!(waits.iter().filter(|wait| wait.token.is_none()).count(), 9);
+            assert!(propose(&client, 4, put("a")).token.is_some());
             assert_eq!(client.waiters.borrow().len(), 21);
             let outcome = waits.pop().unwrap().await;
             assert!(matches!(

@@ -1,4 +1,4 @@
-//! Cost and flow of a write, by which writes share the raft loop.
+//! Classification of writes for admission: the cost of each, and its flow, which is the queue that it waits in.
 use quorate_core::{Flow, OPERATION_COST, Proposal, Request};
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};

@@ -1,9 +1,11 @@
 //! The raft loop: passes input to a member and executes its actions, on its own thread or on the thread that submits the input.
 //!
-//! `run_once` passes the submissions of the connection threads to the member, which turns writes into log entries
-//! (`core/src/member/propose.rs`). `perform` sends the member's entries to other members and to the log (`wal_thread.rs`), and
-//! its replies to the connection threads. After `Event::Synced` or an acknowledgement, the member applies what is committed
-//! (`core/src/member/apply_committed.rs`).
+//! 1. `run_once` passes a batch from the [`Queue`] to the member: submissions of the connection threads, messages of other
+//!    members, and events of the disk threads. The member turns writes into log entries (`core/src/member/replication.rs`).
+//! 2. `perform` sends these entries to the other members, and to the log's thread. That thread appends and syncs all waiting
+//!    batches at once, and queues an [`Event::Synced`].
+//! 3. With that event and the acknowledgements, the member applies what is committed (`core/src/member/apply.rs`).
+//! 4. `perform` delivers its replies to the connection threads, and wakes those that have watchers.
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -17,7 +19,7 @@ use crate::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
 use crate::operator_log::OperatorLog;
 use crate::peers::PeerConnections;
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
-use crate::snapshot::SnapshotInstaller;
+use crate::snapshot::SnapshotReceiver;
 use crate::wal_thread::{InlineAppend, WalCommand};
 
 mod stopping;
@@ -58,7 +60,7 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) read_interval: Option<Duration>,
     /// Connections to other members.
     pub(crate) peers: PeerConnections,
-    pub(crate) installer: SnapshotInstaller,
+    pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(crate) operator_log: OperatorLog,
     /// Time since when this member, which has applied its own removal, reaches others and is not rejected, without a pause.
     pub(crate) removed_ms: Option<u64>,
@@ -265,7 +267,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Compacted => self.member.handle_compacted(),
             Event::SnapshotSaved { index, term } => self.member.handle_snapshot_saved(index, term),
             // The files of this snapshot were removed meanwhile, so the message is dropped. The leader sends it again.
-            Event::PeerSnapshot(message) if !self.installer.has_received(&message) => {}
+            Event::PeerSnapshot(message) if !self.snapshot_receiver.has_received(&message) => {}
             Event::PeerSnapshot(message) => self.member.handle_messages(vec![*message]),
             Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
             Event::SnapshotSent { id, ok } => {
@@ -285,7 +287,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 .handle_member_list(from, &members, is_read_since),
             Event::SnapshotInstalled(stores) => {
                 let old = self.member.handle_installed(*stores);
-                self.installer.finish_install(old);
+                self.snapshot_receiver.finish_install(old);
             }
             Event::Removed => {
                 self.rejected_at_ms.get_or_insert(self.clock.now_ms());
@@ -426,10 +428,10 @@ impl<O: ReplySink> RaftLoop<O> {
             self.disk_threads.wal.send(WalCommand::Release(index));
         }
         if let Some(install) = actions.install {
-            self.installer.install(install.index);
+            self.snapshot_receiver.install(install.index);
         }
         for index in actions.unused_images {
-            self.installer.discard_received(index);
+            self.snapshot_receiver.discard_received(index);
         }
         for notice in &actions.notices {
             self.operator_log.log(notice);

@@ -40,7 +40,7 @@ use crate::recovery;
 use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
 use crate::sd_notify;
 use crate::signals;
-use crate::snapshot::SnapshotInstaller;
+use crate::snapshot::SnapshotReceiver;
 use crate::startup_log;
 use crate::tls::{self, Acceptors};
 
@@ -395,19 +395,18 @@ fn start_raft_loop(
     };
     let disk_threads = DiskThreads::start(wal, snapshotter, &handles, queue, metrics, &options)
         .map_err(|e| format!("cannot start a thread: {e}"))?;
-    let installer = SnapshotInstaller {
-        snapshot_dir: Arc::new(snapshot_dir),
-        recovery: Arc::new(peer_setup.recovery),
-        queue: queue.clone(),
-        metrics: metrics.clone(),
-        key_index: Arc::default(),
-    };
+    let snapshot_receiver = SnapshotReceiver::new(
+        snapshot_dir,
+        peer_setup.recovery,
+        queue.clone(),
+        metrics.clone(),
+    );
     let local_client = LocalClient::new(queue.clone());
     let peer_connections = peers::start(peers::StartArgs {
         config,
         handles: &handles,
         local_client: &local_client,
-        installer: &installer,
+        snapshot_receiver: &snapshot_receiver,
         queue,
         clock,
         listeners: peer_setup.listeners,
@@ -432,7 +431,7 @@ fn start_raft_loop(
         tick,
         clock,
         peers: peer_connections,
-        installer,
+        snapshot_receiver,
         operator_log,
         removed_ms: None,
         rejected_at_ms: None,

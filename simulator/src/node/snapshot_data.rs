@@ -105,7 +105,7 @@ impl Machine {
     }
 
     /// Aligns the metadata in a snapshot message with the received file at `path`, like the server's snapshot
-    /// installer.
+    /// receiver.
     ///
     /// # Errors
     /// The reason why the snapshot is rejected. A received database is removed then.

@@ -7,12 +7,12 @@ use quorate_transport::Receiver;
 
 use super::member_list_probe::MemberListProbe;
 use crate::queue::{Event, Queue};
-use crate::snapshot::SnapshotInstaller;
+use crate::snapshot::SnapshotReceiver;
 
 /// Puts received messages into the raft loop's queue.
 pub(crate) struct PeerMessageHandler {
     pub(crate) queue: Queue,
-    pub(crate) installer: SnapshotInstaller,
+    pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(crate) member_list_probe: MemberListProbe,
 }
 
@@ -24,7 +24,7 @@ impl Receiver for PeerMessageHandler {
     }
 
     fn snapshot(&self, message: Message, image: PathBuf) {
-        self.installer.receive(message, &image);
+        self.snapshot_receiver.receive(message, &image);
     }
 
     fn unreachable(&self, id: MemberId) {

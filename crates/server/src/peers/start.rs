@@ -20,7 +20,7 @@ use crate::crate_options::ms;
 use crate::local_client::LocalClient;
 use crate::queue::Queue;
 use crate::runtime_thread::spawn_runtime;
-use crate::snapshot::{PendingSnapshots, SnapshotInstaller, SnapshotReceiver};
+use crate::snapshot::{PendingSnapshots, SnapshotReceiver};
 use crate::version;
 
 /// Parts of the server that the peer connections need.
@@ -28,7 +28,7 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) config: &'a Config,
     pub(crate) handles: &'a Handles,
     pub(crate) local_client: &'a LocalClient,
-    pub(crate) installer: &'a SnapshotInstaller,
+    pub(crate) snapshot_receiver: &'a SnapshotReceiver,
     pub(crate) queue: &'a Queue,
     pub(crate) clock: Clock,
     pub(crate) listeners: Vec<Listener>,
@@ -54,7 +54,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
     let parts = Parts {
         receiver: Arc::new(PeerMessageHandler {
             queue: args.queue.clone(),
-            installer: args.installer.clone(),
+            snapshot_receiver: args.snapshot_receiver.clone(),
             member_list_probe: MemberListProbe::new(
                 view.clone(),
                 args.local_client.clone(),
@@ -75,7 +75,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
             members_at_join: args.remotes.into(),
         }),
         images: Arc::new(pending_snapshots.clone()),
-        store: Arc::new(SnapshotReceiver::new(args.installer.clone())),
+        store: Arc::new(args.snapshot_receiver.clone()),
     };
     let transport = Transport::start_with_tls(
         transport_config(&args),

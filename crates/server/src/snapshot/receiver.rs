@@ -1,44 +1,191 @@
-//! Receives snapshots. An image is stored as it is; rows from a Quorate member are loaded into a new database while
-//! they arrive.
+//! The follower's side of a snapshot, from its first bytes to the restored stores. Slow work runs on separate threads.
 //!
-//! The transport calls `create` for a request, `append` for its bytes, and `keep` at its end. It then passes the raft message
-//! and the file to `SnapshotInstaller::receive` (`installer.rs`).
+//! 1. The transport calls `create` for a request, `append` for its bytes, and `keep` at its end. An image is stored as it is.
+//!    Rows are loaded into a new database while they arrive. `keep` syncs the file, and names it after its log index.
+//! 2. The transport passes the raft message and the file to [`SnapshotReceiver::receive`], which queues the message for the
+//!    raft loop.
+//! 3. If raft accepts it, the member records it in the log (`core/src/member/received_snapshot.rs`). The raft loop then calls
+//!    [`SnapshotReceiver::install`], which puts the new database in the place of the old one, and restores all stores from it.
+//! 4. The raft loop passes the stores to `Member::handle_installed`, and the old ones to [`SnapshotReceiver::finish_install`].
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Instant;
 
-use quorate_backend::TableRow;
-use quorate_background::lower_thread_priority;
-use quorate_core::{BulkLoad, ImageError, IncomingImage, RowDecoder};
+use parking_lot::Mutex;
+use quorate_core::{IncomingImage, RowDecoder, Stores, received_file};
 use quorate_mvcc::KeyIndexBuilder;
+use quorate_proto::raftpb::Message;
 use quorate_transport::{ImageFile, ImageStore, SnapshotFormat};
 
-use super::SnapshotInstaller;
-use super::parallel_load::bulk_load;
+use super::SnapshotDir;
+use super::incoming_rows::IncomingRows;
+use super::parallel_load::ParallelLoad;
+use crate::metrics::Metrics;
+use crate::queue::{Event, Queue};
+use crate::recovery;
 
-/// Largest number of batches of rows that wait to be loaded.
-const QUEUED_BATCHES_MAX: usize = 8;
-
-/// Receives snapshots of both formats. The start of a new row snapshot aborts those in progress, each when its next
-/// bytes arrive, so that only one key index is built at a time.
+/// Receives and installs snapshots, in parallel with the raft loop. Cheap to clone.
+///
+/// The start of a new row snapshot aborts those in progress, each when its next bytes arrive, so that only one key index is
+/// built at a time. The raft loop has at most one installation in progress.
+#[derive(Clone)]
 pub(crate) struct SnapshotReceiver {
-    installer: SnapshotInstaller,
+    pub(super) snapshot_dir: Arc<SnapshotDir>,
+    pub(super) recovery: Arc<recovery::Options>,
+    queue: Queue,
+    pub(super) metrics: Metrics,
     /// Number of transfers so far.
-    transfers: AtomicU64,
+    transfers: Arc<AtomicU64>,
     /// Number of the newest row snapshot.
-    newest: Arc<AtomicU64>,
+    pub(super) newest_rows: Arc<AtomicU64>,
+    /// Key index of the newest received row snapshot, with the log index of the database that it belongs to.
+    key_index: Arc<Mutex<Option<(u64, KeyIndexBuilder)>>>,
 }
 
 impl SnapshotReceiver {
-    pub(crate) fn new(installer: SnapshotInstaller) -> Self {
+    /// Creates a receiver that restores stores with the options in `recovery`, and reports to the raft loop's `queue`.
+    pub(crate) fn new(
+        snapshot_dir: SnapshotDir,
+        recovery: recovery::Options,
+        queue: Queue,
+        metrics: Metrics,
+    ) -> Self {
         Self {
-            installer,
-            transfers: AtomicU64::new(0),
-            newest: Arc::default(),
+            snapshot_dir: Arc::new(snapshot_dir),
+            recovery: Arc::new(recovery),
+            queue,
+            metrics,
+            transfers: Arc::default(),
+            newest_rows: Arc::default(),
+            key_index: Arc::default(),
+        }
+    }
+
+    /// Checks a received snapshot and passes it to the raft loop, or logs why it is rejected. Runs on the caller's
+    /// thread, so that the snapshot is queued before the leader gets its response. Otherwise the leader would send
+    /// entries that this member rejects, and start again.
+    pub(crate) fn receive(&self, mut message: Message, image: &Path) {
+        let index = message.snapshot_index();
+        match self.accept(&mut message, image) {
+            Ok(()) => self.queue.push(Event::PeerSnapshot(Box::new(message))),
+            Err(why) => {
+                tracing::warn!(error = %why, path = %image.display(), "refused a snapshot from the leader");
+                if !SnapshotDir::is_database(image) {
+                    self.queue.push(Event::SnapshotRejected(index));
+                }
+            }
+        }
+    }
+
+    /// Sets index, term and configuration of a snapshot message to those of the received file `image`.
+    ///
+    /// Returns the reason if the snapshot must be rejected, and then removes the file if it is a database built from
+    /// rows.
+    pub(super) fn accept(&self, message: &mut Message, image: &Path) -> Result<(), String> {
+        let result = self.snapshot_dir.match_metadata(message, image);
+        if result.is_err() && SnapshotDir::is_database(image) {
+            let belongs_to = |of: u64| image.ends_with(received_file(of));
+            drop(self.key_index.lock().take_if(|(of, _)| belongs_to(*of)));
+            // The next start removes a file that is left.
+            let _ = self.snapshot_dir.disk.remove_file(image);
+        }
+        result
+    }
+
+    /// Starts a thread that installs the received snapshot at `index`, and passes the restored stores to the raft loop.
+    /// A failure stops the member.
+    pub(crate) fn install(&self, index: u64) {
+        self.metrics.set_installing(true);
+        self.spawn("install", move |this| {
+            let form = this
+                .snapshot_dir
+                .format_of(index)
+                .map(tracing::field::display);
+            tracing::info!(
+                "incoming-leader-snapshot-index" = index,
+                form,
+                "applying snapshot"
+            );
+            let restored = this.restore(index);
+            match restored {
+                Ok(stores) => {
+                    this.queue.push(Event::SnapshotInstalled(Box::new(stores)));
+                }
+                // The next start installs the snapshot, or reports why it cannot.
+                Err(why) => this
+                    .queue
+                    .push(Event::Fatal(format!("cannot install a snapshot: {why}"))),
+            }
+        });
+    }
+
+    /// Replaces the database with the received snapshot at `index`, and restores all stores from it.
+    pub(super) fn restore(&self, index: u64) -> Result<Stores, String> {
+        let mut parallel_load = ParallelLoad::new(&self.recovery.kv);
+        let backend = self.snapshot_dir.install_with(index, &mut parallel_load);
+        let backend = backend.map_err(|e| e.to_string())?;
+        tracing::info!("applySnapshot: opened snapshot backend");
+        let key_index = parallel_load.key_index.or_else(|| self.take_index(index));
+        recovery::restore_with_index(&backend, &self.recovery, key_index).map_err(|e| e.to_string())
+    }
+
+    /// Stores the key index of a received row snapshot, until the snapshot is installed or another one arrives.
+    pub(super) fn store_index(&self, index: u64, key_index: KeyIndexBuilder) {
+        *self.key_index.lock() = Some((index, key_index));
+    }
+
+    /// Removes and returns the stored key index, if it belongs to the snapshot at log index `index`.
+    fn take_index(&self, index: u64) -> Option<KeyIndexBuilder> {
+        let passed = self.key_index.lock().take_if(|(of, _)| *of == index);
+        passed.map(|(_, passed)| passed)
+    }
+
+    /// Removes the received files of a snapshot that is no longer needed.
+    pub(crate) fn discard_received(&self, index: u64) {
+        drop(self.take_index(index));
+        let log_failure = move |e: io::Error| {
+            tracing::warn!(error = %e, index, "cannot remove the image of a snapshot");
+        };
+        match self.snapshot_dir.rename_for_removal(index) {
+            Ok(aside) if aside.is_empty() => {}
+            Ok(aside) => self.spawn("forget", move |this| {
+                for path in aside {
+                    this.snapshot_dir
+                        .disk
+                        .remove_file(&path)
+                        .unwrap_or_else(log_failure);
+                }
+            }),
+            Err(e) => log_failure(e),
+        }
+    }
+
+    /// Returns true if the received file of this message's snapshot still exists. It may have been removed since it
+    /// arrived.
+    pub(crate) fn has_received(&self, message: &Message) -> bool {
+        self.snapshot_dir
+            .format_of(message.snapshot_index())
+            .is_some()
+    }
+
+    /// Ends an installation and closes the stores that were replaced. They stay open as long as readers use them.
+    pub(crate) fn finish_install(&self, old: Stores) {
+        self.metrics.set_installing(false);
+        self.spawn("close", move |_| drop(old));
+    }
+
+    /// Runs `work` on a new thread. Stops the member if the thread cannot be started.
+    fn spawn(&self, name: &str, work: impl FnOnce(&Self) + Send + 'static) {
+        let this = self.clone();
+        let thread = thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || work(&this));
+        if let Err(e) = thread {
+            self.queue
+                .push(Event::Fatal(format!("cannot start a thread: {e}")));
         }
     }
 }
@@ -48,19 +195,18 @@ impl ImageStore for SnapshotReceiver {
         Ok(Box::new(IncomingSnapshot {
             payload: Payload::Unknown(Vec::new()),
             transfer: self.transfers.fetch_add(1, Ordering::Relaxed),
-            installer: self.installer.clone(),
-            newest: Arc::clone(&self.newest),
-            started: self.installer.metrics.now(),
+            receiver: self.clone(),
+            started: self.metrics.now(),
         }))
     }
 }
 
+/// A snapshot whose bytes are arriving.
 struct IncomingSnapshot {
     payload: Payload,
     /// Number of this transfer.
     transfer: u64,
-    installer: SnapshotInstaller,
-    newest: Arc<AtomicU64>,
+    receiver: SnapshotReceiver,
     started: Instant,
 }
 
@@ -75,10 +221,10 @@ impl IncomingSnapshot {
     /// Decides from the first bytes whether rows or an image arrive, and prepares to store that format.
     fn detect_format(&mut self, first_bytes: &[u8]) -> io::Result<()> {
         self.payload = if RowDecoder::is_row_format(first_bytes) {
-            let rows = IncomingRows::start(&self.installer, &self.newest)?;
+            let rows = IncomingRows::start(&self.receiver)?;
             Payload::Rows(Box::new(rows))
         } else {
-            let dir = &self.installer.snapshot_dir;
+            let dir = &self.receiver.snapshot_dir;
             let image = IncomingImage::begin(&dir.disk, &dir.snap_dir, self.transfer)?;
             Payload::Image(Box::new(image))
         };
@@ -116,7 +262,7 @@ impl ImageFile for IncomingSnapshot {
             self.detect_format(&[])?;
             self.append(&begin)?;
         }
-        let metrics = &self.installer.metrics;
+        let metrics = &self.receiver.metrics;
         let kept = match self.payload {
             Payload::Unknown(_) => unreachable!("it was decided"),
             Payload::Image(image) => {
@@ -130,119 +276,6 @@ impl ImageFile for IncomingSnapshot {
         metrics.observe_received_save(self.started);
         Ok(kept)
     }
-}
-
-/// A row snapshot that is being loaded into a database.
-struct IncomingRows {
-    reader: RowDecoder,
-    /// `None` after the last row, or if no more rows are accepted.
-    row_sender: Option<SyncSender<Vec<TableRow>>>,
-    load_thread: Option<JoinHandle<LoadResult>>,
-    installer: SnapshotInstaller,
-    number: u64,
-    newest: Arc<AtomicU64>,
-}
-
-type LoadResult = Result<(BulkLoad, KeyIndexBuilder), ImageError>;
-
-impl IncomingRows {
-    /// Starts the thread that loads the rows into a new database. Makes this the `newest` transfer, so that older ones
-    /// abort.
-    fn start(installer: &SnapshotInstaller, newest: &Arc<AtomicU64>) -> io::Result<Self> {
-        let number = newest.fetch_add(1, Ordering::Relaxed) + 1;
-        let (row_sender, batches) = sync_channel(QUEUED_BATCHES_MAX);
-        let this = installer.clone();
-        let load_thread = thread::Builder::new()
-            .name("fill".to_owned())
-            .spawn(move || load_rows(&this, number, &batches))?;
-        Ok(Self {
-            reader: RowDecoder::default(),
-            row_sender: Some(row_sender),
-            load_thread: Some(load_thread),
-            installer: installer.clone(),
-            number,
-            newest: Arc::clone(newest),
-        })
-    }
-
-    /// Decodes received bytes, and passes full batches of rows to the loading thread. Fails if a newer snapshot has
-    /// begun to arrive.
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.newest.load(Ordering::Relaxed) != self.number {
-            return Err(io::Error::other("another snapshot has begun to arrive"));
-        }
-        self.reader.push(bytes);
-        while let Some(rows) = self.reader.next_batch().map_err(io::Error::other)? {
-            self.send_rows(rows)?;
-        }
-        Ok(())
-    }
-
-    /// Passes rows to the loading thread, and waits if its queue is full. Returns the thread's error if it has ended.
-    fn send_rows(&mut self, rows: Vec<TableRow>) -> io::Result<()> {
-        let sent = self.row_sender.as_ref().map(|filler| filler.send(rows));
-        if matches!(sent, Some(Ok(()))) {
-            return Ok(());
-        }
-        let why = self.finish_load().err();
-        Err(why.unwrap_or_else(|| io::Error::other("the database takes no more rows")))
-    }
-
-    /// Closes the queue of rows, waits for the loading thread, and returns the database with its key index. Fails if
-    /// the loading has failed, or on a second call.
-    fn finish_load(&mut self) -> io::Result<(BulkLoad, KeyIndexBuilder)> {
-        self.row_sender = None;
-        let gone = || io::Error::other("the database is not made any more");
-        let load_result = self.load_thread.take().ok_or_else(gone)?.join();
-        load_result.map_err(|_| gone())?.map_err(io::Error::other)
-    }
-
-    /// Loads the last rows, makes the database durable, and returns its path. Fails if its state is older than `index`.
-    /// Stores the key index only after that, so that it belongs to no other database.
-    fn persist(mut self: Box<Self>, index: u64) -> io::Result<PathBuf> {
-        let (rows, state) = std::mem::take(&mut self.reader)
-            .finish()
-            .map_err(io::Error::other)?;
-        if state.applied.index < index {
-            return Err(io::Error::other("the state is older than its message says"));
-        }
-        self.send_rows(rows)?;
-        let (load, key_index) = self.finish_load()?;
-        let metrics = &self.installer.metrics;
-        let started = metrics.now();
-        let persisted = load.persist(state);
-        metrics.observe_received_sync(started);
-        let path = persisted.map_err(io::Error::other)?;
-        self.installer.store_index(state.applied.index, key_index);
-        Ok(path)
-    }
-}
-
-impl Drop for IncomingRows {
-    fn drop(&mut self) {
-        // This waits for the loading thread and drops its database, which removes the temporary file.
-        let _ = self.finish_load();
-    }
-}
-
-/// Creates the temporary database of transfer `number`, and loads all batches into it at low priority. Returns it with
-/// its key index.
-fn load_rows(
-    installer: &SnapshotInstaller,
-    number: u64,
-    batches: &Receiver<Vec<TableRow>>,
-) -> LoadResult {
-    // Other processes may share the machine or its disk. Threads that start from here inherit the priority.
-    lower_thread_priority();
-    let snapshot_dir = &installer.snapshot_dir;
-    let load = BulkLoad::begin(
-        &snapshot_dir.disk,
-        &snapshot_dir.snap_dir,
-        number,
-        snapshot_dir.options,
-    )?;
-    let key_index = bulk_load(&load, &installer.recovery.kv, batches)?;
-    Ok((load, key_index))
 }
 
 #[cfg(test)]

@@ -1,16 +1,17 @@
 //! Snapshots that arrive complete, truncated or on a failing disk, or are dropped or replaced by a newer one.
 use std::ffi::OsString;
-use std::path::Path;
+use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use quorate_backend::Backend;
+use quorate_core::{BulkLoad, ImageError};
 use quorate_disk::{CrashPolicy, Disk, Fault, OperationKind, SimDisk};
 use quorate_proto::raftpb::{Message, Snapshot, SnapshotMetadata};
 
 use super::*;
-use crate::metrics::Metrics;
-use crate::queue::{Event, InboxBatch, Queue};
-use crate::snapshot::installer::tests::{
+use crate::queue::InboxBatch;
+use crate::snapshot::parallel_load::bulk_load;
+use crate::snapshot::snapshot_dir::tests::{
     FIRST, Rows, SECOND, SNAP_DIR, SentFormat as SentForm, open, options, rows, state_of_leader,
     with_trailing_hash,
 };
@@ -18,7 +19,6 @@ use crate::snapshot::installer::tests::{
 /// A member that receives snapshots on a simulated disk.
 struct Fixture {
     disk: SimDisk,
-    installer: SnapshotInstaller,
     receiver: SnapshotReceiver,
 }
 
@@ -26,19 +26,9 @@ impl Fixture {
     fn new() -> Self {
         let disk = SimDisk::new(1);
         let place = open(&disk).unwrap().place;
-        let installer = SnapshotInstaller {
-            snapshot_dir: Arc::new(place),
-            recovery: Arc::new(options().recovery),
-            queue: Queue::default(),
-            metrics: Metrics::new(),
-            key_index: Arc::default(),
-        };
-        let arrivals = SnapshotReceiver::new(installer.clone());
-        Self {
-            disk,
-            installer,
-            receiver: arrivals,
-        }
+        let receiver =
+            SnapshotReceiver::new(place, options().recovery, Queue::default(), Metrics::new());
+        Self { disk, receiver }
     }
 
     fn receive(&self, bytes: &[u8], index: u64) -> io::Result<PathBuf> {
@@ -59,7 +49,7 @@ impl Fixture {
 
     fn rendered_metrics(&self) -> String {
         let mut text = quorate_rpc::TextEncoder::default();
-        self.installer.metrics.render(&mut text);
+        self.receiver.metrics.render(&mut text);
         text.finish()
     }
 
@@ -84,9 +74,8 @@ impl Fixture {
     fn assert_clean(&self, what: &str) {
         assert_eq!(self.received_databases(), [""; 0], "{what}");
         assert_eq!(self.images(), 0, "{what}");
-        assert!(self.installer.key_index.lock().is_none(), "{what}");
-        // The installer has one reference, and the receiver the other.
-        assert_eq!(Arc::strong_count(&self.installer.snapshot_dir), 2, "{what}");
+        assert!(self.receiver.key_index.lock().is_none(), "{what}");
+        assert_eq!(Arc::strong_count(&self.receiver.snapshot_dir), 1, "{what}");
     }
 }
 
@@ -94,39 +83,35 @@ fn state(index: u64) -> (Rows, Vec<u8>) {
     state_of_leader(index, SentForm::Rows)
 }
 
-fn received(index: u64) -> String {
-    quorate_core::received_file(index)
-}
-
 #[test]
 fn row_snapshot_becomes_database_with_key_index_and_image_is_stored() {
     let fixture = Fixture::new();
     let (rows_sent, sent) = state(FIRST);
     let path = fixture.receive(&sent, FIRST - 3).unwrap();
-    assert_eq!(path, Path::new(SNAP_DIR).join(received(FIRST)));
+    assert_eq!(path, Path::new(SNAP_DIR).join(received_file(FIRST)));
     let position = fixture
-        .installer
+        .receiver
         .snapshot_dir
         .read_database_metadata(&path)
         .unwrap();
     assert_eq!(position.index, FIRST);
     let crashed: Arc<dyn Disk> = Arc::new(fixture.disk.crash(&CrashPolicy::KeepNone));
-    let options = fixture.installer.snapshot_dir.options;
+    let options = fixture.receiver.snapshot_dir.options;
     let backend = Backend::open(crashed, &path, options).unwrap();
     assert!(
         rows(&backend) == rows_sent,
         "durable before anybody is told"
     );
-    assert!(fixture.installer.take_index(FIRST - 3).is_none());
-    assert!(fixture.installer.take_index(FIRST).is_some());
+    assert!(fixture.receiver.take_index(FIRST - 3).is_none());
+    assert!(fixture.receiver.take_index(FIRST).is_some());
     assert_eq!(fixture.images(), 0);
 
     let (_, image) = state_of_leader(SECOND, SentForm::Image);
     let path = fixture.receive(&image, SECOND).unwrap();
     assert_eq!(path.parent(), Some(Path::new(SNAP_DIR)));
     assert!(fixture.disk.peek(&path).unwrap() == with_trailing_hash(&image));
-    assert!(fixture.installer.take_index(SECOND).is_none());
-    assert_eq!(fixture.received_databases(), [received(FIRST)]);
+    assert!(fixture.receiver.take_index(SECOND).is_none());
+    assert_eq!(fixture.received_databases(), [received_file(FIRST)]);
     fixture.assert_measured(2, 2);
 }
 
@@ -142,18 +127,18 @@ fn snapshot_install_counts_as_in_progress_until_it_is_finished() {
     };
     fixture.receive(&state(FIRST).1, FIRST).unwrap();
     assert!(is_shown(0));
-    fixture.installer.install(FIRST);
+    fixture.receiver.install(FIRST);
     let mut taken = InboxBatch::default();
-    let far = fixture.installer.metrics.now() + Duration::from_secs(60);
+    let far = fixture.receiver.metrics.now() + Duration::from_secs(60);
     fixture
-        .installer
+        .receiver
         .queue
         .wait_and_take(far, None, false, &mut taken);
     assert!(is_shown(1));
     let Some(Event::SnapshotInstalled(stores)) = taken.events.pop() else {
         panic!("not installed");
     };
-    fixture.installer.finish_install(*stores);
+    fixture.receiver.finish_install(*stores);
     assert!(is_shown(0));
 }
 
@@ -218,8 +203,8 @@ fn new_row_snapshot_aborts_earlier_row_snapshot_but_no_image() {
     drop(older);
     newer.append(&second[100..]).unwrap();
     newer.keep(SECOND).unwrap();
-    assert_eq!(fixture.received_databases(), [received(SECOND)]);
-    assert!(fixture.installer.take_index(SECOND).is_some());
+    assert_eq!(fixture.received_databases(), [received_file(SECOND)]);
+    assert!(fixture.receiver.take_index(SECOND).is_some());
     image.append(b"more").unwrap();
     assert!(image.keep(9).is_ok(), "images do not mind");
 }
@@ -231,16 +216,20 @@ fn key_index_is_used_only_with_its_own_database() {
     fixture.receive(&first, FIRST).unwrap();
     // The existing database belongs to an earlier transfer, and the index belongs to that database.
     let refused = fixture.receive(&first, FIRST).unwrap_err().to_string();
-    assert!(refused.contains(&received(FIRST)), "{refused}");
-    assert_eq!(fixture.received_databases(), [received(FIRST)]);
-    assert!(fixture.installer.take_index(FIRST).is_some());
+    assert!(refused.contains(&received_file(FIRST)), "{refused}");
+    assert_eq!(fixture.received_databases(), [received_file(FIRST)]);
+    assert!(fixture.receiver.take_index(FIRST).is_some());
 
     fixture.receive(&second, SECOND).unwrap();
-    assert!(fixture.installer.take_index(FIRST).is_none());
-    fixture.installer.discard_received(SECOND);
-    assert!(fixture.installer.take_index(SECOND).is_none());
-    assert!(!fixture.received_databases().contains(&received(SECOND)));
-    while fixture.received_databases() != [received(FIRST)] {
+    assert!(fixture.receiver.take_index(FIRST).is_none());
+    fixture.receiver.discard_received(SECOND);
+    assert!(fixture.receiver.take_index(SECOND).is_none());
+    assert!(
+        !fixture
+            .received_databases()
+            .contains(&received_file(SECOND))
+    );
+    while fixture.received_databases() != [received_file(FIRST)] {
         thread::yield_now();
     }
 
@@ -257,9 +246,9 @@ fn key_index_is_used_only_with_its_own_database() {
         }),
         ..Message::default()
     };
-    fixture.installer.accept(&mut message, &path).unwrap_err();
-    assert!(fixture.installer.take_index(SECOND).is_none());
-    assert_eq!(fixture.received_databases(), [received(FIRST)]);
+    fixture.receiver.accept(&mut message, &path).unwrap_err();
+    assert!(fixture.receiver.take_index(SECOND).is_none());
+    assert_eq!(fixture.received_databases(), [received_file(FIRST)]);
 }
 
 #[test]
@@ -275,7 +264,7 @@ fn disk_fault_at_any_operation_leaves_durable_database_or_none() {
             fixture.disk.clear_faults();
             if let Ok(path) = &arrived {
                 let crashed: Arc<dyn Disk> = Arc::new(fixture.disk.crash(&CrashPolicy::KeepNone));
-                let options = fixture.installer.snapshot_dir.options;
+                let options = fixture.receiver.snapshot_dir.options;
                 let backend = Backend::open(crashed, path, options).unwrap();
                 assert!(rows(&backend) == rows_sent, "{fault:?} at {at}");
             } else {
@@ -293,7 +282,7 @@ fn disk_fault_at_any_operation_leaves_durable_database_or_none() {
 #[test]
 fn failed_sync_during_bulk_load_makes_database_unusable() {
     let fixture = Fixture::new();
-    let place = &fixture.installer.snapshot_dir;
+    let place = &fixture.receiver.snapshot_dir;
     let (_, sent) = state(FIRST);
     let mut reader = RowDecoder::default();
     reader.push(&sent);
@@ -308,7 +297,7 @@ fn failed_sync_during_bulk_load_makes_database_unusable() {
         to_filler.send(vec![row]).unwrap();
     }
     drop(to_filler);
-    let failed = bulk_load(&filling, &fixture.installer.recovery.kv, &batches).unwrap_err();
+    let failed = bulk_load(&filling, &fixture.receiver.recovery.kv, &batches).unwrap_err();
     assert!(
         matches!(
             &failed,

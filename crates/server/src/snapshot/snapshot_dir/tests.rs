@@ -19,6 +19,10 @@ use quorate_wal::{Batch, HardState, SnapshotMark};
 
 use super::*;
 use crate::bootstrap::{self, Opened, Options, Start};
+use crate::metrics::Metrics;
+use crate::queue::Queue;
+use crate::recovery;
+use crate::snapshot::SnapshotReceiver;
 
 pub(crate) const SNAP_DIR: &str = "/data/member/snap";
 const OLD: u64 = 1;
@@ -207,13 +211,12 @@ impl Fixture {
         if let Some(off_at) = off_at {
             disk.power_off_at(disk.operations() + off_at);
         }
-        let installer = SnapshotInstaller {
-            snapshot_dir: Arc::new(opened.place.clone()),
-            recovery: Arc::new(options().recovery),
-            queue: Queue::default(),
-            metrics: Metrics::new(),
-            key_index: Arc::default(),
-        };
+        let receiver = SnapshotReceiver::new(
+            opened.place.clone(),
+            options().recovery,
+            Queue::default(),
+            Metrics::new(),
+        );
         let mut arrived = BTreeMap::new();
         if self.form == SentFormat::Rows {
             for (index, state) in &self.sent {
@@ -228,15 +231,13 @@ impl Fixture {
             let mut message = message_of(*index - 3);
             let stored = arrived.get(index).cloned();
             let image = stored.unwrap_or_else(|| path(*index - 3));
-            installer
-                .snapshot_dir
-                .match_metadata(&mut message, &image)?;
+            receiver.snapshot_dir.match_metadata(&mut message, &image)?;
             assert_eq!(message.snapshot_index(), *index);
             let metadata = message.snapshot.unwrap().metadata.unwrap();
             assert_eq!(metadata.conf_state.unwrap(), conf_state());
             save(&mut opened, *index)?;
             marked = *index;
-            let stores = installer.restore(*index)?;
+            let stores = receiver.restore(*index)?;
             assert_eq!(stores.backend.applied().index, *index);
             assert_eq!(stores.backend.applied().digest, *index * 7);
             opened.stores = stores;

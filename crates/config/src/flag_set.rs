@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::feature_gates::FeatureGates;
 use crate::flag::{Flag, Kind, Value};
 use crate::flag_table;
-use crate::secrets;
+use crate::redact;
 use crate::url::Url;
 
 /// Value of a flag. `given` is true if it was set.
@@ -134,7 +134,7 @@ impl FlagSet {
                 Ok(()) => notices.push(
                     Record::new(Level::Info, "recognized and used environment variable")
                         .text("variable-name", key.as_str())
-                        .text("variable-value", secrets::redact(name, text)),
+                        .text("variable-value", redact::redact(name, text)),
                 ),
                 Err(error) => {
                     failure = Err(Error::Invalid(format!(

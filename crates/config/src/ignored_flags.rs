@@ -5,7 +5,7 @@ use quorate_log::{Level, Record};
 use crate::flag::FlagSupport;
 use crate::flag_set::FlagSet;
 use crate::flag_table;
-use crate::secrets::redact;
+use crate::redact::redact;
 
 /// Adds a warning to `notices`, with the reason, for each flag that has no effect here and differs from its default.
 pub(crate) fn warn_about_ignored(flags: &FlagSet, notices: &mut Vec<Record>) {

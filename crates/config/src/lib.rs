@@ -31,8 +31,8 @@ mod member_config;
 mod migration;
 mod observability;
 mod peer_connections;
+mod redact;
 mod renamed;
-mod secrets;
 mod tls_options;
 mod url;
 mod validate;
@@ -54,8 +54,8 @@ pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLev
 pub use migration::MigrationOptions;
 pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;
+pub use redact::redact_args;
 pub use renamed::*;
-pub use secrets::redact_args;
 pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
 

@@ -17,7 +17,7 @@ use crate::member_config::{self, Config};
 use crate::url::Url;
 use crate::version;
 use crate::{
-    flag_table, help, ignored_flags, log_options, peer_connections, secrets, validate, yaml,
+    flag_table, help, ignored_flags, log_options, peer_connections, redact, validate, yaml,
 };
 
 /// Result of loading the configuration.
@@ -383,7 +383,7 @@ fn warn_about_unusual_values(flags: &FlagSet, notices: &mut Vec<Record>) {
 
 /// Returns the log line with the command line, without its secrets.
 fn args_record(args: &[String]) -> Record {
-    Record::new(Level::Info, "Running: ").list("args", secrets::redact_args(args))
+    Record::new(Level::Info, "Running: ").list("args", redact::redact_args(args))
 }
 
 /// Returns the log line about a variable whose flag is on the command line too. Source: etcd v3.7.1 pkg/flags/flag.go

@@ -12,8 +12,8 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use serde::{Deserialize, Serialize};
 
 use crate::actions::PeerChange;
-use crate::convert::conf_change_type;
 use crate::go_json::go_json;
+use crate::raft_conversion::conf_change_type;
 use crate::versions::{MIN_CLUSTER_VERSION, Version};
 
 mod error;

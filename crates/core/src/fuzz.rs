@@ -15,8 +15,8 @@ use quorate_proto::etcdserverpb::request_op;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_random::SplitMix64;
 
-use crate::envelope::{self, Content};
 use crate::image::ImageError;
+use crate::internal_raft_request::{self, Content};
 use crate::{BulkLoad, Request, RowDecoder, RowEncoder, RowSnapshotInfo};
 
 /// Maximum size of generated fields, in bytes.
@@ -37,9 +37,9 @@ pub fn fuzz_entry(seed: u64) {
     };
     let id = random.next_u64() >> random.below(64);
     let request = draw_request(&mut random);
-    let data = envelope::encode(id, &identity, &request, None);
-    assert_eq!(envelope::peek_id(&data), id, "seed {seed}");
-    let found = envelope::decode(&data);
+    let data = internal_raft_request::encode(id, &identity, &request, None);
+    assert_eq!(internal_raft_request::peek_id(&data), id, "seed {seed}");
+    let found = internal_raft_request::decode(&data);
     assert!(
         found.is_ok_and(|found| found.identity == identity
             && found.content == Content::Request(Box::new(request))),
@@ -151,13 +151,13 @@ fn decode_rows(random: &mut SplitMix64, state: &[u8]) -> (Vec<Vec<TableRow>>, De
 
 /// Decodes bytes with every decoder of entries. The two decoders of the header must agree.
 fn check_decoders(data: &Bytes, seed: u64) {
-    let header = envelope::header(data);
+    let header = internal_raft_request::header(data);
     assert_eq!(
-        envelope::peek_id(data),
+        internal_raft_request::peek_id(data),
         header.as_ref().map_or(0, |header| header.id),
         "seed {seed}"
     );
-    let _ = envelope::decode(data);
+    let _ = internal_raft_request::decode(data);
 }
 
 fn draw_request(random: &mut SplitMix64) -> Request {

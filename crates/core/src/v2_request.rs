@@ -87,7 +87,7 @@ impl V2Request {
 mod tests {
     use super::*;
     use crate::Request;
-    use crate::envelope::{self, Content};
+    use crate::internal_raft_request::{self, Content};
 
     /// Encodes a request as etcd 3.5 does: with an id, and with the fields after the value even if they are zero.
     fn entry(method: &'static str, path: &'static str, value: &'static str) -> Bytes {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     fn content(data: &Bytes) -> Content {
-        envelope::decode(data).unwrap().content
+        internal_raft_request::decode(data).unwrap().content
     }
 
     #[test]

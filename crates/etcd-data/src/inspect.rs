@@ -6,12 +6,12 @@ use quorate_disk::{Disk, OpenMode};
 use crate::Options;
 use crate::directories::{Directories, Format, exists, file_bytes};
 use crate::error::Error;
+use crate::from_etcd::find_format;
 use crate::journal::Journal;
 use crate::kept_files::{KeptFiles, kept_files};
 use crate::log_reader::TornWrite;
 use crate::plan::Plan;
 use crate::state::MemberState;
-use crate::take_over::find_format;
 use crate::to_etcd::StoppedMember;
 
 /// Description of a data directory.

@@ -47,6 +47,7 @@
 mod database;
 mod directories;
 mod error;
+mod from_etcd;
 #[doc(hidden)]
 pub mod fuzz;
 mod inspect;
@@ -61,7 +62,6 @@ mod simulated_etcd;
 mod snapshot_file;
 mod space;
 mod state;
-mod take_over;
 mod to_etcd;
 mod v2_store;
 
@@ -70,10 +70,10 @@ pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
 
 pub use directories::{Directories, Format};
 pub use error::Error;
+pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over};
 pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};
 pub use log_reader::TornWrite;
 pub use state::MemberState;
-pub use take_over::{NewCluster, Options, Progress, TakeOver, take_over};
 pub use to_etcd::to_etcd;
 pub use v2_store::{StoredV2Store, read_v2_store};

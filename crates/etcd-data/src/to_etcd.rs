@@ -15,6 +15,7 @@ use quorate_wal::{Entry, HardState, SnapshotMark, Wal};
 use crate::database::{Summary, backend_options};
 use crate::directories::{Directories, Format, exists};
 use crate::error::{Error, corrupt, database_error, io_error};
+use crate::from_etcd::{complete_interrupted, find_format};
 use crate::journal::{self, Journal};
 use crate::log_writer::{LogWriter, segment_name};
 use crate::membership::{Change, is_v2_request};
@@ -22,7 +23,6 @@ use crate::plan::Plan;
 use crate::snapshot_file;
 use crate::space::{ENTRY_OVERHEAD_BYTES, Needed};
 use crate::state::MemberState;
-use crate::take_over::{complete_interrupted, find_format};
 
 /// First version of etcd that cannot apply requests to the v2 store.
 const VERSION_WITHOUT_V2: Version = Version { major: 3, minor: 7 };

@@ -11,8 +11,8 @@ use quorate_go_std::time::push_rfc3339_micros;
 
 use crate::Level;
 use crate::caller::Caller;
-use crate::credentials::without_credentials;
 use crate::options::Format;
+use crate::redact::without_credentials;
 
 /// Longest text that is written, in bytes. Longer texts are truncated.
 pub(crate) const TEXT_BYTES_MAX: usize = 256 * 1024;

@@ -16,7 +16,6 @@
 //! ```
 
 mod caller;
-mod credentials;
 mod encode;
 mod journal;
 mod level;
@@ -25,16 +24,17 @@ mod logger;
 mod options;
 mod panics;
 mod record;
+mod redact;
 mod renamed;
 mod rotated_files;
 mod rotation;
 mod sampler;
 mod subscriber;
 
-pub use credentials::{HIDDEN, without_credentials};
 pub use journal::JOURNAL_SOCKET;
 pub use level::Level;
 pub use logger::{Logger, QUEUE_BYTES_MAX, QUEUE_LINES_MAX};
 pub use options::{Format, Options, Output, OutputOptions};
 pub use record::Record;
+pub use redact::{HIDDEN, without_credentials};
 pub use rotation::Rotation;

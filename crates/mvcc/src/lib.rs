@@ -80,10 +80,10 @@ mod pinned_read;
 mod range;
 mod range_cursor;
 mod range_stream;
+mod response_limit;
 mod txn;
 pub mod validate;
 mod value_order;
-mod write_response;
 
 mod compaction;
 mod hash;
@@ -116,6 +116,7 @@ pub use range_cursor::RangeCursor;
 pub use range_stream::{RangeChunk, RangeStream, RangeStreamOptions, RangeSummary};
 pub use reader::Reader;
 pub use renamed::*;
+pub use response_limit::{WriteResult, may_read_much};
 pub use restore::KeyIndexBuilder;
 pub use store::{DeleteResult, LeaseChanges, PutResult, Store};
 pub use txn::{OpResult, TxnResult, is_read_only, is_serializable};
@@ -124,4 +125,3 @@ pub use watch::{
     DeferredResponse, EventBatch, History, ResponsePart, StreamId, WatchCreate, WatchHub,
     WatchOptions, WatchResponse, WatchStats,
 };
-pub use write_response::{WriteResult, may_read_much};

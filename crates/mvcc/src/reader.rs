@@ -11,10 +11,10 @@ use crate::pinned_read::{PinnedRead, ReadRequest};
 use crate::range::{CountMode, RangeResult, read_range};
 use crate::range_stream::{RangeStream, RangeStreamOptions};
 use crate::record::Record;
+use crate::response_limit::measure_response;
 use crate::shared::Shared;
 use crate::txn::{TxnResult, read_only};
 use crate::view::{Budget, ReadLimit, View};
-use crate::write_response::measure_response;
 use crate::{Error, EventKind, EventLog, EventRecord, History, RevisionEvents};
 
 /// Reads the published state of the store, from any thread.

@@ -19,12 +19,12 @@ use crate::index::WalkProgress;
 use crate::range::{CountMode, RangeResult, read_range, to_i64};
 use crate::reader::Reader;
 use crate::record::{Record, encode_put, encode_tombstone, key_offsets};
+use crate::response_limit::{ResponseBudget, WriteResult};
 use crate::restore::{KeyIndexBuilder, restore};
 use crate::shared::Shared;
 use crate::txn::{OpResult, PreCheck, TxnPath, TxnResult};
 use crate::view::{ReadError, ReadLimit, View};
 use crate::visible_revisions::VisibleRevisions;
-use crate::write_response::{ResponseBudget, WriteResult};
 use crate::write_set::WriteSet;
 use crate::{Error, EventKind, EventLog, EventRecord, KeyRange, Options, RevisionEvents};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use quorate_backend::Revision;
 
 use crate::record::Record;
-use crate::write_response::ResponseBudget;
+use crate::response_limit::ResponseBudget;
 use crate::{EventKind, EventRecord, LeaseChanges};
 
 /// Changes of one request. They share a main revision.

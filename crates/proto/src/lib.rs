@@ -23,15 +23,15 @@
     reason = "generated code names prost by its full path"
 )]
 
+pub mod concurrency;
 mod decode;
 mod descriptor;
 mod descriptor_set;
 mod id;
-pub mod key_queue;
 mod raft_message;
+mod redact;
 mod renamed;
 mod schema;
-mod secrets;
 mod version;
 
 // Messages contain types of these crates.

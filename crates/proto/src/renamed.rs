@@ -9,3 +9,9 @@ pub use crate::DecodeError as Unreadable;
 /// Former name of [`TXN_STACK_BYTES`](crate::TXN_STACK_BYTES).
 #[deprecated(note = "renamed to `TXN_STACK_BYTES`")]
 pub const STACK_BYTES: usize = crate::TXN_STACK_BYTES;
+
+/// Former name of [`concurrency`](crate::concurrency).
+#[deprecated(note = "renamed to `concurrency`")]
+pub mod key_queue {
+    pub use crate::concurrency::*;
+}

@@ -1,13 +1,13 @@
 //! Encoders of responses. Key-value pairs and events are stored in encoded form, and are sent without decoding them.
 //!
 //! The output is the same as prost's, byte for byte: fields in the order of their numbers, defaults left out.
-mod outline;
+mod streamed;
 
 use bytes::Bytes;
 use quorate_mvcc::{OpResult, RangeResult, TxnResult, WatchResponse};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-pub(crate) use self::outline::{MeasuredRange, Outline, range_outline, range_piece, txn_outline};
+pub(crate) use self::streamed::{MeasuredRange, Outline, range_outline, range_piece, txn_outline};
 use crate::message::{Message, MessageBuilder};
 use crate::watch_merge::group_responses;
 

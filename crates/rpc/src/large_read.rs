@@ -2,7 +2,7 @@
 //!
 //! gRPC sends the length of a message first, so the response is measured at a pinned revision. Its key-values are kept
 //! meanwhile if there is spare memory. Otherwise they are read again, a piece at a time, as the client takes them.
-mod pieces;
+mod body;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use quorate_mvcc::{
 };
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-pub(crate) use self::pieces::{Pieces, Remainder};
+pub(crate) use self::body::{Pieces, Remainder};
 use crate::blocking::{LARGE_READ, step_on_pool};
 use crate::connection_info::CallOrigin;
 use crate::encode::{self, MeasuredRange, Outline};

@@ -35,7 +35,7 @@ mod defragment;
 mod discovery;
 mod disk_threads;
 mod force_new_cluster;
-mod join;
+mod found_or_join;
 mod jwt_keys;
 mod listen;
 mod local_client;
@@ -59,7 +59,7 @@ mod signals;
 mod snapshot;
 mod startup_log;
 mod tls;
-mod v2;
+mod v2_options;
 mod wal_thread;
 
 // Public signatures contain types of these crates and of their re-exports.

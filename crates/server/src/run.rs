@@ -24,7 +24,7 @@ use crate::data_dir_lock;
 use crate::defragment;
 use crate::discovery;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
-use crate::join;
+use crate::found_or_join;
 use crate::listen::Listeners;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::{Level, Logger, Record};
@@ -133,7 +133,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     signals::mark_started();
     let handles = &started.handles;
     let mut registry = metrics::registry(config, logger, &metrics, handles, threads + 1);
-    let v2 = crate::v2::options(config, &started.transport);
+    let v2 = crate::v2_options::options(config, &started.transport);
     registry.add_source(peers::metrics_source(
         started.transport,
         handles.view.member_id(),
@@ -291,8 +291,10 @@ fn open_data_dir(
     };
     let start = match config.parse_initial_cluster(Instant::now() + lookup_max) {
         Ok(initial) if has_log && initial.joins => Start::Restart,
-        Ok(initial) if has_log => join::new_cluster(config, &initial),
-        Ok(initial) => join::bootstrap_without_wal(config, peer_tls, &initial, peer_listeners)?,
+        Ok(initial) if has_log => found_or_join::new_cluster(config, &initial),
+        Ok(initial) => {
+            found_or_join::bootstrap_without_wal(config, peer_tls, &initial, peer_listeners)?
+        }
         Err(_) if has_log => Start::Restart,
         Err(e) => return Err(e.to_string()),
     };

@@ -9,11 +9,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
 use crate::authorities::AuthoritySource;
-use crate::credentials::{ConfigCache, Credentials};
 use crate::error::Error;
 use crate::go_errors::timed_out;
 use crate::identity::Identity;
 use crate::options::TlsOptions;
+use crate::rustls_config::{ConfigCache, Credentials};
 use crate::server::HANDSHAKE_TIMEOUT;
 use crate::validity::Validity;
 use crate::verifier::with_reason;

@@ -45,9 +45,9 @@ mod node;
 mod request;
 
 mod layout;
-mod plan;
 mod tree;
 mod txn;
+mod write;
 
 mod expiry;
 mod history;
@@ -75,6 +75,6 @@ pub use layout::{Layout, PREFIX_DEFAULT};
 pub use memory_tree::MemoryTree;
 pub use node::{Action, Event, Node};
 pub use path::{DEPTH_MAX, KeyPath, PATH_BYTES_MAX, clean_path};
-pub use plan::Plan;
 pub use request::{Call, Condition, KeyRequest, Operation, Watch, Write};
 pub use tree::Tree;
+pub use write::Plan;

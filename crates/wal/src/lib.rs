@@ -100,7 +100,6 @@
 //! retry the append.
 #![cfg_attr(not(test), deny(clippy::indexing_slicing))]
 
-mod batch;
 mod encoder;
 mod error;
 mod fields;
@@ -114,15 +113,16 @@ mod recovery;
 mod renamed;
 mod segment;
 mod segment_header;
+mod types;
 mod wal;
 
 // Re-exported because their types appear in public signatures.
 pub use bytes;
 pub use quorate_disk;
 
-pub use batch::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Synced, TornTail};
 pub use error::{Corruption, Error};
 pub use options::Options;
 pub use renamed::*;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};
+pub use types::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Synced, TornTail};
 pub use wal::Wal;

@@ -43,7 +43,7 @@ fn proto_files(dir: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     Ok(found)
 }
 
-/// Messages that hold passwords, their hashes, or tokens: how they are shown is written by hand, in `src/secrets.rs`.
+/// Messages that hold passwords, their hashes, or tokens: how they are shown is written by hand, in `src/redact.rs`.
 const SECRETS: [&str; 6] = [
     ".authpb.User",
     ".etcdserverpb.AuthUserAddRequest",

@@ -14,8 +14,8 @@ use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 use super::error::io_error_at;
 use super::new_history_marker::mark_new_history;
 use super::{ImageError, Import, check_image, import_image};
-use crate::convert::{conf_state_json, conf_state_to_raft};
 use crate::go_json::go_json;
+use crate::raft_conversion::{conf_state_json, conf_state_to_raft};
 use crate::{CONF_STATE_KEY, ClusterMember, cluster_id, member_id};
 
 /// File name of the database in `member/snap`.

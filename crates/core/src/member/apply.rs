@@ -15,7 +15,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
 use crate::actions::LogEvent;
-use crate::envelope::{self, Content};
+use crate::internal_raft_request::{self, Content};
 use crate::memory_log::EntryId;
 use crate::quota::{self, Quota};
 use crate::stores::{Stores, response_limit};
@@ -156,7 +156,7 @@ impl Member {
             self.apply_empty_entry(entry.term);
             return Ok(false);
         }
-        let header = envelope::header(&entry.data);
+        let header = internal_raft_request::header(&entry.data);
         let waiter = header
             .as_ref()
             .and_then(|h| self.waiters.take_for_entry(h.id, &entry.data));
@@ -170,9 +170,9 @@ impl Member {
                     ..
                 }),
                 Some(header),
-            ) => (envelope::identity_of(header), request),
+            ) => (internal_raft_request::identity_of(header), request),
             _ => {
-                let envelope = envelope::decode(&entry.data).map_err(|why| {
+                let envelope = internal_raft_request::decode(&entry.data).map_err(|why| {
                     format!("{why}; added to its cluster anew, the member gets the state instead")
                 })?;
                 match envelope.content {

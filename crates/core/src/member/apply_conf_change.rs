@@ -7,7 +7,7 @@ use raft::eraftpb::{ConfChange, ConfChangeType, Entry};
 use super::Member;
 use super::apply::ApplyBatch;
 use crate::actions::{LogEvent, MemberChangeKind, PeerChange};
-use crate::convert::{CONF_STATE_KEY, conf_change_to_raft, conf_state_json};
+use crate::raft_conversion::{CONF_STATE_KEY, conf_change_to_raft, conf_state_json};
 use crate::{ChangeError, ClusterMember, Error, SubmitResult};
 
 impl Member {

@@ -6,7 +6,7 @@ use raft::eraftpb::Entry;
 
 use super::Member;
 use crate::actions::LogEvent;
-use crate::envelope;
+use crate::internal_raft_request;
 use crate::read_index::AfterRead;
 use crate::versions::{self, Version};
 use crate::waiters::{Caller, Waiter};
@@ -235,7 +235,7 @@ impl Member {
     /// Only entries of etcd's downgrade test need one: a cluster can go down by only one minor version, which knows all
     /// other entries.
     pub(super) fn record_required_version(&mut self, index: u64, data: &[u8]) {
-        let Some(version) = envelope::downgrade_test_version(data) else {
+        let Some(version) = internal_raft_request::downgrade_test_version(data) else {
             return;
         };
         self.version_monitor.require(version, index);
@@ -246,7 +246,7 @@ impl Member {
         let applied = self.applied.index;
         let applied = self.node.store().entries_until(applied);
         let tests: Vec<_> = applied
-            .filter(|e| envelope::downgrade_test_version(&e.data).is_some())
+            .filter(|e| internal_raft_request::downgrade_test_version(&e.data).is_some())
             .map(|e| (e.index, e.data.clone()))
             .collect();
         for (index, data) in tests {

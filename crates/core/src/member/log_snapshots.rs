@@ -8,7 +8,7 @@ use super::Member;
 use super::pending_syncs::PendingSync;
 use crate::ClusterMember;
 use crate::actions::{LogEvent, SnapshotToSave};
-use crate::convert::conf_state_from_raft;
+use crate::raft_conversion::conf_state_from_raft;
 
 /// Divisor of [`Bounds::held_bytes`](crate::Bounds::held_bytes). The quotient is the maximum size of the log for
 /// followers that lag behind. The rest is for entries that are written while a snapshot is sent.

@@ -7,7 +7,7 @@ use raft::eraftpb::{Entry, EntryType};
 use super::Member;
 use super::apply_wait::WaitingRequest;
 use crate::actions::LogEvent;
-use crate::convert::conf_change_entry;
+use crate::raft_conversion::conf_change_entry;
 use crate::reconfig_check::{self, ReconfigState};
 use crate::waiters::Waiter;
 use crate::{Error, MemberChange, SubmitResult, Token};

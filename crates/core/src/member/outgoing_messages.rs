@@ -4,7 +4,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::Member;
 use super::reads::restore_request_id;
-use crate::convert::message_from_raft;
+use crate::raft_conversion::message_from_raft;
 
 impl Member {
     /// Sends the messages that may go now, and returns those that must wait for the log. Drops those to removed members

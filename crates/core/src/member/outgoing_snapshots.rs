@@ -11,7 +11,7 @@ use raft::{ProgressTracker, SnapshotStatus};
 
 use super::Member;
 use crate::actions::SnapshotSource;
-use crate::convert::message_from_raft;
+use crate::raft_conversion::message_from_raft;
 use crate::v2_store::snapshot_data;
 
 /// Time for which the log after a sent snapshot is kept, in milliseconds. Source: etcd v3.7.1 releaseDelayAfterSnapshot.

@@ -3,9 +3,9 @@ use quorate_auth::Identity;
 use raft::eraftpb::Entry;
 
 use super::Member;
-use crate::convert::normal_entry;
+use crate::raft_conversion::normal_entry;
 use crate::waiters::Waiter;
-use crate::{Request, envelope};
+use crate::{Request, internal_raft_request};
 
 impl Member {
     /// Proposes the periodic requests: expired leases, lease checkpoints, the cluster version, auto compaction, and
@@ -46,6 +46,8 @@ impl Member {
         let id = self.ids.next();
         self.start_own_request_timer(id, request);
         self.register(id, waiter);
-        entries.push(normal_entry(envelope::encode(id, &identity, request, None)));
+        entries.push(normal_entry(internal_raft_request::encode(
+            id, &identity, request, None,
+        )));
     }
 }

@@ -7,8 +7,8 @@ use raft::eraftpb::{Entry, MessageType};
 
 use super::Member;
 use crate::actions::LogEvent;
-use crate::convert::message_to_raft;
 use crate::message_validation::{self, RejectReason};
+use crate::raft_conversion::message_to_raft;
 use crate::reconfig_check::ActivePeers;
 
 /// The last rejection of a message, so that repeated ones are logged only once.

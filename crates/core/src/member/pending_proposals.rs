@@ -3,7 +3,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
 use crate::waiters::Waiters;
-use crate::{envelope, message_validation};
+use crate::{internal_raft_request, message_validation};
 
 /// Approximate size of an entry in addition to its data, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 100;
@@ -115,7 +115,7 @@ impl Member {
 /// Returns the request id of an entry, or 0 if there is none.
 pub(super) fn request_id(kind: EntryType, data: &[u8]) -> u64 {
     if kind == EntryType::EntryNormal {
-        envelope::peek_id(data)
+        internal_raft_request::peek_id(data)
     } else {
         message_validation::conf_change_id(data)
     }
@@ -127,7 +127,7 @@ mod tests {
 
     use super::*;
     use crate::Request;
-    use crate::convert::normal_entry;
+    use crate::raft_conversion::normal_entry;
     use crate::waiters::{Deadline, Waiter};
 
     fn entry(id: u64) -> Entry {
@@ -136,7 +136,7 @@ mod tests {
             revision: 0,
         };
         let request = Request::Put(pb::PutRequest::default());
-        normal_entry(envelope::encode(id, &identity, &request, None))
+        normal_entry(internal_raft_request::encode(id, &identity, &request, None))
     }
 
     #[test]

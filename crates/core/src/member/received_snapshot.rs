@@ -30,11 +30,11 @@ use raft::eraftpb::Snapshot;
 use super::log_snapshots::snapshot_body;
 use super::{Member, Stores};
 use crate::actions::{LogEvent, PeerChange, SnapshotInstall, SnapshotToSave};
-use crate::convert::conf_state_from_raft;
 use crate::digest::RecentDigests;
 use crate::handles::StoreHandles;
 use crate::memory_log::EntryId;
 use crate::quota::Quota;
+use crate::raft_conversion::conf_state_from_raft;
 
 /// Progress of a received snapshot: first its file is saved, then its mark is written to the log, and then it replaces
 /// the stores.

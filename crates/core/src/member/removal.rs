@@ -22,8 +22,8 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::Member;
 use crate::actions::LogEvent;
-use crate::convert::conf_change_type;
 use crate::memory_log::MemoryLog;
+use crate::raft_conversion::conf_change_type;
 
 #[derive(Debug, Default)]
 pub(super) struct PendingRemovals {

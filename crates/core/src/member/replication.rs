@@ -18,11 +18,11 @@ use super::Member;
 use super::outgoing_messages::push_message;
 use super::pending_proposals::request_id;
 use super::pending_syncs::PendingSync;
-use crate::convert::{normal_entry, wal_entry_from_raft};
 use crate::memory_log::EntryId;
+use crate::raft_conversion::{normal_entry, wal_entry_from_raft};
 use crate::read_index::AfterRead;
 use crate::waiters::Waiter;
-use crate::{Error, Proposal, Request, Submission, SubmitResult, envelope};
+use crate::{Error, Proposal, Request, Submission, SubmitResult, internal_raft_request};
 
 /// Maximum size of a transaction that is kept decoded until it is applied, in bytes. A transaction of many small
 /// operations needs twenty times its encoded size in memory.
@@ -139,7 +139,7 @@ impl Member {
             grant.id = self.pick_lease_id();
             raw = None;
         }
-        let data = envelope::encode(id, &identity, &request, raw.as_ref());
+        let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
         if data.len() > self.config.max_request_bytes {
             return self.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
         }

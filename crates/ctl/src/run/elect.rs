@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use quorate_client::RetryPolicy;
+use quorate_proto::concurrency::KeyQueue;
 use quorate_proto::etcdserverpb::{
     RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
 };
-use quorate_proto::key_queue::KeyQueue;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 
 use super::Session;
-use super::candidate::{Holder, Interrupt, watch_until};
+use super::concurrency::{Holder, Interrupt, watch_until};
 use super::lock::TTL_DEFAULT_S;
 use super::session::Connected;
 use crate::failure::{Failure, Outcome};

@@ -11,7 +11,7 @@ use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::Session;
-use super::candidate::{Holder, Interrupt};
+use super::concurrency::{Holder, Interrupt};
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
 use crate::terminal::print;

@@ -2,8 +2,8 @@
 
 mod alarm;
 mod auth;
-mod candidate;
 mod check;
+mod concurrency;
 mod data;
 mod elect;
 mod endpoint;

@@ -14,3 +14,9 @@ fn former_names_decode_too() {
     assert_eq!(read::<PutRequest>(b"\n"), Err(Unreadable::Malformed));
     assert_eq!(STACK_BYTES, TXN_STACK_BYTES);
 }
+
+#[test]
+fn former_module_has_the_keys_of_locks() {
+    let queue = quorate_proto::key_queue::KeyQueue::new(b"lock");
+    assert_eq!(queue.key(0x1f), "lock/1f");
+}

@@ -8,7 +8,7 @@ use quorate_proto::MessageDescriptor;
 use super::PendingResponses;
 use super::body::BodyError;
 use super::call_record::CallRecord;
-use super::client::ClientConnection;
+use super::connection::ClientConnection;
 use super::json_writer::{JsonWriter, Malformed};
 use super::response::status_json;
 use crate::connection_info::CallOrigin;

@@ -14,7 +14,7 @@
 mod body;
 mod call;
 mod call_record;
-mod client;
+mod connection;
 mod handler;
 mod handshake;
 mod json_reader;
@@ -28,7 +28,7 @@ mod routes;
 mod websocket;
 
 pub(crate) use body::{BodyError, HttpBody, RequestBody};
-pub(crate) use client::{ClientConnection, SharedIo};
+pub(crate) use connection::{ClientConnection, SharedIo};
 pub(crate) use handler::Gateway;
 pub(crate) use handshake::{WebSocketCall, accept_websocket, is_websocket};
 pub(crate) use json_reader::read_message;

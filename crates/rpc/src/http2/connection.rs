@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
 use super::call::{Call, CallContext, Stream, Unary};
 use super::config::config;
-use super::control::ConnectionState;
+use super::connection_handle::ConnectionState;
 use super::fairness::{Turn, Turns};
 use super::ping_policy::PingPolicy;
 use super::request::{certificate, validate_headers};
@@ -494,7 +494,7 @@ mod tests {
     use bytes::Bytes;
     use tokio::io::AsyncWriteExt as _;
 
-    use super::super::control::CLOSE_MS;
+    use super::super::connection_handle::CLOSE_MS;
     use super::*;
     use crate::clock::Clock;
     use crate::metadata::Metadata;

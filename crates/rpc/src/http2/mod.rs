@@ -2,7 +2,7 @@
 mod call;
 mod config;
 mod connection;
-mod control;
+mod connection_handle;
 mod fairness;
 mod http_request;
 mod inbound;
@@ -14,7 +14,7 @@ mod shedding;
 pub(crate) mod slow_calls;
 
 pub(crate) use connection::Connection;
-pub(crate) use control::ConnectionState;
+pub(crate) use connection_handle::ConnectionState;
 pub(crate) use fairness::{InputBacklog, TurnQueue};
 pub(crate) use inbound::MessageStream;
 pub(crate) use response::ResponseWriter;

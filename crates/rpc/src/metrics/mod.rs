@@ -5,24 +5,24 @@
 mod families;
 mod health_checks;
 mod histogram;
+mod log_events;
 mod maintenance;
 mod member;
 mod negotiate;
 mod placeholders;
 mod refusals;
 mod registry;
-mod report;
 mod text_format;
 mod thread_metrics;
 
 pub(crate) use health_checks::HealthCheck;
 pub use histogram::{Histogram, HistogramSnapshot};
+pub use log_events::{HealthReport, MetricsOptions, Report, Reporter};
 pub use maintenance::{DefragmentGuard, MaintenanceMetrics};
 pub use member::member_source;
 pub(crate) use negotiate::content_type;
 pub(crate) use refusals::RefusedCall;
 pub use registry::Registry;
-pub use report::{HealthReport, MetricsOptions, Report, Reporter};
 pub use text_format::{MetricKind, TextEncoder};
 pub use thread_metrics::ThreadMetrics;
 pub(crate) use thread_metrics::{CallStart, ReadKind, StreamApi, WatchSendCounts};

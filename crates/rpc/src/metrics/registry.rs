@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::health_checks::{HealthCheck, HealthCounters};
 use super::histogram::DurationHistogram;
+use super::log_events::MetricsOptions;
 use super::maintenance::MaintenanceMetrics;
-use super::report::MetricsOptions;
 use super::thread_metrics::{REQUEST_KINDS, StreamApi, ThreadGauges, request_kind_name};
 use super::{TextEncoder, ThreadMetrics, placeholders, refusals};
 use crate::method::Method;

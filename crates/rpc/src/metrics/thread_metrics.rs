@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use quorate_core::{OpCounts, Request};
 
 use super::histogram::{DEFAULT_BOUNDS, DurationHistogram, FINE_BOUNDS, MILLISECOND_BOUNDS};
+use super::log_events::{MetricsOptions, Report};
 use super::refusals::Refusals;
-use super::report::{MetricsOptions, Report};
 use crate::clock::Clock;
 use crate::metadata::ClientApiVersion;
 use crate::method::Method;

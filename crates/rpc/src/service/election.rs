@@ -1,8 +1,8 @@
 //! The service `Election`.
 use bytes::Bytes;
 use quorate_mvcc::{WatchCreate, WatchResponse};
+use quorate_proto::concurrency::{KeyQueue, QueuedKey};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::key_queue::{KeyQueue, QueuedKey};
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 use quorate_proto::v3electionpb::{

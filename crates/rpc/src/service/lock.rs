@@ -1,6 +1,6 @@
 //! The service `Lock`.
 use bytes::Bytes;
-use quorate_proto::key_queue::KeyQueue;
+use quorate_proto::concurrency::KeyQueue;
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use super::context::decode;

@@ -4,8 +4,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use quorate_mvcc::WatchCreate;
 use quorate_proto::Decodable;
+use quorate_proto::concurrency::{Added, KeyQueue, Position, QueuedKey};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::key_queue::{Added, KeyQueue, Position, QueuedKey};
 
 use super::context::{Context, decode};
 use super::credentials::Credentials;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::deadline;
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::run::candidate::Interrupt;
+use crate::run::concurrency::Interrupt;
 use crate::run::session::Connected;
 use crate::terminal::show_progress;
 

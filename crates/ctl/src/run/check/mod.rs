@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use self::load::{Limit, Load, Report};
 use super::Session;
-use super::candidate::Interrupt;
+use super::concurrency::Interrupt;
 use super::endpoint::client_for_endpoint;
 use super::session::{Connected, to_failure};
 use crate::failure::{Failure, Outcome, exit_status};

@@ -17,9 +17,9 @@
 //! | the next revision is compacted | the watcher is cancelled, as on a member |
 //! | the member rejects a resumed feed, as with an expired token | the stream fails as unavailable, and the client resumes by itself |
 mod batch;
-mod feed;
 mod hub;
 mod stream;
+mod upstream;
 
 pub(super) use hub::Hub;
 pub(super) use stream::serve;

@@ -10,8 +10,8 @@ use quorate_proto::etcdserverpb::{self as pb, ResponseHeader, WatchResponse};
 use quorate_rpc::{Message, Metadata, RequestStream, ResponseSink, Status};
 
 use super::batch::Batch;
-use super::feed::FeedTask;
 use super::hub::{Hub, Id, Item, Selector};
+use super::upstream::FeedTask;
 use crate::grpc::message::{decode, encode, response};
 use crate::grpc::service::Proxy;
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{CallError, Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached};
+use quorate_proto::concurrency::{KeyQueue, Position, QueuedKey};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, ResponseHeader, TxnRequest, TxnResponse,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use quorate_proto::key_queue::{KeyQueue, Position, QueuedKey};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 

@@ -109,8 +109,6 @@ pub struct Member {
     waiters: Waiters,
     pending_proposals: PendingProposals,
     stalled_writes: StalledWrites,
-    /// True if the backend flushes too slowly, so that new proposals wait.
-    is_write_stalled: bool,
     /// True if lease revocations are accepted up to a larger gap of unapplied entries.
     has_priority_requests: bool,
     read_index_queue: ReadIndexQueue,
@@ -219,7 +217,6 @@ impl Member {
             waiters: Waiters::default(),
             pending_proposals: PendingProposals::default(),
             stalled_writes: StalledWrites::default(),
-            is_write_stalled: false,
             has_priority_requests: false,
             read_index_queue: ReadIndexQueue::default(),
             pending_read_index: Vec::new(),

@@ -47,15 +47,13 @@ impl PendingProposals {
 
     /// Returns the request ids of this member's proposals.
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
-        let entries = self.own.iter();
-        entries.map(|e| request_id(e.get_entry_type(), &e.data))
+        self.own.iter().map(entry_id)
     }
 
     /// Drops the proposals of this member that nobody waits for. Their callers may have been told that they were not
     /// applied.
     pub(super) fn retain_awaited(&mut self, waiters: &Waiters) {
-        self.own
-            .retain(|e| waiters.contains(request_id(e.get_entry_type(), &e.data)));
+        self.own.retain(|e| waiters.contains(entry_id(e)));
     }
 
     /// Removes and returns the proposals of this member that a waiter still needs. Drops the others.
@@ -113,6 +111,11 @@ impl Member {
 }
 
 /// Returns the request id of an entry, or 0 if there is none.
+pub(super) fn entry_id(entry: &Entry) -> u64 {
+    request_id(entry.get_entry_type(), &entry.data)
+}
+
+/// Returns the request id in the data of an entry of this kind, or 0 if there is none.
 pub(super) fn request_id(kind: EntryType, data: &[u8]) -> u64 {
     if kind == EntryType::EntryNormal {
         internal_raft_request::peek_id(data)

@@ -16,7 +16,7 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::Member;
 use super::outgoing_messages::push_message;
-use super::pending_proposals::request_id;
+use super::pending_proposals::{entry_id, request_id};
 use super::pending_syncs::PendingSync;
 use crate::memory_log::EntryId;
 use crate::raft_conversion::{normal_entry, wal_entry_from_raft};
@@ -50,7 +50,7 @@ struct ReadyWrite {
 impl Member {
     /// Handles a batch of submissions. Each gets exactly one result, unless it is cancelled.
     pub fn handle_submissions(&mut self, submissions: Vec<Submission>) {
-        self.is_write_stalled = self.is_flush_behind();
+        let is_stalled = self.is_flush_behind();
         let mut entries = Vec::new();
         let mut entry_bytes = 0;
         for submission in without_cancelled_proposals(submissions) {
@@ -62,7 +62,7 @@ impl Member {
             match submission {
                 Submission::Propose(proposal) => {
                     let next = entries.len();
-                    self.prepare_proposal(proposal, &mut entries);
+                    self.prepare_proposal(proposal, is_stalled, &mut entries);
                     entry_bytes += entries.get(next).map_or(0, |e| e.data.len());
                 }
                 Submission::ReadIndex { token } => {
@@ -97,10 +97,10 @@ impl Member {
         self.has_priority_requests = true;
     }
 
-    /// Encodes a client's proposal, registers its waiter, and adds the entry to `entries`, or holds it back while the
-    /// flush is behind. Replies with an error instead if a limit is exceeded or the member will stop. Source: etcd
-    /// v3.7.1 v3_server.go processInternalRaftRequestOnce.
-    fn prepare_proposal(&mut self, proposal: Proposal, entries: &mut Vec<Entry>) {
+    /// Encodes a client's proposal, registers its waiter, and adds the entry to `entries`, or holds it back if the
+    /// flush is behind (`is_stalled`). Replies with an error instead if a limit is exceeded or the member will stop.
+    /// Source: etcd v3.7.1 v3_server.go processInternalRaftRequestOnce.
+    fn prepare_proposal(&mut self, proposal: Proposal, is_stalled: bool, entries: &mut Vec<Entry>) {
         let Proposal {
             token,
             mut request,
@@ -127,7 +127,7 @@ impl Member {
             request,
             Request::Compaction(_) | Request::LeaseRevoke(_) | Request::Alarm(_)
         );
-        let must_wait = self.is_write_stalled && !is_relief;
+        let must_wait = is_stalled && !is_relief;
         let stalled_max = bounds.uncommitted_bytes / STALLED_DIVISOR;
         if is_full || must_wait && self.stalled_writes.bytes() as u64 > stalled_max {
             return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
@@ -171,10 +171,7 @@ impl Member {
         }
         if self.is_leadership_moving() {
             // The next leader gets the proposals with waiting callers. This leader's internal proposals are not for the next one.
-            let is_awaited = |e: &mut Entry| {
-                let id = request_id(e.get_entry_type(), &e.data);
-                self.waiters.has_caller(id)
-            };
+            let is_awaited = |e: &mut Entry| self.waiters.has_caller(entry_id(e));
             self.pending_proposals
                 .add(entries.extract_if(.., is_awaited));
         }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use raft::eraftpb::Entry;
 
 use super::Member;
-use super::pending_proposals::request_id;
+use super::pending_proposals::entry_id;
 use crate::waiters::Waiters;
 
 /// Entries of clients that arrived while too much was unflushed, the oldest first.
@@ -35,12 +35,13 @@ impl StalledWrites {
 
     /// Returns the request ids of the entries.
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
-        self.entries.iter().map(id)
+        self.entries.iter().map(entry_id)
     }
 
     /// Drops the entries that nobody waits for. Their callers may have been told that they were not applied.
     pub(super) fn retain_awaited(&mut self, waiters: &Waiters) {
-        self.entries.retain(|entry| waiters.contains(id(entry)));
+        self.entries
+            .retain(|entry| waiters.contains(entry_id(entry)));
         self.bytes = self.entries.iter().map(|entry| entry.data.len()).sum();
     }
 
@@ -52,7 +53,7 @@ impl StalledWrites {
             && let Some(entry) = self.entries.pop_front()
         {
             self.bytes -= entry.data.len();
-            if waiters.contains(id(&entry)) {
+            if waiters.contains(entry_id(&entry)) {
                 bytes += entry.data.len();
                 taken.push(entry);
             }
@@ -70,8 +71,4 @@ impl Member {
             self.propose(entries);
         }
     }
-}
-
-fn id(entry: &Entry) -> u64 {
-    request_id(entry.get_entry_type(), &entry.data)
 }

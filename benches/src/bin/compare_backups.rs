@@ -165,11 +165,7 @@ fn print_table(table: &BTreeMap<(usize, &str), Vec<Figures>>) {
     println!("\n| command | program | s | CPU s | peak memory MB |");
     println!("|---|---|---|---|---|");
     for ((number, name), rounds) in table {
-        let median = |of: fn(&Figures) -> f64| {
-            let mut values: Vec<f64> = rounds.iter().map(of).collect();
-            values.sort_by(f64::total_cmp);
-            values[values.len() / 2]
-        };
+        let median = |of: fn(&Figures) -> f64| quorate_benches::median(rounds.iter().map(of));
         println!(
             "| {} | {name} | {:.2} | {:.2} | {:.0} |",
             COMMANDS[*number],

@@ -210,6 +210,14 @@ enum StopReason {
     Broken,
 }
 
+/// Waits for `future`. Returns `None` if there is a deadline, and it passes first.
+async fn until<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+    match deadline {
+        Some(at) => tokio::time::timeout_at(at, future).await.ok(),
+        None => Some(future.await),
+    }
+}
+
 /// Renews a lease on one stream, each time after a third of its TTL, until the lease ends or the stream breaks. Keeps
 /// the time of expiry in `expires`, and calls `show` with each renewal.
 async fn renew(
@@ -219,11 +227,7 @@ async fn renew(
     show: &impl Fn(&LeaseKeepAliveResponse) -> Outcome,
 ) -> Outcome<StopReason> {
     // Opening waits for a reachable server, and others may get the lease's lock meanwhile.
-    let opened = match expires {
-        Some(at) => tokio::time::timeout_at(*at, open(s, id)).await,
-        None => Ok(open(s, id).await),
-    };
-    let Ok(opened) = opened else {
+    let Some(opened) = until(*expires, open(s, id)).await else {
         return Ok(StopReason::Expired);
     };
     let Ok((sender, mut answers)) = opened else {
@@ -231,19 +235,15 @@ async fn renew(
         return Ok(StopReason::Broken);
     };
     loop {
-        let answer = match expires {
-            Some(at) => tokio::time::timeout_at(*at, answers.message()).await,
-            None => Ok(answers.message().await),
-        };
-        let answer = match answer {
-            Err(_) => return Ok(StopReason::Expired),
-            Ok(Ok(Some(answer))) => answer,
-            Ok(Ok(None)) => return Ok(StopReason::Broken),
-            Ok(Err(status)) if is_unreached(&status) => {
+        let answer = match until(*expires, answers.message()).await {
+            None => return Ok(StopReason::Expired),
+            Some(Ok(Some(answer))) => answer,
+            Some(Ok(None)) => return Ok(StopReason::Broken),
+            Some(Err(status)) if is_unreached(&status) => {
                 s.client.drop_channel();
                 return Ok(StopReason::Broken);
             }
-            Ok(Err(status)) => return Err(bad_connection(CallError::Status(status))),
+            Some(Err(status)) => return Err(bad_connection(CallError::Status(status))),
         };
         if answer.ttl <= 0 {
             return Ok(StopReason::Expired);

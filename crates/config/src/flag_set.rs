@@ -267,6 +267,12 @@ impl FlagSet {
             other => panic!("feature-gates is {other:?}"),
         }
     }
+
+    /// Returns true if the environment variable with this name sets a flag.
+    pub(crate) fn has_variable(&self, variable: &str) -> bool {
+        let mut names = self.names_where(|_| true).into_iter();
+        names.any(|name| variable_name(name) == variable)
+    }
 }
 
 /// Returns the environment variable of a flag.

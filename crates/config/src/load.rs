@@ -98,14 +98,14 @@ pub fn load(
             format!("an argument is not valid UTF-8\n{}", help::USAGE),
         ));
     };
-    let variables = match to_text(variables) {
+    let mut flags = FlagSet::new();
+    let variables = match to_text(&flags, variables) {
         Ok(variables) => variables,
         Err(name) => {
             let text = format!("the variable {name} is not valid UTF-8\n");
             return Loaded::Exit(Exit::with_output(2, "", text));
         }
     };
-    let mut flags = FlagSet::new();
     match read(&args, variables, &mut flags, &mut notices) {
         Ok(Outcome::Start { from_file }) => build_config(&args, &mut flags, from_file, notices),
         Ok(Outcome::Help) => Loaded::Exit(Exit::with_output(0, help::flags(), help::USAGE)),
@@ -119,15 +119,16 @@ pub fn load(
     }
 }
 
-/// Returns the variables that are valid UTF-8. Fails with the name of an `ETCD_*` variable whose value is not.
+/// Returns the variables that are valid UTF-8. Fails with the name of a variable that sets a flag, if its value is not.
 fn to_text(
+    flags: &FlagSet,
     variables: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<(String, String)>, String> {
     let mut texts = Vec::new();
     for (name, value) in variables {
         match (name.into_string(), value.into_string()) {
             (Ok(name), Ok(value)) => texts.push((name, value)),
-            (Ok(name), Err(_)) if name.starts_with("ETCD_") => return Err(name),
+            (Ok(name), Err(_)) if flags.has_variable(&name) => return Err(name),
             _ => {}
         }
     }

@@ -91,7 +91,9 @@ fn own_variable_that_is_not_text_is_an_error() {
         let value = std::ffi::OsString::from_vec(vec![b'd', 0xff]);
         load(["quorate".into()], [(name.into(), value)])
     };
-    assert!(matches!(load_with("OTHER"), Loaded::Start { .. }));
+    for name in ["OTHER", "ETCD_NO_FLAG"] {
+        assert!(matches!(load_with(name), Loaded::Start { .. }), "{name}");
+    }
     let Loaded::Exit(exit) = load_with("ETCD_DATA_DIR") else {
         panic!("it would start in another directory");
     };

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::status::Status;
 
@@ -189,23 +189,48 @@ pub(crate) fn kib(bytes: usize) -> u32 {
 /// of its connection. Then waits for free memory in the process; slow readers are disconnected meanwhile.
 pub(crate) async fn reserve(kib: u32) -> Result<MemoryPermit, Status> {
     let usage = CURRENT.with_borrow(Clone::clone).unwrap_or_default();
-    while !usage.allows(kib) {
+    let mut waiting = None;
+    loop {
+        if usage.allows(kib) {
+            waiting.get_or_insert_with(Waiting::begin);
+            if kib <= QUEUED_KIB_MAX {
+                let _queued = QueuedReservation::new(kib, &usage);
+                let permit = BUDGET
+                    .acquire_many(kib)
+                    .await
+                    .map_err(|_| Status::STOPPED)?;
+                return Ok(MemoryPermit::new(permit, usage.clone()));
+            }
+            if let Ok(permit) = BUDGET.try_acquire_many(kib) {
+                return Ok(MemoryPermit::new(permit, usage));
+            }
+        } else {
+            // Disconnecting the readers of other connections would not help this call.
+            waiting = None;
+        }
         tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
     }
-    let _waiting = Waiting::begin();
-    if kib <= QUEUED_KIB_MAX {
-        let permit = BUDGET.acquire_many(kib).await;
-        return Ok(MemoryPermit::new(
-            permit.map_err(|_| Status::STOPPED)?,
-            usage,
-        ));
+}
+
+/// Counts a reservation towards its connection while it waits in the semaphore's queue. Otherwise any number of a
+/// connection's calls could enter the queue, since none of them has memory yet.
+struct QueuedReservation<'a> {
+    kib: u32,
+    usage: &'a ConnectionUsage,
+}
+
+impl<'a> QueuedReservation<'a> {
+    fn new(kib: u32, usage: &'a ConnectionUsage) -> Self {
+        usage.reserved_kib.fetch_add(kib, Ordering::Relaxed);
+        Self { kib, usage }
     }
-    loop {
-        match BUDGET.try_acquire_many(kib) {
-            Ok(permit) => return Ok(MemoryPermit::new(permit, usage)),
-            Err(TryAcquireError::NoPermits) => tokio::time::sleep(BUDGET_POLL_INTERVAL).await,
-            Err(TryAcquireError::Closed) => return Err(Status::STOPPED),
-        }
+}
+
+impl Drop for QueuedReservation<'_> {
+    fn drop(&mut self) {
+        self.usage
+            .reserved_kib
+            .fetch_sub(self.kib, Ordering::Relaxed);
     }
 }
 
@@ -321,6 +346,35 @@ pub(crate) mod tests {
             drop(unread);
             assert_eq!(own.reserved_kib.load(Ordering::Relaxed), 0);
             assert!(read(1).await.0.is_ok());
+        });
+    }
+
+    #[test]
+    fn calls_that_waited_for_the_process_keep_to_the_limit_of_their_connection() {
+        run(async {
+            let _turn = BUDGET_TESTS.lock().await;
+            for (kib, granted) in [(CONNECTION_KIB_MAX / 4, 4), (QUEUED_KIB_MAX + 1, 1)] {
+                let others = BUDGET.acquire_many(BUDGET_KIB).await.unwrap();
+                let own = new_usage();
+                let mut calls: Vec<_> = (0..6).map(|_| Box::pin(reserve(kib))).collect();
+                let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+                let mut permits = Vec::new();
+                let mut poll_all = || {
+                    calls.retain_mut(|call| {
+                        let polled = with_connection_usage(&own, || call.as_mut().poll(&mut cx));
+                        polled
+                            .map(|permit| permits.push(permit.unwrap()))
+                            .is_pending()
+                    });
+                };
+                poll_all();
+                drop(others);
+                tokio::time::sleep(BUDGET_POLL_INTERVAL * 2).await;
+                poll_all();
+                assert_eq!(permits.len(), granted, "{kib} KiB");
+                drop((calls, permits));
+                assert_eq!(own.reserved_kib.load(Ordering::Relaxed), 0);
+            }
         });
     }
 

@@ -19,7 +19,7 @@ use crate::cluster::lock_machine;
 use crate::membership::leader_and_follower;
 
 /// Time limit for everything that happens without a request.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Arguments for a snapshot of the log after a few entries.
 pub(crate) const SMALL_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];

@@ -1,12 +1,17 @@
-//! Tests of the two formats in which a follower receives a snapshot.
+//! Tests of a follower that receives a snapshot, in either format.
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
-use quorate_integration_tests::{Binary, Failure};
-use quorate_proto::etcdserverpb::{HashRequest, HashResponse};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, LinkMode, LinkRules, Place};
+use quorate_integration_tests::{Binary, Client, Failure};
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::etcdserverpb::{
+    HashRequest, HashResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use tokio::runtime::Builder;
+use tokio::time::timeout;
 
 use crate::cluster::lock_machine;
 use crate::membership::{eventually, leader_and_follower};
-use crate::operators::{SMALL_LOG, fill, wait_for_line};
+use crate::operators::{SMALL_LOG, TIMEOUT, fill, wait_for_line};
 
 /// Number of entries that a member misses. This is more than [`SMALL_LOG`] keeps.
 const MISSED: usize = 300;
@@ -126,4 +131,66 @@ fn etcd_3_6_member_continues_after_snapshot_and_restart() {
     catch_up(&mut cluster, theirs, other);
     wait_for_received_line(&cluster, other, "image");
     cluster.converge().unwrap();
+}
+
+/// Starts a cluster, and cuts a follower off until it needs a snapshot. Returns when the follower, which has run all the time,
+/// has installed it.
+fn cluster_after_snapshot() -> (Cluster, Place) {
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
+    let cluster = Cluster::start(&setup).unwrap();
+    let (leader, behind) = leader_and_follower(&cluster);
+    let mut cut = LinkRules::OPEN;
+    cut.way = LinkMode::Swallow;
+    for other in cluster.places() {
+        cluster.network().set(other, behind, cut);
+        cluster.network().set(behind, other, cut);
+    }
+    fill(&cluster, leader, MISSED);
+    cluster.network().heal();
+    wait_for_line(&cluster, behind, &["\"applied snapshot\""]);
+    (cluster, behind)
+}
+
+/// 2.19: a watcher that starts now gets no events from before a snapshot.
+#[test]
+fn first_watcher_after_snapshot_starts_at_its_revision() {
+    let _machine_lock = lock_machine();
+    let (cluster, behind) = cluster_after_snapshot();
+    let status = cluster.status(cluster.wait_leader().unwrap()).unwrap();
+    let endpoint = cluster.member(behind).endpoint();
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let watch = async {
+        let create = WatchCreateRequest {
+            key: "key-0".into(),
+            ..WatchCreateRequest::default()
+        };
+        let request = WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(create)),
+        };
+        let client = Client::lazy(&endpoint).unwrap();
+        let stream = client.stream::<_, WatchResponse>("Watch/Watch", request);
+        let (_sender, mut responses) = stream.await.unwrap();
+        responses.message().await.unwrap().unwrap()
+    };
+    let created = runtime.block_on(async { timeout(TIMEOUT, watch).await.unwrap() });
+    assert_eq!(
+        created.header.unwrap().revision,
+        status.header.unwrap().revision
+    );
+}
+
+/// A member without clients frees the space and the memory of the database that a snapshot has replaced.
+#[test]
+fn idle_member_closes_its_old_database_after_snapshot() {
+    let _machine_lock = lock_machine();
+    let (cluster, behind) = cluster_after_snapshot();
+    let descriptors = format!("/proc/{}/fd", cluster.member(behind).pid());
+    eventually("a closed database", || {
+        let links = std::fs::read_dir(&descriptors).unwrap().flatten();
+        let mut files = links.filter_map(|link| link.path().read_link().ok());
+        match files.find(|file| file.ends_with("quorate.db (deleted)")) {
+            Some(file) => Err(cluster.failure(&format!("{} is open", file.display()))),
+            None => Ok(()),
+        }
+    });
 }

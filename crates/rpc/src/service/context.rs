@@ -313,7 +313,7 @@ impl Context {
     }
 
     /// Runs the periodic work that is due: deadlines of waiting writes, reports of refusals, timers of the watch hub,
-    /// watchdogs, gauges, and the removal of expired tokens.
+    /// watchdogs, gauges, and the removal of expired tokens and of replaced stores.
     pub(crate) fn tick(&self, now_ms: u64) {
         self.raft_client.tick();
         self.metrics.report_refusals(now_ms);
@@ -337,6 +337,9 @@ impl Context {
             let stats = self.watch_driver.hub.borrow().stats();
             self.metrics.set_gauges(stats, tasks);
             self.auth().sweep_tokens(now_ms);
+            // Otherwise an idle thread would keep the stores that a snapshot has replaced: their memory, and their file.
+            drop(self.stores());
+            self.watch_driver.refresh_store();
         }
         self.leader_watchdog.tick(
             now_ms,

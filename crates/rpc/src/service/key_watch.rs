@@ -29,9 +29,7 @@ impl KeyWatch {
 
     /// Adds a watcher. The caller must have checked the permission to read its keys.
     pub(super) fn add(&self, watcher: WatchCreate) {
-        let driver = &self.context.watch_driver;
-        driver.hub.borrow_mut().create(self.id, watcher);
-        driver.schedule();
+        self.context.watch_driver.create(self.id, watcher);
     }
 
     /// Waits for the next responses, and returns at least one. Leaves out those that only confirm a [`KeyWatch::add`].

@@ -214,8 +214,6 @@ impl Stream {
         }
         self.context
             .watch_driver
-            .hub
-            .borrow_mut()
             .create(self.id, WatchCreate::from(request));
     }
 

@@ -12,7 +12,9 @@ use std::task::{self, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use quorate_core::{CurrentStores, RequestQueue};
-use quorate_mvcc::{DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchHub};
+use quorate_mvcc::{
+    DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchCreate, WatchHub,
+};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
@@ -121,6 +123,24 @@ impl WatchDriver {
         }
     }
 
+    /// Creates a watcher on a stream. The caller must have checked the permission to read its keys.
+    pub(super) fn create(&self, stream: StreamId, watcher: WatchCreate) {
+        // A thread without watchers is not woken by a snapshot. The watcher must not start at a revision of the old store.
+        self.refresh_store();
+        self.hub.borrow_mut().create(stream, watcher);
+        self.schedule();
+    }
+
+    /// Moves the hub to the store of a snapshot, if one was installed. Watchers continue there at their current revisions.
+    pub(super) fn refresh_store(&self) {
+        let generation = self.current_stores.generation();
+        if self.generation.replace(generation) != generation {
+            self.hub
+                .borrow_mut()
+                .replace_source(self.current_stores.reader());
+        }
+    }
+
     /// Closes a watch stream.
     pub(crate) fn close(&self, stream: StreamId) {
         self.wakers.borrow_mut().remove(&stream);
@@ -178,12 +198,8 @@ impl WatchDriver {
     /// Advances the hub by a limited number of steps and wakes the streams that have output. Returns true if there is
     /// more to do at once.
     fn advance(&self) -> bool {
+        self.refresh_store();
         let mut hub = self.hub.borrow_mut();
-        let generation = self.current_stores.generation();
-        if self.generation.replace(generation) != generation {
-            // A snapshot was installed: the watchers continue from its store at their current revisions.
-            hub.replace_source(self.current_stores.reader());
-        }
         let queued_before = hub.responses_queued();
         let mut more = true;
         // Most calls need one step, and do not read the clock.

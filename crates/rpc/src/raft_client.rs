@@ -175,13 +175,30 @@ impl RaftClient {
         identity: Identity,
     ) -> ProposalFuture {
         let (op, started) = (request.op(), Instant::now());
-        let proposal = Proposal {
-            token: Token(0),
-            request,
-            raw,
-            identity,
-        };
-        let result = self.admit(started, proposal);
+        let token = self.waiters.borrow_mut().acquire(self.thread);
+        let token = token.and_then(|token| {
+            let proposal = Proposal {
+                token,
+                request,
+                raw,
+                identity,
+            };
+            match self.admit(started, proposal) {
+                Ok(Some(proposal)) => self
+                    .outgoing
+                    .borrow_mut()
+                    .push(Submission::Propose(proposal)),
+                // The member is busy. Admission keeps the write, and `exchange_batches` submits it when it is its turn.
+                Ok(None) => {}
+                Err(_) => {
+                    self.waiters.borrow_mut().release(token);
+                    return None;
+                }
+            }
+            self.wake_driver();
+            Some(token)
+        });
+        let result = self.future(token);
         ProposalFuture {
             op,
             started,

@@ -1,5 +1,4 @@
 //! Admission of writes: each is submitted at once, waits for the turn of its connection, or is refused.
-use std::rc::Rc;
 use std::time::Instant;
 
 use quorate_core::{
@@ -7,7 +6,7 @@ use quorate_core::{
 };
 
 use super::waiters::Stage;
-use super::{Queued, RaftClient, SubmitFuture, classify};
+use super::{Queued, RaftClient, classify};
 use crate::connection_info::CallOrigin;
 use crate::http2::InputBacklog;
 use crate::metrics::RefusedCall;
@@ -48,43 +47,37 @@ impl PassedWrites {
 }
 
 impl RaftClient {
-    /// Submits a proposal as soon as admission allows it, and returns the future of its result, which is an error if admission
-    /// refuses it. The proposal gets a new token, and counts towards the connection of the call that is being polled.
-    pub(super) fn admit(self: &Rc<Self>, now: Instant, mut proposal: Proposal) -> SubmitFuture {
+    /// Returns a proposal if it may be submitted now. Otherwise keeps it until its turn, and returns `None`. The proposal counts
+    /// towards the connection of the call that is being polled.
+    ///
+    /// # Errors
+    /// Returns the reason if the proposal is refused, which is counted in the metrics.
+    pub(super) fn admit(
+        &self,
+        now: Instant,
+        proposal: Proposal,
+    ) -> Result<Option<Proposal>, AdmissionError> {
         let Some(cost) = classify::cost(&proposal) else {
-            return self.submit(|token| Submission::Propose(Proposal { token, ..proposal }));
+            return Ok(Some(proposal));
         };
         self.set_time(now);
-        let mut waiters = self.waiters.borrow_mut();
-        let Some(token) = waiters.acquire(self.thread) else {
-            return self.future(None);
+        let count = |refusal: &AdmissionError| {
+            self.count_refusal(*refusal, &WriteSource::of(&proposal, CallOrigin::current()));
         };
-        proposal.token = token;
-        let mut refuse = |refusal, proposal: &Proposal| {
-            waiters.release(token);
-            self.count_refusal(refusal, &WriteSource::of(proposal, CallOrigin::current()));
-            self.future(None)
-        };
-        let mut admission = self.admission.borrow_mut();
-        if let Err(refusal) = check_input_backlog(&mut admission) {
-            return refuse(refusal, &proposal);
-        }
-        let stage = if let Some(call) = admission.try_admit(cost) {
-            let submission = Submission::Propose(proposal);
-            self.outgoing.borrow_mut().push(submission);
-            Stage::Admitted(call)
+        let (token, mut admission) = (proposal.token, self.admission.borrow_mut());
+        check_input_backlog(&mut admission).inspect_err(count)?;
+        let (stage, admitted) = if let Some(call) = admission.try_admit(cost) {
+            (Stage::Admitted(call), Some(proposal))
         } else {
             let origin = CallOrigin::current();
             let flow = classify::flow(origin.connection, &proposal);
-            if let Err(refusal) = admission.check(flow) {
-                return refuse(refusal, &proposal);
-            }
+            admission.check(flow).inspect_err(count)?;
             let timeout_us = origin.timeout_ms.map(|ms| ms.saturating_mul(1_000));
-            Stage::Queued(admission.push(flow, cost, timeout_us, Box::new((proposal, origin))))
+            let ticket = admission.push(flow, cost, timeout_us, Box::new((proposal, origin)));
+            (Stage::Queued(ticket), None)
         };
-        waiters.replace_stage(token, stage);
-        self.wake_driver();
-        self.future(Some(token))
+        self.waiters.borrow_mut().replace_stage(token, stage);
+        Ok(admitted)
     }
 
     /// Returns true while the thread gets more writes than the member can do.
@@ -200,8 +193,11 @@ fn check_input_backlog(admission: &mut Admission<Queued>) -> Result<(), Admissio
 
 #[cfg(test)]
 mod tests {
+    use std::rc::Rc;
+
     use quorate_core::{ApplyResult, ReplySink as _, Request};
 
+    use super::super::SubmitFuture;
     use super::super::classify::tests::{proposal, put};
     use super::super::tests::{TestQueue, block_on, client, exchange_batches};
     use super::*;
@@ -211,7 +207,13 @@ mod tests {
             connection,
             ..CallOrigin::UNKNOWN
         };
-        origin.enter(|| client.admit(Instant::now(), proposal))
+        propose_from(client, origin, proposal)
+    }
+
+    fn propose_from(client: &Rc<RaftClient>, origin: CallOrigin, p: Proposal) -> SubmitFuture {
+        origin
+            .enter(|| client.propose(p.request, p.raw, p.identity))
+            .result
     }
 
     /// Answers all that the client submits, until it submits no more. Returns the requests in their order.
@@ -268,7 +270,7 @@ mod tests {
                 timeout_ms: Some(0),
                 ..CallOrigin::UNKNOWN
             };
-            let late = origin.enter(|| client.admit(Instant::now(), put("late")));
+            let late = propose_from(&client, origin, put("late"));
             assert_eq!(serve(&client, &queue).await, [put("first").request]);
             let outcome = late.await;
             assert!(matches!(

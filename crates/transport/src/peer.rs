@@ -1,7 +1,6 @@
 //! Connections to one peer, and the tasks that serve them.
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
 use tokio::sync::{mpsc, oneshot};
@@ -11,8 +10,8 @@ use crate::Error;
 use crate::codec::StreamKind;
 use crate::metrics::PeerStatus;
 use crate::outbound::{
-    LeaseRequest, LeaseTtl, PIPELINE_CONNECTIONS, PendingLeaseRequest, Pipeline, lease_queue,
-    run_lease_batches, run_pipeline, run_probe, run_stream, send_snapshot,
+    LeaseRequest, LeaseTtl, PIPELINE_CONNECTIONS, PendingLeaseRequest, Pipeline, SnapshotSender,
+    lease_queue, run_lease_batches, run_pipeline, run_probe, run_stream,
 };
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
@@ -25,8 +24,7 @@ pub(crate) struct Peer {
     msg_app_writer: Arc<StreamWriter>,
     message_writer: Arc<StreamWriter>,
     pipeline: Pipeline,
-    /// Last snapshot that was sent to the peer.
-    snapshot: Mutex<Option<OutgoingSnapshot>>,
+    snapshot_sender: SnapshotSender,
     lease_requests: mpsc::Sender<PendingLeaseRequest>,
     tasks: Vec<AbortHandle>,
 }
@@ -56,7 +54,7 @@ impl Peer {
             message_writer: StreamWriter::new(StreamKind::Message, Arc::clone(&peer)),
             state: peer,
             pipeline,
-            snapshot: Mutex::new(None),
+            snapshot_sender: SnapshotSender::default(),
             lease_requests,
             tasks,
         })
@@ -103,7 +101,7 @@ impl Peer {
         let mut others = Vec::new();
         for message in messages {
             match message.r#type() {
-                MessageType::MsgSnap => self.send_snapshot(shared, message),
+                MessageType::MsgSnap => self.snapshot_sender.send(shared, &self.state, message),
                 MessageType::MsgApp => appends.push(message),
                 _ => others.push(message),
             }
@@ -132,49 +130,15 @@ impl Peer {
         }
     }
 
-    /// Starts sending a snapshot. A running transfer from an earlier term is aborted, because the peer would reject it. If any
-    /// other transfer is running, the new snapshot is reported as failed instead.
-    fn send_snapshot(&self, shared: &Arc<Shared>, message: Message) {
-        let mut last = self.snapshot.lock();
-        let is_under_way = |sending: &&OutgoingSnapshot| sending.in_progress.strong_count() > 0;
-        if let Some(sending) = last.as_ref().filter(is_under_way) {
-            if message.term() <= sending.term {
-                drop(last);
-                self.state.counters.snapshot_send_failures.add(1);
-                self.state.receiver.snapshot_sent(self.state.id, false);
-                return;
-            }
-            sending.task.abort();
-        }
-        let under_way = Arc::new(());
-        let (term, in_progress) = (message.term(), Arc::downgrade(&under_way));
-        let peer = Arc::clone(&self.state);
-        let sending = send_snapshot(Arc::clone(shared), peer, message, under_way);
-        *last = Some(OutgoingSnapshot {
-            term,
-            in_progress,
-            task: shared.handle.spawn(sending).abort_handle(),
-        });
-    }
-
     /// Stops all tasks. Streams that the peer opened first send their queued messages.
     pub(crate) fn stop(&self) {
         self.msg_app_writer.close();
         self.message_writer.close();
-        let snapshot = self.snapshot.lock().take().map(|sending| sending.task);
-        for task in self.tasks.iter().chain(&snapshot) {
+        self.snapshot_sender.stop();
+        for task in &self.tasks {
             task.abort();
         }
     }
-}
-
-/// Snapshot that is sent by a task.
-struct OutgoingSnapshot {
-    /// Term of the leader that sends the snapshot.
-    term: u64,
-    /// Alive while the snapshot is being sent. No other snapshot may start during this time.
-    in_progress: Weak<()>,
-    task: AbortHandle,
 }
 
 /// Spawns the tasks that send the pipeline's messages as POST requests.

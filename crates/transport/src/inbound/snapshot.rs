@@ -1,4 +1,8 @@
 //! Receives snapshots: a raft message, followed by the database image or its replacement, which goes to an [`ImageStore`].
+//!
+//! [`receive`] handles the leader's request. It writes the bytes to a new file of the store, makes it durable, and passes the
+//! message and the file to [`Receiver::snapshot`](crate::Receiver::snapshot). Only then does the leader get its response. In the
+//! server, all these calls end in `server/src/snapshot/receiver.rs`.
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,15 +1,21 @@
 //! Sends snapshots: a raft message, followed by the database image or its replacement, which is read while it is sent.
+//!
+//! [`Transport::send`](crate::Transport::send) passes each `MsgSnap` to [`SnapshotSender::send`]. Its task chooses the format,
+//! opens the state at the message's index with the [`ImageSource`](crate::ImageSource) (`server/src/snapshot/sender.rs`), and
+//! posts both to `/raft/snapshot`. The follower's transport receives that request (`inbound/snapshot.rs`).
 use std::io::{self, Read};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, Bytes};
 use http::Method;
 use http::header::{CONTENT_TYPE, HeaderValue};
+use parking_lot::Mutex;
 use quorate_proto::raftpb::Message;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::AbortHandle;
 
 use super::body::{RequestBody, SnapshotBody};
 use super::pipeline::check_response;
@@ -37,6 +43,55 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Factor by which the time for storing a received image exceeds the snapshot timeout.
 const STORE_TIMEOUT_FACTOR: u32 = 10;
 
+/// Sender of snapshots to one peer, one at a time.
+#[derive(Default)]
+pub(crate) struct SnapshotSender {
+    last: Mutex<Option<OutgoingSnapshot>>,
+}
+
+/// Snapshot that is sent by a task.
+struct OutgoingSnapshot {
+    /// Term of the leader that sends the snapshot.
+    term: u64,
+    /// Alive while the snapshot is being sent. No other snapshot may start during this time.
+    in_progress: Weak<()>,
+    task: AbortHandle,
+}
+
+impl SnapshotSender {
+    /// Starts sending a snapshot. A running transfer from an earlier term is aborted, because the peer would reject it. If any
+    /// other transfer is running, the new snapshot is reported as failed instead.
+    pub(crate) fn send(&self, shared: &Arc<Shared>, peer: &Arc<PeerState>, message: Message) {
+        let mut last = self.last.lock();
+        let is_under_way = |sending: &&OutgoingSnapshot| sending.in_progress.strong_count() > 0;
+        if let Some(sending) = last.as_ref().filter(is_under_way) {
+            if message.term() <= sending.term {
+                drop(last);
+                peer.counters.snapshot_send_failures.add(1);
+                peer.receiver.snapshot_sent(peer.id, false);
+                return;
+            }
+            sending.task.abort();
+        }
+        let under_way = Arc::new(());
+        let (term, in_progress) = (message.term(), Arc::downgrade(&under_way));
+        let sending = transfer(Arc::clone(shared), Arc::clone(peer), message, under_way);
+        *last = Some(OutgoingSnapshot {
+            term,
+            in_progress,
+            task: shared.handle.spawn(sending).abort_handle(),
+        });
+    }
+
+    /// Aborts a running transfer. Raft gets no report of it.
+    pub(crate) fn stop(&self) {
+        let last = self.last.lock().take();
+        if let Some(sending) = last {
+            sending.task.abort();
+        }
+    }
+}
+
 /// Sends one snapshot and reports the result to raft.
 ///
 /// `under_way` is the caller's guard against a second transfer to this peer. It is dropped before the report, because
@@ -45,12 +100,7 @@ const STORE_TIMEOUT_FACTOR: u32 = 10;
 /// # Cancel safety
 ///
 /// Cancel safe for the peer, which discards the incomplete snapshot. Raft gets no report in this case.
-pub(crate) async fn send_snapshot<T>(
-    shared: Arc<Shared>,
-    peer: Arc<PeerState>,
-    message: Message,
-    under_way: T,
-) {
+async fn transfer(shared: Arc<Shared>, peer: Arc<PeerState>, message: Message, under_way: Arc<()>) {
     let began = Instant::now();
     let inflight = Gauge::increment(&peer.counters, |counters| &counters.snapshots_being_sent);
     let index = message.snapshot_index();

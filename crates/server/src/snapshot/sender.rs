@@ -105,8 +105,8 @@ impl PendingSnapshots {
 }
 
 impl ImageSource for PendingSnapshots {
-    fn open(&self, index: u64, peer_is_quorate: bool) -> io::Result<OpenedImage> {
-        if !peer_is_quorate {
+    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedImage> {
+        if !takes_rows {
             return self.open_image(index, BboltSizer::new);
         }
         let stream = RowEncoder::new(self.take(index)?);
@@ -121,7 +121,8 @@ impl ImageSource for PendingSnapshots {
         })
     }
 
-    fn open_image_for_kindred(&self, index: u64) -> io::Result<OpenedImage> {
+    /// Opens an image that also has the running digest, for a Quorate member that has failed to take rows.
+    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedImage> {
         self.open_image(index, BboltSizer::for_member)
     }
 }

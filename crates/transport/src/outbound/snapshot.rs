@@ -161,7 +161,7 @@ async fn post(
     let to_quorate = peer.takes_checksums();
     let images = Arc::clone(&shared.images);
     let open = move || match (takes_rows, to_quorate) {
-        (false, true) => images.open_image_for_kindred(index),
+        (false, true) => images.open_image_for_quorate(index),
         _ => images.open(index, takes_rows),
     };
     let ImageReadAhead {

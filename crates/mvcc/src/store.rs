@@ -1,9 +1,9 @@
 //! The writer of the key-value store.
 //!
 //! A write takes the next revision, adds it to the key's entry in the index, and puts the record into the batch's transaction.
-//! Nobody sees it before [`Store::publish`]. That appends its events to the [`EventLog`](crate::EventLog), a bounded list of
-//! the newest revisions. The raft loop then wakes the connection threads, whose watch drivers read this log
-//! (`rpc/src/service/watch_driver.rs`).
+//! The raft loop calls [`Store::publish`] after each batch. That shows the writes to readers, and appends their events to the
+//! [`EventLog`](crate::EventLog), a bounded list of the newest revisions. The raft loop then wakes the watch drivers of the
+//! connection threads, which read this log (`rpc/src/service/watch_driver.rs`).
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
@@ -438,6 +438,7 @@ impl Store {
             }
         }
         let revision = set.next_revision();
+        // The index is a tree in memory with the revisions of each key. The values are only in the backend, by revision.
         let (version, previous) = self.shared.index.write().put(&request.key, revision);
         let record = encode_put(&request.key, &version, value, lease);
         txn.put_revision(revision, false, record.clone());

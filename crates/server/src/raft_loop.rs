@@ -198,6 +198,7 @@ impl<O: ReplySink> LoopState<O> {
     /// voter (its loop may append to the log), has much to apply, had a slow inline run since the last tick, or stops.
     fn allows_inline(&self) -> bool {
         let status = self.raft_loop.member.status();
+        // Only the leader of a cluster with one voter has this property.
         let appends_inline = status.reads_are_linearizable();
         let unapplied = status.appended().saturating_sub(status.applied());
         let is_busy = unapplied > INLINE_UNAPPLIED_MAX;

@@ -1,8 +1,9 @@
 //! Snapshots that a leader sends to followers, and the log that it keeps for them meanwhile.
 //!
-//! If a follower needs entries that are no longer in memory, raft's `Ready` has a `MsgSnap` for it. `send_snapshot` then puts the
-//! message into `Actions::send`, and a read transaction into `Actions::images`. The server encodes and sends that state
-//! (`server/src/snapshot/sender.rs`), and reports the result to [`Member::handle_snapshot_sent`].
+//! If a follower needs entries that are no longer in memory, raft creates a `MsgSnap` at the applied index. The member passes
+//! each such message of a `Ready` to `send_snapshot`, which puts it into `Actions::send`, and a read transaction into
+//! `Actions::images`. The server encodes and sends that state (`server/src/snapshot/sender.rs`), and reports the result to
+//! [`Member::handle_snapshot_sent`].
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
@@ -92,7 +93,7 @@ impl OutgoingSnapshots {
 
 impl Member {
     /// Sends a snapshot message with a read transaction of the current state. Reports it as failed instead if it would
-    /// have to wait for the log (`waits`), or if the state at its index cannot be read.
+    /// have to wait until a new term or vote is durable (`waits`), or if the state at its index cannot be read.
     pub(super) fn send_snapshot(&mut self, mut message: Message, waits: bool) {
         let (to, index) = (message.to, message.get_snapshot().get_metadata().index);
         let is_now = index == self.stores.backend.applied().index;

@@ -36,6 +36,7 @@ impl Member {
             } else {
                 self.last_rejection.last = None;
             }
+            // Raft does not say whether it has accepted a snapshot. This call keeps the files if it has.
             if snapshot_index != 0 {
                 self.handle_snapshot_rejected(snapshot_index);
             }

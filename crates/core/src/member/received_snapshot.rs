@@ -1,12 +1,13 @@
 //! Received snapshots: their way into the log, and their installation in place of the old stores.
 //!
-//! The received file is durable before its `MsgSnap` reaches raft (`server/src/snapshot/receiver.rs`). Then:
+//! The received file is durable before its `MsgSnap` goes to raft, like any other message. If raft accepts it, the next `Ready`
+//! has the snapshot. Each of these steps then puts an action into `Actions`, and the server's report of it starts the next one:
 //!
 //! | when | function | action for the server |
 //! |---|---|---|
-//! | raft has accepted the snapshot, and its `Ready` has it | `reset_log`, `save_received_snapshot` | `save_snapshots`: write a small file with its index and term |
-//! | that file is durable | `finish_saving_snapshot` | `persist`: write the snapshot's mark to the log |
-//! | the mark is durable | `start_install` | `install`: replace the database, and restore stores from it |
+//! | the member processes that `Ready` | `reset_log`, `save_received_snapshot` | write a small file with the snapshot's index and term |
+//! | that file is durable | `finish_saving_snapshot` | write the snapshot's mark to the log |
+//! | the mark is durable | `start_install` | replace the database, and restore stores from it (`server/src/snapshot/receiver.rs`) |
 //! | the stores are restored | [`Member::handle_installed`] | close the old stores |
 //!
 //! If a member is killed while it installs a snapshot, the next start finds one of these states:

@@ -1,8 +1,11 @@
 //! Delivery of events: from the event log to the queues of the streams, and out of them.
 //!
 //! [`WatchHub::advance`] reads the revisions after the hub's cursor from the log. `deliver` finds the watchers of each event by
-//! their key ranges, encodes the event once for all of them, and queues a response on each watcher's stream. The owner of the
+//! their key ranges, encodes each distinct set of events once, and queues a response on each watcher's stream. The owner of the
 //! hub gets these streams from [`WatchHub::take_ready`], and their responses from [`WatchHub::take`].
+//!
+//! As in etcd, a watcher is *synced* if it has all events up to the cursor, *unsynced* while it catches up with older ones, and
+//! a *victim* while its stream is full. Synced watchers of the same key range form a *group*.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! The follower's side of a snapshot, from its first bytes to the restored stores. Slow work runs on separate threads.
 //!
 //! 1. The transport calls `create` for a request, `append` for its bytes, and `keep` at its end. An image is stored as it is.
-//!    Rows are loaded into a new database while they arrive. `keep` syncs the file, and names it after its log index.
+//!    Rows are decoded, and the thread `fill` loads them into a new database and a new key index while they arrive. `keep` syncs
+//!    the file, and names it after its log index.
 //! 2. The transport passes the raft message and the file to [`SnapshotReceiver::receive`], which queues the message for the
 //!    raft loop.
 //! 3. If raft accepts it, the member records it in the log (`core/src/member/received_snapshot.rs`). The raft loop then calls
@@ -80,7 +81,8 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Sets index, term and configuration of a snapshot message to those of the received file `image`.
+    /// Sets index, term and configuration of a snapshot message to those of the received file `image`. They may be higher: a
+    /// leader of etcd may send a state that is newer than its message.
     ///
     /// Returns the reason if the snapshot must be rejected, and then removes the file if it is a database built from
     /// rows.
@@ -122,7 +124,9 @@ impl SnapshotReceiver {
         });
     }
 
-    /// Replaces the database with the received snapshot at `index`, and restores all stores from it.
+    /// Replaces the database with the received snapshot at `index`, and restores all stores from it, as a start does.
+    ///
+    /// A database that was loaded from rows is renamed over the old one. An image is first checked and loaded into a new one.
     pub(super) fn restore(&self, index: u64) -> Result<Stores, String> {
         let mut parallel_load = ParallelLoad::new(&self.recovery.kv);
         let backend = self.snapshot_dir.install_with(index, &mut parallel_load);

@@ -1,8 +1,9 @@
-//! Database states for outgoing snapshots, which are held until they are read.
+//! The leader's side of a snapshot: holds the state of the database until the transport reads it, and encodes it.
 //!
-//! If a follower needs entries that the leader no longer has, raft asks for a snapshot, and the member returns a read
-//! transaction with the message. It waits here until the transport calls `open`, and sends the bytes in a POST request. The
-//! follower's transport passes them to `receiver.rs`.
+//! 1. The raft loop puts each read transaction of `Actions::images` into [`PendingSnapshots`]. Then it hands the `MsgSnap` to the
+//!    transport, like any other message.
+//! 2. The transport (`transport/src/outbound/snapshot.rs`) calls `open` with the message's index, on the thread `image`. It reads
+//!    the encoded bytes while it sends them.
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;

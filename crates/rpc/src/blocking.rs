@@ -33,6 +33,12 @@ static PASSWORD_HASHES: Semaphore = Semaphore::const_new(HASHES_MAX);
 static STORE_HASHES: Semaphore = Semaphore::const_new(HASHES_MAX);
 static READS: FairSemaphore = FairSemaphore::new(READS_MAX);
 
+/// Drops a handle of the stores that a snapshot has replaced, on the blocking pool. The last handle frees the whole index and
+/// closes the deleted database file, which takes long.
+pub(crate) fn drop_on_pool(replaced: impl Send + 'static) {
+    tokio::task::spawn_blocking(move || drop(replaced));
+}
+
 /// Hashes a password on the blocking pool. A hash that has not started is dropped if its caller goes away.
 pub(crate) async fn hash_password_on_pool<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

@@ -11,7 +11,7 @@ use quorate_core::{
     request_timeout_ms,
 };
 use quorate_mvcc::validate::Limits;
-use quorate_mvcc::{Reader, WatchHub, WatchOptions};
+use quorate_mvcc::{Reader, WatchOptions};
 use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_proto::{Decodable, LeaseId};
 use tokio::time::sleep;
@@ -20,6 +20,7 @@ use super::credentials::Credentials;
 use super::defragment::DefragmentLog;
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
+use crate::blocking::drop_on_pool;
 use crate::clock::Clock;
 use crate::leader_client::LeaderLink;
 use crate::metrics::{Registry, ThreadMetrics};
@@ -131,9 +132,9 @@ impl Context {
         // necessary.
         let generation = handles.live.generation();
         let current = handles.live.current();
-        let hub = WatchHub::new(current.reader.clone(), watch_options);
+        let store = (generation, current.reader.clone());
         let (intake, stores) = (handles.intake.clone(), handles.live.clone());
-        let watch = WatchDriver::new(hub, generation, intake, stores);
+        let watch = WatchDriver::new(store, watch_options, intake, stores);
         // The registry counts one thread more than there are connection threads, for the metrics listeners.
         let threads = registry.threads().saturating_sub(1);
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
@@ -164,7 +165,7 @@ impl Context {
         let generation = self.handles.live.generation();
         if self.cached_stores.borrow().0 != generation {
             let current = self.handles.live.current();
-            *self.cached_stores.borrow_mut() = (generation, current);
+            drop_on_pool(self.cached_stores.replace((generation, current)));
         }
         Ref::map(self.cached_stores.borrow(), |(_, current)| current)
     }

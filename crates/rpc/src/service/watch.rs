@@ -205,12 +205,7 @@ impl Stream {
             && let Err(status) = self.authorize(&request).await
         {
             let reason = cancel_reason(status).to_string();
-            return self
-                .context
-                .watch_driver
-                .hub
-                .borrow_mut()
-                .refuse(self.id, reason);
+            return self.context.watch_driver.refuse(self.id, reason);
         }
         self.context
             .watch_driver

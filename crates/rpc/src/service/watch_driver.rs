@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 
 use quorate_core::{CurrentStores, RequestQueue};
 use quorate_mvcc::{
-    DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchCreate, WatchHub,
+    DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchCreate, WatchHub, WatchOptions,
 };
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
+use crate::blocking::drop_on_pool;
 use crate::connection_info::CallOrigin;
 use crate::raft_client::RaftClient;
 use crate::status::{Code, Status};
@@ -54,18 +55,19 @@ pub(crate) struct WatchDriver {
     throttle: RefCell<Option<Pin<Box<Sleep>>>>,
     queue: Arc<dyn RequestQueue>,
     current_stores: CurrentStores,
-    /// Generation of the store that the hub reads.
-    generation: Cell<u64>,
+    /// Store that the hub reads, with its generation.
+    store: RefCell<(u64, Reader)>,
 }
 
 impl WatchDriver {
-    /// Creates the driver of a hub that reads the store of this generation.
+    /// Creates a hub that reads the store of this generation, and its driver.
     pub(super) fn new(
-        hub: WatchHub<Reader>,
-        generation: u64,
+        (generation, reader): (u64, Reader),
+        options: WatchOptions,
         queue: Arc<dyn RequestQueue>,
         current_stores: CurrentStores,
     ) -> Self {
+        let hub = WatchHub::new(reader.clone(), options);
         Self {
             hub: RefCell::new(hub.with_deferred_events(QUEUED_RESPONSE_BYTES_MAX)),
             has_v2_watchers: Cell::new(false),
@@ -76,7 +78,7 @@ impl WatchDriver {
             throttle: RefCell::new(None),
             queue,
             current_stores,
-            generation: Cell::new(generation),
+            store: RefCell::new((generation, reader)),
         }
     }
 
@@ -132,13 +134,20 @@ impl WatchDriver {
         self.schedule();
     }
 
+    /// Reports on a stream that a watcher is rejected.
+    pub(super) fn refuse(&self, stream: StreamId, reason: String) {
+        self.refresh_store();
+        self.hub.borrow_mut().refuse(stream, reason);
+        self.schedule();
+    }
+
     /// Moves the hub to the store of a snapshot, if one was installed. Watchers continue there at their current revisions.
     pub(super) fn refresh_store(&self) {
         let generation = self.current_stores.generation();
-        if self.generation.replace(generation) != generation {
-            self.hub
-                .borrow_mut()
-                .replace_source(self.current_stores.reader());
+        if self.store.borrow().0 != generation {
+            let reader = self.current_stores.reader();
+            self.hub.borrow_mut().replace_source(reader.clone());
+            drop_on_pool(self.store.replace((generation, reader)));
         }
     }
 

@@ -119,21 +119,24 @@ pub fn load(
     }
 }
 
-/// Returns the variables that are valid UTF-8. Fails with the name of a variable that sets a flag, if its value is not.
+/// Returns the variables as text. Fails with the name of a variable that sets a flag, if its value is not valid UTF-8.
 fn to_text(
     flags: &FlagSet,
     variables: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<(String, String)>, String> {
     let mut texts = Vec::new();
     for (name, value) in variables {
-        match (name.into_string(), value.into_string()) {
-            (Ok(name), Ok(value)) => texts.push((name, value)),
-            (Ok(name), Err(_)) if flags.has_variable(&name) => return Err(name),
-            _ => {}
+        let name = name.to_string_lossy().into_owned();
+        if value.to_str().is_none() && name != VERSION_VARIABLE && flags.has_variable(&name) {
+            return Err(name);
         }
+        texts.push((name, value.to_string_lossy().into_owned()));
     }
     Ok(texts)
 }
+
+/// Variable that does not set its flag, `--version`.
+const VERSION_VARIABLE: &str = "ETCD_VERSION";
 
 enum Outcome {
     Start { from_file: bool },
@@ -181,10 +184,9 @@ fn read(
         );
         return Ok(Outcome::Start { from_file: true });
     }
-    // This variable would otherwise set --version.
     if let Some(at) = variables
         .iter()
-        .position(|(key, text)| key == "ETCD_VERSION" && !text.is_empty())
+        .position(|(key, text)| key == VERSION_VARIABLE && !text.is_empty())
     {
         let (key, text) = variables.remove(at);
         notices.push(

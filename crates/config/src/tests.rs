@@ -91,8 +91,12 @@ fn own_variable_that_is_not_text_is_an_error() {
         let value = std::ffi::OsString::from_vec(vec![b'd', 0xff]);
         load(["quorate".into()], [(name.into(), value)])
     };
-    for name in ["OTHER", "ETCD_NO_FLAG"] {
-        assert!(matches!(load_with(name), Loaded::Start { .. }), "{name}");
+    for name in ["OTHER", "ETCD_VERSION", "ETCD_DATADIR"] {
+        let Loaded::Start { notices, .. } = load_with(name) else {
+            panic!("{name} sets no flag");
+        };
+        let is_logged = format!("{notices:?}").contains(name);
+        assert_eq!(is_logged, name.starts_with("ETCD_"), "{name}");
     }
     let Loaded::Exit(exit) = load_with("ETCD_DATA_DIR") else {
         panic!("it would start in another directory");

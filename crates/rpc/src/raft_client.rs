@@ -138,7 +138,7 @@ pub(crate) struct RaftClient {
     waiters: RefCell<Waiters>,
     /// Submissions since the last exchange. **Limit:** those of `WAITERS_MAX` requests and their cancellations.
     outgoing: RefCell<Vec<Submission>>,
-    driver_waker: RefCell<Option<Waker>>,
+    task_waker: RefCell<Option<Waker>>,
     admission: RefCell<Admission<Queued>>,
     /// Start of the clock of `admission`.
     started: Instant,
@@ -159,7 +159,7 @@ impl RaftClient {
             mailboxes,
             waiters: RefCell::default(),
             outgoing: RefCell::default(),
-            driver_waker: RefCell::new(None),
+            task_waker: RefCell::new(None),
             admission: RefCell::new(Admission::new(limits)),
             started: Instant::now(),
             metrics,
@@ -195,7 +195,7 @@ impl RaftClient {
                     return None;
                 }
             }
-            self.wake_driver();
+            self.wake_task();
             Some(token)
         });
         let result = self.future(token);
@@ -213,7 +213,7 @@ impl RaftClient {
         let token = self.waiters.borrow_mut().acquire(self.thread);
         if let Some(token) = token {
             self.outgoing.borrow_mut().push(build(token));
-            self.wake_driver();
+            self.wake_task();
         }
         self.future(token)
     }
@@ -237,12 +237,12 @@ impl RaftClient {
         }
         let cancel = Submission::Cancel { token };
         self.outgoing.borrow_mut().push(cancel);
-        self.wake_driver();
+        self.wake_task();
     }
 
     /// Wakes the task that exchanges batches with the raft loop.
-    fn wake_driver(&self) {
-        if let Some(waker) = self.driver_waker.borrow_mut().take() {
+    fn wake_task(&self) {
+        if let Some(waker) = self.task_waker.borrow_mut().take() {
             waker.wake();
         }
     }
@@ -263,7 +263,7 @@ impl RaftClient {
     fn exchange_batches(&self, cx: &Context<'_>) {
         let mailbox = &self.mailboxes.0[self.thread];
         mailbox.waker.register(cx.waker());
-        *self.driver_waker.borrow_mut() = Some(cx.waker().clone());
+        *self.task_waker.borrow_mut() = Some(cx.waker().clone());
         let waiting = self.waiters.borrow().len();
         if waiting > mailbox.waiters_peak.load(Ordering::Relaxed) {
             mailbox.waiters_peak.store(waiting, Ordering::Relaxed);

@@ -126,13 +126,13 @@ pub struct TimeToLive {
 pub trait ImageSource: Send + Sync + 'static {
     /// Opens an image of the database at this index or a later one. This runs on a separate thread, which also reads the image.
     ///
-    /// If `to_quorate` is true, the receiver is a Quorate member and its last snapshot did not fail. The result may then have
+    /// If `takes_rows` is true, the receiver is a Quorate member and its last snapshot did not fail. The result may then have
     /// another format that the receiver's [`ImageStore`] supports. A checksum protects these bytes.
     ///
     /// # Errors
     ///
     /// Any error that prevents reading the image. The snapshot is then reported as failed.
-    fn open(&self, index: u64, to_quorate: bool) -> io::Result<OpenedImage>;
+    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedImage>;
 
     /// Opens an image in etcd's format, like [`Self::open`] with `false`, but for a Quorate member. The image may contain rows
     /// that members of etcd do not know. Such rows would change the hash of an etcd member.

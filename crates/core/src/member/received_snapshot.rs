@@ -1,16 +1,17 @@
 //! Received snapshots: their way into the log, and their installation in place of the old stores.
 //!
 //! The received file is durable before its `MsgSnap` goes to raft, like any other message. If raft accepts it, the next `Ready`
-//! has the snapshot. Each of these steps then puts an action into `Actions`, and the server's report of it starts the next one:
+//! has the snapshot; otherwise the driver, which is the server's raft loop, removes the file. Each step gives the driver some
+//! work, and its report starts the next one:
 //!
-//! | when | function | action for the server |
+//! | when | function | work for the driver |
 //! |---|---|---|
 //! | the member processes that `Ready` | `reset_log`, `save_received_snapshot` | write a small file with the snapshot's index and term |
 //! | that file is durable | `finish_saving_snapshot` | write the snapshot's mark to the log |
 //! | the mark is durable | `start_install` | replace the database, and restore stores from it (`server/src/snapshot/receiver.rs`) |
 //! | the stores are restored | [`Member::handle_installed`] | close the old stores |
 //!
-//! If a member is killed while it installs a snapshot, the next start finds one of these states:
+//! If a member is killed while it installs a snapshot, the next start (`server/src/bootstrap.rs`) finds one of these states:
 //!
 //! | state found | killed | action |
 //! |---|---|---|

@@ -5,8 +5,8 @@
 //! 2. `process_next_ready` puts raft's new entries into `Actions::persist`, and its messages into `Actions::send`. The server
 //!    performs both (`server/src/raft_loop.rs`).
 //! 3. [`Member::handle_synced`] tells raft that the entries are durable here. Other members acknowledge theirs in messages.
-//! 4. Once a majority has an entry, the next `Ready` has it as committed. `apply_committed` (`apply.rs`) applies it, and replies
-//!    to the waiter.
+//! 4. Once an entry is durable on a majority and here, raft hands it out as committed in the next `Ready`. `apply_committed`
+//!    (`apply.rs`) applies it, and replies to the waiter.
 use std::collections::BTreeSet;
 
 use bytes::Bytes;

@@ -103,7 +103,7 @@ impl RaftClient {
             .is_err()
     }
 
-    /// Fails the waiting writes whose deadline has passed, and wakes the driver if others still wait. Must be called at
+    /// Fails the waiting writes whose deadline has passed, and wakes the task if others still wait. Must be called at
     /// every tick of the thread.
     pub(crate) fn tick(&self) {
         self.set_time(Instant::now());
@@ -112,7 +112,7 @@ impl RaftClient {
             self.refuse(AdmissionError::Expired, &queued.0, queued.1);
         }
         if self.admission.borrow().waiting_calls() > 0 {
-            self.wake_driver();
+            self.wake_task();
         }
     }
 

@@ -1,7 +1,7 @@
 //! Driver of a connection thread's watch hub, and the streams that wait for it.
 //!
-//! The raft loop calls `Store::publish` after each batch that it applies, which appends the new revisions to the event log. Then
-//! it sets a flag for each connection thread, and wakes the task [`WatchDriver::run`] of those that have watch streams
+//! The member calls `Store::publish` after each batch that it applies, which appends the new revisions to the event log. Then the
+//! raft loop sets a flag for each connection thread, and wakes the task [`WatchDriver::run`] of those that have watch streams
 //! (`Mailboxes::published`). The task takes the flag and advances the hub, which reads the log and queues responses for the
 //! matching watchers (`mvcc/src/watch/delivery.rs`). Then it wakes their streams, which send the responses (`watch.rs`).
 use std::cell::{Cell, RefCell};

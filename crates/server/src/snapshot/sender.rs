@@ -1,7 +1,7 @@
 //! The leader's side of a snapshot: holds the state of the database until the transport reads it, and encodes it.
 //!
-//! 1. The raft loop puts each read transaction of `Actions::images` into [`PendingSnapshots`]. Then it hands the `MsgSnap` to the
-//!    transport, like any other message.
+//! 1. `PeerConnections::perform` puts each read transaction of the member's `Actions::images` into [`PendingSnapshots`]. Then it
+//!    hands the `MsgSnap` to the transport, like any other message. The transaction does not see later writes.
 //! 2. The transport (`transport/src/outbound/snapshot.rs`) calls `open` with the message's index, on the thread `image`. It reads
 //!    the encoded bytes while it sends them.
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::queue::{Event, Queue};
 /// Holds the database state of each outgoing snapshot, until it is read or a newer one for the same member replaces it.
 /// Cheap to clone.
 ///
-/// A state keeps pages of the backend in use, so there is at most one per member. If a state cannot be read, this
+/// A state keeps pages and memtables of the backend in use, so there is at most one per member. If one cannot be read, this
 /// member stops: its database returns nothing more until it is opened again. A leader that continued without it could
 /// not help followers that need a snapshot.
 #[derive(Clone)]

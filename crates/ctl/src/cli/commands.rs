@@ -1,6 +1,6 @@
 //! All commands with their flags and help texts.
 
-use super::command::{Action, Command};
+use super::command_tree::{Action, Command};
 use super::flags::{Flag, Kind};
 use super::utility::{CHECK, COMPLETION, HELP, MAKE_MIRROR, VERSION};
 

@@ -5,7 +5,7 @@
 //!
 //! Source: the protocol of `github.com/spf13/cobra`, so that scripts which etcdctl has installed keep working.
 
-use super::command::{Action, Chosen, choose};
+use super::command_tree::{Action, Chosen, choose};
 use super::flags::{Flag, Kind};
 use super::programs::root;
 

@@ -1,6 +1,6 @@
 //! The command `data`, which etcdctl does not have.
 
-use super::command::{Action, Command};
+use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand};
 use super::flags::Flag;
 

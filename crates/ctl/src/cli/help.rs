@@ -1,6 +1,6 @@
 //! Help texts in etcdctl's layout.
 
-use super::command::{Chosen, Command};
+use super::command_tree::{Chosen, Command};
 use super::commands::{GLOBAL, GROUPS};
 use super::flags::{Flag, Kind};
 use super::programs::is_etcdutl;
@@ -153,7 +153,7 @@ fn table(mut rows: Vec<Row>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::command::choose;
+    use super::super::command_tree::choose;
     use super::super::commands::ROOT;
     use super::*;
 

@@ -2,7 +2,7 @@
 //!
 //! `etcdctl` has no further commands, since they would make abbreviations in scripts ambiguous.
 
-use super::command::{Action, Chosen, Command};
+use super::command_tree::{Action, Chosen, Command};
 use super::commands::{
     CLUSTER, EMPTY_COMMAND, ROOT, SNAPSHOT, WRITE_OUT, command_group, subcommand, top_level_command,
 };

@@ -1,6 +1,6 @@
 //! Commands that etcdctl lists as utilities.
 
-use super::command::{Action, Command};
+use super::command_tree::{Action, Command};
 use super::commands::{UTILITY, command_group, subcommand, top_level_command};
 use super::flags::{Flag, Kind};
 

@@ -1,6 +1,6 @@
 //! The commands for the v2 API, with their flags and help texts.
 
-use super::command::{Action, Command};
+use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand};
 use super::flags::{Flag, Kind};
 

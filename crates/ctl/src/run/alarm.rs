@@ -4,19 +4,19 @@ use quorate_client::{CallError, Deadline, RetryPolicy};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
-use super::Session;
-use super::session::Connected;
+use super::Invocation;
+use super::invocation::Connected;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 
-pub(super) async fn list(session: Session) -> Outcome {
-    if !session.args.is_empty() {
+pub(super) async fn list(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
         return Err(Failure::bad_args("alarm list command accepts no arguments"));
     }
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let answer = fetch(&s, s.deadline())
         .await
-        .map_err(super::session::to_failure)?;
+        .map_err(super::invocation::to_failure)?;
     print(&s.printer.alarm(&answer)?);
     Ok(())
 }
@@ -33,17 +33,17 @@ pub(super) async fn fetch(s: &Connected, deadline: Deadline) -> Result<AlarmResp
         .await
 }
 
-pub(super) async fn disarm(session: Session) -> Outcome {
-    if !session.args.is_empty() {
+pub(super) async fn disarm(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
         return Err(Failure::bad_args(
             "alarm disarm command accepts no arguments",
         ));
     }
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let deadline = s.deadline();
     let raised = fetch(&s, deadline)
         .await
-        .map_err(super::session::to_failure)?;
+        .map_err(super::invocation::to_failure)?;
     // The printed response combines several responses, and has no header.
     let mut cleared = AlarmResponse::default();
     for alarm in raised.alarms {

@@ -7,16 +7,16 @@ use quorate_proto::etcdserverpb::{
     AuthUserGrantRoleResponse,
 };
 
-use super::Session;
-use super::session::to_failure;
+use super::Invocation;
+use super::invocation::to_failure;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 
 const ROOT: &str = "root";
 const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
 
-fn check_no_arguments(session: &Session, command: &str) -> Outcome {
-    if session.args.is_empty() {
+fn check_no_arguments(invocation: &Invocation, command: &str) -> Outcome {
+    if invocation.args.is_empty() {
         return Ok(());
     }
     Err(Failure::bad_args(format!(
@@ -25,9 +25,9 @@ fn check_no_arguments(session: &Session, command: &str) -> Outcome {
 }
 
 /// Enables authentication. If the user root only lacks the root role, creates that role and grants it first.
-pub(super) async fn enable(session: Session) -> Outcome {
-    check_no_arguments(&session, "enable")?;
-    let s = session.connect().await?;
+pub(super) async fn enable(invocation: Invocation) -> Outcome {
+    check_no_arguments(&invocation, "enable")?;
+    let s = invocation.connect().await?;
     let deadline = s.deadline();
     loop {
         let answer: Result<AuthEnableResponse, CallError> = s
@@ -68,9 +68,9 @@ pub(super) async fn enable(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn disable(session: Session) -> Outcome {
-    check_no_arguments(&session, "disable")?;
-    let s = session.connect().await?;
+pub(super) async fn disable(invocation: Invocation) -> Outcome {
+    check_no_arguments(&invocation, "disable")?;
+    let s = invocation.connect().await?;
     let _: AuthDisableResponse = s
         .call(
             "Auth/AuthDisable",
@@ -83,9 +83,9 @@ pub(super) async fn disable(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn status(session: Session) -> Outcome {
-    check_no_arguments(&session, "status")?;
-    let s = session.connect().await?;
+pub(super) async fn status(invocation: Invocation) -> Outcome {
+    check_no_arguments(&invocation, "status")?;
+    let s = invocation.connect().await?;
     let answer = s
         .call(
             "Auth/AuthStatus",

@@ -15,8 +15,8 @@ use quorate_proto::etcdserverpb::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::invocation::{Connected, to_failure};
 use super::lease;
-use super::session::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 
 /// Pause before the queue is read again after its watch broke.

@@ -15,15 +15,15 @@ use quorate_etcd_data::{
 
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::json::{Json, Object};
-use crate::run::Session;
+use crate::run::Invocation;
 use crate::terminal::{escape_name_text, print};
 
 /// Runs `data inspect`: prints a description of a data directory. Fails afterwards if a server could not start on it,
 /// unless it is only in use.
-pub(super) fn inspect(session: &Session) -> Outcome {
-    let (_, dirs) = directories(session)?;
+pub(super) fn inspect(invocation: &Invocation) -> Outcome {
+    let (_, dirs) = directories(invocation)?;
     let inspection = quorate_etcd_data::inspect(&disk(), &dirs).map_err(failure)?;
-    match &session.flags.string("write-out")[..] {
+    match &invocation.flags.string("write-out")[..] {
         "simple" => print(describe(&inspection).as_bytes()),
         "json" => print(&to_json(&inspection)),
         _ => return Err(Failure::bad_feature("unsupported output format")),
@@ -35,8 +35,8 @@ pub(super) fn inspect(session: &Session) -> Outcome {
 }
 
 /// Runs `data to-etcd`: converts the data directory of a stopped member to etcd's format.
-pub(super) fn to_etcd(session: &Session) -> Outcome {
-    let (data_dir, dirs) = directories(session)?;
+pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
+    let (data_dir, dirs) = directories(invocation)?;
     check_owner(&data_dir.join("member"))?;
     let state = quorate_etcd_data::to_etcd(&disk(), &dirs).map_err(failure)?;
     let mut text = format!(
@@ -62,8 +62,8 @@ pub(super) fn to_etcd(session: &Session) -> Outcome {
 }
 
 /// Runs `data drop-etcd`: removes the files of etcd that were kept when Quorate took over the data directory.
-pub(super) fn drop_etcd(session: &Session) -> Outcome {
-    let (_, dirs) = directories(session)?;
+pub(super) fn drop_etcd(invocation: &Invocation) -> Outcome {
+    let (_, dirs) = directories(invocation)?;
     let dropped = quorate_etcd_data::drop_etcd_files(&RealDisk, &dirs).map_err(failure)?;
     if dropped.is_empty() {
         print(b"No files of etcd are kept\n");
@@ -84,8 +84,8 @@ fn failure(error: Error) -> Failure {
 
 /// Returns the data directory that the only argument names, which must exist, and the paths of its parts, with
 /// `--wal-dir` applied.
-fn directories(session: &Session) -> Outcome<(PathBuf, Directories)> {
-    let [data_dir] = session.args.as_slice() else {
+fn directories(invocation: &Invocation) -> Outcome<(PathBuf, Directories)> {
+    let [data_dir] = invocation.args.as_slice() else {
         return Err(Failure::bad_args(
             "the data directory is required as the only argument",
         ));
@@ -93,7 +93,7 @@ fn directories(session: &Session) -> Outcome<(PathBuf, Directories)> {
     let data_dir = Path::new(OsStr::from_bytes(data_dir));
     let listed = RealDisk.read_dir(data_dir);
     listed.map_err(|e| Failure::error(format!("cannot list {}: {e}", data_dir.display())))?;
-    let wal_dir = session.flags.bytes("wal-dir");
+    let wal_dir = invocation.flags.bytes("wal-dir");
     let wal_dir = (!wal_dir.is_empty()).then(|| Path::new(OsStr::from_bytes(&wal_dir)));
     Ok((data_dir.to_owned(), Directories::new(data_dir, wal_dir)))
 }

@@ -9,17 +9,17 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 
-use super::Session;
+use super::Invocation;
 use super::concurrency::{Holder, Interrupt, watch_until};
+use super::invocation::Connected;
 use super::lock::TTL_DEFAULT_S;
-use super::session::Connected;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 
 /// Runs `elect`: campaigns with a proposal, or with `--listen` prints the leaders, until a signal arrives.
-pub(super) async fn elect(session: Session) -> Outcome {
-    let listen = session.flags.bool("listen");
-    let (name, proposal) = match session.args.as_slice() {
+pub(super) async fn elect(invocation: Invocation) -> Outcome {
+    let listen = invocation.flags.bool("listen");
+    let (name, proposal) = match invocation.args.as_slice() {
         [name] if listen => (name.clone(), None),
         [_] => {
             return Err(Failure::bad_args("no proposal argument but -l not set"));
@@ -34,7 +34,7 @@ pub(super) async fn elect(session: Session) -> Outcome {
             ));
         }
     };
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let mut interrupt = Interrupt::new()?;
     if let Some(proposal) = proposal {
         return campaign(&s, (&name, proposal), interrupt).await;

@@ -11,8 +11,8 @@ use quorate_proto::etcdserverpb::{
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
-use super::Session;
-use super::session::Connected;
+use super::Invocation;
+use super::invocation::Connected;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::go::number::parse_uint;
@@ -65,8 +65,8 @@ async fn connect(s: &Connected, endpoint: &str) -> Outcome<Client> {
 }
 
 /// Checks all endpoints in parallel, and prints them in the order of their responses. Fails if any is unhealthy.
-pub(super) async fn health(session: Session) -> Outcome {
-    let s = session.connect().await?;
+pub(super) async fn health(invocation: Invocation) -> Outcome {
+    let s = invocation.connect().await?;
     let endpoints = endpoints(&s).await?;
     let settings = Rc::new(s.settings.clone());
     let timeout = s.flags.duration("command-timeout");
@@ -168,8 +168,8 @@ async fn alarms(client: &Client, deadline: Deadline) -> String {
 }
 
 /// Prints the status of each endpoint that responds. Fails afterwards if any did not.
-pub(super) async fn status(session: Session) -> Outcome {
-    let s = session.connect().await?;
+pub(super) async fn status(invocation: Invocation) -> Outcome {
+    let s = invocation.connect().await?;
     let mut answers = Vec::new();
     let mut failed = false;
     for endpoint in endpoints(&s).await? {
@@ -203,8 +203,8 @@ pub(super) async fn status(session: Session) -> Outcome {
 }
 
 /// Prints the hash of the key history of each endpoint that responds. Fails afterwards if any did not.
-pub(super) async fn hash_kv(session: Session) -> Outcome {
-    let s = session.connect().await?;
+pub(super) async fn hash_kv(invocation: Invocation) -> Outcome {
+    let s = invocation.connect().await?;
     let request = HashKvRequest {
         revision: s.flags.int("rev"),
     };
@@ -241,8 +241,8 @@ pub(super) async fn hash_kv(session: Session) -> Outcome {
 }
 
 /// Defragments the endpoints one after another. Goes on if a defragmentation fails, and then fails at the end.
-pub(super) async fn defrag(session: Session) -> Outcome {
-    let s = session.connect().await?;
+pub(super) async fn defrag(invocation: Invocation) -> Outcome {
+    let s = invocation.connect().await?;
     let mut failed = false;
     for endpoint in endpoints(&s).await? {
         let client = connect(&s, &endpoint).await?;
@@ -275,12 +275,12 @@ pub(super) async fn defrag(session: Session) -> Outcome {
 }
 
 /// Finds the leader among the given endpoints, and requests it to transfer its leadership.
-pub(super) async fn move_leader(session: Session) -> Outcome {
-    let [target] = session.args.as_slice() else {
+pub(super) async fn move_leader(invocation: Invocation) -> Outcome {
+    let [target] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("move-leader command needs 1 argument"));
     };
     let target = parse_uint(target, 16).map_err(Failure::bad_args)?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let deadline = s.deadline();
     for endpoint in &s.settings.endpoints {
         let client = connect(&s, endpoint).await?;
@@ -292,7 +292,7 @@ pub(super) async fn move_leader(session: Session) -> Outcome {
                 RetryPolicy::Repeatable,
             )
             .await;
-        let answer = answer.map_err(super::session::to_failure)?;
+        let answer = answer.map_err(super::invocation::to_failure)?;
         let leader = answer.header.map_or(0, |h| h.member_id);
         if leader != answer.leader {
             continue;
@@ -306,7 +306,7 @@ pub(super) async fn move_leader(session: Session) -> Outcome {
                 RetryPolicy::NonRepeatable,
             )
             .await;
-        let moved = moved.map_err(super::session::to_failure)?;
+        let moved = moved.map_err(super::invocation::to_failure)?;
         print(&s.printer.move_leader(leader, target, &moved)?);
         return Ok(());
     }

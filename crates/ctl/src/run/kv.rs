@@ -5,16 +5,16 @@ use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, RangeStreamResponse,
 };
 
-use super::session::{Connected, to_failure};
-use super::{Session, kv_requests};
+use super::invocation::{Connected, to_failure};
+use super::{Invocation, kv_requests};
 use crate::failure::{Failure, Outcome};
 use crate::go::number::parse_int;
 use crate::print::Format;
 use crate::terminal::print;
 
-pub(super) async fn get(session: Session) -> Outcome {
-    let request = kv_requests::range(&session.flags, &session.args)?;
-    let s = session.connect().await?;
+pub(super) async fn get(invocation: Invocation) -> Outcome {
+    let request = kv_requests::range(&invocation.flags, &invocation.args)?;
+    let s = invocation.connect().await?;
     let deadline = s.deadline();
     let answer = if s.flags.bool("stream") {
         stream(&s, request, deadline).await?
@@ -69,9 +69,9 @@ async fn stream(
     Ok(whole)
 }
 
-pub(super) async fn put(session: Session) -> Outcome {
-    let request = kv_requests::put(&session.flags, &session.args)?;
-    let s = session.connect().await?;
+pub(super) async fn put(invocation: Invocation) -> Outcome {
+    let request = kv_requests::put(&invocation.flags, &invocation.args)?;
+    let s = invocation.connect().await?;
     let answer = s
         .call("KV/Put", request, s.deadline(), RetryPolicy::NonRepeatable)
         .await?;
@@ -79,9 +79,9 @@ pub(super) async fn put(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn del(session: Session) -> Outcome {
-    let request = kv_requests::delete(&session.flags, &session.args).await?;
-    let s = session.connect().await?;
+pub(super) async fn del(invocation: Invocation) -> Outcome {
+    let request = kv_requests::delete(&invocation.flags, &invocation.args).await?;
+    let s = invocation.connect().await?;
     let answer = s
         .call(
             "KV/DeleteRange",
@@ -94,15 +94,15 @@ pub(super) async fn del(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn compaction(session: Session) -> Outcome {
-    let [revision] = session.args.as_slice() else {
+pub(super) async fn compaction(invocation: Invocation) -> Outcome {
+    let [revision] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("compaction command needs 1 argument"));
     };
     let request = CompactionRequest {
         revision: parse_int(revision, 10).map_err(Failure::error)?,
-        physical: session.flags.bool("physical"),
+        physical: invocation.flags.bool("physical"),
     };
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let _: CompactionResponse = s
         .call(
             "KV/Compact",

@@ -200,7 +200,7 @@ pub(crate) async fn delete(flags: &Flags, args: &[Vec<u8>]) -> Outcome<DeleteRan
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::command::Command;
+    use crate::cli::command_tree::Command;
     use crate::cli::commands::{GET, PUT};
 
     static GET_COMMAND: Command = GET;

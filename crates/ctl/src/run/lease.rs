@@ -10,8 +10,8 @@ use quorate_proto::etcdserverpb::{
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::Session;
-use super::session::Connected;
+use super::Invocation;
+use super::invocation::Connected;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::number::parse_int;
 use crate::print::Format;
@@ -34,12 +34,12 @@ fn bad_connection(error: CallError) -> Failure {
     Failure::new(exit_status::BAD_CONNECTION, error.to_string())
 }
 
-pub(super) async fn grant(session: Session) -> Outcome {
-    let [ttl] = session.args.as_slice() else {
+pub(super) async fn grant(invocation: Invocation) -> Outcome {
+    let [ttl] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("lease grant command needs TTL argument"));
     };
     let ttl = parse_int(ttl, 10).map_err(|e| Failure::bad_args(format!("bad TTL ({e})")))?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let request = LeaseGrantRequest { ttl, id: 0 };
     let answer: Result<LeaseGrantResponse, CallError> = s
         .client
@@ -55,9 +55,9 @@ pub(super) async fn grant(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn revoke(session: Session) -> Outcome {
-    let id = lease_id(&session.args, "lease revoke command needs 1 argument")?;
-    let s = session.connect().await?;
+pub(super) async fn revoke(invocation: Invocation) -> Outcome {
+    let id = lease_id(&invocation.args, "lease revoke command needs 1 argument")?;
+    let s = invocation.connect().await?;
     let request = LeaseRevokeRequest { id };
     let answer: Result<LeaseRevokeResponse, CallError> = s
         .client
@@ -77,13 +77,13 @@ pub(super) async fn revoke(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn time_to_live(session: Session) -> Outcome {
+pub(super) async fn time_to_live(invocation: Invocation) -> Outcome {
     let id = lease_id(
-        &session.args,
+        &invocation.args,
         "lease timetolive command needs lease ID as argument",
     )?;
-    let keys = session.flags.bool("keys");
-    let s = session.connect().await?;
+    let keys = invocation.flags.bool("keys");
+    let s = invocation.connect().await?;
     let request = LeaseTimeToLiveRequest { id, keys };
     let answer = s
         .client
@@ -101,8 +101,8 @@ pub(super) async fn time_to_live(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn list(session: Session) -> Outcome {
-    let s = session.connect().await?;
+pub(super) async fn list(invocation: Invocation) -> Outcome {
+    let s = invocation.connect().await?;
     let answer = s
         .client
         .call(
@@ -116,12 +116,12 @@ pub(super) async fn list(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn keep_alive(session: Session) -> Outcome {
+pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
     let id = lease_id(
-        &session.args,
+        &invocation.args,
         "lease keep-alive command needs lease ID as argument",
     )?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     if s.flags.bool("once") {
         return keep_alive_once(&s, id).await;
     }

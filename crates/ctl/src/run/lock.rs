@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::Session;
+use super::Invocation;
 use super::concurrency::{Holder, Interrupt};
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
@@ -44,14 +44,14 @@ const SIGNALS: [&str; 15] = [
 
 /// Runs `lock`: acquires the lock, and holds it until the given command ends or, without a command, until a signal
 /// arrives or the lease ends.
-pub(super) async fn lock(session: Session) -> Outcome {
-    let Some((name, command)) = session.args.split_first() else {
+pub(super) async fn lock(invocation: Invocation) -> Outcome {
+    let Some((name, command)) = invocation.args.split_first() else {
         return Err(Failure::bad_args(
             "lock takes a lock name argument and an optional command to execute",
         ));
     };
     let (name, command) = (name.clone(), command.to_vec());
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let mut interrupt = Interrupt::new()?;
     let ttl = Some(s.flags.int("ttl")).filter(|ttl| *ttl > 0);
     let (ttl, entry) = (ttl.unwrap_or(TTL_DEFAULT_S), (&name[..], Bytes::new()));

@@ -9,10 +9,10 @@ use quorate_proto::etcdserverpb::{
     MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
 
-use super::Session;
+use super::Invocation;
+use super::invocation::Connected;
 use super::kv_requests::is_serializable;
-use super::session::Connected;
-use crate::cli::command::Action;
+use crate::cli::command_tree::Action;
 use crate::failure::{Failure, Outcome};
 use crate::go::number::parse_uint;
 use crate::go::quote::quote;
@@ -20,9 +20,9 @@ use crate::go::url::member_urls;
 use crate::print::{Format, MemberChange};
 use crate::terminal::print;
 
-pub(super) async fn list(session: Session) -> Outcome {
-    let linearizable = !is_serializable(&session.flags.bytes("consistency"))?;
-    let s = session.connect().await?;
+pub(super) async fn list(invocation: Invocation) -> Outcome {
+    let linearizable = !is_serializable(&invocation.flags.bytes("consistency"))?;
+    let s = invocation.connect().await?;
     let request = MemberListRequest { linearizable };
     let answer: MemberListResponse = s
         .call(
@@ -37,8 +37,8 @@ pub(super) async fn list(session: Session) -> Outcome {
 }
 
 /// Parses the only argument as a hexadecimal member ID.
-fn member_id(session: &Session) -> Outcome<u64> {
-    let [id] = session.args.as_slice() else {
+fn member_id(invocation: &Invocation) -> Outcome<u64> {
+    let [id] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("member ID is not provided"));
     };
     parse_uint(id, 16)
@@ -46,8 +46,8 @@ fn member_id(session: &Session) -> Outcome<u64> {
 }
 
 /// Returns the URLs of `--peer-urls` in the given order. Fails if there is none, or one is invalid.
-fn peer_urls(session: &Session) -> Outcome<Vec<String>> {
-    let urls = session.flags.string("peer-urls");
+fn peer_urls(invocation: &Invocation) -> Outcome<Vec<String>> {
+    let urls = invocation.flags.string("peer-urls");
     if urls.is_empty() {
         return Err(Failure::bad_args("member peer urls not provided"));
     }
@@ -55,13 +55,13 @@ fn peer_urls(session: &Session) -> Outcome<Vec<String>> {
     Ok(urls.split(',').map(str::to_owned).collect())
 }
 
-pub(super) async fn add(session: Session) -> Outcome {
-    match session.args.len() {
+pub(super) async fn add(invocation: Invocation) -> Outcome {
+    match invocation.args.len() {
         0 => return Err(Failure::bad_args("member name not provided")),
         1 => {}
         _ => {
             let mut text = "too many arguments".to_owned();
-            for arg in session.args.iter().map(|a| String::from_utf8_lossy(a)) {
+            for arg in invocation.args.iter().map(|a| String::from_utf8_lossy(a)) {
                 if arg.to_lowercase().starts_with("http") {
                     text += &format!(", did you mean --peer-urls={arg}");
                 }
@@ -70,10 +70,10 @@ pub(super) async fn add(session: Session) -> Outcome {
         }
     }
     let request = MemberAddRequest {
-        peer_ur_ls: peer_urls(&session)?,
-        is_learner: session.flags.bool("learner"),
+        peer_ur_ls: peer_urls(&invocation)?,
+        is_learner: invocation.flags.bool("learner"),
     };
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let answer: MemberAddResponse = s
         .call(
             "Cluster/MemberAdd",
@@ -138,9 +138,9 @@ where
     Ok(())
 }
 
-pub(super) async fn remove(session: Session) -> Outcome {
-    let id = member_id(&session)?;
-    let s = session.connect().await?;
+pub(super) async fn remove(invocation: Invocation) -> Outcome {
+    let id = member_id(&invocation)?;
+    let s = invocation.connect().await?;
     let request = MemberRemoveRequest { id };
     let answer: MemberRemoveResponse = s
         .call(
@@ -158,10 +158,10 @@ pub(super) async fn remove(session: Session) -> Outcome {
     print_member_change(&s, header, &answer, line)
 }
 
-pub(super) async fn update(session: Session) -> Outcome {
-    let id = member_id(&session)?;
-    let peer_ur_ls = peer_urls(&session)?;
-    let s = session.connect().await?;
+pub(super) async fn update(invocation: Invocation) -> Outcome {
+    let id = member_id(&invocation)?;
+    let peer_ur_ls = peer_urls(&invocation)?;
+    let s = invocation.connect().await?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
     let answer: MemberUpdateResponse = s
         .call(
@@ -179,9 +179,9 @@ pub(super) async fn update(session: Session) -> Outcome {
     print_member_change(&s, header, &answer, line)
 }
 
-pub(super) async fn promote(session: Session) -> Outcome {
-    let id = member_id(&session)?;
-    let s = session.connect().await?;
+pub(super) async fn promote(invocation: Invocation) -> Outcome {
+    let id = member_id(&invocation)?;
+    let s = invocation.connect().await?;
     let request = MemberPromoteRequest { id };
     let answer: MemberPromoteResponse = s
         .call(
@@ -199,19 +199,19 @@ pub(super) async fn promote(session: Session) -> Outcome {
     print_member_change(&s, header, &answer, line)
 }
 
-pub(super) async fn downgrade(session: Session, action: Action) -> Outcome {
+pub(super) async fn downgrade(invocation: Invocation, action: Action) -> Outcome {
     let (what, action) = match action {
         Action::DowngradeEnable => ("enable", DowngradeAction::Enable),
         Action::DowngradeCancel => ("cancel", DowngradeAction::Cancel),
         _ => ("validate", DowngradeAction::Validate),
     };
-    if action != DowngradeAction::Cancel && session.args.is_empty() {
+    if action != DowngradeAction::Cancel && invocation.args.is_empty() {
         return Err(Failure::bad_args("TARGET_VERSION not provided"));
     }
-    if action != DowngradeAction::Cancel && session.args.len() > 1 {
+    if action != DowngradeAction::Cancel && invocation.args.len() > 1 {
         return Err(Failure::bad_args("too many arguments"));
     }
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let version = s
         .args
         .first()

@@ -20,8 +20,10 @@ use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 use tokio::sync::mpsc;
 
-use super::Session;
-use super::session::{Connected, file_flag, password_credentials, strip_credentials, to_failure};
+use super::Invocation;
+use super::invocation::{
+    Connected, file_flag, password_credentials, strip_credentials, to_failure,
+};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::range::prefix_range;
 use crate::terminal::print;
@@ -33,17 +35,17 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(30);
 /// Pause before a broken watch is opened again.
 const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn make_mirror(session: Session) -> Outcome {
-    if session.args.len() != 1 {
+pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
+    if invocation.args.len() != 1 {
         return Err(Failure::bad_args(
             "make-mirror takes one destination argument",
         ));
     }
     let (prefix, given) = (
-        session.flags.bytes("prefix"),
-        session.flags.bytes("dest-prefix"),
+        invocation.flags.bytes("prefix"),
+        invocation.flags.bytes("dest-prefix"),
     );
-    let dest_prefix = match (session.flags.bool("no-dest-prefix"), given.is_empty()) {
+    let dest_prefix = match (invocation.flags.bool("no-dest-prefix"), given.is_empty()) {
         (true, false) => {
             return Err(Failure::bad_args(
                 "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
@@ -52,7 +54,7 @@ pub(super) async fn make_mirror(session: Session) -> Outcome {
         (false, true) => prefix.clone(),
         _ => given,
     };
-    let source = session.connect().await?;
+    let source = invocation.connect().await?;
     let mirror = Mirror {
         destination: destination(&source).await?,
         txn_ops_max: usize::try_from(source.flags.int("max-txn-ops"))

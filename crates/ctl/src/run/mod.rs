@@ -7,6 +7,7 @@ mod concurrency;
 mod data;
 mod elect;
 mod endpoint;
+mod invocation;
 mod kv;
 mod kv_requests;
 mod lease;
@@ -15,7 +16,6 @@ mod member;
 mod mirror;
 mod offline;
 mod role;
-mod session;
 mod snapshot;
 mod top;
 mod txn;
@@ -23,7 +23,7 @@ mod user;
 mod v2;
 mod watch;
 
-use crate::cli::command::{Action, Chosen, choose};
+use crate::cli::command_tree::{Action, Chosen, choose};
 use crate::cli::flags::{Flags, ParseError};
 use crate::cli::programs::{is_etcdutl, root};
 use crate::cli::{completion, help};
@@ -31,7 +31,7 @@ use crate::failure::{Failure, Outcome, exit_status};
 use crate::log;
 use crate::terminal::{print, print_error};
 
-pub(crate) use session::Session;
+pub(crate) use invocation::Invocation;
 
 /// Version of etcd whose behaviour this program has.
 const ETCD_VERSION: &str = "3.7.1";
@@ -80,7 +80,7 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
                 "etcdctl"
             }
         ),
-        Some(action) => return run_session(action, Session::new(chosen, flags, left)),
+        Some(action) => return run_action(action, Invocation::new(chosen, flags, left)),
     };
     print(text.as_bytes());
     Ok(())
@@ -132,20 +132,20 @@ fn usage_failure(program: &str, text: &str) -> Failure {
 }
 
 /// Runs a command: directly if it only works on files, otherwise on a new tokio runtime.
-fn run_session(action: Action, session: Session) -> Outcome {
+fn run_action(action: Action, invocation: Invocation) -> Outcome {
     match action {
-        Action::DataDropEtcd => data::drop_etcd(&session),
-        Action::DataInspect => data::inspect(&session),
-        Action::DataToEtcd => data::to_etcd(&session),
-        Action::SnapshotRestore => snapshot::restore(&session),
-        Action::SnapshotStatus => snapshot::status(&session),
-        Action::HashKv => offline::hash_kv(&session),
-        Action::Migrate => offline::migrate(&session.flags),
-        Action::DefragOffline => offline::defrag_with_log(&session.flags),
-        Action::Defrag if !session.flags.bytes("data-dir").is_empty() => {
-            offline::defrag(&session.flags)
+        Action::DataDropEtcd => data::drop_etcd(&invocation),
+        Action::DataInspect => data::inspect(&invocation),
+        Action::DataToEtcd => data::to_etcd(&invocation),
+        Action::SnapshotRestore => snapshot::restore(&invocation),
+        Action::SnapshotStatus => snapshot::status(&invocation),
+        Action::HashKv => offline::hash_kv(&invocation),
+        Action::Migrate => offline::migrate(&invocation.flags),
+        Action::DefragOffline => offline::defrag_with_log(&invocation.flags),
+        Action::Defrag if !invocation.flags.bytes("data-dir").is_empty() => {
+            offline::defrag(&invocation.flags)
         }
-        action => with_runtime(action, session),
+        action => with_runtime(action, invocation),
     }
 }
 
@@ -179,21 +179,22 @@ fn help_on(program: &str, words: &[Vec<u8>]) -> Outcome {
 }
 
 /// Runs a command on a new single-threaded tokio runtime, and waits for its end.
-fn with_runtime(action: Action, session: Session) -> Outcome {
+fn with_runtime(action: Action, invocation: Invocation) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.map_err(|e| Failure::error(e.to_string()))?;
     // Boxed because the future is as large as that of the largest command.
-    let outcome = tokio::task::LocalSet::new().block_on(&runtime, Box::pin(run(action, session)));
+    let outcome =
+        tokio::task::LocalSet::new().block_on(&runtime, Box::pin(run(action, invocation)));
     // A thread may still be waiting for standard input; the program must not wait for it.
     runtime.shutdown_background();
     outcome
 }
 
 /// Runs a command that connects to a cluster. Does nothing for other commands.
-async fn run(action: Action, session: Session) -> Outcome {
-    let s = session;
+async fn run(action: Action, invocation: Invocation) -> Outcome {
+    let s = invocation;
     match action {
         Action::Get => kv::get(s).await,
         Action::Put => kv::put(s).await,

@@ -15,8 +15,8 @@ use quorate_core::{BACKEND_FILE, Import, backend_path, import_image};
 use quorate_disk::RealDisk;
 use quorate_snap::ImageReader;
 
-use super::Session;
-use super::session::file_flag;
+use super::Invocation;
+use super::invocation::file_flag;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::go::duration;
@@ -58,11 +58,11 @@ pub(super) fn defrag_with_log(flags: &Flags) -> Outcome {
 /// Prints the hash of the key history in a backup, in etcd's database, or in Quorate's database or data directory.
 ///
 /// Source: etcd v3.7.1 `etcdutl/etcdutl/hashkv_command.go`.
-pub(super) fn hash_kv(session: &Session) -> Outcome {
-    let printer = Printer::new(&session.flags.string("write-out"), false)?;
+pub(super) fn hash_kv(invocation: &Invocation) -> Outcome {
+    let printer = Printer::new(&invocation.flags.string("write-out"), false)?;
     let hash = hash_of_file(
-        Path::new(OsStr::from_bytes(&session.args[0])),
-        &session.flags,
+        Path::new(OsStr::from_bytes(&invocation.args[0])),
+        &invocation.flags,
     );
     print(&printer.file_hash(&hash.map_err(|error| Failure::error(error.to_string()))?)?);
     Ok(())

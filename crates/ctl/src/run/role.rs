@@ -10,15 +10,15 @@ use quorate_proto::etcdserverpb::{
     AuthRoleRevokePermissionResponse,
 };
 
-use super::Session;
+use super::Invocation;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::range::{FROM_KEY, prefix_end};
 use crate::terminal::print;
 
 /// Fails unless there is exactly one argument. `what` names the subcommand in the error text.
-fn check_one_name(session: &Session, what: &str) -> Outcome {
-    if session.args.len() == 1 {
+fn check_one_name(invocation: &Invocation, what: &str) -> Outcome {
+    if invocation.args.len() == 1 {
         return Ok(());
     }
     Err(Failure::bad_args(format!(
@@ -26,9 +26,9 @@ fn check_one_name(session: &Session, what: &str) -> Outcome {
     )))
 }
 
-pub(super) async fn add(session: Session) -> Outcome {
-    check_one_name(&session, "add")?;
-    let s = session.connect().await?;
+pub(super) async fn add(invocation: Invocation) -> Outcome {
+    check_one_name(&invocation, "add")?;
+    let s = invocation.connect().await?;
     let request = AuthRoleAddRequest { name: s.text(0) };
     let answer: AuthRoleAddResponse = s
         .call("Auth/RoleAdd", request, None, RetryPolicy::NonRepeatable)
@@ -41,9 +41,9 @@ pub(super) async fn add(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn delete(session: Session) -> Outcome {
-    check_one_name(&session, "delete")?;
-    let s = session.connect().await?;
+pub(super) async fn delete(invocation: Invocation) -> Outcome {
+    check_one_name(&invocation, "delete")?;
+    let s = invocation.connect().await?;
     let request = AuthRoleDeleteRequest { role: s.text(0) };
     let answer: AuthRoleDeleteResponse = s
         .call("Auth/RoleDelete", request, None, RetryPolicy::NonRepeatable)
@@ -56,9 +56,9 @@ pub(super) async fn delete(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn get(session: Session) -> Outcome {
-    check_one_name(&session, "get")?;
-    let s = session.connect().await?;
+pub(super) async fn get(invocation: Invocation) -> Outcome {
+    check_one_name(&invocation, "get")?;
+    let s = invocation.connect().await?;
     let request = AuthRoleGetRequest { role: s.text(0) };
     let answer: AuthRoleGetResponse = s
         .call("Auth/RoleGet", request, None, RetryPolicy::Repeatable)
@@ -67,11 +67,11 @@ pub(super) async fn get(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn list(session: Session) -> Outcome {
-    if !session.args.is_empty() {
+pub(super) async fn list(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
         return Err(Failure::bad_args("role list command requires no arguments"));
     }
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let answer = s
         .call(
             "Auth/RoleList",
@@ -84,8 +84,8 @@ pub(super) async fn list(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn grant_permission(session: Session) -> Outcome {
-    let [_, kind, keys @ ..] = session.args.as_slice() else {
+pub(super) async fn grant_permission(invocation: Invocation) -> Outcome {
+    let [_, kind, keys @ ..] = invocation.args.as_slice() else {
         return Err(too_few_arguments());
     };
     if keys.is_empty() {
@@ -102,8 +102,8 @@ pub(super) async fn grant_permission(session: Session) -> Outcome {
             )));
         }
     };
-    let (key, range_end) = permission_range(&session.flags, keys)?;
-    let s = session.connect().await?;
+    let (key, range_end) = permission_range(&invocation.flags, keys)?;
+    let s = invocation.connect().await?;
     let permission = Permission {
         perm_type: perm_type.into(),
         key: key.into(),
@@ -135,14 +135,14 @@ fn too_few_arguments() -> Failure {
     )
 }
 
-pub(super) async fn revoke_permission(session: Session) -> Outcome {
-    if session.args.len() < 2 {
+pub(super) async fn revoke_permission(invocation: Invocation) -> Outcome {
+    if invocation.args.len() < 2 {
         let text =
             "role revoke-permission command requires role name and key [endkey] as its argument";
         return Err(Failure::bad_args(text));
     }
-    let (key, range_end) = permission_range(&session.flags, &session.args[1..])?;
-    let s = session.connect().await?;
+    let (key, range_end) = permission_range(&invocation.flags, &invocation.args[1..])?;
+    let s = invocation.connect().await?;
     let line = revoked_line(&s.args[0], &s.args[1], &range_end);
     let request = AuthRoleRevokePermissionRequest {
         role: s.text(0),

@@ -6,8 +6,8 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
-use super::{Session, kv_requests};
-use crate::cli::command::{Action, Command, choose};
+use super::{Invocation, kv_requests};
+use crate::cli::command_tree::{Action, Command, choose};
 use crate::cli::commands::{DEL, GET, PUT};
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
@@ -28,11 +28,11 @@ static REQUESTS: Command = Command {
     action: None,
 };
 
-pub(super) async fn txn(session: Session) -> Outcome {
-    if !session.args.is_empty() {
+pub(super) async fn txn(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
         return Err(Failure::bad_args("txn command does not accept argument"));
     }
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let prompt = |text: &str| {
         if s.flags.bool("interactive") {
             print(format!("{text}\n").as_bytes());

@@ -10,37 +10,37 @@ use quorate_proto::etcdserverpb::{
     AuthUserRevokeRoleResponse,
 };
 
-use super::Session;
+use super::Invocation;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::{ask_secret, escape_name_text, print, read_word};
 
-fn check_arg_count(session: &Session, count: usize, complaint: &str) -> Outcome {
-    if session.args.len() == count {
+fn check_arg_count(invocation: &Invocation, count: usize, complaint: &str) -> Outcome {
+    if invocation.args.len() == count {
         return Ok(());
     }
     Err(Failure::bad_args(complaint))
 }
 
-pub(super) async fn add(session: Session) -> Outcome {
+pub(super) async fn add(invocation: Invocation) -> Outcome {
     check_arg_count(
-        &session,
+        &invocation,
         1,
         "user add command requires user name as its argument",
     )?;
-    let argument = String::from_utf8_lossy(&session.args[0]).into_owned();
-    let no_password = session.flags.bool("no-password");
-    let given = session.flags.string("new-user-password");
+    let argument = String::from_utf8_lossy(&invocation.args[0]).into_owned();
+    let no_password = invocation.flags.bool("no-password");
+    let given = invocation.flags.string("new-user-password");
     let (name, password) = match argument.split_once(':') {
         _ if no_password => (argument, String::new()),
         _ if !given.is_empty() => (argument, given),
         Some(("", _)) => return Err(Failure::bad_args("empty user name is not allowed")),
         Some((name, password)) => (name.to_owned(), password.to_owned()),
         None => {
-            let password = new_password(&session, &argument)?;
+            let password = new_password(&invocation, &argument)?;
             (argument, password)
         }
     };
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let request = AuthUserAddRequest {
         name: name.clone(),
         password,
@@ -60,8 +60,8 @@ pub(super) async fn add(session: Session) -> Outcome {
 
 /// Prompts twice for the new password of user `name`, and fails if it is empty or the two differ. With
 /// `--interactive=false`, reads one word from standard input instead.
-fn new_password(session: &Session, name: &str) -> Outcome<String> {
-    if !session.flags.bool("interactive") {
+fn new_password(invocation: &Invocation, name: &str) -> Outcome<String> {
+    if !invocation.flags.bool("interactive") {
         return Ok(read_word());
     }
     let ask = |prompt: String| {
@@ -84,13 +84,13 @@ fn new_password(session: &Session, name: &str) -> Outcome<String> {
     Ok(first)
 }
 
-pub(super) async fn delete(session: Session) -> Outcome {
+pub(super) async fn delete(invocation: Invocation) -> Outcome {
     check_arg_count(
-        &session,
+        &invocation,
         1,
         "user delete command requires user name as its argument",
     )?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let request = AuthUserDeleteRequest { name: s.text(0) };
     let answer: AuthUserDeleteResponse = s
         .call("Auth/UserDelete", request, None, RetryPolicy::NonRepeatable)
@@ -103,13 +103,13 @@ pub(super) async fn delete(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn get(session: Session) -> Outcome {
+pub(super) async fn get(invocation: Invocation) -> Outcome {
     check_arg_count(
-        &session,
+        &invocation,
         1,
         "user get command requires user name as its argument",
     )?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let request = AuthUserGetRequest { name: s.text(0) };
     let answer: AuthUserGetResponse = s
         .call("Auth/UserGet", request, None, RetryPolicy::Repeatable)
@@ -130,9 +130,9 @@ pub(super) async fn get(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn list(session: Session) -> Outcome {
-    check_arg_count(&session, 0, "user list command requires no arguments")?;
-    let s = session.connect().await?;
+pub(super) async fn list(invocation: Invocation) -> Outcome {
+    check_arg_count(&invocation, 0, "user list command requires no arguments")?;
+    let s = invocation.connect().await?;
     let answer = s
         .call(
             "Auth/UserList",
@@ -145,15 +145,15 @@ pub(super) async fn list(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn passwd(session: Session) -> Outcome {
+pub(super) async fn passwd(invocation: Invocation) -> Outcome {
     check_arg_count(
-        &session,
+        &invocation,
         1,
         "user passwd command requires user name as its argument",
     )?;
-    let name = String::from_utf8_lossy(&session.args[0]).into_owned();
-    let password = new_password(&session, &name)?;
-    let s = session.connect().await?;
+    let name = String::from_utf8_lossy(&invocation.args[0]).into_owned();
+    let password = new_password(&invocation, &name)?;
+    let s = invocation.connect().await?;
     let request = AuthUserChangePasswordRequest {
         name,
         password,
@@ -174,13 +174,13 @@ pub(super) async fn passwd(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn grant_role(session: Session) -> Outcome {
+pub(super) async fn grant_role(invocation: Invocation) -> Outcome {
     check_arg_count(
-        &session,
+        &invocation,
         2,
         "user grant command requires user name and role name as its argument",
     )?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let (user, role) = (s.text(0), s.text(1));
     let line = format!("Role {role} is granted to user {user}");
     let request = AuthUserGrantRoleRequest { user, role };
@@ -199,13 +199,13 @@ pub(super) async fn grant_role(session: Session) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn revoke_role(session: Session) -> Outcome {
+pub(super) async fn revoke_role(invocation: Invocation) -> Outcome {
     check_arg_count(
-        &session,
+        &invocation,
         2,
         "user revoke-role requires user name and role name as its argument",
     )?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let (name, role) = (s.text(0), s.text(1));
     let line = format!("Role {role} is revoked from user {name}");
     let request = AuthUserRevokeRoleRequest { name, role };

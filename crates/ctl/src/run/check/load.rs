@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::deadline;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::run::concurrency::Interrupt;
-use crate::run::session::Connected;
+use crate::run::invocation::Connected;
 use crate::terminal::show_progress;
 
 /// Longest delay that later puts make up for. Timers are too coarse for high rates, but a stall must lower the result.

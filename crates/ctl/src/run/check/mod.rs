@@ -15,10 +15,10 @@ use quorate_proto::etcdserverpb::{
 use tokio::time::Instant;
 
 use self::load::{Limit, Load, Report};
-use super::Session;
+use super::Invocation;
 use super::concurrency::Interrupt;
 use super::endpoint::client_for_endpoint;
-use super::session::{Connected, to_failure};
+use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::Metrics;
 use crate::range::prefix_range;
@@ -43,8 +43,8 @@ struct Size {
 
 impl Size {
     /// Returns the size that `--load` selects.
-    fn of(session: &Session) -> Outcome<Size> {
-        let (clients, puts_per_second, keys) = match session.flags.string("load").as_str() {
+    fn of(invocation: &Invocation) -> Outcome<Size> {
+        let (clients, puts_per_second, keys) = match invocation.flags.string("load").as_str() {
             "s" | "small" => (50, 150, 10_000),
             "m" | "medium" => (200, 1_000, 100_000),
             "l" | "large" => (500, 8_000, 1_000_000),
@@ -60,9 +60,9 @@ impl Size {
 }
 
 /// Runs `check perf`: puts keys at a fixed rate for a minute, deletes them, and judges the rate and the latencies.
-pub(super) async fn perf(session: Session) -> Outcome {
-    let size = Size::of(&session)?;
-    let s = session.connect().await?;
+pub(super) async fn perf(invocation: Invocation) -> Outcome {
+    let size = Size::of(&invocation)?;
+    let s = invocation.connect().await?;
     check_prefix_is_unused(&s, "'").await?;
     let limit = Limit::Rate {
         per_second: size.puts_per_second,
@@ -89,9 +89,9 @@ pub(super) async fn perf(session: Session) -> Outcome {
 
 /// Runs `check datascale`: puts a fixed number of keys, deletes them, and prints how much the memory of the first
 /// endpoint grew with the puts.
-pub(super) async fn datascale(session: Session) -> Outcome {
-    let size = Size::of(&session)?;
-    let s = session.connect().await?;
+pub(super) async fn datascale(invocation: Invocation) -> Outcome {
+    let size = Size::of(&invocation)?;
+    let s = invocation.connect().await?;
     check_prefix_is_unused(&s, "").await?;
     let before = memory_bytes(&s, "before").await?;
     let mut interrupt = Interrupt::new()?;

@@ -15,15 +15,15 @@ use quorate_proto::ClusterId;
 use super::{check_is_plain, initial_cluster};
 use crate::failure::{Failure, Outcome};
 use crate::log;
-use crate::run::Session;
+use crate::run::Invocation;
 
-pub(in crate::run) fn restore(session: &Session) -> Outcome {
-    let [backup] = session.args.as_slice() else {
+pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
+    let [backup] = invocation.args.as_slice() else {
         return Err(Failure::bad_args(
             "snapshot restore requires exactly one argument",
         ));
     };
-    let flags = &session.flags;
+    let flags = &invocation.flags;
     let bump = u64::try_from(flags.int("bump-revision"))
         .map_err(|_| Failure::bad_args("--bump-revision must not be negative"))?;
     if (bump > 0) != flags.bool("mark-compacted") {

@@ -19,8 +19,8 @@ use super::target::{StdStreams, Target};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::log;
-use crate::run::Session;
-use crate::run::session::Connected;
+use crate::run::Invocation;
+use crate::run::invocation::Connected;
 use crate::terminal::{print, print_error, show_progress};
 
 /// Size of a disk sector. The image is a multiple of it, and the hash follows.
@@ -28,13 +28,13 @@ const SECTOR_BYTES: u64 = 512;
 /// Interval at which the progress line is updated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(in crate::run) async fn save(session: Session) -> Outcome {
-    if session.args.len() != 1 {
+pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
+    if invocation.args.len() != 1 {
         return Err(Failure::bad_args(
             "snapshot save expects one argument <filename>",
         ));
     }
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let path = PathBuf::from(std::ffi::OsString::from_vec(s.args[0].clone()));
     let failed = |text: String| Failure::new(exit_status::INTERRUPTED, text);
     let [endpoint] = s.settings.endpoints.as_slice() else {

@@ -16,21 +16,21 @@ use quorate_snap::{ImageHash, ImageReader};
 use super::check_is_plain;
 use crate::failure::{Failure, Outcome};
 use crate::print::{Backup, Printer};
-use crate::run::Session;
+use crate::run::Invocation;
 use crate::terminal::print;
 
 /// Number of hash bytes that represent a key in memory. Long keys thus need no more memory than short ones.
 const KEY_HASH_BYTES: usize = 16;
 
-pub(in crate::run) fn status(session: &Session) -> Outcome {
-    let [path] = session.args.as_slice() else {
+pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
+    let [path] = invocation.args.as_slice() else {
         return Err(Failure::bad_args(
             "snapshot status requires exactly one argument",
         ));
     };
     let printer = Printer::new(
-        &session.flags.string("write-out"),
-        session.flags.bool("hex"),
+        &invocation.flags.string("write-out"),
+        invocation.flags.bool("hex"),
     )?;
     let path = Path::new(std::ffi::OsStr::from_bytes(path));
     check_is_plain(path)?;

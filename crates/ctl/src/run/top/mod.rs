@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::frame::{Row, Sample};
-use super::Session;
+use super::Invocation;
 use super::endpoint::client_for_endpoint;
-use super::session::{Connected, to_failure};
+use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 use crate::metrics::Metrics;
 use crate::terminal::print_frame;
@@ -24,14 +24,14 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Shortest time that a member has for a response. Above it, the time is one interval, so that a dead member hardly delays the frames.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-pub(super) async fn top(session: Session) -> Outcome {
-    let interval = session.flags.duration("interval");
-    if interval < INTERVAL_MIN || session.flags.int("iterations") < 0 {
+pub(super) async fn top(invocation: Invocation) -> Outcome {
+    let interval = invocation.flags.duration("interval");
+    if interval < INTERVAL_MIN || invocation.flags.int("iterations") < 0 {
         return Err(Failure::bad_args(
             "--interval must be at least 100ms, and --iterations must not be negative",
         ));
     }
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     let mut members = member_list(&s.client, s.flags.duration("command-timeout"))
         .await
         .map_err(to_failure)?;

@@ -13,8 +13,8 @@ use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use quorate_v2::{Dump, Import, Layout};
 
-use super::Session;
-use super::session::Connected;
+use super::Invocation;
+use super::invocation::Connected;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 
@@ -23,15 +23,15 @@ const PAGE_KEYS: i64 = 500;
 
 /// Runs `v2 import`: reads a v2 tree from a URL, a data directory or an exported file, and writes it to the cluster.
 /// Fails if the cluster already has v2 keys, users or roles.
-pub(super) async fn import(session: Session) -> Outcome {
-    let [source] = &session.args[..] else {
+pub(super) async fn import(invocation: Invocation) -> Outcome {
+    let [source] = &invocation.args[..] else {
         return Err(Failure::bad_args(
             "v2 import needs one argument: a URL, a data directory or a file",
         ));
     };
     let path = Path::new(OsStr::from_bytes(source));
     let dump = if source.starts_with(b"http://") || source.starts_with(b"https://") {
-        old_cluster::read(&String::from_utf8_lossy(source), &session.flags).await
+        old_cluster::read(&String::from_utf8_lossy(source), &invocation.flags).await
     } else if path.is_dir() {
         old_store::read(path)
     } else {
@@ -40,9 +40,9 @@ pub(super) async fn import(session: Session) -> Outcome {
         json.and_then(|json| Dump::from_json(&json).map_err(|error| error.to_string()))
     };
     let dump = dump.map_err(Failure::error)?;
-    let layout = Layout::new(&session.flags.string("prefix"));
+    let layout = Layout::new(&invocation.flags.string("prefix"));
     let import = Import::new(&layout, &dump, now_ns().unsigned_abs()).map_err(to_failure)?;
-    let s = session.connect().await?;
+    let s = invocation.connect().await?;
     if !commit(&s, import.begin).await? && !commit(&s, import.restart).await? {
         return Err(Failure::error(
             "the cluster already has v2 keys, users or roles; an import needs an empty tree",
@@ -78,12 +78,12 @@ async fn commit(s: &Connected, txn: TxnRequest) -> Outcome<bool> {
 }
 
 /// Runs `v2 export`: prints the cluster's v2 nodes, users and roles at one revision as JSON.
-pub(super) async fn export(session: Session) -> Outcome {
-    if !session.args.is_empty() {
+pub(super) async fn export(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
         return Err(Failure::bad_args("v2 export accepts no arguments"));
     }
-    let layout = Layout::new(&session.flags.string("prefix"));
-    let s = session.connect().await?;
+    let layout = Layout::new(&invocation.flags.string("prefix"));
+    let s = invocation.connect().await?;
     let (mut records, mut revision) = (Vec::new(), 0);
     for (mut key, range_end) in layout.ranges() {
         loop {

@@ -9,7 +9,7 @@ use quorate_go_std::path::escape_path;
 use quorate_v2::Dump;
 
 use crate::cli::flags::Flags;
-use crate::run::session::file_flag;
+use crate::run::invocation::file_flag;
 use crate::terminal::{ask_secret, print_error};
 
 /// Maximum size of a response, in bytes.

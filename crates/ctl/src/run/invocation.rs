@@ -1,4 +1,4 @@
-//! Session of one command: arguments, flags, and a client once it is connected.
+//! Invocation of one command: arguments, flags, and a client once it is connected.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
@@ -11,7 +11,7 @@ use quorate_discovery::client_endpoints;
 use quorate_dns::Resolver;
 use tokio::time::Instant;
 
-use crate::cli::command::{Action, Chosen};
+use crate::cli::command_tree::{Action, Chosen};
 use crate::cli::env;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome, exit_status};
@@ -21,14 +21,14 @@ use crate::terminal::{ask_secret, print_error};
 
 /// Arguments and flags of a command.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct Invocation {
     chosen: Chosen,
     pub(crate) flags: Flags,
     /// Arguments that are not flags.
     pub(crate) args: Vec<Vec<u8>>,
 }
 
-/// Session with a connected client.
+/// Invocation with a connected client.
 #[derive(Debug)]
 pub(crate) struct Connected {
     pub(crate) flags: Flags,
@@ -38,9 +38,9 @@ pub(crate) struct Connected {
     pub(crate) settings: Settings,
 }
 
-impl Session {
-    pub(crate) fn new(chosen: Chosen, flags: Flags, args: Vec<Vec<u8>>) -> Session {
-        Session {
+impl Invocation {
+    pub(crate) fn new(chosen: Chosen, flags: Flags, args: Vec<Vec<u8>>) -> Invocation {
+        Invocation {
             chosen,
             flags,
             args,
@@ -287,13 +287,14 @@ mod tests {
     use crate::cli::commands::GLOBAL;
     use crate::cli::flags::Flag;
 
-    fn session(line: &str) -> Session {
+    fn invocation(line: &str) -> Invocation {
         let args: Vec<Vec<u8>> = line.split(' ').map(|word| word.into()).collect();
         let chosen =
-            crate::cli::command::choose(&crate::cli::commands::ROOT, "etcdctl", &args).unwrap();
+            crate::cli::command_tree::choose(&crate::cli::commands::ROOT, "etcdctl", &args)
+                .unwrap();
         let mut flags = Flags::new(chosen.flags());
         let left = flags.parse(&chosen.args).unwrap();
-        Session::new(chosen, flags, left)
+        Invocation::new(chosen, flags, left)
     }
 
     #[tokio::test]
@@ -321,17 +322,17 @@ mod tests {
                 Some("test"),
             ),
         ] {
-            let session = session(&format!("get k {flags}"));
+            let invocation = invocation(&format!("get k {flags}"));
             assert_eq!(
-                session.endpoints(&resolver).await.unwrap().join(","),
+                invocation.endpoints(&resolver).await.unwrap().join(","),
                 endpoints
             );
             assert_eq!(
-                session.security().unwrap().server_name.as_deref(),
+                invocation.security().unwrap().server_name.as_deref(),
                 server_name
             );
         }
-        let failure = session("get k -d other")
+        let failure = invocation("get k -d other")
             .endpoints(&resolver)
             .await
             .unwrap_err();

@@ -6,7 +6,7 @@ use crate::flush::FlushJob;
 use crate::maintenance::MaintenanceTxn;
 use crate::memtable::Memtable;
 use crate::options::{Identity, Options};
-use crate::pages::io_error;
+use crate::paged_file::io_error;
 use crate::read::{MemtableView, ReadTxn};
 use crate::redb_file::{Opened, RedbFile, Snapshot};
 use crate::revision::{Revision, RevisionRow};

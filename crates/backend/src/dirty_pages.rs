@@ -10,7 +10,7 @@ use std::io;
 use parking_lot::RwLock;
 use quorate_disk::{File, read_exact_at};
 
-use crate::pages::{PAGE_BYTES, PAGE_LEN, page_offset};
+use crate::paged_file::{PAGE_BYTES, PAGE_LEN, page_offset};
 
 /// Most pages in the cache (8 MiB). If there are more, all are written.
 const PAGES_MAX: usize = 2048;

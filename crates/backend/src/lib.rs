@@ -141,7 +141,7 @@ mod state;
 mod value_cache;
 
 mod dirty_pages;
-mod pages;
+mod paged_file;
 mod redb_file;
 mod row_head;
 mod superblock;

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::maintenance::MaintenanceWork;
 use crate::memtable::{Memtable, MemtableData};
 use crate::options::Options;
-use crate::pages::{PagedFile, RedbStorage, corrupt, io_error};
+use crate::paged_file::{PagedFile, RedbStorage, corrupt, io_error};
 use crate::revision::Revision;
 use crate::size_accounting::{database_bytes, row_cost};
 use crate::state::{Applied, StateRow};

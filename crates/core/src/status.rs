@@ -257,6 +257,7 @@ impl MemberStatus {
         self.compacting.store(compacting, Ordering::Release);
     }
 
+    /// Records whether the log in memory has at least half of its maximum size.
     pub(crate) fn set_long_log(&self, is_long: bool) {
         self.long_log.store(is_long, Ordering::Relaxed);
     }

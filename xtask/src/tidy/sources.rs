@@ -10,7 +10,7 @@ const TEST_LINES_MAX: usize = 1500;
 /// Files that may be longer, with their limit and the reason.
 #[rustfmt::skip]
 const LONG_FILES: &[(&str, usize, &str)] = &[
-    ("crates/backend/src/pages.rs", 720, "one page format: its encoder, decoder and checks belong together"),
+    ("crates/backend/src/paged_file.rs", 720, "one page format: its encoder, decoder and checks belong together"),
     ("crates/ctl/src/cli/commands.rs", 700, "a table of commands and their flags"),
     ("crates/lease/src/lessor.rs", 600, "one type whose operations share every field"),
     ("crates/mvcc/src/index/tree.rs", 600, "one tree: insertion, deletion and counting keep one set of invariants"),

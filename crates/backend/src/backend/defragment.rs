@@ -4,7 +4,7 @@ use super::file_writer::{ChangedRows, FileWriter, PoisonGuard};
 use super::replaced_file::ReplacedFile;
 use super::{Backend, Shared};
 use crate::error::Error;
-use crate::pages::{corrupt, io_error};
+use crate::paged_file::{corrupt, io_error};
 use crate::redb_file::{RedbFile, Snapshot};
 use crate::size_accounting::Sizes;
 use crate::state::StateRow;

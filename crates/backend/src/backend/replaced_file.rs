@@ -1,6 +1,6 @@
 //! Release of the space of a file that a defragmentation has replaced.
 
-use crate::pages::PagedFile;
+use crate::paged_file::PagedFile;
 use crate::redb_file::RedbFile;
 use std::sync::Arc;
 

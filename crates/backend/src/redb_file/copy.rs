@@ -3,7 +3,7 @@
 use super::{RedbFile, write_state};
 use crate::error::Error;
 use crate::options::Options;
-use crate::pages::PagedFile;
+use crate::paged_file::PagedFile;
 use crate::state::{Applied, StateRow};
 use crate::table::{Table, TableRow};
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use super::chunks::{CHUNKS, ChunkReader, Chunks};
 use super::{RedbFile, definition};
 use crate::error::Error;
-use crate::pages::corrupt;
+use crate::paged_file::corrupt;
 use crate::revision::{Revision, RevisionRow};
 use crate::table::Table;
 use bytes::Bytes;

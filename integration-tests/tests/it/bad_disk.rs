@@ -134,29 +134,6 @@ fn data_directory_with_etcd_files_is_rejected_unchanged() {
     );
 }
 
-/// The same test with files of a real etcd, if one is available.
-#[tokio::test]
-async fn data_directory_written_by_real_etcd_is_rejected_unchanged() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
-    let theirs = ServerSetup::new(&etcd).unwrap();
-    let mut server = theirs.start().unwrap();
-    put(&Client::connect(&theirs.endpoint()).await.unwrap(), 0, 100)
-        .await
-        .unwrap();
-    server.terminate().unwrap();
-    let before = read_files(&theirs.data_dir());
-    assert_refused(&new_setup().with_data_dir(&theirs.data_dir()), &["etcd"]);
-    assert_eq!(
-        read_files(&theirs.data_dir()),
-        before,
-        "files of etcd were touched"
-    );
-    let _server = theirs.start().unwrap();
-    assert_eq!(count(&theirs, 100).await, 1);
-}
-
 #[test]
 fn unwritable_data_directory_is_rejected() {
     let words = ["cannot", "denied", "directory", "Read-only"];

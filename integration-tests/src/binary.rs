@@ -1,11 +1,14 @@
 //! Executables of the servers under test.
 
-use std::io::{self, Write as _};
+use std::env;
 use std::path::{Path, PathBuf};
-use std::{env, thread};
 
 use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
+use crate::skip::skip;
+
+/// Variable with the path of etcd 3.7.
+const ETCD_VARIABLE: &str = "QUORATE_REFERENCE_ETCD";
 
 /// Executable of a server.
 #[derive(Debug, Clone)]
@@ -36,44 +39,47 @@ impl Binary {
         Ok(Binary { path, tls: None })
     }
 
-    /// Returns the real etcd in `QUORATE_REFERENCE_ETCD`, to check the tests themselves. Without the variable, prints that the
-    /// test is skipped.
+    /// Returns the real etcd 3.7 in `QUORATE_REFERENCE_ETCD`, for a test that is marked as ignored because it needs one.
     ///
     /// # Errors
     /// The variable does not name a file.
+    pub fn etcd() -> Outcome<Binary> {
+        Binary::named_by(ETCD_VARIABLE)
+    }
+
+    /// Returns the real etcd 3.6 in `QUORATE_REFERENCE_ETCD_3_6`, which can join a Quorate cluster after a downgrade.
+    ///
+    /// # Errors
+    /// The variable does not name a file.
+    pub fn etcd_3_6() -> Outcome<Binary> {
+        Binary::named_by("QUORATE_REFERENCE_ETCD_3_6")
+    }
+
+    /// Returns the real etcd 3.5 in `QUORATE_REFERENCE_ETCD_3_5`.
+    ///
+    /// # Errors
+    /// The variable does not name a file.
+    pub fn etcd_3_5() -> Outcome<Binary> {
+        Binary::named_by("QUORATE_REFERENCE_ETCD_3_5")
+    }
+
+    /// Returns [`Binary::etcd`] if its variable is set, for a test that checks Quorate first and then repeats its checks with
+    /// etcd. Otherwise reports that this part is skipped.
+    ///
+    /// # Errors
+    /// The variable does not name a file, or skips are forbidden.
     pub fn reference() -> Outcome<Option<Binary>> {
-        Binary::named_by("QUORATE_REFERENCE_ETCD", "a real etcd")
-    }
-
-    /// Returns the real etcd 3.6 in `QUORATE_REFERENCE_ETCD_3_6`, which can join a Quorate cluster after a downgrade. Without the
-    /// variable, prints that the test is skipped.
-    ///
-    /// # Errors
-    /// The variable does not name a file.
-    pub fn reference_3_6() -> Outcome<Option<Binary>> {
-        Binary::named_by("QUORATE_REFERENCE_ETCD_3_6", "a real etcd 3.6")
-    }
-
-    /// Returns the etcd of version 3.5 that `QUORATE_REFERENCE_ETCD_3_5` names, or `None` with a message.
-    ///
-    /// # Errors
-    /// The variable names no file.
-    pub fn reference_3_5() -> Outcome<Option<Binary>> {
-        Binary::named_by("QUORATE_REFERENCE_ETCD_3_5", "a real etcd 3.5")
-    }
-
-    fn named_by(variable: &str, what: &str) -> Outcome<Option<Binary>> {
-        if let Some(path) = env::var_os(variable) {
-            return Binary::at(Path::new(&path)).map(Some);
+        if env::var_os(ETCD_VARIABLE).is_none() {
+            skip(&format!("the part with etcd: {ETCD_VARIABLE} is not set"))?;
+            return Ok(None);
         }
-        let thread = thread::current();
-        let test = thread.name().unwrap_or("a test");
-        // The test harness shows the output of print macros only for failed tests.
-        writeln!(
-            io::stderr(),
-            "{test}: skipped what needs {what}: {variable} is not set"
-        )?;
-        Ok(None)
+        Binary::etcd().map(Some)
+    }
+
+    fn named_by(variable: &str) -> Outcome<Binary> {
+        let path = env::var_os(variable);
+        let path = path.ok_or_else(|| Failure::new(format!("{variable} is not set")))?;
+        Binary::at(Path::new(&path))
     }
 
     /// Returns the executable at `path`.

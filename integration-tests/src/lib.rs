@@ -18,6 +18,7 @@ mod ports;
 mod random;
 mod replay;
 mod server;
+mod skip;
 pub mod v2;
 mod verified_writes;
 
@@ -30,3 +31,4 @@ pub use ports::free_port;
 pub use random::Random;
 pub use replay::{Replayed, replay_file, replay_group};
 pub use server::{Server, ServerSetup};
+pub use skip::skip;

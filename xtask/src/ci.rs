@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
+use crate::reference::Reference;
 use crate::workspace::{cargo, root, run_command};
 use crate::{Outcome, dependencies, fuzz, layers, sim, tidy};
 
@@ -34,41 +35,47 @@ const TEST_THREADS: &str = "RUST_TEST_THREADS";
 /// Smallest number of tests that run at once. Those with processes mostly wait for timers.
 const TEST_THREADS_MIN: usize = 4;
 
+/// Ignored tests that do not need etcd. The fuzzing commands run them.
+const FUZZING_TESTS: [&str; 2] = [
+    "all_bit_flips_in_fixed_log_are_detected_or_harmless",
+    "short_run_of_all_targets",
+];
+
 /// A step with its name.
 struct Step {
     name: &'static str,
-    run: fn() -> Outcome,
+    run: fn(Option<&Reference>) -> Outcome,
 }
 
 /// All steps, the fast ones first.
 const STEPS: &[Step] = &[
     Step {
         name: "tidy",
-        run: || tidy::run(&[]),
+        run: |_| tidy::run(&[]),
     },
     Step {
         name: "layers",
-        run: || layers::run(&[]),
+        run: |_| layers::run(&[]),
     },
     Step {
         name: "fmt",
-        run: fmt,
+        run: |_| fmt(),
     },
     Step {
         name: "clippy",
-        run: clippy,
+        run: |_| clippy(),
     },
     Step {
         name: "package",
-        run: package,
+        run: |_| package(),
     },
     Step {
         name: "doc",
-        run: doc,
+        run: |_| doc(),
     },
     Step {
         name: "build",
-        run: build,
+        run: |_| build(),
     },
     Step {
         name: "test",
@@ -76,7 +83,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "protogen",
-        run: protogen,
+        run: |_| protogen(),
     },
     Step {
         name: "clients",
@@ -85,30 +92,36 @@ const STEPS: &[Step] = &[
     // This reads what the steps before have downloaded.
     Step {
         name: "dependencies",
-        run: || dependencies::run(&[]),
+        run: |_| dependencies::run(&[]),
     },
     Step {
         name: "fuzz smoke",
-        run: fuzz::smoke,
+        run: |_| fuzz::smoke(),
     },
     Step {
         name: "sim",
-        run: sim::smoke,
+        run: |_| sim::smoke(),
     },
 ];
 
-/// Runs all steps.
-pub(crate) fn run(_: &[String]) -> Outcome {
-    run_steps(STEPS)
+/// Runs all steps. With `--reference DIR`, these include the tests that need etcd.
+pub(crate) fn run(args: &[String]) -> Outcome {
+    match args {
+        [] => run_steps(STEPS, None),
+        [flag, dir] if flag == "--reference" => {
+            run_steps(STEPS, Some(&Reference::in_dir(dir.as_ref())?))
+        }
+        _ => Err("usage: cargo xtask ci [--reference DIR]".into()),
+    }
 }
 
-fn run_steps(steps: &[Step]) -> Outcome {
+fn run_steps(steps: &[Step], reference: Option<&Reference>) -> Outcome {
     let begun = Instant::now();
     let mut times: Vec<(&str, Duration)> = Vec::new();
     for (i, step) in steps.iter().enumerate() {
         println!("ci: {}/{} {}", i + 1, steps.len(), step.name);
         let step_begun = Instant::now();
-        let outcome = (step.run)();
+        let outcome = (step.run)(reference);
         let time = step_begun.elapsed();
         if let Err(error) = outcome {
             return Err(format!(
@@ -166,13 +179,19 @@ pub(crate) fn build() -> Outcome {
 }
 
 /// Runs unit tests, integration tests and the examples in the documentation.
-fn test() -> Outcome {
+fn test(reference: Option<&Reference>) -> Outcome {
     let mut command = cargo();
     if env::var_os(TEST_THREADS).is_none() {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         command.env(TEST_THREADS, processors.max(TEST_THREADS_MIN).to_string());
     }
-    run_command(command.args(["test", "--workspace", "--features", FUZZ]))
+    command.args(["test", "--workspace", "--features", FUZZ]);
+    if let Some(reference) = reference {
+        reference.pass_to(&mut command);
+        command.args(["--", "--include-ignored"]);
+        command.args(FUZZING_TESTS.iter().flat_map(|name| ["--skip", name]));
+    }
+    run_command(&mut command)
 }
 
 fn doc() -> Outcome {
@@ -197,12 +216,15 @@ fn protogen() -> Outcome {
 }
 
 /// Runs the tests with third-party clients in their own workspace. The code generator replaces `protoc`.
-fn clients() -> Outcome {
+fn clients(reference: Option<&Reference>) -> Outcome {
     let root = root();
     let mut command = cargo();
     command.current_dir(root.join(CLIENTS)).arg("test");
     command.env("PROTOC", root.join("target/protogen/debug/protogen"));
     command.env("QUORATE_BIN", root.join("target/debug/quorate"));
+    if let Some(reference) = reference {
+        reference.pass_to(&mut command);
+    }
     run_command(&mut command)
 }
 
@@ -229,7 +251,7 @@ mod tests {
     #[test]
     fn first_failed_step_stops_run_and_is_reported() {
         static RAN: AtomicUsize = AtomicUsize::new(0);
-        fn good() -> Outcome {
+        fn good(_: Option<&Reference>) -> Outcome {
             RAN.fetch_add(1, Relaxed);
             Ok(())
         }
@@ -240,14 +262,14 @@ mod tests {
             },
             Step {
                 name: "two",
-                run: || Err("broken".into()),
+                run: |_| Err("broken".into()),
             },
             Step {
                 name: "three",
                 run: good,
             },
         ];
-        let error = run_steps(&steps).unwrap_err().to_string();
+        let error = run_steps(&steps, None).unwrap_err().to_string();
         assert!(
             error.starts_with("FAILED in two after ") && error.ends_with(": broken"),
             "{error}"

@@ -10,6 +10,7 @@ mod dependencies;
 mod fuzz;
 mod layers;
 mod mutants;
+mod reference;
 mod sim;
 mod tidy;
 mod workspace;
@@ -31,7 +32,7 @@ struct Command {
 const COMMANDS: &[Command] = &[
     Command {
         name: "ci",
-        usage: "ci                   everything that continuous integration runs",
+        usage: "ci [--reference DIR]   everything that continuous integration runs; with the programs of etcd in DIR, also the tests that need them",
         run: ci::run,
     },
     Command {

@@ -1,7 +1,7 @@
 //! Tests of backups: saved over the network, inspected and restored with the command line, and moved between Quorate and etcd.
 //!
 //! The expected results are those of etcd 3.7.1. If `QUORATE_REFERENCE_ETCD` is set, `etcdutl` and `etcdctl` from the same
-//! directory are used. Otherwise the tests that need them are skipped with a message. Rows of the fault catalogue: D4 (damaged
+//! directory are used. Rows of the fault catalogue: D4 (damaged
 //! backups) and C7 (a restore leaves the old or the new state).
 
 use std::env;
@@ -27,12 +27,11 @@ pub(crate) fn quoratectl() -> PathBuf {
     path
 }
 
-/// Returns etcd and etcdutl, if they are available.
-fn reference() -> Option<(Binary, PathBuf)> {
-    let etcd = Binary::reference().unwrap()?;
+/// Returns the path of the etcdutl that belongs to `etcd`.
+fn etcdutl_of(etcd: &Binary) -> PathBuf {
     let etcdutl = etcd.path().with_file_name("etcdutl");
     assert!(etcdutl.is_file(), "{} is missing", etcdutl.display());
-    Some((etcd, etcdutl))
+    etcdutl
 }
 
 /// Runs a command and returns its exit status, standard output and standard error.
@@ -360,9 +359,10 @@ fn restore_with_bumped_revision_compacts_all_older_revisions() {
     server.terminate().unwrap();
     let _server = copy.start().unwrap();
     assert_eq!(check(&ctl), found);
-    let Some((etcd, etcdutl)) = reference() else {
+    let Some(etcd) = Binary::reference().unwrap() else {
         return;
     };
+    let etcdutl = etcdutl_of(&etcd);
     let other = ServerSetup::new(&etcd)
         .unwrap()
         .with_data_dir(&dir.path().join("etcd"));
@@ -372,10 +372,10 @@ fn restore_with_bumped_revision_compacts_all_older_revisions() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn backup_moves_from_etcd_to_quorate_and_back() {
-    let Some((etcd, etcdutl)) = reference() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
+    let etcdutl = etcdutl_of(&etcd);
     let dir = tempfile::tempdir().unwrap();
     let first = ServerSetup::new(&etcd).unwrap();
     let mut server = first.start().unwrap();

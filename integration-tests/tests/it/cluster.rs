@@ -2,16 +2,16 @@
 //!
 //! Continuous integration runs some scenarios for a short time. `cargo xtask chaos` runs all of them for any time. If a real etcd
 //! is available, the same runs check the harness and the checker themselves, and mixed clusters are tested too.
-#![expect(clippy::print_stdout, reason = "figures and what is skipped are shown")]
+#![expect(clippy::print_stdout, reason = "figures are shown")]
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_integration_tests::Binary;
 use quorate_integration_tests::checker::{Corruption, check};
 use quorate_integration_tests::cluster::{
-    ChaosOptions, DiskKind, RecordedRun, Report, Scenario, overload, record, run,
+    ChaosOptions, RecordedRun, Report, Scenario, overload, record, run,
 };
+use quorate_integration_tests::{Binary, skip};
 
 use crate::tls::Secured;
 
@@ -44,8 +44,6 @@ const SCENARIOS_OF_THREE: &[&str] = &[
     "lose",
 ];
 const SCENARIOS_OF_FIVE: &[&str] = &["kill", "isolate", "one-way", "snapshot"];
-/// Minimum duration of all faults in continuous integration, even if two kinds of disks are not available.
-const FAULT_TIME_MIN: Duration = Duration::from_secs(180);
 
 fn options(binaries: Vec<Binary>, members: usize, time: Duration) -> ChaosOptions {
     ChaosOptions {
@@ -68,7 +66,7 @@ fn run_each(options: &ChaosOptions, scenarios: impl Iterator<Item = &'static Sce
     let _machine_lock = lock_machine();
     for scenario in scenarios {
         if let Some(obstacle) = scenario.disk.missing_requirement() {
-            println!("{}: skipped: {obstacle}", scenario.name);
+            skip(&format!("{}: {obstacle}", scenario.name)).unwrap();
             continue;
         }
         let report: Report = run(options, scenario).unwrap_or_else(|failure| {
@@ -88,11 +86,6 @@ fn scenarios_named(names: &[&str]) -> impl Iterator<Item = &'static Scenario> {
 
 fn quorate() -> Binary {
     Binary::quorate().unwrap()
-}
-
-/// Returns a real etcd, if one is available.
-fn etcd() -> Option<Binary> {
-    Binary::reference().unwrap()
 }
 
 #[test]
@@ -130,10 +123,9 @@ fn three_members_keep_guarantees_over_tls() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn mixed_clusters_keep_guarantees_and_migrate_over_tls() {
-    let Some(etcd) = etcd() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let secured = Secured::new();
     let (etcd, quorate) = (etcd.with_tls(&secured.server), secured.quorate());
     for binaries in [[&etcd, &etcd, &quorate], [&etcd, &quorate, &quorate]] {
@@ -149,29 +141,19 @@ fn mixed_clusters_keep_guarantees_and_migrate_over_tls() {
 }
 
 #[test]
-fn total_fault_time_reaches_minimum() {
-    let is_everywhere = |scenario: &&Scenario| scenario.disk == DiskKind::Plain;
-    let count = scenarios_named(SCENARIOS_OF_THREE)
-        .chain(scenarios_named(SCENARIOS_OF_FIVE))
-        .filter(is_everywhere)
-        .count();
-    assert!(SCENARIO_TIME * u32::try_from(count).unwrap() >= FAULT_TIME_MIN);
-}
-
-#[test]
+#[ignore = "needs a real etcd"]
 fn two_etcd_and_one_quorate_member_keep_guarantees_under_faults() {
-    if let Some(etcd) = etcd() {
-        let binaries = vec![etcd.clone(), etcd, quorate()];
-        run_each(&options(binaries, 3, SCENARIO_TIME), scenarios_named(MIXED));
-    }
+    let etcd = Binary::etcd().unwrap();
+    let binaries = vec![etcd.clone(), etcd, quorate()];
+    run_each(&options(binaries, 3, SCENARIO_TIME), scenarios_named(MIXED));
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn one_etcd_and_two_quorate_members_keep_guarantees_under_faults() {
-    if let Some(etcd) = etcd() {
-        let binaries = vec![etcd, quorate(), quorate()];
-        run_each(&options(binaries, 3, SCENARIO_TIME), scenarios_named(MIXED));
-    }
+    let etcd = Binary::etcd().unwrap();
+    let binaries = vec![etcd, quorate(), quorate()];
+    run_each(&options(binaries, 3, SCENARIO_TIME), scenarios_named(MIXED));
 }
 
 const MIXED: &[&str] = &[
@@ -190,20 +172,19 @@ const MIXED: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn cluster_migrates_from_etcd_to_quorate_and_back_under_load() {
-    if let Some(etcd) = etcd() {
-        run_each(
-            &options(vec![etcd, quorate()], 3, SCENARIO_TIME),
-            scenarios_named(&["migrate"]),
-        );
-    }
+    let etcd = Binary::etcd().unwrap();
+    run_each(
+        &options(vec![etcd, quorate()], 3, SCENARIO_TIME),
+        scenarios_named(&["migrate"]),
+    );
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn real_etcd_keeps_guarantees_and_corrupted_recordings_are_detected() {
-    let Some(etcd) = etcd() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let options = options(vec![etcd], 3, SCENARIO_TIME);
     run_each(
         &options,

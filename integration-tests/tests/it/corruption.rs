@@ -516,10 +516,9 @@ fn compact_hash_check_raises_alarm_for_diverged_member() {
 
 /// The same with etcd as the leader.
 #[test]
+#[ignore = "needs a real etcd"]
 fn etcd_leader_detects_diverged_quorate_member() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let binaries = vec![etcd.clone(), etcd, Binary::quorate().unwrap()];
     assert_check_finds_damage(binaries.clone(), PERIODIC_CHECK, do_nothing);
     assert_check_finds_damage(binaries, COMPACT_HASH_CHECK, compact);
@@ -527,10 +526,9 @@ fn etcd_leader_detects_diverged_quorate_member() {
 
 /// The same with Quorate as the leader and a damaged etcd member.
 #[test]
+#[ignore = "needs a real etcd"]
 fn quorate_leader_detects_diverged_etcd_member() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let binaries = vec![Binary::quorate().unwrap(), etcd.clone(), etcd];
     assert_check_finds_damage(binaries.clone(), PERIODIC_CHECK, do_nothing);
     assert_check_finds_damage(binaries, COMPACT_HASH_CHECK, compact);

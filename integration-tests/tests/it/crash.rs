@@ -13,12 +13,11 @@ fn acknowledged_writes_survive_thirty_kills() {
     );
 }
 
-/// Checks the crash loop itself with a real etcd, if one is available.
+/// Checks the crash loop itself with a real etcd.
 #[test]
+#[ignore = "needs a real etcd"]
 fn crash_loop_passes_with_real_etcd() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let report = crash_loop(&CrashOptions::new(etcd, 8, 2)).unwrap();
     println!("{report:?}");
     assert!(report.acknowledged > 8);

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use quorate_integration_tests::{Binary, free_port};
+use quorate_integration_tests::{Binary, free_port, skip};
 use rustix::process::{Resource, getrlimit};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -107,7 +107,7 @@ fn limit_of_locked_memory_is_refused_with_remedy() {
         .unwrap()
         .success()
     {
-        return println!("skipped: setpriv cannot drop CAP_IPC_LOCK");
+        return skip("all: setpriv cannot drop CAP_IPC_LOCK").unwrap();
     }
     let dir = tempfile::tempdir().unwrap();
     let log = refusal(server(
@@ -124,7 +124,7 @@ fn limit_of_locked_memory_is_refused_with_remedy() {
 #[test]
 fn heap_and_database_file_are_locked() {
     if !may_lock_without_limit() && getrlimit(Resource::Memlock).maximum.is_some() {
-        return println!("skipped: this process has a limit of locked memory");
+        return skip("all: this process has a limit of locked memory").unwrap();
     }
     let dir = tempfile::tempdir().unwrap();
     let server = Process(

@@ -323,9 +323,8 @@ async fn metrics_match_recorded_list() {
 }
 
 #[tokio::test]
+#[ignore = "needs a real etcd"]
 async fn recorded_metrics_list_matches_real_etcd() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     check_scrape(&etcd).await;
 }

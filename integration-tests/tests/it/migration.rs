@@ -250,10 +250,9 @@ fn database_copied_into_an_empty_directory_becomes_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn running_etcd_is_not_taken_over_and_etcd_does_not_harm_a_directory_of_quorate() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let wal_dir = format!("--wal-dir={}/wal", dir.path().display());
     let data_dir = dir.path().join("data");
@@ -274,13 +273,9 @@ fn running_etcd_is_not_taken_over_and_etcd_does_not_harm_a_directory_of_quorate(
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn etcd_3_6_and_etcdutl_read_the_directory_after_a_downgrade() {
-    let (Some(etcd), Some(etcd_3_6)) = (
-        Binary::reference().unwrap(),
-        Binary::reference_3_6().unwrap(),
-    ) else {
-        return;
-    };
+    let (etcd, etcd_3_6) = (Binary::etcd().unwrap(), Binary::etcd_3_6().unwrap());
     let (dir, expected) = recorded("killed-3.7");
     let setup = setup_on(&quorate(), dir.path());
     let mut server = setup.start().unwrap();
@@ -463,10 +458,9 @@ fn members_converted_at_different_indexes_under_load_agree() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn cluster_migrates_by_restarts_from_etcd_and_back_under_load() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let _machine_lock = lock_machine();
     let mut rolling = Rolling::start(&etcd);
     let mut round = |program: &Binary, converts, kills| {
@@ -485,14 +479,9 @@ fn cluster_migrates_by_restarts_from_etcd_and_back_under_load() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn older_clusters_migrate_by_restarts_and_back_while_one_old_member_remains() {
-    for old in [
-        Binary::reference_3_5().unwrap(),
-        Binary::reference_3_6().unwrap(),
-    ]
-    .into_iter()
-    .flatten()
-    {
+    for old in [Binary::etcd_3_5().unwrap(), Binary::etcd_3_6().unwrap()] {
         let _machine_lock = lock_machine();
         let mut rolling = Rolling::start(&old);
         rolling.restart(0, &quorate(), false, true);

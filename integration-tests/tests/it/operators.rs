@@ -285,11 +285,10 @@ fn wait_rejected_by_all(cluster: &Cluster, action: DowngradeAction, version: &st
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
     let _machine_lock = lock_machine();
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let quorate = Binary::quorate().unwrap();
     let setup = ClusterSetup::three_members(vec![etcd.clone(), quorate, etcd], &[]);
     let cluster = Cluster::start(&setup).unwrap();

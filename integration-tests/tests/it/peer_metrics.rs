@@ -192,9 +192,8 @@ fn cluster_metrics_match_recorded_list() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn recorded_cluster_metrics_list_matches_real_etcd() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     check_scrapes(etcd, OPTIONAL);
 }

@@ -148,10 +148,9 @@ fn random_range(random: &mut Random) -> (String, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs a real etcd"]
 async fn permission_checks_match_real_etcd() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let mut pair = Pair::start([Binary::quorate().unwrap(), etcd]).await;
     let mut random = Random::new(1);
     for (role, grants) in ROLES {

@@ -62,10 +62,9 @@ async fn data_survives_restart_after_sigterm_and_sigkill() {
 }
 
 #[tokio::test]
+#[ignore = "needs a real etcd"]
 async fn data_of_real_etcd_survives_restart_after_sigterm_and_sigkill() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     check_restarts(&etcd).await;
 }
 

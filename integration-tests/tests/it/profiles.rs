@@ -88,11 +88,8 @@ async fn profiles_of_busy_server_name_its_threads_and_functions() {
 
 /// Go builds its tool at the first use, which takes a while. So this runs only together with the reference etcd.
 #[tokio::test]
+#[ignore = "needs Go"]
 async fn go_tool_opens_profiles() {
-    if Binary::reference().unwrap().is_none() || Command::new("go").arg("version").output().is_err()
-    {
-        return println!("skipped: QUORATE_REFERENCE_ETCD is not set, or go is not installed");
-    }
     let (setup, _server) = start(&["--enable-pprof", "--unsafe-no-fsync"]);
     for (name, parts) in [
         ("profile?seconds=1", &["Type: cpu", "raft_loop::"][..]),

@@ -45,12 +45,11 @@ fn all_responses_match_recording_over_tls() {
     }
 }
 
-/// Checks the player itself with a real etcd, if one is available.
+/// Checks the player itself with a real etcd.
 #[test]
+#[ignore = "needs a real etcd"]
 fn real_etcd_responses_match_all_recordings() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     for group in ["kv", "txn", "watch", "lease", "auth", "mixed"] {
         let checked = replay_group(&etcd, group).unwrap();
         println!("{group}: {checked} answers as recorded");

@@ -90,10 +90,9 @@ fn quorate_members_send_snapshots_as_rows() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn snapshots_to_and_from_etcd_members_are_sent_as_images() {
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
+    let etcd = Binary::etcd().unwrap();
     let _machine_lock = lock_machine();
     let binaries = vec![etcd.clone(), etcd, Binary::quorate().unwrap()];
     let mut cluster = Cluster::start(&ClusterSetup::three_members(binaries, &SMALL_LOG)).unwrap();
@@ -111,10 +110,9 @@ fn snapshots_to_and_from_etcd_members_are_sent_as_images() {
 
 /// Unlike etcd 3.7, version 3.6 also takes the members from the snapshot message, and applies membership changes to these.
 #[test]
+#[ignore = "needs a real etcd"]
 fn etcd_3_6_member_continues_after_snapshot_and_restart() {
-    let Some(older) = Binary::reference_3_6().unwrap() else {
-        return;
-    };
+    let older = Binary::etcd_3_6().unwrap();
     let _machine_lock = lock_machine();
     let quorate = Binary::quorate().unwrap();
     let binaries = vec![quorate.clone(), quorate, older];

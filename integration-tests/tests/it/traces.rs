@@ -366,10 +366,9 @@ async fn calls_with_trace_context_have_spans_of_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "needs a real etcd"]
 async fn reference_etcd_sends_expected_spans() {
-    if let Some(etcd) = Binary::reference().unwrap() {
-        check_spans(&etcd).await;
-    }
+    check_spans(&Binary::etcd().unwrap()).await;
 }
 
 const TRACE_ALL: [&str; 2] = [

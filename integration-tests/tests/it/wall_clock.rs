@@ -1,5 +1,5 @@
 //! T1: tests in which the wall clocks of the members jump, each in a different way.
-#![expect(clippy::print_stdout, reason = "figures and what is skipped are shown")]
+#![expect(clippy::print_stdout, reason = "figures are shown")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -30,18 +30,15 @@ const SHORT_S: i64 = 12;
 const LONG_S: i64 = 600;
 
 /// Creates a program that runs the server with its own wall clock. The offset of the clock is in the file `wall-clock` in the
-/// working directory. Returns `None` without a C compiler.
-fn with_own_clock(dir: &Path) -> Option<Binary> {
+/// working directory.
+fn with_own_clock(dir: &Path) -> Binary {
     let (source, library) = (dir.join("wall_clock.c"), dir.join("wall_clock.so"));
     fs::write(&source, SOURCE).unwrap();
     let built = Command::new("cc")
         .args(["-O1", "-shared", "-fPIC", "-o"])
         .args([&library, &source])
         .status();
-    if !built.is_ok_and(|status| status.success()) {
-        println!("skipped: it needs a C compiler");
-        return None;
-    }
+    assert!(built.unwrap().success());
     let program = dir.join("quorate");
     let script = format!(
         "#!/bin/sh\n[ -e wall-clock ] || head -c 8 /dev/zero > wall-clock\nWALL_CLOCK=wall-clock LD_PRELOAD={} exec {} \"$@\"\n",
@@ -50,7 +47,7 @@ fn with_own_clock(dir: &Path) -> Option<Binary> {
     );
     fs::write(&program, script).unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
-    Some(Binary::at(&program).unwrap())
+    Binary::at(&program).unwrap()
 }
 
 fn clock_file(cluster: &Cluster, place: Place) -> PathBuf {
@@ -115,9 +112,7 @@ fn has_year(cluster: &Cluster, place: Place, year: i64) -> bool {
 fn wall_clock_jumps_cause_no_leader_change_and_no_early_lease_expiry() {
     let _machine_lock = lock_machine();
     let dir = tempfile::tempdir().unwrap();
-    let Some(binary) = with_own_clock(dir.path()) else {
-        return;
-    };
+    let binary = with_own_clock(dir.path());
     let setup = ClusterSetup {
         binaries: vec![binary],
         members: 3,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::Read as _;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -182,27 +182,22 @@ fn restore_writes_new_member_list_into_each_data_dir() {
             .count(),
         58
     );
-    assert_rows_match_etcdutl(dir.path(), &backup, &all);
 }
 
-/// Compares the rows with those of etcdutl for the same backup, if etcdutl is available.
-fn assert_rows_match_etcdutl(dir: &Path, backup: &Path, ours: &[Rows]) {
-    let Some(etcd) = env::var_os("QUORATE_REFERENCE_ETCD") else {
-        // The test harness would hide the output of `eprintln!` unless the test fails.
-        let mut stderr = io::stderr();
-        writeln!(
-            stderr,
-            "skipped the comparison with etcdutl: QUORATE_REFERENCE_ETCD is not set"
-        )
-        .unwrap();
-        return;
-    };
+#[test]
+#[ignore = "needs a real etcd"]
+fn restore_writes_same_rows_as_etcdutl() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, backup) = (dir.path(), &make_backup(dir.path()));
+    let program = Path::new(env!("CARGO_BIN_EXE_quoratectl"));
+    let etcd = env::var_os("QUORATE_REFERENCE_ETCD").unwrap();
     let etcdutl = Path::new(&etcd).with_file_name("etcdutl");
-    for (member, ours) in MEMBERS.into_iter().zip(ours) {
+    for member in MEMBERS {
+        restore(program, backup, &dir.join(member.0), member);
+        let mut ours = rows_of_quorate(&dir.join(member.0));
         let data_dir = dir.join(format!("etcd-{}", member.0));
         restore(&etcdutl, backup, &data_dir, member);
         let mut theirs = rows_of_etcd(&data_dir);
-        let mut ours = ours.clone();
         // etcd keeps the old cluster's configuration here, and replaces it from the members when it starts.
         let conf_state = (Table::Meta, Bytes::from_static(b"confState"));
         theirs.remove(&conf_state).unwrap();

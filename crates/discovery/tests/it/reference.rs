@@ -1,7 +1,7 @@
 //! Discovery together with a member of etcd, through a service of etcd.
 
 use std::ffi::OsStr;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -41,14 +41,9 @@ fn start(etcd: &OsStr, dir: &Path, urls: &[String], args: &[String], log: Stdio)
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn member_of_etcd_finds_the_same_cluster() {
-    let Some(etcd) = std::env::var_os("QUORATE_REFERENCE_ETCD") else {
-        return writeln!(
-            std::io::stderr(),
-            "skipped the discovery with etcd: QUORATE_REFERENCE_ETCD is not set"
-        )
-        .unwrap();
-    };
+    let etcd = std::env::var_os("QUORATE_REFERENCE_ETCD").unwrap();
     let dir = tempfile::tempdir().unwrap();
     let [own, free @ ..] = [(); 5].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let urls = free.map(|listener| format!("http://{}", listener.local_addr().unwrap()));

@@ -1,4 +1,4 @@
-//! Tests with a real etcd 3.7.1. `QUORATE_REFERENCE_ETCD` has its path; without it the tests are skipped with a message.
+//! Tests with a real etcd 3.7.1. `QUORATE_REFERENCE_ETCD` has its path.
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
@@ -27,24 +27,13 @@ struct Etcd {
 }
 
 impl Etcd {
-    /// Starts an etcd that forms a cluster with the given members. Returns `None` if the test must be skipped.
-    fn start(others: &[(&str, &str)], more: &[&str]) -> Option<Self> {
+    /// Starts an etcd that forms a cluster with the given members.
+    fn start(others: &[(&str, &str)], more: &[&str]) -> Self {
         Self::start_at(free_address(), others, more)
     }
 
-    fn start_at(peer: String, others: &[(&str, &str)], more: &[&str]) -> Option<Self> {
-        let Ok(program) = std::env::var("QUORATE_REFERENCE_ETCD") else {
-            let test = std::thread::current();
-            // The output of `eprintln!` is only shown for failed tests.
-            let mut stderr = std::io::stderr();
-            writeln!(
-                stderr,
-                "{}: skipped: QUORATE_REFERENCE_ETCD is not set",
-                test.name().unwrap_or("a test")
-            )
-            .unwrap();
-            return None;
-        };
+    fn start_at(peer: String, others: &[(&str, &str)], more: &[&str]) -> Self {
+        let program = std::env::var("QUORATE_REFERENCE_ETCD").unwrap();
         let data = tempfile::tempdir().unwrap();
         let client = free_address();
         let peer_url = format!("http://{peer}");
@@ -81,13 +70,13 @@ impl Etcd {
                 sink.lock().unwrap().push(line);
             }
         });
-        Some(Self {
+        Self {
             child,
             peer_url,
             client_address: client,
             log,
             _data: data,
-        })
+        }
     }
 
     fn has_logged(&self, text: &str) -> bool {
@@ -220,13 +209,12 @@ fn join(runtime: &Runtime, etcd: &Etcd, listener: TcpListener) -> (TestMember, u
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn etcd_accepts_quorate_as_member() {
     let runtime = runtime();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let Some(etcd) = Etcd::start(&[("ours", &url)], &[]) else {
-        return;
-    };
+    let etcd = Etcd::start(&[("ours", &url)], &[]);
     let (us, them) = join(&runtime, &etcd, listener);
     wait(&runtime, "all four streams are open", || {
         us.metrics(them).streams_open == 2 && us.transport.active_peers() == 1
@@ -367,12 +355,11 @@ fn ask_everything(runtime: &Runtime, etcd: &Etcd, us: &TestMember) {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn etcd_and_quorate_exchange_snapshots() {
     let runtime = runtime();
     let few_entries = ["--snapshot-count", "10", "--snapshot-catchup-entries", "5"];
-    let Some(etcd) = Etcd::start(&[], &few_entries) else {
-        return;
-    };
+    let etcd = Etcd::start(&[], &few_entries);
     wait(&runtime, "etcd serves", || {
         etcd.has_logged("ready to serve client requests")
     });
@@ -409,6 +396,7 @@ fn etcd_and_quorate_exchange_snapshots() {
 }
 
 #[test]
+#[ignore = "needs a real etcd"]
 fn etcd_joins_cluster_of_quorate_member() {
     let runtime = runtime();
     let us = TestMember::start(&runtime, config(0x1111));
@@ -428,9 +416,7 @@ fn etcd_joins_cluster_of_quorate_member() {
         member(0x2222, "", &their_url),
     ];
     *us.service.members.lock().unwrap() = members;
-    let Some(etcd) = Etcd::start_at(theirs, &[("ours", &us.url)], &existing) else {
-        return;
-    };
+    let etcd = Etcd::start_at(theirs, &[("ours", &us.url)], &existing);
     us.add_at(0x2222, &etcd.peer_url);
     // Its log has no members yet. So it rejects streams from the Quorate member, and sends its responses as POST requests to the
     // URLs in the headers.

@@ -66,11 +66,10 @@ fn hashes_of_backup_and_data_directory_equal_that_of_the_member() {
         ours[4],
         "Error: mvcc: required revision has been compacted\nexit 1"
     );
-    let Some(etcd) = Binary::reference().unwrap() else {
-        return;
-    };
-    utl.path = etcd.path().with_file_name("etcdutl");
-    assert_eq!(ours, lines.map(|line| utl.run(&line)));
+    if let Some(etcd) = Binary::reference().unwrap() {
+        utl.path = etcd.path().with_file_name("etcdutl");
+        assert_eq!(ours, lines.map(|line| utl.run(&line)));
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::feature_gates::FeatureGates;
 use crate::go_values::{self, GoDuration};
+use crate::resource_limits::parse_byte_count;
 use crate::url::{self, Url};
 
 /// Row in the table of flags. The command line, the environment, the configuration file and the help text use this
@@ -96,6 +97,8 @@ pub(crate) enum Kind {
     Uint,
     /// An unsigned 32-bit integer.
     Uint32,
+    /// A number of bytes, with or without a unit.
+    Bytes,
     /// A duration with its unit.
     Duration,
     /// A list of URLs, kept sorted. An empty text changes nothing.
@@ -147,6 +150,11 @@ impl Kind {
             Kind::Int => Value::Int(go_values::parse_int(text).map_err(scalar)?),
             Kind::Uint => Value::Uint(go_values::parse_uint(text).map_err(scalar)?),
             Kind::Uint32 => Value::Uint(parse_uint32(text)?),
+            Kind::Bytes => {
+                Value::Uint(parse_byte_count(text).ok_or(
+                    "expected a whole number of bytes, KiB, MiB, GiB or TiB, such as 512MiB",
+                )?)
+            }
             Kind::Duration => Value::Duration(go_values::parse_duration(text).map_err(scalar)?),
             Kind::Urls if text.is_empty() => match before {
                 Some(before) => before.clone(),

@@ -60,6 +60,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: features::UNSAFE,
     },
     Section {
+        title: "Resources",
+        flags: crate::resource_limits::FLAGS,
+    },
+    Section {
         title: "Migration from etcd",
         flags: crate::migration::FLAGS,
     },

@@ -33,6 +33,7 @@ mod observability;
 mod peer_connections;
 mod redact;
 mod renamed;
+mod resource_limits;
 mod tls_options;
 mod url;
 mod validate;
@@ -56,6 +57,7 @@ pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;
 pub use redact::redact_args;
 pub use renamed::*;
+pub use resource_limits::parse_byte_count;
 pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
 

@@ -5,6 +5,7 @@ use quorate_log::OutputOptions;
 use crate::error::Error;
 use crate::flag_set::FlagSet;
 use crate::log_options;
+use crate::resource_limits::ResourceLimits;
 
 /// Options for traces, profiles and the outputs of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub struct Observability {
     pub has_profiles: bool,
     /// The journal, and the treatment of rotated files.
     pub log_outputs: OutputOptions,
+    /// Limits of the process. They are here because `Config` can be built by a literal, and so takes no new field.
+    pub(crate) resource_limits: ResourceLimits,
 }
 
 /// Options of the traces.
@@ -49,6 +52,7 @@ impl Observability {
             tracing: flags.bool("enable-distributed-tracing").then(tracing),
             has_profiles: flags.bool("enable-pprof") || flags.text("log-level") == "debug",
             log_outputs: log_options::read_output_options(flags)?,
+            resource_limits: ResourceLimits::from_flags(flags),
         })
     }
 }

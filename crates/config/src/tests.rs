@@ -17,7 +17,7 @@ fn args(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn load_with(args: &[&str], variables: &[(&str, &str)]) -> Loaded {
+pub(crate) fn load_with(args: &[&str], variables: &[(&str, &str)]) -> Loaded {
     let args = ["quorate"].iter().chain(args).map(|arg| (*arg).into());
     load(
         args,
@@ -25,14 +25,14 @@ fn load_with(args: &[&str], variables: &[(&str, &str)]) -> Loaded {
     )
 }
 
-fn config(args: &[&str]) -> (Config, Vec<Record>) {
+pub(crate) fn config(args: &[&str]) -> (Config, Vec<Record>) {
     match load_with(args, &[]) {
         Loaded::Start { config, notices } => (*config, notices),
         Loaded::Exit(exit) => panic!("{args:?}: {exit:?}"),
     }
 }
 
-fn exit(args: &[&str], variables: &[(&str, &str)]) -> Exit {
+pub(crate) fn exit(args: &[&str], variables: &[(&str, &str)]) -> Exit {
     match load_with(args, variables) {
         Loaded::Start { .. } => panic!("{args:?} {variables:?} starts"),
         Loaded::Exit(exit) => exit,
@@ -40,11 +40,11 @@ fn exit(args: &[&str], variables: &[(&str, &str)]) -> Exit {
 }
 
 /// Returns the standard error and the log lines of an exit.
-fn output_text(exit: &Exit) -> String {
+pub(crate) fn output_text(exit: &Exit) -> String {
     format!("{}{:?}", exit.stderr, exit.notices)
 }
 
-fn with_file<T>(text: &str, then: impl FnOnce(&str) -> T) -> T {
+pub(crate) fn with_file<T>(text: &str, then: impl FnOnce(&str) -> T) -> T {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config.yml");
     std::io::Write::write_all(&mut std::fs::File::create(&path).unwrap(), text.as_bytes()).unwrap();
@@ -81,7 +81,8 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
         .filter(|section| section.title != "v2 API")
         .map(|section| section.flags.len())
         .sum::<usize>();
-    assert_eq!(known, rows.len() + migration::FLAGS.len(), "and no other");
+    let own = migration::FLAGS.len() + resource_limits::FLAGS.len();
+    assert_eq!(known, rows.len() + own, "and no other");
 }
 
 #[test]
@@ -707,6 +708,7 @@ fn any_text(kind: Kind) -> BoxedStrategy<String> {
             .boxed(),
         Kind::Int => any::<i64>().prop_map(|n| n.to_string()).boxed(),
         Kind::Uint => any::<u64>().prop_map(|n| format!("{n:#x}")).boxed(),
+        Kind::Bytes => any::<u32>().prop_map(|n| format!("{n}KiB")).boxed(),
         Kind::Uint32 => any::<u32>().prop_map(|n| n.to_string()).boxed(),
         Kind::Duration => any::<i64>()
             .prop_map(|n| GoDuration::from_nanos(n).to_string())

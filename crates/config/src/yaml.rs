@@ -202,6 +202,10 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
                 .ok_or_else(|| expected("a whole number of 32 bits"))?
                 .into(),
         ),
+        Kind::Bytes => match yaml {
+            Yaml::Text(text) => parse_string(flag, path, text, default)?,
+            _ => Value::Uint(integer(yaml).ok_or_else(|| expected("a number of bytes"))?),
+        },
         Kind::Int => Value::Int(integer(yaml).ok_or_else(|| expected("a whole number"))?),
         Kind::Duration => {
             Value::Duration(integer(yaml).ok_or_else(|| expected("a whole number of nanoseconds"))?)
@@ -210,9 +214,9 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
             "" => default.clone(),
             text => Value::Urls(Url::parse_list(text).map_err(|error| setup_error(path, &error))?),
         },
-        Kind::Origins => comma_string(flag, path, text()?, default)?,
+        Kind::Origins => parse_string(flag, path, text()?, default)?,
         Kind::List | Kind::Set if matches!(flag.yaml_key, flag::YamlKey::CommaString) => {
-            comma_string(flag, path, text()?, default)?
+            parse_string(flag, path, text()?, default)?
         }
         Kind::List => Value::List(texts()?),
         Kind::Set => Value::List(sorted(texts()?)),
@@ -225,8 +229,8 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
     })
 }
 
-/// Parses a comma-separated string as the flag's type. An empty string gives `default`.
-fn comma_string(flag: &Flag, path: &str, text: &str, default: &Value) -> Result<Value, Error> {
+/// Parses a string as the flag's type. An empty string gives `default`.
+fn parse_string(flag: &Flag, path: &str, text: &str, default: &Value) -> Result<Value, Error> {
     if text.is_empty() {
         return Ok(default.clone());
     }

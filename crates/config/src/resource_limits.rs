@@ -1,0 +1,103 @@
+//! Limits on the memory and the processors of the process. etcd has no such flags.
+
+use std::num::{NonZeroU64, NonZeroUsize};
+
+use crate::flag::{Flag, FlagSupport, Kind, flag};
+use crate::flag_set::FlagSet;
+use crate::member_config::Config;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    flag("memory-limit", Kind::Bytes, "0", FlagSupport::Supported,
+        "Memory that the process may use, in bytes or with KiB, MiB, GiB or TiB (0: from GOMEMLIMIT and the cgroup)."),
+    flag("max-procs", Kind::Uint32, "0", FlagSupport::Supported,
+        "Number of processors to use (0: from GOMAXPROCS and the cgroup)."),
+];
+
+/// Values of the flags; `None` for 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ResourceLimits {
+    memory_bytes: Option<NonZeroU64>,
+    processors: Option<NonZeroUsize>,
+}
+
+impl ResourceLimits {
+    pub(crate) fn from_flags(flags: &FlagSet) -> Self {
+        let processors = usize::try_from(flags.uint("max-procs")).unwrap_or(usize::MAX);
+        Self {
+            memory_bytes: NonZeroU64::new(flags.uint("memory-limit")),
+            processors: NonZeroUsize::new(processors),
+        }
+    }
+}
+
+impl Config {
+    /// Returns the bytes of `memory-limit`; `None` if it is not set.
+    pub fn memory_limit(&self) -> Option<NonZeroU64> {
+        self.observability.resource_limits.memory_bytes
+    }
+
+    /// Returns the number of processors of `max-procs`; `None` if it is not set.
+    pub fn max_procs(&self) -> Option<NonZeroUsize> {
+        self.observability.resource_limits.processors
+    }
+}
+
+/// Parses a number of bytes in the grammar of `GOMEMLIMIT`: digits, optionally followed by `B`, `KiB`, `MiB`, `GiB` or
+/// `TiB`. Returns `None` for any other text, and for more than `i64::MAX` bytes.
+///
+/// Source: Go runtime/string.go `parseByteCount`.
+#[doc(hidden)]
+pub fn parse_byte_count(text: &str) -> Option<u64> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let (number, unit) = text.split_at(digits);
+    let shift = match unit {
+        "" | "B" => 0,
+        "KiB" => 10,
+        "MiB" => 20,
+        "GiB" => 30,
+        "TiB" => 40,
+        _ => return None,
+    };
+    let bytes = number.parse::<i64>().ok()?.checked_mul(1 << shift)?;
+    Some(bytes.unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{config, exit, load_with, output_text, with_file};
+
+    fn limits(config: &Config) -> (Option<u64>, Option<usize>) {
+        let memory = config.memory_limit().map(NonZeroU64::get);
+        (memory, config.max_procs().map(NonZeroUsize::get))
+    }
+
+    #[test]
+    fn limits_are_set_by_flag_variable_or_file() {
+        let expected = (Some(256 << 20), Some(3));
+        assert_eq!(limits(&config(&[]).0), (None, None));
+        let (by_flags, _) = config(&["--memory-limit=256MiB", "--max-procs=3"]);
+        assert_eq!(limits(&by_flags), expected);
+        let variables = [("ETCD_MEMORY_LIMIT", "268435456"), ("ETCD_MAX_PROCS", "3")];
+        let crate::Loaded::Start { config: set, .. } = load_with(&[], &variables) else {
+            panic!("the variables are valid");
+        };
+        assert_eq!(limits(&set), expected);
+        for memory in ["256MiB", "268435456"] {
+            let text = format!("memory-limit: {memory}\nmax-procs: 3");
+            let (by_file, _) = with_file(&text, |flag| config(&[flag]));
+            assert_eq!(limits(&by_file), expected);
+        }
+    }
+
+    #[test]
+    fn byte_counts_have_grammar_of_go() {
+        assert_eq!(parse_byte_count("7B"), Some(7));
+        assert_eq!(parse_byte_count("2TiB"), Some(2 << 40));
+        for text in ["", "MiB", "1MB", "1.5GiB", "-1", "1 GiB", "8388608TiB"] {
+            assert_eq!(parse_byte_count(text), None, "{text}");
+        }
+        assert!(output_text(&exit(&["--memory-limit=1G"], &[])).contains("GiB"));
+    }
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::flag_set::FlagSet;
 use crate::member_config::duration;
+use crate::old_flags::has_only_v2_discovery;
 use crate::tls_options::path;
 
 /// Way to find the members of a new cluster.
@@ -21,6 +22,8 @@ pub enum Discovery {
         /// Suffix of their service names; may be empty.
         service_name: String,
     },
+    /// The discovery protocol of the v2 API, which is not supported. A member with data does not need it.
+    V2,
 }
 
 /// Options of the connection to a discovery service.
@@ -69,6 +72,9 @@ impl Discovery {
     /// Reads the flags. Returns `None` if they ask for no discovery.
     pub(crate) fn from_flags(flags: &FlagSet) -> Option<Self> {
         let text = |name| flags.text(name).to_owned();
+        if has_only_v2_discovery(flags) {
+            return Some(Self::V2);
+        }
         if flags.list("discovery-endpoints").is_empty() {
             return (!flags.text("discovery-srv").is_empty()).then(|| Self::Srv {
                 domain: text("discovery-srv"),

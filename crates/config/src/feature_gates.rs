@@ -168,6 +168,17 @@ impl FeatureGates {
         Ok(())
     }
 
+    /// Returns true if a gate was set, and that cannot have happened through `AllAlpha` or `AllBeta`.
+    pub(crate) fn is_set_by_name(&self, name: &str) -> bool {
+        let is_beta = |row: &GateRow| row.name == name && row.stage == Stage::Beta;
+        let all = if ROWS.iter().any(is_beta) {
+            ALL_BETA
+        } else {
+            ALL_ALPHA
+        };
+        (self.set.get(name)).is_some_and(|state| self.set.get(all) != Some(state))
+    }
+
     /// Returns true if the gate is on: its set value, or else its default.
     fn state(&self, row: &GateRow) -> bool {
         self.set.get(row.name).copied().unwrap_or(row.default)

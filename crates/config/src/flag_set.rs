@@ -50,7 +50,10 @@ impl FlagSet {
             )
         };
         FlagSet {
-            settings: flag_table::all().map(setting).collect(),
+            settings: flag_table::all()
+                .chain(flag_table::FILE_ONLY)
+                .map(setting)
+                .collect(),
         }
     }
 
@@ -161,10 +164,11 @@ impl FlagSet {
         failure
     }
 
+    /// Returns the sorted names of the flags whose setting is wanted.
     fn names_where(&self, wanted: impl Fn(&Setting) -> bool) -> Vec<&'static str> {
         self.settings
             .iter()
-            .filter(|(_, setting)| wanted(setting))
+            .filter(|(name, setting)| wanted(setting) && flag_table::find(name).is_some())
             .map(|(name, _)| *name)
             .collect()
     }

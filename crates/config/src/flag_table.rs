@@ -10,6 +10,7 @@ mod security;
 mod v2;
 
 use crate::flag::{Flag, FlagSupport, Kind, YamlKey, flag};
+use crate::old_flags;
 
 /// Flags under one heading of the help text.
 pub(crate) struct Section {
@@ -108,23 +109,35 @@ pub(crate) const LEGACY: &[Flag] = &[
     legacy("test.outputdir"),
 ];
 
-/// Flags that etcd warns about, with its messages.
-pub(crate) const DEPRECATED: &[(&str, &str)] = &[
-    (
-        "max-snapshots",
-        "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
-    ),
-    (
-        "v2-deprecation",
-        "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
-    ),
-];
+/// Name of the setting with the common names that certificates of clients may have. Only the file has it.
+pub(crate) const CLIENT_ALLOWED_CN: &str = "client-transport-security.allowed-cn";
+
+/// Settings of the configuration file that are neither a flag nor a variable.
+pub(crate) const FILE_ONLY: &[Flag] = &[flag(
+    CLIENT_ALLOWED_CN,
+    Kind::List,
+    "",
+    FlagSupport::Supported,
+    "",
+)];
+
+/// Returns the settings that the configuration file of etcd 3.7 may have, and the flags without a key.
+pub(crate) fn current() -> impl Iterator<Item = &'static Flag> {
+    let flags = SECTIONS.iter().flat_map(|section| section.flags);
+    flags.chain(FILE_ONLY)
+}
+
+/// Returns the flags of etcd 3.4 to 3.6 that etcd 3.7 does not have.
+pub(crate) fn old() -> impl Iterator<Item = &'static Flag> {
+    old_flags::FLAGS.iter().map(|old| &old.flag)
+}
 
 /// Returns all flags. Those of old versions come last.
 pub(crate) fn all() -> impl Iterator<Item = &'static Flag> {
     SECTIONS
         .iter()
         .flat_map(|section| section.flags)
+        .chain(old())
         .chain(LEGACY)
 }
 

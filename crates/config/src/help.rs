@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::feature_gates::FeatureGates;
 use crate::flag::FlagSupport;
-use crate::flag_table;
+use crate::{flag_table, old_flags};
 
 /// Text for the standard error, for help and for a wrong command line.
 pub(crate) const USAGE: &str = "\
@@ -60,6 +60,10 @@ pub(crate) fn flags() -> String {
                 }
             }
         }
+    }
+    out.push_str("\nFlags of etcd 3.4 to 3.6, each with a warning:\n");
+    for old in old_flags::FLAGS {
+        write!(out, "  --{}\n    {}\n", old.flag.name, old.help()).expect("a string takes all");
     }
     out
 }

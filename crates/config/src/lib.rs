@@ -30,6 +30,7 @@ mod log_options;
 mod member_config;
 mod migration;
 mod observability;
+mod old_flags;
 mod peer_connections;
 mod redact;
 mod renamed;

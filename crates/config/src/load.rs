@@ -17,7 +17,7 @@ use crate::member_config::{self, Config};
 use crate::url::Url;
 use crate::version;
 use crate::{
-    flag_table, help, ignored_flags, log_options, peer_connections, redact, validate, yaml,
+    help, ignored_flags, log_options, old_flags, peer_connections, redact, validate, yaml,
 };
 
 /// Result of loading the configuration.
@@ -196,7 +196,8 @@ fn read(
         );
     }
     flags.read_environment(&variables, notices)?;
-    let discovers = ["discovery-srv", "discovery-srv-name"]
+    old_flags::clear_empty_allowed_names(flags, notices);
+    let discovers = ["discovery", "discovery-srv", "discovery-srv-name"]
         .iter()
         .any(|name| !flags.text(name).is_empty())
         || !flags.list("discovery-endpoints").is_empty();
@@ -270,22 +271,14 @@ fn check(
     log: &mut log::Options,
     notices: &mut Vec<Record>,
 ) -> Result<Config, Error> {
-    if flags.text("discovery-fallback") == "proxy" {
-        return Err(Error::Invalid(
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\""
-                .to_owned(),
-        ));
-    }
+    old_flags::translate(flags, notices)?;
     *log = log_options::read(flags)?;
     validate::check(flags, from_file, notices)?;
-    for (name, warning) in flag_table::DEPRECATED {
-        if flags.is_given(name) {
-            notices.push(Record::new(Level::Warn, *warning));
-        }
-    }
+    ignored_flags::warn_about_deprecated(flags, notices);
     ignored_flags::warn_about_ignored(flags, notices);
     advertise_default_host(flags, notices);
     peer_connections::raise_timeouts_and_log(flags, from_file, notices);
+    lower_request_limit(flags, notices);
     warn_about_unusual_values(flags, notices);
     Config::from_flags(flags, log.clone())
 }
@@ -348,6 +341,22 @@ fn default_host() -> io::Result<String> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     socket.connect(ELSEWHERE)?;
     Ok(socket.local_addr()?.ip().to_string())
+}
+
+/// Lowers `max-request-bytes` to the largest request that a member can replicate, with a warning.
+///
+/// Differs from etcd, which has no such limit.
+fn lower_request_limit(flags: &mut FlagSet, notices: &mut Vec<Record>) {
+    const REQUEST_BYTES_MAX: u64 = 256 << 20;
+    let given = flags.uint("max-request-bytes");
+    if given > REQUEST_BYTES_MAX {
+        flags.put("max-request-bytes", Value::Uint(REQUEST_BYTES_MAX));
+        notices.push(
+            Record::new(Level::Warn, "lowered --max-request-bytes to its maximum")
+                .uint("given-max-request-bytes", given)
+                .uint("max-request-bytes", REQUEST_BYTES_MAX),
+        );
+    }
 }
 
 /// Adds log lines to `notices` for a very large request limit, and for values that are replaced by their defaults.

@@ -17,7 +17,6 @@ pub(crate) fn read(flags: &FlagSet) -> Result<Options, Error> {
     let invalid = |message: String| Err(Error::Invalid(message));
     match flags.text("logger") {
         "zap" => {}
-        "capnslog" => return invalid("--logger=capnslog is removed in v3.5".to_owned()),
         other => return invalid(format!("unknown logger option {other:?}")),
     }
     let outputs = flags.list("log-outputs");

@@ -25,7 +25,18 @@ impl MigrationOptions {
     pub(crate) fn from_flags(flags: &FlagSet) -> Self {
         Self {
             drops_etcd_files: flags.bool("drop-etcd-files"),
-            drops_v2_keys: flags.bool("drop-v2-keys"),
+            drops_v2_keys: flags.bool("drop-v2-keys") || is_v2_store_given_up(flags),
         }
     }
+}
+
+/// Returns true if `v2-deprecation` names a stage in which etcd starts without the keys of its v2 store.
+pub(crate) fn is_v2_store_given_up(flags: &FlagSet) -> bool {
+    let mut stages = flags.text("v2-deprecation").split(',');
+    stages.any(|stage| {
+        matches!(
+            stage,
+            "write-only-skip-check" | "write-only-drop-data" | "gone"
+        )
+    })
 }

@@ -3,7 +3,7 @@
 use quorate_log::{HIDDEN, without_credentials};
 
 /// Flags whose whole value is secret.
-const SECRET_FLAGS: &[&str] = &["discovery-password", "discovery-token"];
+const SECRET_FLAGS: &[&str] = &["discovery", "discovery-password", "discovery-token"];
 /// Flag with a user name, or with a user name and a password.
 const USER_FLAG: &str = "discovery-user";
 

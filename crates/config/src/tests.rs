@@ -196,8 +196,6 @@ fn command_line_follows_grammar_of_go() {
 #[rustfmt::skip]
 const WRONG_USAGE: &[(&str, &str)] = &[
     ("--nope", "flag provided but not defined: -nope"),
-    ("--discovery=x", "flag provided but not defined: -discovery"),
-    ("--experimental-enable-lease-checkpoint", "flag provided but not defined: -experimental-enable-lease-checkpoint"),
     ("--max-wals=x", "invalid value \"x\" for flag -max-wals: parse error"),
     ("--heartbeat-interval=-3", "invalid value \"-3\" for flag -heartbeat-interval: parse error"),
     ("--backend-batch-limit=99999999999999999999", "invalid value \"99999999999999999999\" for flag -backend-batch-limit: value out of range"),
@@ -209,7 +207,7 @@ const WRONG_USAGE: &[(&str, &str)] = &[
     ("--=x", "bad flag syntax: --=x"),
     ("-=x", "bad flag syntax: -=x"),
     ("--initial-cluster-state=foo", "invalid value \"foo\" for flag -initial-cluster-state: invalid value"),
-    ("--v2-deprecation=not-yet", "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\""),
+    ("--v2-deprecation=soon", "invalid value \"soon\" for flag -v2-deprecation: invalid value \"soon\""),
     ("--feature-gates=a", "invalid value \"a\" for flag -feature-gates: missing bool value for a"),
     ("--feature-gates=X=true", "invalid value \"X=true\" for flag -feature-gates: unrecognized feature gate: X"),
     ("--listen-client-urls=http://foo", "invalid value \"http://foo\" for flag -listen-client-urls: URL address does not have the form \"host:port\": http://foo"),
@@ -262,7 +260,6 @@ fn help_and_version_flags_exit_with_status_0() {
 const BROKEN_RULES: &[(&str, &str)] = &[
     ("x", "\"x\" is not a valid flag"),
     ("--name a -- b", "\"b\" is not a valid flag"),
-    ("--logger=capnslog", "--logger=capnslog is removed in v3.5"),
     ("--logger=x", "unknown logger option \"x\""),
     ("--log-outputs=default,a", "multi logoutput for \"default\" is not supported yet"),
     ("--log-level=foo", "unrecognized level: \"foo\""),
@@ -270,7 +267,6 @@ const BROKEN_RULES: &[(&str, &str)] = &[
     ("--enable-log-rotation", "--log-outputs requires a single file path"),
     ("--enable-log-rotation --log-outputs=a --log-rotation-config-json={", "improperly formatted log rotation config"),
     ("--enable-log-rotation --log-outputs=a --log-rotation-config-json={\"maxsize\":\"a\"}", "invalid log rotation config"),
-    ("--discovery-fallback=proxy", "v2 proxy is deprecated"),
     ("--listen-peer-urls=http://a.b:1", "expected IP in URL for binding (http://a.b:1)"),
     ("--listen-metrics-urls=http://a.b:1", "expected IP in URL for binding (http://a.b:1)"),
     ("--advertise-client-urls=http://:22", "--advertise-client-urls \"http://:22\" must be in the format \"host:port\""),
@@ -284,7 +280,6 @@ const BROKEN_RULES: &[(&str, &str)] = &[
     ("--heartbeat-interval=18446744073709551615", "should be at least as 5 times"),
     ("--election-timeout=50001", "--election-timeout[50001ms] is too long, and should be set less than 50000ms"),
     ("--listen-client-urls=http://127.0.0.1:1", "--advertise-client-urls is required when --listen-client-urls is set explicitly"),
-    ("--auto-compaction-mode=", "undefined auto-compaction-mode"),
     ("--auto-compaction-mode=x", "unknown auto-compaction-mode \"x\""),
     ("--auto-compaction-retention=x", "error parsing CompactionRetention"),
     ("--feature-gates=LeaseCheckpointPersist=true", "requires enabling feature gate LeaseCheckpoint"),
@@ -795,7 +790,7 @@ proptest! {
         let mut first = FlagSet::new();
         prop_assert_eq!(first.parse_args(&[format!("--{}={text}", flag.name)]), Ok(Parsed::Flags));
         let value = first.value(flag.name);
-        let has_rules = ["v2-deprecation", "self-signed-cert-validity", "initial-cluster"].contains(&flag.name);
+        let has_rules = ["self-signed-cert-validity", "initial-cluster"].contains(&flag.name);
         if let Some(document) = yaml_of(flag, value).filter(|_| !has_rules) {
             let mut second = FlagSet::new();
             prop_assert_eq!(yaml::read(document.to_string().as_bytes(), &mut second, &mut Vec::new()), Ok(()));

@@ -6,6 +6,7 @@ use quorate_tls::{TlsOptions, TlsVersion};
 
 use crate::error::Error;
 use crate::flag_set::FlagSet;
+use crate::flag_table::CLIENT_ALLOWED_CN;
 
 /// Settings of TLS for one kind of listener, and for the connections to other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +23,7 @@ impl TlsConfig {
     pub(crate) fn of_clients(flags: &FlagSet) -> Result<Self, Error> {
         let mut config = Self::with_prefix(flags, "")?;
         config.options.crl_file = path(flags, "client-crl-file");
+        config.options.allowed_cns = flags.list(CLIENT_ALLOWED_CN).to_vec();
         config.options.allowed_hostnames = flags.list("client-cert-allowed-hostname").to_vec();
         Ok(config)
     }

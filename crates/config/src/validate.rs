@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::feature_gates::Gate;
 use crate::flag_set::FlagSet;
 use crate::go_values::GoDuration;
+use crate::old_flags::has_only_v2_discovery;
 use crate::tls_options;
 use crate::url::{self, Url};
 
@@ -34,12 +35,13 @@ pub(crate) fn check(
     if !from_file
         && flags.is_given("listen-client-urls")
         && !flags.is_given("advertise-client-urls")
+        // etcd 3.5 needs none if it may become a proxy.
+        && !has_only_v2_discovery(flags)
     {
         return invalid(UNSET_ADVERTISE_CLIENT_URLS);
     }
     match flags.text("auto-compaction-mode") {
         "periodic" | "revision" => {}
-        "" => return invalid("undefined auto-compaction-mode"),
         other => return invalid(format!("unknown auto-compaction-mode {other:?}")),
     }
     let rate = flags.int("distributed-tracing-sampling-rate");

@@ -40,6 +40,15 @@ const GO_FIELD_NAMES: &[(&str, &str)] = &[
     ("HostWhitelist", "host-whitelist"),
 ];
 
+/// Lists that are one string in the files of older versions of etcd.
+const ONE_OR_MANY: &[&str] = &[
+    flag_table::CLIENT_ALLOWED_CN,
+    "client-cert-allowed-hostname",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+    "log-output",
+];
+
 /// Sets flags from a configuration file. Source: etcd v3.7.1 server/embed/config.go `configFromFile`.
 ///
 /// # Errors
@@ -52,13 +61,11 @@ pub(crate) fn read(
 ) -> Result<(), Error> {
     let (document, unread_from) = parse(bytes)?;
     check_fields(&document)?;
-    if matches!(document.get("peer-transport-security"), Some(entry) if entry.value == Yaml::Null) {
-        return Err(Error::Invalid("invalid peer-transport-security".to_owned()));
+    if document.is_empty() {
+        let message = "the configuration file has no settings; the member starts with the defaults";
+        notices.push(Record::new(Level::Warn, message));
     }
-    for flag in flag_table::SECTIONS
-        .iter()
-        .flat_map(|section| section.flags)
-    {
+    for flag in flag_table::current().chain(flag_table::old()) {
         let Some(path) = flag.yaml_key.path(flag.name) else {
             continue;
         };
@@ -66,7 +73,14 @@ pub(crate) fn read(
         for entry in lookup(&document, path)? {
             let value = match &entry.value {
                 Yaml::Null if matches!(flag.kind, Kind::List | Kind::Set) => default.clone(),
-                Yaml::Null => flags.value(flag.name).clone(),
+                // Without quotes, `on` and `off` are booleans.
+                Yaml::Bool(is_on) if flag.name == "proxy" => {
+                    Value::Text(if *is_on { "on" } else { "off" }.to_owned())
+                }
+                Yaml::Text(item) if ONE_OR_MANY.contains(&flag.name) => {
+                    Value::List(Vec::from_iter((!item.is_empty()).then(|| item.clone())))
+                }
+                Yaml::Null => continue,
                 _ => value_of(flag, path, entry, &default)?,
             };
             flags.put(flag.name, value);
@@ -84,8 +98,9 @@ pub(crate) fn read(
 /// Clears the default initial cluster if discovery is set, and replaces an empty cluster state or a certificate
 /// validity of 0 by the default. These rules are for configuration files only.
 fn apply_file_defaults(flags: &mut FlagSet) {
-    let discovers =
-        !flags.text("discovery-srv").is_empty() || !flags.list("discovery-endpoints").is_empty();
+    let discovers = !flags.text("discovery").is_empty()
+        || !flags.text("discovery-srv").is_empty()
+        || !flags.list("discovery-endpoints").is_empty();
     if discovers && flags.is_default("initial-cluster") {
         flags.put("initial-cluster", Value::Text(String::new()));
     }
@@ -187,9 +202,7 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
     };
     let texts = || string_list(yaml).ok_or_else(|| expected("a list of strings"));
     Ok(match flag.kind {
-        Kind::Text | Kind::OneOf(_) => Value::Text(text()?.to_owned()),
-        // The value has no effect, whatever it is.
-        Kind::ManyOf(_) => text().map(|_| default.clone())?,
+        Kind::Text | Kind::OneOf(_) | Kind::ManyOf(_) => Value::Text(text()?.to_owned()),
         Kind::Bool => match yaml {
             Yaml::Bool(state) => Value::Bool(*state),
             _ => return Err(expected("true or false")),

@@ -4,6 +4,7 @@ use super::{Flag, FlagSupport, Kind, YamlKey, flag};
 
 const V2_STAGES: &[&str] = &[
     "gone",
+    "not-yet",
     "write-only",
     "write-only-drop-data",
     "write-only-skip-check",
@@ -48,7 +49,7 @@ pub(super) const FLAGS: &[Flag] = &[
     flag("discovery-password", Kind::Text, "", FlagSupport::Supported,
         "Discovery service: password of the user.").with_yaml_key(YamlKey::At("discovery-config.client.auth.password")),
     flag("discovery-fallback", Kind::OneOf(&["exit", "proxy"]), "exit", FlagSupport::Supported,
-        "What to do when discovery fails; exit alone is possible.").with_yaml_key(YamlKey::Absent),
+        "What to do when discovery fails; the member exits in any case."),
     flag("discovery-srv", Kind::Text, "", FlagSupport::Supported,
         "DNS domain whose SRV records name the members."),
     flag("discovery-srv-name", Kind::Text, "", FlagSupport::Supported,
@@ -62,5 +63,5 @@ pub(super) const FLAGS: &[Flag] = &[
     flag("auto-compaction-mode", Kind::Text, "periodic", FlagSupport::Supported,
         "What the retention is: periodic, a time (hours without a unit), or revision, a number of revisions."),
     flag("v2-deprecation", Kind::ManyOf(V2_STAGES), "write-only", FlagSupport::Supported,
-        "Read and ignored: write-only is enforced. Deprecated."),
+        "write-only-skip-check, write-only-drop-data and gone act as --drop-v2-keys; others have no effect. Deprecated."),
 ];

@@ -124,7 +124,7 @@ fn unknown_keys_get_warning_with_suggestion() {
     let text = "name: m1\nETCD_LISTEN_CLIENT_URLS: a\nlisten_client_urls: a\nlisten-client-url: a\n--wal-dir: a\n\
                 raft-read-timeout: 5s\ncert-file: a\nclient-transport-security:\n  Cert-File:\n  certfile: a\n  \
                 name: a\npeer-transport-security: {peer-key-file: a}\ndiscovery-token: a\nzzz: a\n\
-                experimental-compaction-batch-limit: 5\nheartbeat: 5\nsnapshotCount: 5\n";
+                experimental-max-learners: 5\nheartbeat: 5\nsnapshotCount: 5\n";
     let key = |line: u64, key: &str, meant: &str| {
         let meant = match meant {
             "" => String::new(),
@@ -159,15 +159,21 @@ fn unknown_keys_get_warning_with_suggestion() {
             ),
             key(13, "discovery-token", "discovery-config.token"),
             key(14, "zzz", ""),
-            key(
-                15,
-                "experimental-compaction-batch-limit",
-                "compaction-batch-limit"
-            ),
+            key(15, "experimental-max-learners", "max-learners"),
             key(16, "heartbeat", "heartbeat-interval"),
             key(17, "snapshotCount", "snapshot-count"),
         ]
     );
+}
+
+#[test]
+fn file_without_settings_gets_warning() {
+    for text in ["", "# name: a\n", "---\n", "{}"] {
+        let mut notices = Vec::new();
+        read(text.as_bytes(), &mut FlagSet::new(), &mut notices).unwrap();
+        assert_eq!(notices.len(), 1, "{text}");
+        assert!(notices[0].message().contains("has no settings"));
+    }
 }
 
 #[test]
@@ -289,10 +295,6 @@ fn values_of_wrong_type_are_rejected_with_their_key() {
         ("feature-gates: X", "missing bool value for X"),
         (
             "peer-transport-security: 3",
-            "invalid peer-transport-security",
-        ),
-        (
-            "peer-transport-security:",
             "invalid peer-transport-security",
         ),
         (

@@ -77,9 +77,7 @@ fn warning(unknown: &UnknownKey) -> Record {
 }
 
 fn known_paths() -> impl Iterator<Item = &'static str> {
-    flag_table::SECTIONS
-        .iter()
-        .flat_map(|section| section.flags)
+    flag_table::current()
         .filter_map(|flag| flag.yaml_key.path(flag.name))
         .chain(WITHOUT_A_FLAG.iter().copied())
 }
@@ -88,8 +86,8 @@ fn known_paths() -> impl Iterator<Item = &'static str> {
 fn collect(mapping: &Mapping, above: &str, unknown: &mut Vec<UnknownKey>) {
     for (key, entry) in mapping {
         let path = format!("{above}{key}");
-        let is_known =
-            !key.contains('.') && known_paths().any(|known| known.eq_ignore_ascii_case(&path));
+        let mut paths = known_paths().chain(flag_table::old().map(|flag| flag.name));
+        let is_known = !key.contains('.') && paths.any(|known| known.eq_ignore_ascii_case(&path));
         if is_known {
             continue;
         }

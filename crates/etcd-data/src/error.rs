@@ -25,9 +25,11 @@ pub enum Error {
     },
     /// The v2 store has keys, which Quorate does not serve.
     V2Keys {
-        /// Number of keys in the snapshot, and of writes in the log after it.
+        /// Number of keys.
         count: u64,
     },
+    /// The member would not work after the conversion, for this reason.
+    Refused(String),
     /// A newer etcd wrote the directory.
     NewerVersion {
         /// File with the version.
@@ -166,8 +168,13 @@ impl fmt::Display for Error {
             ),
             Self::V2Keys { count } => write!(
                 f,
-                "detected disallowed custom content in v2store: {count} keys and writes of the v2 API would be lost; \
+                "detected disallowed custom content in v2store: {count} keys of the v2 API would be lost; the only member \
+                 of a cluster keeps them with --enable-v2, if it has no alarm and no v3 keys below --v2-prefix; otherwise \
                  copy them with `quoratectl v2 import`, or give them up with --drop-v2-keys"
+            ),
+            Self::Refused(reason) => write!(
+                f,
+                "{reason}; the data directory is unchanged, and etcd can start on it"
             ),
             Self::NewerVersion { path, version } => write!(
                 f,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 pub struct Error {
     file: Option<PathBuf>,
     reason: String,
+    is_unknown_authority: bool,
 }
 
 impl Error {
@@ -15,6 +16,7 @@ impl Error {
         Self {
             file: None,
             reason: reason.into(),
+            is_unknown_authority: false,
         }
     }
 
@@ -22,6 +24,21 @@ impl Error {
         Self {
             file: Some(file.to_owned()),
             reason: reason.into(),
+            is_unknown_authority: false,
+        }
+    }
+
+    /// Returns true if a certificate was rejected because no trusted authority has issued it. Others may trust its issuer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unknown_authority(&self) -> bool {
+        self.is_unknown_authority
+    }
+
+    pub(crate) fn with_unknown_authority(self, is_unknown_authority: bool) -> Self {
+        Self {
+            is_unknown_authority,
+            ..self
         }
     }
 }

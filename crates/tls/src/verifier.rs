@@ -36,6 +36,26 @@ pub(crate) struct Reason {
     pub(crate) certificate: Option<Certificate>,
 }
 
+/// Result of a check that a chain has not passed.
+pub(crate) struct Failure {
+    /// Error for which `rustls` sends Go's alert.
+    error: CertificateError,
+    /// Text in the words of Go and etcd.
+    pub(crate) text: String,
+    /// True if no trusted authority has issued the chain.
+    pub(crate) is_unknown_authority: bool,
+}
+
+impl From<String> for Failure {
+    fn from(text: String) -> Self {
+        Self {
+            error: BAD_CERTIFICATE,
+            text,
+            is_unknown_authority: false,
+        }
+    }
+}
+
 /// Runs a handshake. Also returns the reason if the certificate of the other side was rejected.
 ///
 /// # Cancel safety
@@ -75,7 +95,7 @@ impl Verifier {
         }
         let parsed = std::iter::once(leaf).chain(intermediates);
         let parsed: Result<Vec<_>, _> = parsed.map(|der| Certificate::parse(der)).collect();
-        let (certificate, (error, text)) = match parsed {
+        let (certificate, Failure { error, text, .. }) = match parsed {
             Ok(chain) => match self.check(&chain, server_name, now) {
                 Ok(None) => return Ok(()),
                 Ok(Some(expiry)) => {
@@ -87,7 +107,7 @@ impl Verifier {
             },
             Err(error) => {
                 let text = format!("tls: failed to parse certificate: {error}");
-                (None, (BAD_CERTIFICATE, text))
+                (None, text.into())
             }
         };
         // This fails only outside of `with_reason`, where nobody reads the reason.
@@ -97,22 +117,21 @@ impl Verifier {
 
     /// Checks a chain against the authorities, the allowed names and the revocations.
     ///
-    /// Returns the time until which the chain stays valid, or `None` if there are no authorities. On failure, returns
-    /// the error that causes Go's alert, and Go's text.
+    /// Returns the time until which the chain stays valid, or `None` if there are no authorities.
     ///
     /// Source: Go 1.26 crypto/tls `processCertsFromClient`, `verifyServerCertificate`.
-    fn check(
+    pub(crate) fn check(
         &self,
         chain: &[Certificate],
         server_name: Option<&str>,
         now: Duration,
-    ) -> Result<Option<Duration>, (CertificateError, String)> {
+    ) -> Result<Option<Duration>, Failure> {
         let failed = |reason: String| format!("tls: failed to verify certificate: {reason}");
         let (leaf, intermediates) = chain.split_first().expect("a chain begins with its leaf");
         let mut expiry = None;
         if let Some(authorities) = &self.authorities {
             if let Some(name) = server_name {
-                verify_host(leaf, name).map_err(|reason| (BAD_CERTIFICATE, failed(reason)))?;
+                verify_host(leaf, name).map_err(failed)?;
             }
             let chain = Chain {
                 leaf,
@@ -127,17 +146,20 @@ impl Verifier {
                     (ChainError::Expired(_), None) => CertificateError::Expired,
                     _ => BAD_CERTIFICATE,
                 };
-                (error, failed(reason.text()))
+                Failure {
+                    error,
+                    text: failed(reason.text()),
+                    is_unknown_authority: reason == ChainError::UnknownAuthority,
+                }
             })?;
             expiry = Some(authorities.next_expiry(&chain));
         }
         if !self.is_allowed(leaf) {
             let text = "client certificate authentication failed";
-            return Err((BAD_CERTIFICATE, text.to_owned()));
+            return Err(text.to_owned().into());
         }
         if let Some(revocations) = &self.revocations {
-            let checked = chain.iter().try_for_each(|one| revocations.check(one));
-            checked.map_err(|text| (BAD_CERTIFICATE, text))?;
+            chain.iter().try_for_each(|one| revocations.check(one))?;
         }
         Ok(expiry)
     }

@@ -6,5 +6,6 @@
 
 mod authority;
 mod formats;
+mod own_certificate;
 mod rotation;
 mod verification;

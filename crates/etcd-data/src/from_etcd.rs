@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use quorate_core::{ClusterMember, mark_new_history};
 use quorate_disk::{Disk, OpenMode};
-use quorate_wal::{Batch, Wal};
+use quorate_wal::{Batch, Entry, Wal};
 
 use crate::database::Database;
 use crate::directories::{Directories, Format, exists, sync_dir};
@@ -27,6 +27,11 @@ pub struct Options {
     pub wal: quorate_wal::Options,
     /// True to accept a directory whose v2 store has keys. Only etcd's kept files contain them afterwards.
     pub drop_v2_keys: bool,
+    /// Prefix under which the sole member of a cluster imports its v2 store into the v3 store, unless `drop_v2_keys` is
+    /// true. There is no import with an alarm, or if there are v3 keys under this prefix.
+    pub v2_prefix: Option<String>,
+    /// Current time in nanoseconds since 1970. Keys of the v2 store that have expired by then do not count.
+    pub now_ns: Option<i64>,
     /// Cluster to create if there is a database with data but no log.
     pub new_cluster: Option<NewCluster>,
 }
@@ -74,8 +79,10 @@ pub struct TakeOver {
     pub is_new_cluster: bool,
     /// Incomplete write at the end of etcd's log, which was not copied.
     pub torn_write: Option<TornWrite>,
-    /// Number of keys and writes of the v2 store that were not copied.
+    /// Number of keys of the v2 store that were not copied.
     pub v2_keys: u64,
+    /// True if the last entries of the new log import the v2 store.
+    pub imports_v2_keys: bool,
     /// Number of applied entries after the end of etcd's log. A crash or a received snapshot causes them, but so does the loss of
     /// the newest part of the log.
     pub unsaved_entries: u64,
@@ -95,6 +102,24 @@ pub fn take_over(
     options: &Options,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Option<TakeOver>, Error> {
+    take_over_if(disk, dirs, options, progress, &|_, _| Ok(()))
+}
+
+/// Decides whether a member is converted. It gets the member's id, and the members at the end of its log.
+type Check<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
+
+/// Converts a directory as [`take_over`] does, if `check` passes. That is called before anything is written.
+///
+/// # Errors
+/// [`Error::Refused`] with the reason that `check` gives, and the errors of [`take_over`].
+#[doc(hidden)]
+pub fn take_over_if(
+    disk: &Arc<dyn Disk>,
+    dirs: &Directories,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress<'_>),
+    check: &Check<'_>,
+) -> Result<Option<TakeOver>, Error> {
     if complete_interrupted(&**disk, dirs, || progress(Progress::Completing))?.is_none()
         && !exists(&**disk, &dirs.database(Format::Etcd))?
         && find_format(&**disk, dirs)? != Some(Format::Etcd)
@@ -113,9 +138,11 @@ pub fn take_over(
         return remove_empty_database(&**disk, dirs).map(|()| None);
     }
     progress(Progress::Checking);
-    let Some(plan) = Plan::read(&**disk, dirs, options.new_cluster.as_ref())? else {
+    let Some(mut plan) = Plan::read(&**disk, dirs, options.new_cluster.as_ref())? else {
         return remove_empty_database(&**disk, dirs).map(|()| None);
     };
+    check(plan.state.identity.member_id, &plan.final_members(&**disk)?).map_err(Error::Refused)?;
+    plan.keep_v2_keys(&**disk, options)?;
     journal::remove_staging(&**disk, dirs)?;
     let needed = plan.check(&**disk, dirs, options)?;
     progress(Progress::Writing {
@@ -138,7 +165,8 @@ pub fn take_over(
         state: plan.state,
         is_new_cluster: plan.log.is_none(),
         torn_write: plan.log.and_then(|log| log.torn_write),
-        v2_keys: plan.v2_keys,
+        v2_keys: plan.v2_keys.count(),
+        imports_v2_keys: !plan.import.is_empty(),
         unsaved_entries: plan.unsaved_entries,
     }))
 }
@@ -220,18 +248,20 @@ fn write_log(
         snapshot: Some(plan.mark).filter(|mark| mark.index > 0),
         ..Batch::default()
     };
+    let mut bytes = 0;
+    let mut push = |entry: Entry| {
+        bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
+        batch.entries.push(entry);
+        if bytes >= APPEND_BYTES {
+            bytes = 0;
+            append(std::mem::take(&mut batch))?;
+        }
+        Ok(())
+    };
     if let Some(log) = &plan.log {
-        let mut bytes = 0;
-        log.visit(&**disk, plan.entries(), |entry| {
-            bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
-            batch.entries.push(entry);
-            if bytes >= APPEND_BYTES {
-                bytes = 0;
-                append(std::mem::take(&mut batch))?;
-            }
-            Ok(())
-        })?;
+        log.visit(&**disk, plan.entries(), &mut push)?;
     }
+    plan.import.iter().cloned().try_for_each(push)?;
     batch.hard_state = Some(plan.state.hard_state);
     batch.must_sync = true;
     append(batch)

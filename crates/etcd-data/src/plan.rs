@@ -1,21 +1,26 @@
 //! Decides what Quorate's files will contain for a directory of etcd. Nothing here writes.
 //!
 //! Source: etcd v3.7.1 server/etcdserver/bootstrap.go `recoverSnapshot`, server/storage/backend.go `RecoverSnapshotBackend`.
-use quorate_backend::Applied;
-use quorate_core::{cluster_id, image_file, unknown_digest_until};
-use quorate_disk::Disk;
-use quorate_proto::raftpb::ConfChangeType;
-use quorate_proto::{MemberId, Version};
-use quorate_wal::{HardState, Identity, SnapshotMark};
+mod replay;
+mod v2_keys;
 
-use crate::database::{Database, check_version};
-use crate::directories::{Directories, Format, exists, list};
+use quorate_backend::Applied;
+use quorate_core::{ClusterMember, cluster_id, image_file, unknown_digest_until};
+use quorate_disk::Disk;
+use quorate_proto::MemberId;
+use quorate_proto::raftpb::ConfChangeType;
+use quorate_wal::{Entry, HardState, Identity, SnapshotMark};
+
+use self::replay::{Replayed, log_from_older_snapshot, replay};
+use self::v2_keys::V2Keys;
+use crate::database::Database;
+use crate::directories::{Directories, Format, list};
 use crate::error::{Error, corrupt};
-use crate::log_reader::{Location, Log, map};
-use crate::membership::{Change, Membership, is_v2_request};
+use crate::log_reader::{Location, Log};
+use crate::membership::{Change, Membership};
 use crate::space::{ENTRY_OVERHEAD_BYTES, Needed};
 use crate::state::MemberState;
-use crate::{NewCluster, Options, snapshot_file};
+use crate::{NewCluster, Options};
 
 /// Largest number of applied entries that are copied, for followers that lag behind. Source: etcd v3.7.1
 /// `DefaultSnapshotCatchUpEntries`.
@@ -27,8 +32,6 @@ const CATCHUP_BYTES_MAX: usize = 16 << 20;
 const UNSAVED_ENTRIES_MAX: u64 = (1 << 20) / 16;
 /// Term of the entries that create a cluster.
 const INITIAL_TERM: u64 = 1;
-/// First version of etcd that reads its members from the database.
-const VERSION_WITHOUT_V2_MEMBERS: Version = Version { major: 3, minor: 6 };
 
 /// Content of the new files.
 #[derive(Debug)]
@@ -44,8 +47,10 @@ pub(crate) struct Plan {
     pub(crate) mark: SnapshotMark,
     /// True if the member was restored from a backup and has not run since.
     pub(crate) is_new_history: bool,
-    /// Number of keys and writes in the v2 store.
-    pub(crate) v2_keys: u64,
+    /// Keys of the v2 store that the new files do not have.
+    pub(crate) v2_keys: V2Keys,
+    /// Entries that follow those of etcd, and import the v2 store.
+    pub(crate) import: Vec<Entry>,
     /// Number of applied entries after the end of etcd's log.
     pub(crate) unsaved_entries: u64,
 }
@@ -147,6 +152,7 @@ impl Plan {
             log: Some(log),
             unsaved_entries,
             v2_keys,
+            import: Vec::new(),
         })
     }
 
@@ -186,7 +192,8 @@ impl Plan {
             log: None,
             mark: SnapshotMark { index, term },
             is_new_history: true,
-            v2_keys: 0,
+            v2_keys: V2Keys::new(),
+            import: Vec::new(),
             unsaved_entries: 0,
         })
     }
@@ -197,6 +204,38 @@ impl Plan {
         log.map_or(&[], |log| log.split_after(self.mark.index).1)
     }
 
+    /// Returns the members that the cluster has after all entries of the log.
+    pub(crate) fn final_members(&self, disk: &dyn Disk) -> Result<Vec<ClusterMember>, Error> {
+        let stored = &self.database.summary.membership;
+        let mut membership = self.membership.as_ref().unwrap_or(stored).clone();
+        if let Some(log) = &self.log {
+            let unapplied = log.split_after(self.applied.index).1.iter();
+            log.visit(disk, unapplied.filter(|e| e.is_conf_change), |entry| {
+                if let Some(change) = Change::of(&entry) {
+                    membership.apply(change, stored);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(membership.members.into_values().collect())
+    }
+
+    /// Removes the expired keys of the v2 store, and plans the import of the others if `options` ask for it and it is
+    /// possible.
+    pub(crate) fn keep_v2_keys(&mut self, disk: &dyn Disk, options: &Options) -> Result<(), Error> {
+        if let Some(now_ns) = options.now_ns {
+            self.v2_keys.expire(now_ns);
+        }
+        if let Some(prefix) = options.v2_prefix.as_ref().filter(|_| !options.drop_v2_keys)
+            && let Some(import) = v2_keys::import_entries(disk, self, prefix)?
+        {
+            self.state.last_index += import.len() as u64;
+            self.import = import;
+            self.v2_keys = V2Keys::new();
+        }
+        Ok(())
+    }
+
     /// Fails if keys of the v2 store would be lost without `drop_v2_keys`, or if the new files do not fit on the disk. Returns
     /// their estimated size.
     pub(crate) fn check(
@@ -205,13 +244,13 @@ impl Plan {
         dirs: &Directories,
         options: &Options,
     ) -> Result<Needed, Error> {
-        if self.v2_keys > 0 && !options.drop_v2_keys {
-            return Err(Error::V2Keys {
-                count: self.v2_keys,
-            });
+        let count = self.v2_keys.count();
+        if count > 0 && !options.drop_v2_keys {
+            return Err(Error::V2Keys { count });
         }
-        let sizes = self.entries().iter().map(|entry| entry.data_bytes as u64);
-        let entry_bytes = sizes.map(|bytes| bytes + ENTRY_OVERHEAD_BYTES).sum();
+        let sizes = self.entries().iter().map(|entry| entry.data_bytes);
+        let sizes = sizes.chain(self.import.iter().map(|entry| entry.data.len()));
+        let entry_bytes = sizes.map(|bytes| bytes as u64 + ENTRY_OVERHEAD_BYTES).sum();
         let (row_bytes, segment_bytes) = (self.database.backend_bytes, options.wal.segment_bytes);
         let needed = Needed::for_quorate(row_bytes, entry_bytes, segment_bytes);
         needed.check(disk, dirs).map(|()| needed)
@@ -324,31 +363,6 @@ fn start_etcd_first(database: &Database, detail: &str) -> Error {
     }
 }
 
-/// Reads the log from an older snapshot that has a file, if etcd before 3.6 would read its members from there because
-/// the file of the newest snapshot is missing. Returns `None` otherwise, or if the log does not reach back that far.
-///
-/// Source: etcd v3.7.1 server/etcdserver/api/snap/snapshotter.go `LoadNewestAvailable`.
-fn log_from_older_snapshot(
-    disk: &dyn Disk,
-    dirs: &Directories,
-    database: &Database,
-    log: &Log,
-) -> Result<Option<Log>, Error> {
-    let (summary, newest) = (&database.summary, log.snapshot);
-    if !summary.storage_version.is_empty()
-        || Version::parse(&summary.membership.version) >= Some(VERSION_WITHOUT_V2_MEMBERS)
-        || newest.index == 0
-        || exists(disk, &dirs.snap.join(snapshot_file::name(newest)))?
-    {
-        return Ok(None);
-    }
-    match Log::read_from_snapshot_file(disk, dirs) {
-        Ok(longer) if longer.term_at(newest.index) == Some(newest.term) => Ok(Some(longer)),
-        Ok(_) | Err(Error::MissingEntries { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 /// Returns the hard state for the new log: etcd's, with a commit index of at least `applied_index`. If the last entry has a
 /// newer term, the hard state gets that term and no vote.
 fn hard_state(log: &Log, applied_index: u64) -> HardState {
@@ -383,88 +397,6 @@ fn catchup_mark(log: &Log, applied_index: u64, last_v2_index: u64) -> SnapshotMa
         index: entry.index,
         term: entry.term,
     })
-}
-
-/// Result of reading the entries after the snapshot.
-struct Replayed {
-    /// Members at the consistent index, if those of the database are not reliable.
-    membership: Option<Membership>,
-    v2_keys: u64,
-    /// Highest cluster version in the entries that are not applied yet.
-    version_max: Option<Version>,
-    /// Index of the last applied request to the v2 store; 0 if none was read.
-    last_v2_index: u64,
-}
-
-/// Replays the entries after the snapshot to find the members (for etcd before 3.6), the v2 keys and writes, and the
-/// highest cluster version that is not applied yet.
-fn replay(
-    disk: &dyn Disk,
-    dirs: &Directories,
-    database: &Database,
-    log: &Log,
-) -> Result<Replayed, Error> {
-    let summary = &database.summary;
-    let uses_v2_store = summary.storage_version.is_empty();
-    let (mut membership, mut v2_keys) = match uses_v2_store {
-        true => read_v2_store(disk, dirs, database, log)?,
-        false => (None, 0),
-    };
-    let entries = match uses_v2_store {
-        true => &log.entries,
-        false => log.split_after(summary.index).1,
-    };
-    let (mut version_max, mut last_v2_index) = (None, 0);
-    log.visit(disk, entries, |entry| {
-        if entry.index <= summary.index && is_v2_request(&entry) {
-            last_v2_index = entry.index;
-        }
-        match (Change::of(&entry), &mut membership) {
-            (Some(Change::V2Key), _) => v2_keys += 1,
-            (Some(Change::Version(version)), _) if entry.index > summary.index => {
-                check_version(&dirs.wal, &version)?;
-                version_max = version_max.max(Version::parse(&version));
-            }
-            (Some(change), Some(membership)) if entry.index <= summary.index => {
-                membership.apply(change, &summary.membership);
-            }
-            _ => {}
-        }
-        Ok(())
-    })?;
-    if let Some(membership) = &mut membership {
-        membership.complete_from(&summary.membership);
-    }
-    Ok(Replayed {
-        membership,
-        v2_keys,
-        version_max,
-        last_v2_index,
-    })
-}
-
-/// Returns the membership at the snapshot, if there is a v2 store with one, and the number of keys in that store.
-fn read_v2_store(
-    disk: &dyn Disk,
-    dirs: &Directories,
-    database: &Database,
-    log: &Log,
-) -> Result<(Option<Membership>, u64), Error> {
-    if log.snapshot.index == 0 {
-        return Ok((Some(Membership::default()), 0));
-    }
-    let path = dirs.snap.join(snapshot_file::name(log.snapshot));
-    // etcd 3.7 runs without the file, also in a cluster of an older version. etcd 3.4 does not.
-    if database.summary.term.is_some() && !exists(disk, &path)? {
-        return Ok((None, 0));
-    }
-    let damaged = |what| corrupt(&path, 0, what);
-    let json = snapshot_file::decode(&map(disk, &path)?, log.snapshot).map_err(damaged)?;
-    if json.is_empty() {
-        return Ok((None, 0));
-    }
-    let (membership, keys) = Membership::from_v2_store(&json).map_err(damaged)?;
-    Ok((Some(membership).filter(|m| !m.members.is_empty()), keys))
 }
 
 #[cfg(test)]

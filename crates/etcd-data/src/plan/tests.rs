@@ -8,6 +8,7 @@ use quorate_wal::{Entry, Recovered};
 
 use super::*;
 use crate::simulated_etcd::{IDENTITY, Rows, SimulatedEtcd, entry, rows};
+use crate::snapshot_file;
 
 /// Returns a member whose log has the entries 1 to 10 of term 2. The first 5 are committed.
 fn member(database: &Rows) -> SimulatedEtcd {

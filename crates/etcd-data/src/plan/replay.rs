@@ -1,0 +1,132 @@
+//! Replays the entries after the snapshot, for the state that etcd does not keep in its database.
+use bytes::Bytes;
+use quorate_disk::Disk;
+use quorate_proto::Version;
+
+use super::v2_keys::V2Keys;
+use crate::database::{Database, check_version};
+use crate::directories::{Directories, exists};
+use crate::error::{Error, corrupt};
+use crate::log_reader::{Log, map};
+use crate::membership::{Change, Membership, is_v2_request};
+use crate::snapshot_file;
+
+/// First version of etcd that reads its members from the database.
+const VERSION_WITHOUT_V2_MEMBERS: Version = Version { major: 3, minor: 6 };
+
+/// Result of reading the entries after the snapshot.
+pub(super) struct Replayed {
+    /// Members at the consistent index, if those of the database are not reliable.
+    pub(super) membership: Option<Membership>,
+    pub(super) v2_keys: V2Keys,
+    /// Highest cluster version in the entries that are not applied yet.
+    pub(super) version_max: Option<Version>,
+    /// Index of the last applied request to the v2 store; 0 if none was read.
+    pub(super) last_v2_index: u64,
+}
+
+/// Replays the entries after the snapshot to find the members (for etcd before 3.6), the v2 keys, and the
+/// highest cluster version that is not applied yet.
+pub(super) fn replay(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: &Database,
+    log: &Log,
+) -> Result<Replayed, Error> {
+    let summary = &database.summary;
+    let uses_v2_store = summary.storage_version.is_empty();
+    let snapshot = match uses_v2_store {
+        true => read_v2_store(disk, dirs, database, log)?,
+        false => None,
+    };
+    let (mut membership, mut v2_keys) = match snapshot {
+        Some((json, membership, keys)) => {
+            let membership = Some(membership).filter(|m| !m.members.is_empty());
+            (membership, V2Keys::of_snapshot(&json, keys))
+        }
+        None => {
+            let is_from_start = uses_v2_store && log.snapshot.index == 0;
+            (is_from_start.then(Membership::default), V2Keys::new())
+        }
+    };
+    let entries = match uses_v2_store {
+        true => &log.entries,
+        false => log.split_after(summary.index).1,
+    };
+    let (mut version_max, mut last_v2_index) = (None, 0);
+    log.visit(disk, entries, |entry| {
+        if entry.index <= summary.index && is_v2_request(&entry) {
+            last_v2_index = entry.index;
+        }
+        v2_keys.apply(&entry);
+        match (Change::of(&entry), &mut membership) {
+            (Some(Change::Version(version)), _) if entry.index > summary.index => {
+                check_version(&dirs.wal, &version)?;
+                version_max = version_max.max(Version::parse(&version));
+            }
+            (Some(change), Some(membership)) if entry.index <= summary.index => {
+                membership.apply(change, &summary.membership);
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    if let Some(membership) = &mut membership {
+        membership.complete_from(&summary.membership);
+    }
+    Ok(Replayed {
+        membership,
+        v2_keys,
+        version_max,
+        last_v2_index,
+    })
+}
+
+/// Returns the JSON of the v2 store at the snapshot, its membership and its number of keys; `None` if there is none.
+fn read_v2_store(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: &Database,
+    log: &Log,
+) -> Result<Option<(Bytes, Membership, u64)>, Error> {
+    if log.snapshot.index == 0 {
+        return Ok(None);
+    }
+    let path = dirs.snap.join(snapshot_file::name(log.snapshot));
+    // etcd 3.7 runs without the file, also in a cluster of an older version. etcd 3.4 does not.
+    if database.summary.term.is_some() && !exists(disk, &path)? {
+        return Ok(None);
+    }
+    let damaged = |what| corrupt(&path, 0, what);
+    let json = snapshot_file::decode(&map(disk, &path)?, log.snapshot).map_err(damaged)?;
+    if json.is_empty() {
+        return Ok(None);
+    }
+    let (membership, keys) = Membership::from_v2_store(&json).map_err(damaged)?;
+    Ok(Some((json, membership, keys)))
+}
+
+/// Reads the log from an older snapshot that has a file, if etcd before 3.6 would read its members from there because
+/// the file of the newest snapshot is missing. Returns `None` otherwise, or if the log does not reach back that far.
+///
+/// Source: etcd v3.7.1 server/etcdserver/api/snap/snapshotter.go `LoadNewestAvailable`.
+pub(super) fn log_from_older_snapshot(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: &Database,
+    log: &Log,
+) -> Result<Option<Log>, Error> {
+    let (summary, newest) = (&database.summary, log.snapshot);
+    if !summary.storage_version.is_empty()
+        || Version::parse(&summary.membership.version) >= Some(VERSION_WITHOUT_V2_MEMBERS)
+        || newest.index == 0
+        || exists(disk, &dirs.snap.join(snapshot_file::name(newest)))?
+    {
+        return Ok(None);
+    }
+    match Log::read_from_snapshot_file(disk, dirs) {
+        Ok(longer) if longer.term_at(newest.index) == Some(newest.term) => Ok(Some(longer)),
+        Ok(_) | Err(Error::MissingEntries { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

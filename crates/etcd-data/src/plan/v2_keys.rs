@@ -1,0 +1,185 @@
+//! Keys that clients have in etcd's v2 store, and their import into the v3 store.
+//!
+//! The import consists of ordinary transactions at the end of the new log. So the conversion stays atomic, and etcd's
+//! entries keep their revisions. Only the sole member of a cluster may add entries to its log by itself.
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_backend::{Revision, Table};
+use quorate_disk::Disk;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{AlarmRequest, InternalRaftRequest, RequestHeader, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::raftpb::EntryType;
+use quorate_snap::ImageReader;
+use quorate_v2::{Dump, Import, Layout, MemoryTree};
+use quorate_wal::Entry;
+
+use super::Plan;
+use crate::error::{Error, database_error};
+use crate::membership::{Change, is_v2_request};
+use crate::v2_store;
+
+/// Content of the v2 store.
+#[derive(Debug)]
+pub(crate) struct V2Keys {
+    /// `None` if the snapshot or an entry is beyond the limits of a tree.
+    tree: Option<MemoryTree>,
+    /// Number of keys in the snapshot and of writes after it. No more keys can exist.
+    count_max: u64,
+}
+
+impl V2Keys {
+    pub(super) fn new() -> Self {
+        Self {
+            tree: Some(MemoryTree::default()),
+            count_max: 0,
+        }
+    }
+
+    /// Reads the JSON of a snapshot that has `count` keys.
+    pub(super) fn of_snapshot(json: &[u8], count: u64) -> Self {
+        Self {
+            tree: v2_store::restore(json).ok(),
+            count_max: count,
+        }
+    }
+
+    pub(super) fn apply(&mut self, entry: &Entry) {
+        self.count_max += u64::from(matches!(Change::of(entry), Some(Change::V2Key)));
+        self.tree
+            .take_if(|tree| v2_store::apply(tree, entry).is_err());
+    }
+
+    pub(super) fn expire(&mut self, now_ns: i64) {
+        if let Some(tree) = &mut self.tree {
+            v2_store::expire(tree, now_ns);
+        }
+    }
+
+    /// Returns the number of keys. While authentication is on, users and roles count too: without them, the v2 API
+    /// would be open to everybody.
+    pub(crate) fn count(&self) -> u64 {
+        self.dump().map_or(self.count_max, |dump| {
+            let files = dump.nodes.values().filter(|node| !node.is_dir).count();
+            let accounts = dump.users.len() + dump.roles.len();
+            (files + if dump.is_auth_enabled { accounts } else { 0 }) as u64
+        })
+    }
+
+    fn dump(&self) -> Option<Dump> {
+        Dump::from_store(self.tree.as_ref()?).ok()
+    }
+}
+
+/// Returns the entries that import the v2 store below `prefix`, to follow the entries of `plan`. Returns `None` if the
+/// store is empty, or if it is not certain that they would all succeed.
+pub(super) fn import_entries(
+    disk: &dyn Disk,
+    plan: &Plan,
+    prefix: &str,
+) -> Result<Option<Vec<Entry>>, Error> {
+    let layout = Layout::new(prefix);
+    let has_content = |dump: &Dump| dump.nodes.len() + dump.users.len() + dump.roles.len() > 0;
+    let dump = plan.v2_keys.dump().filter(has_content);
+    let last_index = plan.state.last_index;
+    let Some(import) = dump.and_then(|dump| Import::new(&layout, &dump, last_index).ok()) else {
+        return Ok(None);
+    };
+    let members = plan.final_members(disk)?;
+    if !members
+        .iter()
+        .map(|member| member.id)
+        .eq([plan.state.identity.member_id])
+        || log_prevents_import(disk, plan, prefix)?
+        || database_prevents_import(disk, plan, &layout)?
+    {
+        return Ok(None);
+    }
+    let txns = [import.begin].into_iter().chain(import.steps);
+    let entries = (last_index + 1..).zip(txns).map(|(index, txn)| Entry {
+        term: plan.state.hard_state.term,
+        index,
+        kind: EntryType::EntryNormal as u8,
+        data: as_root(index, txn),
+    });
+    Ok(Some(entries.collect()))
+}
+
+/// Encodes a transaction that is applied whether or not authentication is on. While it is on, the user `root` exists.
+fn as_root(id: u64, txn: TxnRequest) -> Bytes {
+    let request = InternalRaftRequest {
+        header: Some(RequestHeader {
+            id,
+            username: "root".to_owned(),
+            // Only a revision below that of the store is rejected.
+            auth_revision: u64::MAX,
+        }),
+        txn: Some(txn),
+        ..InternalRaftRequest::default()
+    };
+    request.encode_to_vec().into()
+}
+
+/// The field of an `InternalRaftRequest` with an alarm.
+#[derive(prost::Message)]
+struct WithAlarm {
+    #[prost(message, optional, tag = "10")]
+    alarm: Option<AlarmRequest>,
+}
+
+/// Returns true if an entry that is not applied yet raises an alarm, may write below `prefix`, or changes the members
+/// without being committed.
+fn log_prevents_import(disk: &dyn Disk, plan: &Plan, prefix: &str) -> Result<bool, Error> {
+    let Some(log) = &plan.log else {
+        return Ok(true);
+    };
+    let start = format!("{prefix}/").into_bytes();
+    let mut prevents = false;
+    log.visit(disk, log.split_after(plan.applied.index).1, |entry| {
+        prevents |= if entry.kind == EntryType::EntryConfChange as u8 {
+            entry.index > plan.state.hard_state.commit
+        } else if is_v2_request(&entry) {
+            false
+        } else {
+            let alarm = WithAlarm::decode(entry.data.clone()).ok();
+            let action = alarm.and_then(|request| Some(request.alarm?.action()));
+            action == Some(AlarmAction::Activate)
+                || entry.data.windows(start.len()).any(|bytes| bytes == start)
+        };
+        Ok(())
+    })?;
+    Ok(prevents)
+}
+
+/// Returns true if the database has an alarm, which rejects puts, or keys in the ranges of `layout`.
+fn database_prevents_import(disk: &dyn Disk, plan: &Plan, layout: &Layout) -> Result<bool, Error> {
+    let path = &plan.database.path;
+    if plan.database.rows == 0 {
+        return Ok(false);
+    }
+    let image = ImageReader::open(disk, path).map_err(database_error(path))?;
+    if image.rows(Table::Alarm.name().as_bytes()).next().is_some() {
+        return Ok(true);
+    }
+    let ranges = layout.ranges();
+    let mut keys = BTreeSet::new();
+    for row in image.rows(Table::Key.name().as_bytes()) {
+        let (revision, value) = row.map_err(database_error(path))?;
+        let key = KeyValue::decode(value).unwrap_or_default().key;
+        if ranges
+            .iter()
+            .any(|(start, end)| (start..end).contains(&&key))
+        {
+            match Revision::from_table_key(&revision) {
+                Some((_, true)) => keys.remove(&key),
+                _ => keys.insert(key),
+            };
+        }
+    }
+    Ok(!keys.is_empty())
+}
+
+#[cfg(test)]
+mod tests;

@@ -22,7 +22,7 @@
 //! | any other invalid record, a missing segment, a gap in the entries | damage | [`Error::Corrupt`], [`Error::MissingEntries`] |
 //! | no storage version | etcd before 3.6, whose members are those of the v2 store | the members are read from the newest snapshot file and the log |
 //! | the same, and a database that is ahead of the log has other members | stale rows, or a change that was not saved | [`Error::StartFirst`] |
-//! | keys in the v2 store | the v2 API was used | [`Error::V2Keys`], unless [`Options::drop_v2_keys`] |
+//! | keys in the v2 store | the v2 API was used | imported for a sole member with [`Options::v2_prefix`]; else [`Error::V2Keys`], unless [`Options::drop_v2_keys`] |
 //! | database and log have no member in common | files of two clusters | [`Error::ForeignDatabase`] |
 //! | storage or cluster version above 3.7 | newer etcd | [`Error::NewerVersion`] |
 //! | term 1 after a snapshot | `etcdutl snapshot restore` | taken over, and marked as a new history |
@@ -70,7 +70,7 @@ pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
 
 pub use directories::{Directories, Format};
 pub use error::Error;
-pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over};
+pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over, take_over_if};
 pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};
 pub use log_reader::TornWrite;

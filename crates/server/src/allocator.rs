@@ -7,6 +7,16 @@ const PURGE_DELAY: c_int = 15;
 /// needs the memory that a flush has freed. With the default of one second every flush had to pay for new pages.
 const PURGE_DELAY_MS: c_long = 10_000;
 
+/// Keeps transparent huge pages out of the process. Each thread has thinly used memory of its own, which would count in
+/// steps of a huge page. The allocator's feature `no_thp` only keeps it from asking for them.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "the standard library has no prctl")]
+pub(crate) fn disable_huge_pages() {
+    let [is_disabled, unused]: [libc::c_ulong; 2] = [1, 0];
+    // SAFETY: this request takes only numbers, and sets a flag of the process. If it fails, nothing has changed.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, is_disabled, unused, unused, unused) };
+}
+
 /// Sets the allocator's options, except for those that the environment sets (`MIMALLOC_PURGE_DELAY`).
 #[expect(
     unsafe_code,

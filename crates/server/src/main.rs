@@ -15,6 +15,8 @@ static ALLOCATOR: SamplingAllocator<MiMalloc> = SamplingAllocator(MiMalloc);
 const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    allocator::disable_huge_pages();
     allocator::configure();
     let args = std::env::args_os().skip(1);
     let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();

@@ -285,14 +285,25 @@ impl ConnectionThread {
     }
 }
 
-/// Ticks the thread's state and the service every `TICK_MS`, forever.
+/// Ticks the thread's state and the service forever: every `TICK_MS` while the thread is in use, and otherwise when one of
+/// them has something to do.
 async fn tick<S: Service>(thread: Rc<ThreadState>, service: Rc<S>) {
-    let mut interval = tokio::time::interval(Duration::from_millis(TICK_MS));
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut due_ms = thread.clock.now_ms();
     loop {
-        interval.tick().await;
-        thread.tick();
-        service.tick(thread.now_ms.get());
+        let now_ms = thread.tick(due_ms);
+        service.tick(now_ms);
+        due_ms = thread.next_tick_ms(now_ms);
+        due_ms = due_ms.min(service.next_tick_ms(now_ms));
+        due_ms = due_ms.max(now_ms + TICK_MS);
+        let pause = tokio::time::sleep(Duration::from_millis(due_ms - now_ms));
+        if due_ms == now_ms + TICK_MS {
+            pause.await;
+        } else {
+            tokio::select! {
+                () = pause => {}
+                () = thread.now_ms.stop_until_read() => {}
+            }
+        }
     }
 }
 

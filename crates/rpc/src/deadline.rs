@@ -44,6 +44,11 @@ impl Deadlines {
         }
     }
 
+    /// Returns a time that is not later than the earliest deadline.
+    pub(crate) fn next_ms(&self) -> u64 {
+        self.next_ms.get()
+    }
+
     /// Wakes the calls whose deadline has passed.
     pub(crate) fn sweep(&self, now_ms: u64) {
         if now_ms < self.next_ms.get() {

@@ -92,6 +92,7 @@ mod blocking;
 mod client_certificate;
 mod client_http;
 mod clock;
+mod coarse_clock;
 mod connection_info;
 mod deadline;
 mod encode;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Clock;
+use crate::coarse_clock::CoarseClock;
 use crate::deadline::Deadlines;
 use crate::http2::{ConnectionState, TurnQueue};
 use crate::memory_budget::{is_memory_low, slow_reader_limit};
@@ -14,6 +15,9 @@ use crate::send_buffer::{BudgetLimits, ByteBudget};
 
 /// Interval of the thread's coarse clock, in milliseconds.
 pub(crate) const TICK_MS: u64 = 20;
+
+/// Longest time between two ticks of an idle thread, in milliseconds.
+const IDLE_TICK_MS: u64 = 1_000;
 
 /// Maximum delay of PING acks in milliseconds, not counting one tick. They wait to be sent together with other frames:
 /// a client pings when it has read responses, and most of its next requests are answered sooner than this.
@@ -30,8 +34,7 @@ const INSPECT_MS: u64 = 500;
 pub(crate) struct ThreadState {
     pub(crate) options: Options,
     pub(crate) clock: Clock,
-    /// Time of the coarse clock, at most one tick old.
-    pub(crate) now_ms: Rc<Cell<u64>>,
+    pub(crate) now_ms: CoarseClock,
     pub(crate) deadlines: Rc<Deadlines>,
     /// Response bytes that clients have not read yet.
     pub(crate) unsent: Rc<ByteBudget>,
@@ -54,7 +57,7 @@ impl ThreadState {
     pub(crate) fn new(options: Options, clock: Clock, metrics: Arc<ThreadMetrics>) -> Rc<Self> {
         Rc::new(Self {
             clock,
-            now_ms: Rc::new(Cell::new(clock.now_ms())),
+            now_ms: CoarseClock::new(clock),
             deadlines: Rc::default(),
             unsent: ByteBudget::with_limits(None, budget_limits(options.thread_unsent_max_bytes)),
             streams: Cell::new(0),
@@ -72,10 +75,11 @@ impl ThreadState {
     }
 
     /// Advances the coarse clock and wakes calls whose deadline has passed. Also flushes delayed PING acks and inspects the
-    /// connections if that is due. After a pause of the process, restarts the timeouts of the clients.
-    pub(crate) fn tick(&self) {
-        let now_ms = self.clock.now_ms();
-        if now_ms > self.now_ms.replace(now_ms) + TICK_DELAY_MAX_MS {
+    /// connections if that is due. After a pause of the process, restarts the timeouts of the clients. `due_ms` is the
+    /// time for which the tick was planned. Returns the current time.
+    pub(crate) fn tick(&self, due_ms: u64) -> u64 {
+        let now_ms = self.now_ms.advance();
+        if now_ms > due_ms.saturating_add(TICK_DELAY_MAX_MS) {
             self.for_each_connection(|connection| connection.restart_timeouts(now_ms));
         }
         self.deadlines.sweep(now_ms);
@@ -90,6 +94,19 @@ impl ThreadState {
             self.inspected_ms.set(now_ms);
             self.inspect_connections(now_ms);
         }
+        now_ms
+    }
+
+    /// Returns the time at which the thread needs its next tick, unless its clock is read before.
+    pub(crate) fn next_tick_ms(&self, now_ms: u64) -> u64 {
+        if self.now_ms.take_was_read() || !self.delayed_flushes.borrow().is_empty() {
+            return now_ms;
+        }
+        let idle_ms = match self.unsent.bytes() {
+            0 => IDLE_TICK_MS,
+            _ => INSPECT_MS,
+        };
+        self.deadlines.next_ms().min(now_ms + idle_ms)
     }
 
     /// Closes connections whose clients read too slowly, and checks the keep-alive and the timeouts of all connections.

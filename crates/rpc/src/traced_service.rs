@@ -127,6 +127,10 @@ impl<S: Service> Service for TracedService<S> {
     fn tick(&self, now_ms: u64) {
         self.inner.tick(now_ms);
     }
+
+    fn next_tick_ms(&self, now_ms: u64) -> u64 {
+        self.inner.next_tick_ms(now_ms)
+    }
 }
 
 /// Returns `response`, wrapped so that the spans of the call and of its request end with its result.

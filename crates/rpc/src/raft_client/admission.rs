@@ -116,6 +116,12 @@ impl RaftClient {
         }
     }
 
+    /// Returns true if [`RaftClient::tick`] has work: writes wait, or an overload has yet to end.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        let admission = self.admission.borrow();
+        admission.waiting_calls() > 0 || admission.is_overloaded()
+    }
+
     /// Advances the clock of admission to `now`.
     pub(crate) fn set_time(&self, now: Instant) {
         let now_us = u64::try_from((now - self.started).as_micros()).unwrap_or(u64::MAX);

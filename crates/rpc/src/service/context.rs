@@ -349,6 +349,18 @@ impl Context {
         );
     }
 
+    /// Returns the time at which [`Context::tick`] has work that cannot wait for the tick of an idle thread.
+    pub(crate) fn next_tick_ms(&self, now_ms: u64) -> u64 {
+        if self.raft_client.needs_ticks() {
+            return now_ms;
+        }
+        let watchers_ms = self.watch_driver.hub.borrow().next_tick_ms();
+        let leader_check_ms = (self.handles.view.leader().0 == 0)
+            .then(|| self.leader_watchdog.checked_ms.get() + self.options.election_timeout_ms);
+        let due_ms = watchers_ms.into_iter().chain(leader_check_ms);
+        due_ms.min().unwrap_or(u64::MAX)
+    }
+
     /// Returns the timeout of a request, in milliseconds.
     pub(crate) fn request_timeout_ms(&self) -> u64 {
         request_timeout_ms(self.options.election_timeout_ms)

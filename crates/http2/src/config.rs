@@ -16,7 +16,7 @@ pub struct Config {
     pub header_list_max_bytes: usize,
     /// Most unread data on one stream, in bytes.
     pub stream_window_bytes: u32,
-    /// Most unread data on all streams, in bytes.
+    /// Most data on its way to all streams, in bytes. While more than this is unread, the streams have windows of 1 KiB.
     pub connection_window_bytes: u32,
     /// Largest size to which windows grow on a path with a long round trip, in bytes.
     pub window_max_bytes: u32,

@@ -3,6 +3,7 @@ mod headers;
 mod receive;
 mod refuse;
 mod respond;
+mod unread;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -77,10 +78,16 @@ pub struct Connection<B> {
     borrowing: Vec<u32>,
     /// Number of unread pieces of data on all streams.
     unread: usize,
+    /// Size of these pieces, in bytes.
+    unread_bytes: usize,
+    /// True while so much is unread that the streams have narrow windows.
+    is_narrow: bool,
+    /// Bytes that may still exceed the windows of their streams, because the peer sent them before these became narrow.
+    grace_bytes: u32,
     /// Number of streams that the peer has reset before `accept` returned their requests, since the last accepted request.
     early_resets: u32,
     window: ReceiveWindow,
-    /// Receive window of new streams.
+    /// Receive window of streams, unless they are narrow.
     stream_window: u32,
     /// Bytes that the connection's window has taken from the budget.
     budgeted: u32,
@@ -119,6 +126,9 @@ impl<B: Buf> Connection<B> {
             requests: VecDeque::new(),
             borrowing: Vec::new(),
             unread: 0,
+            unread_bytes: 0,
+            is_narrow: false,
+            grace_bytes: 0,
             early_resets: 0,
             window: ReceiveWindow::new(DEFAULT_WINDOW_BYTES),
             stream_window: config.stream_window_bytes,
@@ -218,13 +228,13 @@ impl<B: Buf> Connection<B> {
         };
         if let Some(data) = stream.received.pop_front() {
             self.unread -= 1;
+            self.unread_bytes -= data.len();
             let bytes = u32::try_from(data.len()).unwrap_or(u32::MAX);
             if !stream.is_request_complete
                 && let Some(increment) = stream.window.release(bytes)
             {
                 self.send_window_update(id.0, increment);
             }
-            self.release_connection_window(bytes);
             return Poll::Ready(Some(Ok(data)));
         }
         if stream.is_request_complete {
@@ -261,6 +271,7 @@ impl<B: Buf> Connection<B> {
     pub fn output(&mut self) -> &mut Output<B> {
         // The responses to control frames cannot be longer than the whole output.
         self.control_bytes = self.control_bytes.min(self.output.len());
+        self.limit_unread_data();
         self.send_queued();
         self.output.free_large_buffer();
         &mut self.output
@@ -348,13 +359,6 @@ impl<B: Buf> Connection<B> {
             .push_frame(kind::WINDOW_UPDATE, 0, stream_id, &payload);
     }
 
-    /// Counts `bytes` as read in the connection's receive window, and sends a WINDOW_UPDATE frame if one is due.
-    fn release_connection_window(&mut self, bytes: u32) {
-        if let Some(increment) = self.window.release(bytes) {
-            self.send_window_update(0, increment);
-        }
-    }
-
     /// Sends a RST_STREAM frame and removes the stream.
     fn reset_stream(&mut self, id: u32, code: ErrorCode) {
         self.output
@@ -372,7 +376,7 @@ impl<B: Buf> Connection<B> {
         id > self.last_reset_id && !self.is_closing
     }
 
-    /// Removes a stream, wakes its task, and returns the size of its unread data to the connection's window.
+    /// Removes a stream with its unread data, and wakes its task.
     fn remove_stream(&mut self, id: u32) {
         if let Some(mut stream) = self.streams.remove(id) {
             stream.wake();
@@ -382,8 +386,7 @@ impl<B: Buf> Connection<B> {
                 self.send_queue.retain(|id| streams.contains(*id));
             }
             self.unread -= stream.received.len();
-            let unread: usize = stream.received.iter().map(Bytes::len).sum();
-            self.release_connection_window(u32::try_from(unread).unwrap_or(u32::MAX));
+            self.unread_bytes -= stream.received.iter().map(Bytes::len).sum::<usize>();
         }
     }
 }

@@ -4,6 +4,7 @@
 //!
 //! - `:authority` may be any text, since gRPC clients also send values that are not valid in a URI.
 //! - Windows grow with the bandwidth and the round-trip time, within a [`WindowBudget`] that connections share.
+//! - A stream that is not read stalls no other stream.
 //! - Repeated headers are found in a cache instead of decoded, and large payloads are not copied.
 //! - A request with a repeated header allocates nothing: buffers are kept until [`Connection::free_spare_memory`].
 //! - An overloaded server can refuse short requests before they become streams.

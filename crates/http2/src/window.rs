@@ -51,8 +51,8 @@ pub(crate) struct ReceiveWindow {
     size: u32,
     /// Number of bytes that the peer may still send. Negative if it has sent more than allowed.
     available: i64,
-    /// Number of bytes that were read, but not yet announced to the peer.
-    unannounced: u32,
+    /// Number of bytes that were read, but not yet announced to the peer. Negative if more was announced in advance.
+    unannounced: i64,
 }
 
 impl ReceiveWindow {
@@ -67,20 +67,28 @@ impl ReceiveWindow {
     /// Counts received data. Returns `false` if the peer has sent more than allowed.
     pub(crate) fn receive(&mut self, bytes: u32) -> bool {
         self.available -= i64::from(bytes);
-        self.available >= 0
+        self.available >= 0 || bytes == 0
     }
 
     /// Counts data as read. Returns the increment for a WINDOW_UPDATE frame once it is at least half the window.
     pub(crate) fn release(&mut self, bytes: u32) -> Option<u32> {
-        self.unannounced += bytes;
-        (self.unannounced >= self.size / 2).then(|| self.announce())
+        self.unannounced += i64::from(bytes);
+        let is_due = self.unannounced >= i64::from(self.size / 2);
+        self.announce(if is_due { self.unannounced } else { 0 })
     }
 
-    /// Returns the number of unannounced bytes, and counts them as announced.
-    fn announce(&mut self) -> u32 {
-        let announced = std::mem::take(&mut self.unannounced);
-        self.available += i64::from(announced);
-        announced
+    /// Lets the peer send so much that `bytes` more can be read, whatever the size of the window. Returns the increment for a
+    /// WINDOW_UPDATE frame if that needs one.
+    pub(crate) fn expect(&mut self, bytes: u32) -> Option<u32> {
+        self.announce(i64::from(bytes) + self.unannounced - i64::from(self.size))
+    }
+
+    /// Counts `bytes` as announced and returns them, unless there are none.
+    fn announce(&mut self, bytes: i64) -> Option<u32> {
+        let increment = u32::try_from(bytes).ok().filter(|bytes| *bytes > 0)?;
+        self.unannounced -= bytes;
+        self.available += bytes;
+        Some(increment)
     }
 
     /// Returns the number of bytes that the peer may send when everything is read.
@@ -96,9 +104,14 @@ impl ReceiveWindow {
     /// Grows the window to `size`, and returns the increment. Never shrinks it.
     pub(crate) fn grow(&mut self, size: u32) -> u32 {
         let increment = size.saturating_sub(self.size);
-        self.size += increment;
-        self.available += i64::from(increment);
+        self.resize(self.size + increment);
         increment
+    }
+
+    /// Changes the size, as a new SETTINGS_INITIAL_WINDOW_SIZE does.
+    pub(crate) fn resize(&mut self, size: u32) {
+        self.available += i64::from(size) - i64::from(self.size);
+        self.size = size;
     }
 }
 

@@ -137,7 +137,8 @@ impl<B: Buf> Connection<B> {
         if open >= self.config.streams_max {
             return self.reset_stream(id, ErrorCode::REFUSED_STREAM);
         }
-        let mut stream = Stream::new(self.stream_window, i64::from(self.peer_stream_window));
+        let window = self.initial_stream_window();
+        let mut stream = Stream::new(window, i64::from(self.peer_stream_window));
         stream.is_request_complete = is_end;
         let head = match head {
             Ok(head) if !is_end || head.content_length.is_none_or(|len| len == 0) => head,

@@ -142,22 +142,21 @@ impl<B: Buf> Connection<B> {
             if self.is_closed_for_peer(id) {
                 self.reset_stream(id, ErrorCode::STREAM_CLOSED);
             }
-            self.release_connection_window(payload_len);
             return Ok(());
         };
-        if let Err(code) = count_data(stream, payload_len, data.len(), is_end) {
+        let grace_bytes = &mut self.grace_bytes;
+        if let Err(code) = count_data(stream, grace_bytes, payload_len, data.len(), is_end) {
             self.reset_stream(id, code);
-            self.release_connection_window(payload_len);
             return Ok(());
         }
         let padding = payload_len - u32::try_from(data.len()).unwrap_or(payload_len);
+        self.unread_bytes += data.len();
         if !data.is_empty() && push_data(stream, data) {
             self.unread += 1;
             self.borrowing.push(id);
         }
         stream.wake();
         if is_end {
-            self.release_connection_window(padding);
             return Ok(());
         }
         // Padding is never read, so it is released at once.
@@ -166,21 +165,23 @@ impl<B: Buf> Connection<B> {
         if let Some(more) = more {
             self.send_window_update(id, more);
         }
-        self.release_connection_window(padding);
-        if self.bdp_estimator.receive(payload_len, window_left) {
+        if !self.is_narrow && self.bdp_estimator.receive(payload_len, window_left) {
             self.output.push_frame(kind::PING, 0, 0, &BDP_PING);
         }
         Ok(())
     }
 
-    /// Counts received data against the connection's window, and fails if it exceeds that.
+    /// Counts received data against the connection's window, and gives it back at once. Fails if it exceeds the window.
     pub(super) fn receive_into_connection_window(&mut self, bytes: u32) -> Result<(), Error> {
-        if self.window.receive(bytes) {
-            return Ok(());
+        if !self.window.receive(bytes) {
+            return Err(Error::flow_control(
+                "more data than the connection's window",
+            ));
         }
-        Err(Error::flow_control(
-            "more data than the connection's window",
-        ))
+        if let Some(increment) = self.window.release(bytes) {
+            self.send_window_update(0, increment);
+        }
+        Ok(())
     }
 
     fn receive_settings(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
@@ -283,12 +284,7 @@ impl<B: Buf> Connection<B> {
         }
         self.bdp_estimator.set_window(window);
         self.stream_window = window;
-        for (_, stream) in self.streams.iter_mut() {
-            stream.window.grow(window);
-        }
-        let id = INITIAL_WINDOW_SIZE.to_be_bytes();
-        let payload = [&id[..], &window.to_be_bytes()].concat();
-        self.output.push_frame(kind::SETTINGS, 0, 0, &payload);
+        self.resize_stream_windows();
         self.grow_connection_window(window);
     }
 
@@ -355,6 +351,7 @@ impl<B: Buf> Connection<B> {
 /// with which to reset the stream if the frame breaks a limit or comes after the end.
 fn count_data<B>(
     stream: &mut Stream<B>,
+    grace_bytes: &mut u32,
     payload_len: u32,
     data_len: usize,
     is_end: bool,
@@ -363,7 +360,8 @@ fn count_data<B>(
         return Err(ErrorCode::STREAM_CLOSED);
     }
     if !stream.window.receive(payload_len) {
-        return Err(ErrorCode::FLOW_CONTROL_ERROR);
+        let rest = grace_bytes.checked_sub(payload_len);
+        *grace_bytes = rest.ok_or(ErrorCode::FLOW_CONTROL_ERROR)?;
     }
     if stream.received.len() >= PIECES_MAX {
         return Err(ErrorCode::ENHANCE_YOUR_CALM);

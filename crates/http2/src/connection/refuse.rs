@@ -61,7 +61,6 @@ impl<B: Buf> Connection<B> {
             self.last_stream_id = id;
             let body_len = u32::try_from(body_len).unwrap_or(u32::MAX);
             self.receive_into_connection_window(body_len)?;
-            self.release_connection_window(body_len);
             self.send_refusal(id, rule.response, block);
         } else {
             block.clear();

@@ -5,7 +5,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use quorate_http2::{
-    Config, Connection, Error, ErrorCode, PREFACE, Refusal, RequestHead, StreamClosed, WindowBudget,
+    Config, Connection, Error, ErrorCode, PREFACE, Refusal, RequestHead, StreamClosed, StreamId,
+    WindowBudget,
 };
 
 const DATA: u8 = 0;
@@ -65,7 +66,7 @@ fn receive(connection: &mut Connection<Bytes>, frames: &[Vec<u8>]) -> Result<(),
     result
 }
 
-fn data(connection: &mut Connection<Bytes>, id: quorate_http2::StreamId) -> Option<Bytes> {
+fn data(connection: &mut Connection<Bytes>, id: StreamId) -> Option<Bytes> {
     match connection.poll_data(id, &Context::from_waker(Waker::noop())) {
         Poll::Ready(Some(data)) => data.ok(),
         _ => None,
@@ -265,6 +266,73 @@ fn flow_control_limits_both_directions() {
     receive(&mut connection, &[head, frame(DATA, 0, 3, &[7; 101])]).unwrap();
     let reset = ErrorCode::FLOW_CONTROL_ERROR.0.to_be_bytes().to_vec();
     assert_eq!(take_frames(&mut connection), [(RST_STREAM, 0, 3, reset)]);
+}
+
+/// Opens the streams `ids`, and fills the window of each. Returns the last one.
+fn fill_streams(connection: &mut Connection<Bytes>, ids: impl Iterator<Item = u32>) -> StreamId {
+    let filled = ids.map(|id| {
+        receive(connection, &[frame(HEADERS, 4, id, POST)]).unwrap();
+        receive(connection, &vec![frame(DATA, 0, id, &[0; 16_384]); 4]).unwrap();
+        connection.accept().unwrap().0
+    });
+    filled.last().unwrap()
+}
+
+/// Takes the output, and returns the numbers at the end of its frames of one type and stream.
+fn take_numbers(connection: &mut Connection<Bytes>, kind: u8, id: u32) -> Vec<u32> {
+    let frames = take_frames(connection).into_iter();
+    let wanted = frames.filter(|f| (f.0, f.2) == (kind, id));
+    wanted
+        .map(|f| u32::from_be_bytes(*f.3.last_chunk().unwrap()))
+        .collect()
+}
+
+#[test]
+fn unread_data_does_not_use_up_the_window_of_the_connection() {
+    let mut connection = connection(Config::default());
+    fill_streams(&mut connection, (1..32).step_by(2));
+    let given_back = take_numbers(&mut connection, WINDOW_UPDATE, 0);
+    assert_eq!(given_back.iter().sum::<u32>(), 1 << 20);
+}
+
+#[test]
+fn streams_have_narrow_windows_while_much_is_unread() {
+    let mut connection = connection(Config::default());
+    fill_streams(&mut connection, (1..34).step_by(2));
+    assert_eq!(take_numbers(&mut connection, SETTINGS, 0), [1_024]);
+    // The peer has sent this before it saw the setting.
+    let late = fill_streams(&mut connection, (35..66).step_by(2));
+    assert!(
+        take_frames(&mut connection)
+            .iter()
+            .all(|f| f.0 != RST_STREAM)
+    );
+    // A reader gets what it has room for, once.
+    while data(&mut connection, late).is_some() {}
+    take_frames(&mut connection);
+    connection.expect_data(late, 500_000);
+    connection.expect_data(late, 500_000);
+    let updates = take_numbers(&mut connection, WINDOW_UPDATE, 65);
+    assert_eq!(updates, [500_000 - 1_024]);
+    // A peer that ignores the setting loses its streams.
+    fill_streams(&mut connection, (67..102).step_by(2));
+    let resets = take_numbers(&mut connection, RST_STREAM, 101);
+    assert_eq!(resets, [ErrorCode::FLOW_CONTROL_ERROR.0]);
+    for id in (1..102).step_by(2) {
+        receive(&mut connection, &[frame(RST_STREAM, 0, id, &[0; 4])]).unwrap();
+    }
+    assert_eq!(take_numbers(&mut connection, SETTINGS, 0), [65_536]);
+}
+
+#[test]
+fn stream_that_has_read_everything_can_go_on_with_a_narrow_window() {
+    let mut connection = connection(Config::default());
+    let request = [frame(HEADERS, 4, 1, POST), frame(DATA, 0, 1, &[0; 9_000])];
+    receive(&mut connection, &request).unwrap();
+    let (id, _) = connection.accept().unwrap();
+    data(&mut connection, id).unwrap();
+    fill_streams(&mut connection, (3..36).step_by(2));
+    assert_eq!(take_numbers(&mut connection, WINDOW_UPDATE, 1), [9_000]);
 }
 
 #[test]

@@ -96,6 +96,8 @@ pub struct Admission<T> {
     /// True if one call may exceed the window, because the calls in it may have been lost with a leader.
     may_probe: bool,
     waiting_cost: u64,
+    /// Cost of the calls that wait in other queues with the same [`AdmissionLimits::backlog_max`].
+    others_cost: u64,
     waiting_calls: usize,
     /// Largest cost that a connection was admitted between two sweeps, as of the last sweep.
     served_max: u64,
@@ -125,6 +127,7 @@ impl<T> Admission<T> {
             expected: 0,
             may_probe: false,
             waiting_cost: 0,
+            others_cost: 0,
             waiting_calls: 0,
             served_max: 0,
             sequence: 0,
@@ -142,6 +145,18 @@ impl<T> Admission<T> {
     /// Returns the number of waiting calls.
     pub fn waiting_calls(&self) -> usize {
         self.waiting_calls
+    }
+
+    /// Returns the cost of the waiting calls.
+    #[doc(hidden)]
+    pub fn waiting_cost(&self) -> u64 {
+        self.waiting_cost
+    }
+
+    /// Sets the cost of the calls that wait in other queues. It counts towards [`AdmissionLimits::backlog_max`] too.
+    #[doc(hidden)]
+    pub fn set_others_cost(&mut self, cost: u64) {
+        self.others_cost = cost;
     }
 
     /// Sets the clock, which never goes back.
@@ -394,7 +409,8 @@ impl<T> Admission<T> {
 
     /// Returns the reason to refuse a new call of this flow at once, or `None` if the call may wait.
     fn refusal_on_arrival(&mut self, flow: Flow, ahead_cost: u64) -> Option<AdmissionError> {
-        let (waiting_cost, backlog_max) = (self.waiting_cost, self.limits.backlog_max);
+        let waiting_cost = self.waiting_cost.saturating_add(self.others_cost);
+        let backlog_max = self.limits.backlog_max;
         if waiting_cost / 2 >= backlog_max {
             return Some(AdmissionError::Full);
         }

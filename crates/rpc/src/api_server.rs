@@ -21,6 +21,7 @@ use crate::http2::Connection;
 use crate::metrics::Registry;
 use crate::net::{Protocol, Rewind, detect};
 use crate::options::Options;
+use crate::process_budgets::{ProcessBudgets, WINDOW_BUDGET_BYTES};
 use crate::service_api::Service;
 use crate::thread_state::{TICK_MS, ThreadState};
 
@@ -111,6 +112,7 @@ impl Stop {
 pub struct ConnectionThread {
     index: usize,
     options: Options,
+    budgets: ProcessBudgets,
     clock: Clock,
     registry: Arc<Registry>,
     sockets: mpsc::Receiver<Accepted>,
@@ -186,12 +188,14 @@ impl ApiServer {
             limit,
             pending_handshakes: pending_handshakes.clone(),
         });
+        let budgets = ProcessBudgets::new(options, WINDOW_BUDGET_BYTES);
         let workers = receivers
             .into_iter()
             .enumerate()
             .map(|(index, sockets)| ConnectionThread {
                 index,
                 options: options.clone(),
+                budgets: budgets.clone(),
                 clock,
                 registry: registry.clone(),
                 sockets,
@@ -204,6 +208,16 @@ impl ApiServer {
         Self {
             workers,
             stop: Stop::new(stop),
+        }
+    }
+
+    /// Sets the memory for receive windows beyond the initial ones. With less than 128 MiB, these are smaller too.
+    #[doc(hidden)]
+    pub fn set_window_budget(&mut self, bytes: usize) {
+        let mut shared = None;
+        for worker in &mut self.workers {
+            let new = || ProcessBudgets::new(&worker.options, bytes);
+            worker.budgets = shared.get_or_insert_with(new).clone();
         }
     }
 
@@ -235,8 +249,9 @@ impl ConnectionThread {
             .thread_stack_size(TXN_STACK_BYTES)
             .build()?;
         let local = LocalSet::new();
-        let thread = ThreadState::new(
+        let thread = ThreadState::with_budgets(
             self.options.clone(),
+            self.budgets.clone(),
             self.clock,
             self.registry.thread(self.index),
         );

@@ -19,16 +19,19 @@
 //! | streams of a connection | [`Options::max_concurrent_streams`], [`STREAMS_MAX`] |
 //! | streams of a thread | [`Options::thread_streams_max`]; more calls are rejected |
 //! | request message | [`Options::max_message_bytes`], also when decompressed; checked by its length prefix |
-//! | incomplete request messages of a thread | [`Options::thread_unfinished_max_bytes`]; the call is rejected |
-//! | unread request data | 64 KiB per stream, 1 MiB per connection; up to 16 MiB on long paths, 512 MiB more in the process |
+//! | incomplete requests, and large writes until their response | [`Options::thread_unfinished_max_bytes`]; more requests are not read |
+//! | unread request data | 64 KiB per stream; up to 16 MiB on long paths, 512 MiB more in the process |
+//! | unread request data of a connection | 1 MiB, or its grown window; then the streams have windows of 1 KiB |
 //! | unread responses of a stream | [`Options::stream_unsent_max_bytes`]; the sender waits |
 //! | unread responses of a connection | [`Options::connection_unsent_max_bytes`]; senders and new calls wait |
-//! | unread responses of a thread | [`Options::thread_unsent_max_bytes`]; senders and new calls wait |
+//! | unread responses of all threads | [`Options::thread_unsent_max_bytes`]; senders and new calls wait |
 //! | calls that wait | 8 MiB of decoded headers per connection; then the connection is closed |
 //! | large responses | 1 GiB in the process, 256 MiB for one connection; more reads wait |
 //! | a large range or read-only transaction | 1 MiB of that, and memory to sort; 64 MiB more in the process for whole responses |
 //! | responses to writes | [`quorate_core::response_limit`]; the server rejects the write if it can tell in advance |
 //! | pings, settings, early resets, header lists | constants with grpc-go's or tighter values; the connection is closed |
+//!
+//! The server lowers these sizes to fit its memory limit.
 //!
 //! The server also closes connections to protect others:
 //!
@@ -114,12 +117,15 @@ mod metrics_listener;
 mod net;
 mod options;
 mod pprof_endpoints;
+mod process_budgets;
 mod raft_client;
 mod redirect;
 mod renamed;
+mod request_budget;
 mod send_buffer;
 mod service;
 mod service_api;
+mod shared_count;
 mod status;
 mod thread_state;
 mod trace_headers;
@@ -134,6 +140,8 @@ pub use client_http::HttpOptions;
 pub use clock::Clock;
 pub use connection_info::Traffic;
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
+#[doc(hidden)]
+pub use memory_budget::limit_large_responses;
 pub use message::Message;
 pub use metadata::{ClientApiVersion, Metadata};
 pub use method::{Method, MethodKind, MethodLookup};

@@ -10,15 +10,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::status::Status;
 
-/// Memory for all large responses of the process, in KiB. A response counts from before it is read until it is sent.
+/// Most memory for all large responses of the process, in KiB. A response counts from before it is read until it is sent.
 pub(crate) const BUDGET_KIB: u32 = 1024 * 1024;
 
 /// Maximum memory for one response, in KiB.
 pub(crate) const RESPONSE_KIB_MAX: u32 = BUDGET_KIB / 4 * 3;
 
-/// Maximum memory for the responses of one connection, in KiB. One response may exceed it if the others use less than
+/// Part of the budget that the responses of one connection may use. One response may exceed it if the others use less than
 /// half of it.
-const CONNECTION_KIB_MAX: u32 = BUDGET_KIB / 4;
+const CONNECTION_DIVISOR: u32 = 4;
 
 /// Maximum size of a reservation that waits in the semaphore's queue, in KiB. Larger ones poll instead, since small
 /// ones behind them would have to wait as long.
@@ -29,7 +29,7 @@ const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Memory of the process, in KiB, in which large reads keep their whole responses. Nothing waits for it: without it, a
 /// response is read again in pieces.
-const SPARE_KIB: usize = 64 * 1024;
+const SPARE_KIB: u32 = 64 * 1024;
 
 /// Time that a response waits for memory before slow readers are disconnected.
 const SLOW_READER_GRACE: Duration = Duration::from_millis(500);
@@ -43,9 +43,9 @@ pub(crate) const SLOW_READER_LIMIT_MIN: Duration = Duration::from_secs(2);
 /// bytes.
 pub(crate) const BUDGETED_BYTES_MIN: usize = 1024 * 1024;
 
-static BUDGET: Semaphore = Semaphore::const_new(BUDGET_KIB as usize);
+static BUDGET: Pool = Pool::new(BUDGET_KIB);
 
-static SPARE: Semaphore = Semaphore::const_new(SPARE_KIB);
+static SPARE: Pool = Pool::new(SPARE_KIB);
 
 /// Start times of the reservations that wait for memory. **Limit:** one for each call.
 static WAITING: Mutex<BTreeMap<u64, Instant>> = Mutex::new(BTreeMap::new());
@@ -53,6 +53,40 @@ static WAITING: Mutex<BTreeMap<u64, Instant>> = Mutex::new(BTreeMap::new());
 thread_local! {
     /// Connection whose call is being polled.
     static CURRENT: RefCell<Option<Arc<ConnectionUsage>>> = const { RefCell::new(None) };
+}
+
+/// Memory with one permit for each KiB.
+struct Pool {
+    free: Semaphore,
+    kib: AtomicU32,
+}
+
+impl Pool {
+    const fn new(kib: u32) -> Self {
+        Self {
+            free: Semaphore::const_new(kib as usize),
+            kib: AtomicU32::new(kib),
+        }
+    }
+
+    fn kib(&self) -> u32 {
+        self.kib.load(Ordering::Relaxed)
+    }
+
+    /// Lowers the size to `kib`, as far as the memory is free.
+    fn shrink(&self, kib: u32) {
+        let excess = self.kib().saturating_sub(kib.max(1));
+        let removed = self.free.forget_permits(excess as usize);
+        let removed = u32::try_from(removed).unwrap_or(excess);
+        self.kib.fetch_sub(removed, Ordering::Relaxed);
+    }
+}
+
+/// Lowers the memory for the large responses of the process to `bytes`, and a quarter more for whole responses. Call it before
+/// an API server runs. A response that needs more waits until it has all of it.
+pub fn limit_large_responses(bytes: usize) {
+    BUDGET.shrink(kib(bytes));
+    SPARE.shrink(kib(bytes / 4));
 }
 
 /// Memory used by the large responses of one connection.
@@ -76,7 +110,8 @@ impl ConnectionUsage {
     /// Returns true if the connection may reserve `kib` more: it stays within its limit, or uses less than half of it so far.
     fn allows(&self, kib: u32) -> bool {
         let taken = self.reserved_kib.load(Ordering::Relaxed);
-        taken.saturating_add(kib) <= CONNECTION_KIB_MAX || taken < CONNECTION_KIB_MAX / 2
+        let kib_max = BUDGET.kib() / CONNECTION_DIVISOR;
+        taken.saturating_add(kib) <= kib_max || taken <= kib_max.saturating_sub(1) / 2
     }
 }
 
@@ -116,7 +151,7 @@ impl MemoryPermit {
     pub(crate) fn try_grow_spare(&mut self, bytes: usize) -> bool {
         let taken_kib = self.spare.as_ref().map_or(0, SemaphorePermit::num_permits);
         let missing_kib = kib(bytes.saturating_sub(taken_kib * 1024));
-        let Ok(more) = SPARE.try_acquire_many(missing_kib) else {
+        let Ok(more) = SPARE.free.try_acquire_many(missing_kib) else {
             return false;
         };
         match &mut self.spare {
@@ -156,13 +191,13 @@ impl Drop for MemoryPermit {
 /// Reserves memory for a response that exists already, or returns `None` if too little is free in the process. It counts in
 /// `usage`, but the connection's limit is not checked.
 pub(crate) fn try_reserve(bytes: usize, usage: &Arc<ConnectionUsage>) -> Option<MemoryPermit> {
-    let permit = BUDGET.try_acquire_many(kib(bytes)).ok()?;
+    let permit = BUDGET.free.try_acquire_many(kib(bytes)).ok()?;
     Some(MemoryPermit::new(permit, usage.clone()))
 }
 
 /// Returns true if less than a quarter of the budget is free.
 pub(crate) fn is_memory_low() -> bool {
-    BUDGET.available_permits() < BUDGET_KIB as usize / 4
+    BUDGET.free.available_permits() < BUDGET.kib() as usize / 4
 }
 
 /// Returns how long a client may read slowly before it is disconnected. Returns `None`, no limit, unless a reservation
@@ -189,6 +224,7 @@ pub(crate) fn kib(bytes: usize) -> u32 {
 /// of its connection. Then waits for free memory in the process; slow readers are disconnected meanwhile.
 pub(crate) async fn reserve(kib: u32) -> Result<MemoryPermit, Status> {
     let usage = CURRENT.with_borrow(Clone::clone).unwrap_or_default();
+    let kib = kib.min(BUDGET.kib());
     let mut waiting = None;
     loop {
         if usage.allows(kib) {
@@ -196,12 +232,13 @@ pub(crate) async fn reserve(kib: u32) -> Result<MemoryPermit, Status> {
             if kib <= QUEUED_KIB_MAX {
                 let _queued = QueuedReservation::new(kib, &usage);
                 let permit = BUDGET
+                    .free
                     .acquire_many(kib)
                     .await
                     .map_err(|_| Status::STOPPED)?;
                 return Ok(MemoryPermit::new(permit, usage.clone()));
             }
-            if let Ok(permit) = BUDGET.try_acquire_many(kib) {
+            if let Ok(permit) = BUDGET.free.try_acquire_many(kib) {
                 return Ok(MemoryPermit::new(permit, usage));
             }
         } else {
@@ -298,15 +335,15 @@ pub(crate) mod tests {
             let _turn = BUDGET_TESTS.lock().await;
             let all = BUDGET_KIB as usize;
             // The last pieces of another test may still exist.
-            drop(BUDGET.acquire_many(BUDGET_KIB).await);
+            drop(BUDGET.free.acquire_many(BUDGET_KIB).await);
             let (answer, attempts) = read(20).await;
             let (message, ()) = answer.unwrap();
-            assert_eq!((attempts, BUDGET.available_permits()), (2, all - 1));
+            assert_eq!((attempts, BUDGET.free.available_permits()), (2, all - 1));
             let copy = message.clone();
             drop(message);
-            assert_eq!(BUDGET.available_permits(), all - 1);
+            assert_eq!(BUDGET.free.available_permits(), all - 1);
             drop(copy);
-            assert_eq!(BUDGET.available_permits(), all);
+            assert_eq!(BUDGET.free.available_permits(), all);
 
             // No read reserves more than the limit for one response, however large its response would be.
             let (refused, attempts) = read(RESPONSE_KIB_MAX as usize / 1024 + 1).await;
@@ -314,7 +351,7 @@ pub(crate) mod tests {
                 (refused.unwrap_err(), attempts),
                 (Status::ANSWER_TOO_LARGE, 4)
             );
-            assert_eq!(BUDGET.available_permits(), all);
+            assert_eq!(BUDGET.free.available_permits(), all);
 
             // Unread responses of other connections block neither large nor small reads.
             let unread = try_reserve(all * 1024 / 8, &new_usage()).unwrap();
@@ -335,7 +372,8 @@ pub(crate) mod tests {
 
             // A connection that has used up its share waits for its own client, and takes no memory from others.
             let own = new_usage();
-            let unread = try_reserve(CONNECTION_KIB_MAX as usize * 1024, &own).unwrap();
+            let unread =
+                try_reserve((BUDGET_KIB / CONNECTION_DIVISOR) as usize * 1024, &own).unwrap();
             let mut next = Box::pin(read(1));
             let mut poll = || {
                 let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
@@ -353,8 +391,11 @@ pub(crate) mod tests {
     fn calls_that_waited_for_the_process_keep_to_the_limit_of_their_connection() {
         run(async {
             let _turn = BUDGET_TESTS.lock().await;
-            for (kib, granted) in [(CONNECTION_KIB_MAX / 4, 4), (QUEUED_KIB_MAX + 1, 1)] {
-                let others = BUDGET.acquire_many(BUDGET_KIB).await.unwrap();
+            for (kib, granted) in [
+                ((BUDGET_KIB / CONNECTION_DIVISOR) / 4, 4),
+                (QUEUED_KIB_MAX + 1, 1),
+            ] {
+                let others = BUDGET.free.acquire_many(BUDGET_KIB).await.unwrap();
                 let own = new_usage();
                 let mut calls: Vec<_> = (0..6).map(|_| Box::pin(reserve(kib))).collect();
                 let mut cx = std::task::Context::from_waker(std::task::Waker::noop());

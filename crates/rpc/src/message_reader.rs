@@ -13,9 +13,6 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 /// memory, including the messages of other calls.
 const COPY_MAX_BYTES: usize = 8 * 1024;
 
-/// Maximum memory allocated for a message before its bytes arrive, in bytes.
-const PREALLOCATE_MAX_BYTES: usize = 64 * 1024;
-
 /// Returns the message in a request's body, if the body is exactly one uncompressed message.
 pub(crate) fn only_message(body: &[u8]) -> Option<&[u8]> {
     let ([0, len @ ..], message) = body.split_first_chunk::<PREFIX_BYTES>()? else {
@@ -70,6 +67,24 @@ impl MessageReader {
         self.body.len()
     }
 
+    /// Returns the size of the incomplete message in bytes, or 0 if its prefix has not arrived.
+    pub(crate) fn announced_bytes(&self) -> usize {
+        let [_, length @ ..] = self.prefix;
+        match self.prefix_len {
+            PREFIX_BYTES => usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX),
+            _ => 0,
+        }
+    }
+
+    /// Allocates the memory for the whole incomplete message, after [`MessageReader::next`] has accepted its size.
+    pub(crate) fn allocate(&mut self) {
+        let length = self.announced_bytes();
+        if self.body.capacity() < length {
+            let begun = std::mem::replace(&mut self.body, BytesMut::with_capacity(length));
+            self.body.extend_from_slice(&begun);
+        }
+    }
+
     /// Returns true if no received bytes are left over: all belong to messages that were returned.
     pub(crate) fn is_between_messages(&self) -> bool {
         self.prefix_len == 0 && self.rest.is_empty()
@@ -94,8 +109,7 @@ impl MessageReader {
             self.prefix_len += take;
             self.rest.advance(take);
         }
-        let [flag, length @ ..] = self.prefix;
-        let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
+        let (flag, length) = (self.prefix[0], self.announced_bytes());
         if length > self.max_bytes {
             let max = self.max_bytes;
             let text = format!("grpc: received message larger than max ({length} vs. {max})");
@@ -117,9 +131,6 @@ impl MessageReader {
                 return Some(Bytes::copy_from_slice(&message));
             }
             return Some(message);
-        }
-        if self.body.capacity() == 0 {
-            self.body.reserve(length.min(PREALLOCATE_MAX_BYTES));
         }
         let take = self.rest.len().min(length - self.body.len());
         self.body.extend_from_slice(&self.rest.split_to(take));

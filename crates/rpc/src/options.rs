@@ -29,8 +29,9 @@ pub struct Options {
     /// calls are held back. At four times as many the connection is closed. Large responses do not count towards that
     /// second limit: they have a limit for the whole process.
     pub connection_unsent_max_bytes: usize,
-    /// Maximum number of unread response bytes per connection thread. Above it, every connection with unread responses
-    /// waits as if it had reached its own limit. At four times as many, connections that add to it are closed.
+    /// Maximum number of unread response bytes per connection thread. The threads share the sum. Above it, every connection
+    /// with unread responses waits as if it had reached its own limit. At four times as many, connections that add to it are
+    /// closed.
     pub thread_unsent_max_bytes: usize,
     /// Maximum number of calls in progress per connection thread; more are rejected.
     pub thread_streams_max: usize,
@@ -40,8 +41,8 @@ pub struct Options {
     /// Maximum number of bytes queued per stream for a slow reader. Above it the sender waits; a watch can then merge
     /// its pending responses.
     pub stream_unsent_max_bytes: usize,
-    /// Maximum number of bytes of incomplete request messages per connection thread; a call that exceeds it is
-    /// rejected.
+    /// Maximum number of bytes of incomplete requests, and of large writes that have no response yet, per connection thread.
+    /// The threads share the sum, and a connection gets a quarter of it. Further requests are not read until there is room.
     pub thread_unfinished_max_bytes: usize,
 }
 

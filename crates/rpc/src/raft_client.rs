@@ -30,6 +30,7 @@ use self::waiters::{Stage, Waiters, thread_of};
 use crate::api_server::THREADS_MAX;
 use crate::connection_info::CallOrigin;
 use crate::metrics::ThreadMetrics;
+use crate::shared_count::SharedCount;
 use crate::status::Status;
 
 mod admission;
@@ -59,7 +60,13 @@ struct Mailbox {
 
 /// Inboxes of all connection threads, to which the raft loop delivers its results. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Mailboxes(Arc<[Mailbox]>);
+pub struct Mailboxes {
+    inboxes: Arc<[Mailbox]>,
+    /// Cost of the writes that wait for admission on all threads.
+    waiting_cost: Arc<AtomicUsize>,
+    /// Limit of that cost. Without it, each thread has a limit of its own.
+    waiting_cost_max: Option<u64>,
+}
 
 impl Mailboxes {
     /// Creates an inbox for each connection thread.
@@ -72,29 +79,41 @@ impl Mailboxes {
             threads <= THREADS_MAX,
             "a token names one of {THREADS_MAX} threads"
         );
-        Self((0..threads).map(|_| Mailbox::default()).collect())
+        Self {
+            inboxes: (0..threads).map(|_| Mailbox::default()).collect(),
+            waiting_cost: Arc::default(),
+            waiting_cost_max: None,
+        }
+    }
+
+    /// Limits the writes that wait for admission on all threads together.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_waiting_bytes_max(mut self, bytes: usize) -> Self {
+        self.waiting_cost_max = Some(bytes as u64);
+        self
     }
 
     /// Returns the highest number of requests that waited for the raft loop since the last call: the sum of the
     /// threads' own maxima.
     pub fn take_waiters_peak(&self) -> usize {
-        let most = self.0.iter().map(|m| &m.waiters_peak);
+        let most = self.inboxes.iter().map(|m| &m.waiters_peak);
         most.map(|most| most.swap(0, Ordering::Relaxed)).sum()
     }
 }
 
 impl ReplySink for Mailboxes {
     fn deliver(&mut self, replies: Vec<(Token, SubmitResult)>) {
-        if let [mailbox] = &*self.0 {
+        if let [mailbox] = &*self.inboxes {
             return mailbox.put(replies);
         }
-        let mut sorted: Vec<Vec<_>> = self.0.iter().map(|_| Vec::new()).collect();
+        let mut sorted: Vec<Vec<_>> = self.inboxes.iter().map(|_| Vec::new()).collect();
         for reply in replies {
             if let Some(mailbox) = sorted.get_mut(thread_of(reply.0)) {
                 mailbox.push(reply);
             }
         }
-        for (mailbox, replies) in self.0.iter().zip(sorted) {
+        for (mailbox, replies) in self.inboxes.iter().zip(sorted) {
             if !replies.is_empty() {
                 mailbox.put(replies);
             }
@@ -103,7 +122,7 @@ impl ReplySink for Mailboxes {
 
     /// Records in each inbox that new state was published. Wakes only the threads that have watch streams.
     fn published(&mut self) {
-        for mailbox in &*self.0 {
+        for mailbox in &*self.inboxes {
             let was_published = mailbox.published.swap(true, Ordering::SeqCst);
             if !was_published && mailbox.has_watch_streams.load(Ordering::SeqCst) {
                 mailbox.watch_waker.wake();
@@ -140,6 +159,8 @@ pub(crate) struct RaftClient {
     outgoing: RefCell<Vec<Submission>>,
     task_waker: RefCell<Option<Waker>>,
     admission: RefCell<Admission<Queued>>,
+    /// Cost of the writes that wait for admission, if the threads have one limit for it.
+    waiting_cost: Option<SharedCount>,
     /// Start of the clock of `admission`.
     started: Instant,
     metrics: Arc<ThreadMetrics>,
@@ -153,7 +174,14 @@ impl RaftClient {
         limits: AdmissionLimits,
         metrics: Arc<ThreadMetrics>,
     ) -> Rc<Self> {
+        // One inbox is that of the metrics listeners.
+        let (threads, cost_max) = (
+            mailboxes.inboxes.len().saturating_sub(1),
+            mailboxes.waiting_cost_max,
+        );
+        let limits = cost_max.map_or(limits, |bytes| limits.shared_within(threads, bytes));
         Rc::new(Self {
+            waiting_cost: cost_max.map(|_| SharedCount::new(mailboxes.waiting_cost.clone())),
             thread,
             queue,
             mailboxes,
@@ -261,7 +289,7 @@ impl RaftClient {
     /// Registers the calling task to be woken again. It then runs after the tasks that are already runnable, which is
     /// what makes the batches.
     fn exchange_batches(&self, cx: &Context<'_>) {
-        let mailbox = &self.mailboxes.0[self.thread];
+        let mailbox = &self.mailboxes.inboxes[self.thread];
         mailbox.waker.register(cx.waker());
         *self.task_waker.borrow_mut() = Some(cx.waker().clone());
         let waiting = self.waiters.borrow().len();
@@ -280,6 +308,7 @@ impl RaftClient {
         if !self.admit_queued() {
             cx.waker().wake_by_ref();
         }
+        self.share_waiting_cost();
         let mut outgoing = std::mem::take(&mut *self.outgoing.borrow_mut());
         if !outgoing.is_empty() {
             self.queue.submit(&mut outgoing);
@@ -309,7 +338,7 @@ impl RaftClient {
     /// The next publication wakes the calling task only if `is_watching` is true. A thread that starts to watch must
     /// therefore call this first, and read the state afterwards.
     pub(crate) fn take_published(&self, cx: &Context<'_>, is_watching: bool) -> bool {
-        let mailbox = &self.mailboxes.0[self.thread];
+        let mailbox = &self.mailboxes.inboxes[self.thread];
         mailbox
             .has_watch_streams
             .store(is_watching, Ordering::SeqCst);

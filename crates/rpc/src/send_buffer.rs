@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::memory_budget::{BUDGETED_BYTES_MIN, ConnectionUsage, MemoryPermit, try_reserve};
 use crate::message::{Message, MessageChunk};
+use crate::shared_count::SharedCount;
 
 /// Limits for the bytes that a slow reader leaves unread.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +52,8 @@ pub(crate) struct ByteBudget {
     is_queued: Cell<bool>,
     /// Memory used by large responses of the connection to which this budget belongs.
     usage: Arc<ConnectionUsage>,
+    /// In the budget of a thread: its part of `bytes` and of `unreserved` in the process, to which the limits apply.
+    shared: Option<Box<[SharedCount; 2]>>,
 }
 
 impl ByteBudget {
@@ -59,22 +63,35 @@ impl ByteBudget {
     }
 
     pub(crate) fn with_limits(parent: Option<Rc<ByteBudget>>, limits: BudgetLimits) -> Rc<Self> {
-        Self::with_usage(parent, limits, Arc::default())
+        Rc::new(Self::with_usage(parent, limits, Arc::default()))
+    }
+
+    /// Creates the budget of a thread. Its limits apply to `sums`, in which the budgets of the other threads count too.
+    pub(crate) fn for_thread(limits: BudgetLimits, sums: [Arc<AtomicUsize>; 2]) -> Rc<Self> {
+        Rc::new(Self {
+            shared: Some(Box::new(sums.map(SharedCount::new))),
+            ..Self::with_usage(None, limits, Arc::default())
+        })
     }
 
     /// Creates the budget of a stream. Its large responses count towards the memory of its connection.
     pub(crate) fn for_stream(connection: &Rc<ByteBudget>) -> Rc<Self> {
         let usage = connection.usage.clone();
-        Self::with_usage(Some(connection.clone()), BudgetLimits::NONE, usage)
+        Rc::new(Self::with_usage(
+            Some(connection.clone()),
+            BudgetLimits::NONE,
+            usage,
+        ))
     }
 
     fn with_usage(
         parent: Option<Rc<ByteBudget>>,
         limits: BudgetLimits,
         usage: Arc<ConnectionUsage>,
-    ) -> Rc<Self> {
-        Rc::new(Self {
+    ) -> Self {
+        Self {
             usage,
+            shared: None,
             bytes: Cell::new(0),
             unreserved: Cell::new(0),
             sent: Cell::new(0),
@@ -84,7 +101,25 @@ impl ByteBudget {
             waker: RefCell::new(None),
             paused_children: RefCell::default(),
             is_queued: Cell::new(false),
-        })
+        }
+    }
+
+    /// Returns the number of bytes to which the soft limit applies.
+    pub(crate) fn total_bytes(&self) -> usize {
+        self.bytes.get() + self.shared.as_ref().map_or(0, |all| all[0].of_others())
+    }
+
+    /// Returns the number of bytes to which the hard limit applies.
+    fn total_unreserved(&self) -> usize {
+        self.unreserved.get() + self.shared.as_ref().map_or(0, |all| all[1].of_others())
+    }
+
+    /// Tells the other threads of the counts, if this is the budget of a thread.
+    fn publish(&self) {
+        if let Some([bytes, unreserved]) = self.shared.as_deref() {
+            bytes.set(self.bytes.get());
+            unreserved.set(self.unreserved.get());
+        }
     }
 
     /// Returns the number of bytes that are counted now.
@@ -126,7 +161,7 @@ impl ByteBudget {
     /// A reader that has read everything is never paused because of others.
     pub(crate) fn is_paused(&self) -> bool {
         let bytes = self.bytes.get();
-        let is_over = |budget: &Self| budget.bytes.get() >= budget.limits.soft_limit_bytes;
+        let is_over = |budget: &Self| budget.total_bytes() >= budget.limits.soft_limit_bytes;
         is_over(self) || (bytes > 0 && self.parent.as_deref().is_some_and(is_over))
     }
 
@@ -150,7 +185,7 @@ impl ByteBudget {
     pub(crate) fn is_empty_within_limits(&self) -> bool {
         let mut parents = std::iter::successors(self.parent.as_deref(), |p| p.parent.as_deref());
         self.bytes.get() == 0
-            && parents.all(|parent| parent.unreserved.get() < parent.limits.hard_limit_bytes / 2)
+            && parents.all(|parent| parent.total_unreserved() < parent.limits.hard_limit_bytes / 2)
     }
 
     /// Registers the task to wake when bytes are released.
@@ -182,6 +217,7 @@ impl ByteBudget {
         if !is_reserved {
             self.unreserved.set(self.unreserved.get() + bytes);
         }
+        self.publish();
         if let Some(parent) = &self.parent {
             parent.add(bytes, is_reserved);
         }
@@ -194,7 +230,7 @@ impl ByteBudget {
     /// the parent is above its own hard limit.
     fn exceeds(&self, hard_limit_bytes: usize) -> bool {
         let is_parent_beyond =
-            |parent: &Self| parent.unreserved.get() > parent.limits.hard_limit_bytes;
+            |parent: &Self| parent.total_unreserved() > parent.limits.hard_limit_bytes;
         self.unreserved.get() > hard_limit_bytes
             || (self.unreserved.get() > FAIR_SHARE_BYTES
                 && self.parent.as_deref().is_some_and(is_parent_beyond))
@@ -210,6 +246,7 @@ impl ByteBudget {
         if !is_reserved {
             decrease(&self.unreserved);
         }
+        self.publish();
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();
         }

@@ -449,11 +449,9 @@ impl Status {
     );
     /// Status of a health watch whose client went away.
     pub const STREAM_ENDED: Status = Status::fixed(Code::Canceled, "Stream has ended.");
-    /// Status of a call rejected because incomplete request messages use up their memory limit.
-    pub const UNFINISHED_REQUESTS: Status = Status::fixed(
-        Code::ResourceExhausted,
-        "etcdserver: too many unfinished requests",
-    );
+    /// Status of a call rejected because its client has stopped sending it while others wait for its memory.
+    pub const UNFINISHED_REQUESTS: Status =
+        Status::fixed(Code::ResourceExhausted, "etcdserver: too many requests");
 
     /// Status of a read rejected because unread large responses use up their memory limit.
     pub const UNREAD_ANSWERS: Status = Status::fixed(
@@ -477,7 +475,7 @@ impl Status {
     );
     /// Status of a call rejected because its connection thread has too many calls in progress.
     pub const TOO_MANY_STREAMS: Status =
-        Status::fixed(Code::ResourceExhausted, "etcdserver: too many open streams");
+        Status::fixed(Code::ResourceExhausted, "etcdserver: too many requests");
 
     /// Creates the status of a call to a method that this server does not have.
     pub fn unknown_method(service: &str, method: &str) -> Self {

@@ -1,5 +1,6 @@
 //! State that the connections of one thread share.
 use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,8 @@ use crate::http2::{ConnectionState, TurnQueue};
 use crate::memory_budget::{is_memory_low, slow_reader_limit};
 use crate::metrics::ThreadMetrics;
 use crate::options::Options;
+use crate::process_budgets::ProcessBudgets;
+use crate::request_budget::RequestQuota;
 use crate::send_buffer::{BudgetLimits, ByteBudget};
 
 /// Interval of the thread's coarse clock, in milliseconds.
@@ -33,6 +36,7 @@ const INSPECT_MS: u64 = 500;
 #[derive(Debug)]
 pub(crate) struct ThreadState {
     pub(crate) options: Options,
+    pub(crate) budgets: ProcessBudgets,
     pub(crate) clock: Clock,
     pub(crate) now_ms: CoarseClock,
     pub(crate) deadlines: Rc<Deadlines>,
@@ -54,12 +58,25 @@ pub(crate) struct ThreadState {
 }
 
 impl ThreadState {
+    /// Creates the state of a thread that shares no budgets with others.
+    #[cfg(test)]
     pub(crate) fn new(options: Options, clock: Clock, metrics: Arc<ThreadMetrics>) -> Rc<Self> {
+        let budgets = ProcessBudgets::new(&options, crate::process_budgets::WINDOW_BUDGET_BYTES);
+        Self::with_budgets(options, budgets, clock, metrics)
+    }
+
+    pub(crate) fn with_budgets(
+        options: Options,
+        budgets: ProcessBudgets,
+        clock: Clock,
+        metrics: Arc<ThreadMetrics>,
+    ) -> Rc<Self> {
+        let unsent_limits = budget_limits(budgets.unsent_max_bytes);
         Rc::new(Self {
             clock,
             now_ms: CoarseClock::new(clock),
             deadlines: Rc::default(),
-            unsent: ByteBudget::with_limits(None, budget_limits(options.thread_unsent_max_bytes)),
+            unsent: ByteBudget::for_thread(unsent_limits, budgets.unsent.clone()),
             streams: Cell::new(0),
             unfinished: ByteBudget::new(None),
             metrics,
@@ -71,6 +88,7 @@ impl ThreadState {
             is_draining: Cell::new(false),
             inspected_ms: Cell::new(0),
             options,
+            budgets,
         })
     }
 
@@ -112,7 +130,7 @@ impl ThreadState {
     /// Closes connections whose clients read too slowly, and checks the keep-alive and the timeouts of all connections.
     fn inspect_connections(&self, now_ms: u64) {
         let is_memory_short =
-            is_memory_low() || self.unsent.bytes() >= self.options.thread_unsent_max_bytes / 2;
+            is_memory_low() || self.unsent.total_bytes() >= self.budgets.unsent_max_bytes / 2;
         let slow_limit = slow_reader_limit();
         self.for_each_connection(|connection| {
             // This must run at every inspection, since it records since when a client is slow.
@@ -181,6 +199,11 @@ impl ThreadState {
             Some(self.unsent.clone()),
             budget_limits(self.options.connection_unsent_max_bytes),
         )
+    }
+
+    /// Creates the quota for the requests of a connection.
+    pub(crate) fn new_request_quota(&self, remote: SocketAddr) -> Rc<RequestQuota> {
+        RequestQuota::new(self.budgets.requests.clone(), remote, self.metrics.clone())
     }
 
     /// Counts a connection, HTTP/1.1 or HTTP/2, until the returned guard is dropped.

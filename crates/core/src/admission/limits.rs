@@ -37,4 +37,20 @@ impl AdmissionLimits {
             timeout_us: request_timeout_ms.saturating_mul(1_000),
         }
     }
+
+    /// Returns the limits for one of `queues` queues that count their waiting calls together, up to a cost of `bytes`. The calls
+    /// in progress get as much.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shared_within(self, queues: usize, bytes: u64) -> Self {
+        let queues = queues.max(1) as u64;
+        let in_progress_max = (bytes / queues).max(1);
+        Self {
+            burst: self.burst.min(in_progress_max),
+            window_min: self.window_min.min(in_progress_max),
+            window_max: self.window_max.min(in_progress_max),
+            backlog_max: self.backlog_max.saturating_mul(queues).min(bytes),
+            ..self
+        }
+    }
 }

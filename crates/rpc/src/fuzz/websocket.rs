@@ -1,6 +1,7 @@
 //! Fuzz target for the frames of a websocket.
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::FutureExt as _;
@@ -11,7 +12,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use super::split;
 use crate::gateway::{RequestBody, SharedIo, WebSocket};
 use crate::options::Options;
-use crate::send_buffer::ByteBudget;
+use crate::request_budget::{RequestBudget, RequestQuota};
 
 /// Most frames of a client.
 const FRAMES_MAX: usize = 8;
@@ -68,14 +69,16 @@ fn valid_frames(random: &mut SplitMix64) -> (Vec<u8>, Vec<u8>) {
 /// if the server has closed the websocket.
 fn receive(pieces: &[&[u8]]) -> (Vec<u8>, Option<CloseCode>) {
     let (mut client, server) = tokio::io::duplex(4096);
-    let unfinished = ByteBudget::new(None);
+    // The websocket has timers, which never run here.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    let runtime = runtime.expect("a runtime without I/O needs nothing from the system");
+    let _entered = runtime.enter();
+    let budget = Arc::new(RequestBudget::new(1 << 30));
+    let quota = RequestQuota::new(budget, ([127, 0, 0, 1], 0).into(), Arc::default());
     let options = Options::default();
-    let socket = WebSocket::new(
-        SharedIo::new(server),
-        Vec::new(),
-        &options,
-        unfinished.clone(),
-    );
+    let socket = WebSocket::new(SharedIo::new(server), Vec::new(), &options, quota);
     let socket = socket.now_or_never().expect("nothing is read yet");
     let (mut text, mut end) = (Vec::new(), None);
     {
@@ -98,7 +101,6 @@ fn receive(pieces: &[&[u8]]) -> (Vec<u8>, Option<CloseCode>) {
             }
         }
     }
-    assert_eq!(unfinished.bytes(), 0, "memory stays counted");
     (text, end)
 }
 

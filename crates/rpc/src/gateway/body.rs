@@ -8,6 +8,8 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Frame, SizeHint};
 
 use super::call::CallBody;
+use crate::request_budget::RequestPermit;
+use crate::status::Status;
 
 /// Error of a body that ends too early. The connection is closed then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,8 @@ impl std::error::Error for BodyError {}
 /// Body of a request, of any HTTP version.
 pub(crate) struct RequestBody {
     body: Pin<Box<dyn Body<Data = Bytes, Error = BodyError>>>,
+    /// Size of the whole body in bytes, if the request announces it.
+    length: Option<usize>,
     is_endless: bool,
 }
 
@@ -35,7 +39,9 @@ impl fmt::Debug for RequestBody {
 
 impl RequestBody {
     pub(crate) fn new(body: impl Body<Data = Bytes> + 'static) -> Self {
+        let length = body.size_hint().exact();
         Self {
+            length: length.and_then(|length| usize::try_from(length).ok()),
             body: Box::pin(body.map_err(|_| BodyError)),
             is_endless: false,
         }
@@ -54,6 +60,26 @@ impl RequestBody {
         if self.is_endless {
             *self = Self::new(Full::<Bytes>::default());
         }
+    }
+
+    /// Returns the next data of a request that has `received_bytes` so far and may have `bytes_max`, as soon as `permit` has
+    /// the memory for it. Fails if the body breaks off, or stops while others wait for that memory.
+    pub(crate) fn poll_within(
+        &mut self,
+        cx: &mut Context<'_>,
+        permit: &mut RequestPermit,
+        received_bytes: usize,
+        bytes_max: usize,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
+        let bytes_max = self
+            .length
+            .map_or(bytes_max, |length| length.min(bytes_max));
+        ready!(permit.poll_reserve_up_to(cx, received_bytes, bytes_max));
+        let Poll::Ready(data) = self.poll_data(cx) else {
+            return permit.poll_refusal(cx).map(Err);
+        };
+        permit.count_piece();
+        Poll::Ready(data.transpose().map_err(|_| Status::CONTEXT_CANCELED))
     }
 
     /// Returns the next data, or `None` at the end.

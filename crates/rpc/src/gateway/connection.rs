@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::connection_info::ConnectionInfo;
+use crate::request_budget::RequestQuota;
 use crate::send_buffer::ByteBudget;
 use crate::thread_state::ThreadState;
 
@@ -165,6 +166,7 @@ pub(crate) struct ClientConnection {
     io: Option<Rc<dyn PollEnd>>,
     info: Rc<ConnectionInfo>,
     /// Response bytes that the client has not read.
+    requests: Rc<RequestQuota>,
     unsent: Rc<ByteBudget>,
 }
 
@@ -175,16 +177,22 @@ impl ClientConnection {
     {
         Self {
             io: Some(io.0.clone()),
+            requests: thread.new_request_quota(info.remote),
             info,
             unsent: thread.new_connection_budget(),
         }
     }
 
     /// Creates the state for one stream of an HTTP/2 connection.
-    pub(crate) fn for_stream(info: Rc<ConnectionInfo>, unsent: Rc<ByteBudget>) -> Self {
+    pub(crate) fn for_stream(
+        info: Rc<ConnectionInfo>,
+        requests: Rc<RequestQuota>,
+        unsent: Rc<ByteBudget>,
+    ) -> Self {
         Self {
             io: None,
             info,
+            requests,
             unsent,
         }
     }
@@ -199,6 +207,11 @@ impl ClientConnection {
 
     pub(crate) fn info(&self) -> &Rc<ConnectionInfo> {
         &self.info
+    }
+
+    /// Returns the memory that the connection's requests may use.
+    pub(crate) fn requests(&self) -> &Rc<RequestQuota> {
+        &self.requests
     }
 
     /// Returns the budget that counts the response bytes which the client has not read.

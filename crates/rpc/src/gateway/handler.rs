@@ -22,6 +22,7 @@ use super::{
 use crate::http2::slow_calls;
 use crate::metadata::Metadata;
 use crate::method::{Method, MethodKind};
+use crate::request_budget::TOO_MANY_CALLS;
 use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, RequestStream, ResponseSink, Service};
 use crate::status::{Code, Status};
@@ -106,8 +107,9 @@ impl<S: Service> Gateway<S> {
         client: &ClientConnection,
     ) {
         let (thread, client) = (&self.thread, client.for_websocket());
-        let socket =
-            WebSocket::new(io, read_ahead, &thread.options, thread.unfinished.clone()).await;
+        // The call's quota may be used up by a request that needs the next message.
+        let quota = thread.new_request_quota(client.info().remote);
+        let socket = WebSocket::new(io, read_ahead, &thread.options, quota).await;
         let respond = async |body| {
             let response = self.respond(("POST", &call.path), &call.headers, body, &client);
             response.await.into_body()
@@ -143,10 +145,13 @@ impl<S: Service> Gateway<S> {
             // Each method has a descriptor: see the test of the routes.
             Status::unknown_method(method.service(), method.name())
         })?;
-        let guard = thread.begin_stream().ok_or(Status::TOO_MANY_STREAMS)?;
+        let guard = thread
+            .begin_stream()
+            .ok_or_else(|| client.requests().refuse(TOO_MANY_CALLS))?;
         let responses = PendingResponses::new(method, thread.metrics.clone());
         let record = CallRecord::begin(guard, method);
-        let requests = JsonRequests::new(body, record.clone(), types.input);
+        let permit = client.requests().new_permit();
+        let requests = JsonRequests::new(body, record.clone(), types.input, permit);
         let handler = self.handle(&record, metadata, requests, responses.clone(), client);
         let is_endless = method.kind() == MethodKind::BidiStream;
         let end = end_of_call(timeout, is_endless.then(|| self.stop.clone()));

@@ -7,8 +7,8 @@ use quorate_proto::MessageDescriptor;
 
 use super::call_record::CallRecord;
 use super::{JSON_BYTES_PER_BYTE, ObjectSplitter, RequestBody, read_message};
-use crate::method::MethodKind;
-use crate::send_buffer::BudgetPermit;
+use crate::method::{Method, MethodKind};
+use crate::request_budget::{RequestPermit, Reservation};
 use crate::status::{Code, Status};
 
 /// Reader of a call's request messages.
@@ -18,7 +18,9 @@ pub(crate) struct JsonRequests {
     splitter: ObjectSplitter,
     record: Rc<CallRecord>,
     input: &'static MessageDescriptor,
-    unfinished: BudgetPermit,
+    permit: RequestPermit,
+    /// Memory of a large write, which is kept until its response.
+    reservation: Option<Box<Reservation>>,
     is_ended: bool,
 }
 
@@ -27,14 +29,15 @@ impl JsonRequests {
         body: RequestBody,
         record: Rc<CallRecord>,
         input: &'static MessageDescriptor,
+        permit: RequestPermit,
     ) -> Self {
-        let unfinished = record.thread().unfinished.hold(0);
         Self {
             body,
             splitter: ObjectSplitter::default(),
             record,
             input,
-            unfinished,
+            permit,
+            reservation: None,
             is_ended: false,
         }
     }
@@ -50,13 +53,14 @@ impl JsonRequests {
         let is_single = self.record.method().kind() != MethodKind::BidiStream;
         while !self.is_ended {
             if let Some(json) = self.splitter.next_object() {
-                self.unfinished.resize(0);
+                let is_write = matches!(self.record.method(), Method::KvPut | Method::KvTxn);
+                self.reservation = self.permit.finish().filter(|_| is_write);
                 self.is_ended = is_single;
                 return Poll::Ready(self.convert(&json).map(Some));
             }
             if self.record.is_body_ended.get() {
                 self.is_ended = true;
-                self.unfinished.resize(0);
+                self.permit.finish();
                 let rest = self.splitter.take_rest();
                 if rest.is_empty() && !is_single {
                     break;
@@ -65,28 +69,28 @@ impl JsonRequests {
             }
             ready!(self.poll_body(cx))?;
         }
-        if is_single {
-            ready!(self.poll_discard(cx));
+        if is_single && self.poll_discard(cx).is_pending() {
+            // The client may never end the body.
+            self.reservation = None;
+            return Poll::Pending;
         }
         Poll::Ready(Ok(None))
     }
 
     /// Adds more data of the body to the splitter, or records the end of the body. Fails if the body breaks off, or if
-    /// this request or all incomplete ones of the thread are too large.
+    /// the request is too large or refused.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        match ready!(self.body.poll_data(cx)) {
+        let max = self.record.thread().options.max_message_bytes();
+        let json_max = max.saturating_mul(JSON_BYTES_PER_BYTE);
+        let buffered = self.splitter.buffered_bytes();
+        match ready!(
+            self.body
+                .poll_within(cx, &mut self.permit, buffered, json_max)
+        )? {
             None => self.record.is_body_ended.set(true),
-            Some(Err(_)) => return Poll::Ready(Err(Status::CONTEXT_CANCELED)),
-            Some(Ok(data)) => self.splitter.push(&data),
+            Some(data) => self.splitter.push(&data),
         }
-        self.unfinished.resize(self.splitter.buffered_bytes());
-        let thread = self.record.thread();
-        let options = &thread.options;
-        if thread.unfinished.bytes() > options.thread_unfinished_max_bytes {
-            return Poll::Ready(Err(Status::UNFINISHED_REQUESTS));
-        }
-        let max = options.max_message_bytes();
-        if self.splitter.buffered_bytes() > max.saturating_mul(JSON_BYTES_PER_BYTE) {
+        if self.splitter.buffered_bytes() > json_max {
             return Poll::Ready(Err(too_large(self.splitter.buffered_bytes(), max)));
         }
         Poll::Ready(Ok(()))

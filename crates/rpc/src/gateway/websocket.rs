@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use super::body::BodyError;
 use super::{HttpBody, JSON_BYTES_PER_BYTE, RequestBody, SharedIo};
 use crate::options::Options;
-use crate::send_buffer::{BudgetPermit, ByteBudget};
+use crate::request_budget::RequestQuota;
 
 /// Size of a read, in bytes.
 const READ_BYTES: usize = 4 * 1024;
@@ -38,17 +38,13 @@ const UNWRITTEN_MAX_BYTES: usize = 4 * FRAME_BYTES;
 /// Size of the header of a client's ping or pong, in bytes.
 const CONTROL_HEADER_BYTES: usize = 6;
 
-/// Message of the client, counted as an incomplete request until the call takes it.
-type Received = (Bytes, BudgetPermit);
-
 /// Server side of a websocket.
 pub(crate) struct WebSocket<T> {
     /// Shared by the reading and the writing half of one task. Never borrowed over an `await`.
     socket: RefCell<WebSocketStream<SharedIo<T>>>,
     io: SharedIo<T>,
-    /// Bytes of the thread's incomplete requests.
-    unfinished: Rc<ByteBudget>,
-    unfinished_max_bytes: usize,
+    quota: Rc<RequestQuota>,
+    message_max_bytes: usize,
     has_received: Cell<bool>,
 }
 
@@ -58,7 +54,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         io: SharedIo<T>,
         read_ahead: Vec<u8>,
         options: &Options,
-        unfinished: Rc<ByteBudget>,
+        quota: Rc<RequestQuota>,
     ) -> Self {
         let message_max = options
             .max_message_bytes()
@@ -79,8 +75,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         Self {
             socket: RefCell::new(socket.await),
             io,
-            unfinished,
-            unfinished_max_bytes: options.thread_unfinished_max_bytes,
+            quota,
+            message_max_bytes: message_max,
             has_received: Cell::new(false),
         }
     }
@@ -127,20 +123,25 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
 
     /// Passes the client's messages to the call, as fast as it takes them. Returns the close code when the client
     /// closes the websocket or reading fails. The library answers pings.
-    async fn read(&self, requests: &mpsc::Sender<Received>) -> CloseCode {
-        let mut unfinished = self.unfinished.hold(0);
+    async fn read(&self, requests: &mpsc::Sender<Bytes>) -> CloseCode {
+        let mut permit = self.quota.new_permit();
         let mut bytes = 0;
         loop {
             // A call that has its only request takes no more messages. They are dropped.
             let room = requests.reserve().await;
             let next = poll_fn(|cx| {
+                ready!(permit.poll_reserve_up_to(cx, bytes, self.message_max_bytes));
                 let next = self.socket.borrow_mut().poll_next_unpin(cx);
-                bytes += self.io.take_read_bytes();
-                unfinished.resize(bytes);
-                if bytes > READ_BYTES && self.unfinished.bytes() > self.unfinished_max_bytes {
-                    return Poll::Ready(Err(CloseCode::Again));
+                let read_bytes = self.io.take_read_bytes();
+                bytes += read_bytes;
+                if read_bytes > 0 {
+                    permit.count_piece();
                 }
-                let next = ready!(next).ok_or(CloseCode::Normal)?;
+                let Poll::Ready(next) = next else {
+                    ready!(permit.poll_reserve_up_to(cx, bytes, self.message_max_bytes));
+                    return permit.poll_refusal(cx).map(|_| Err(CloseCode::Again));
+                };
+                let next = next.ok_or(CloseCode::Normal)?;
                 Poll::Ready(next.map_err(|error| close_code(&error)))
             });
             match next.await {
@@ -153,12 +154,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
                     self.has_received.set(true);
                     bytes = 0;
                     if let Ok(room) = room {
-                        let permit = self.unfinished.hold(message.len());
-                        room.send((message.into_data(), permit));
+                        room.send(message.into_data());
                     }
                 }
             }
-            unfinished.resize(bytes);
+            if bytes <= READ_BYTES {
+                permit.finish();
+            }
         }
     }
 
@@ -246,7 +248,7 @@ impl Line {
 }
 
 /// Messages of the client as the body of a request.
-struct MessageBody(mpsc::Receiver<Received>);
+struct MessageBody(mpsc::Receiver<Bytes>);
 
 impl Body for MessageBody {
     type Data = Bytes;
@@ -257,6 +259,6 @@ impl Body for MessageBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<BodyFrame<Bytes>, BodyError>>> {
         let received = ready!(self.0.poll_recv(cx));
-        Poll::Ready(received.map(|(data, _)| Ok(BodyFrame::data(data))))
+        Poll::Ready(received.map(|data| Ok(BodyFrame::data(data))))
     }
 }

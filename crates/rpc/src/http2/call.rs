@@ -18,6 +18,7 @@ use crate::message::Message;
 use crate::metadata::Metadata;
 use crate::method::{Method, MethodKind};
 use crate::metrics::CallStart;
+use crate::request_budget::Reservation;
 use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, Service, UnaryResponse};
 use crate::status::Status;
@@ -120,6 +121,8 @@ pub(crate) struct Unary<S> {
     started: CallStart,
     /// Request, kept for the report of a slow call.
     request: Bytes,
+    /// Memory of a large write. It is kept until the response, so that further writes wait in their clients.
+    reservation: Option<Box<Reservation>>,
 }
 
 impl<S: Service> Unary<S> {
@@ -135,6 +138,7 @@ impl<S: Service> Unary<S> {
         Self {
             started,
             request: Bytes::new(),
+            reservation: None,
             context,
             service,
             method,
@@ -213,12 +217,15 @@ impl<S: Service> Unary<S> {
         let Step::Receiving(inbound) = &mut self.step else {
             return Poll::Pending;
         };
-        if self.unsent.is_paused() {
+        if self.unsent.is_paused() && !inbound.has_reservation() {
             let stream = || ByteBudget::for_stream(&self.unsent);
             let paused = self.paused.get_or_insert_with(stream);
             ready!(paused.poll_below(cx, usize::MAX));
         }
-        let body = ready!(inbound.poll_unary(cx))?;
+        let (body, reservation) = ready!(inbound.poll_unary(cx))?;
+        // Other calls, such as a campaign, may wait for as long as their clients like.
+        self.reservation =
+            reservation.filter(|_| matches!(self.method, Method::KvPut | Method::KvTxn));
         match self.handle(body) {
             UnaryResponse::Now(result) => Poll::Ready(result),
             UnaryResponse::Later(future) => {
@@ -247,6 +254,7 @@ impl<S: Service> Unary<S> {
     fn respond(&mut self, cx: &mut Context<'_>, result: Result<Message, Status>) -> Poll<()> {
         // Drops the handler before the response is sent.
         self.step = Step::Done;
+        self.reservation = None;
         if let Some(took) = self.context.record_end(self.method, self.started) {
             let CallContext { thread, client, .. } = &self.context;
             let call = (self.method, &self.request);

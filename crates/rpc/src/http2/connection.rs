@@ -28,6 +28,7 @@ use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::ClientConnection;
 use crate::method::MethodKind;
+use crate::request_budget::{RequestQuota, TOO_MANY_CALLS};
 use crate::send_buffer::{BudgetPermit, ByteBudget};
 use crate::service_api::{RequestStream, ResponseSink, Service};
 use crate::status::Status;
@@ -96,6 +97,7 @@ pub(crate) struct Connection<S, T> {
     service: Rc<S>,
     http: Rc<ClientHttp<S>>,
     thread: Rc<ThreadState>,
+    requests: Rc<RequestQuota>,
     unsent: Rc<ByteBudget>,
     /// Counts the output that the socket has not accepted yet.
     unwritten: BudgetPermit,
@@ -126,7 +128,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 return None;
             }
         }
-        let http2 = SharedConnection::new(quorate_http2::Connection::new(config(&thread.options)));
+        let http2 = SharedConnection::new(quorate_http2::Connection::new(config(&thread)));
         let unsent = thread.new_connection_budget();
         let now_ms = thread.now_ms.get();
         let state = Rc::new(ConnectionState::new(http2.clone(), unsent.clone(), now_ms));
@@ -144,6 +146,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             } else {
                 PingPolicy::new(thread.options.keepalive_min_ms)
             },
+            requests: thread.new_request_quota(client.remote),
             client,
             calls: FuturesUnordered::new(),
             service,
@@ -401,7 +404,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             return self.start_grpc(cx, stream, &head);
         }
         let (http, thread) = (self.http.clone(), self.thread.clone());
-        let client = ClientConnection::for_stream(self.client.clone(), self.unsent.clone());
+        let (requests, unsent) = (self.requests.clone(), self.unsent.clone());
+        let client = ClientConnection::for_stream(self.client.clone(), requests, unsent);
         let request = http_request::serve(http, thread, client, stream, head);
         self.calls.push(Call::Http(Box::pin(request)));
     }
@@ -431,7 +435,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             thread.clone(),
         );
         let Some(guard) = thread.begin_stream() else {
-            return response.finish(Err(Status::TOO_MANY_STREAMS));
+            return response.finish(Err(self.requests.refuse(TOO_MANY_CALLS)));
         };
         // A drain stops all bidirectional streams, so no new ones are started.
         if thread.is_draining() && method.kind() == MethodKind::BidiStream {
@@ -446,7 +450,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             thread: guard,
             share: self.unsent.connection_usage().clone(),
         };
-        let inbound = MessageStream::new(stream, accepted.is_gzip, method, thread.clone());
+        let permit = self.requests.new_permit();
+        let inbound = MessageStream::new(stream, accepted.is_gzip, method, permit, thread.clone());
         let certificate = certificate(&self.client, head);
         if method.kind() == MethodKind::Unary {
             let mut call = Unary::new(

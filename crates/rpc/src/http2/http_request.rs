@@ -3,12 +3,12 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use http_body_util::BodyExt as _;
-use hyper::body::{Body, Frame};
+use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{HOST, HeaderName, HeaderValue};
 use hyper::{Request, Response};
 use quorate_http2::{RequestHead, StreamClosed};
@@ -20,6 +20,7 @@ use crate::gateway::{ClientConnection, HttpBody, RequestBody};
 use crate::http1;
 use crate::message::MessageBuilder;
 use crate::message_reader::PREFIX_BYTES;
+use crate::request_budget::TOO_MANY_CALLS;
 use crate::send_buffer::{ByteBudget, SendBuf};
 use crate::service_api::Service;
 use crate::thread_state::ThreadState;
@@ -27,6 +28,9 @@ use crate::thread_state::ThreadState;
 /// Time that the end of a response waits for the end of its request. Otherwise the stream is reset, and some clients,
 /// such as curl 7.88, then drop the response.
 const LINGER: Duration = Duration::from_millis(500);
+
+/// Most bytes that a body asks for while the windows are narrow. It asks for no more than it has read.
+const EXPECTED_BYTES_MAX: usize = 64 * 1024;
 
 /// Returns true if an HTTP/2 connection serves other requests than gRPC: it has TLS, and its listener is not only for gRPC.
 pub(super) fn serves_http(client: &ConnectionInfo) -> bool {
@@ -57,10 +61,12 @@ pub(super) async fn serve<S: Service>(
 ) {
     let guard = thread.begin_stream();
     let answer = async {
-        let error = |status, text| http1::respond(plain_error(status, text), false);
+        let error = |status, text: &str| http1::respond(plain_error(status, text), false);
         let response = match to_request(&head, &stream) {
             None => error(400, "Bad Request"),
-            Some(_) if guard.is_none() => error(429, "Too Many Requests"),
+            Some(_) if guard.is_none() => {
+                error(429, client.requests().refuse(TOO_MANY_CALLS).message())
+            }
             Some(request) => http.respond(request, &client).await,
         };
         let writer = BodyWriter {
@@ -81,7 +87,11 @@ pub(super) async fn serve<S: Service>(
 /// Converts the header and the stream of a request to hyper's type. Returns `None` if hyper rejects its method, path or
 /// header fields.
 fn to_request(head: &RequestHead, stream: &StreamHandle) -> Option<Request<RequestBody>> {
-    let mut request = Request::new(RequestBody::new(StreamBody(stream.clone())));
+    let mut request = Request::new(RequestBody::new(StreamBody {
+        stream: stream.clone(),
+        length: head.content_length,
+        read_bytes: 0,
+    }));
     *request.method_mut() = hyper::Method::from_bytes(&head.method).ok()?;
     *request.uri_mut() = hyper::Uri::try_from(&head.path[..]).ok()?;
     *request.version_mut() = hyper::Version::HTTP_2;
@@ -98,18 +108,35 @@ fn to_request(head: &RequestHead, stream: &StreamHandle) -> Option<Request<Reque
 }
 
 /// Body of a request. The flow-control window opens only as it is read.
-struct StreamBody(StreamHandle);
+struct StreamBody {
+    stream: StreamHandle,
+    length: Option<u64>,
+    read_bytes: usize,
+}
 
 impl Body for StreamBody {
     type Data = Bytes;
     type Error = StreamClosed;
 
     fn poll_frame(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StreamClosed>>> {
-        let data = ready!(self.0.poll_data(cx));
+        let Poll::Ready(data) = self.stream.poll_data(cx) else {
+            self.stream
+                .expect_data(self.read_bytes.min(EXPECTED_BYTES_MAX));
+            return Poll::Pending;
+        };
+        if let Some(Ok(data)) = &data {
+            self.read_bytes = self.read_bytes.saturating_add(data.len());
+        }
         Poll::Ready(data.map(|data| data.map(Frame::data)))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let left =
+            |length: u64| SizeHint::with_exact(length.saturating_sub(self.read_bytes as u64));
+        self.length.map(left).unwrap_or_default()
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::shared::StreamHandle;
 use crate::message_reader::MessageReader;
 use crate::method::{Method, MethodKind};
-use crate::send_buffer::BudgetPermit;
+use crate::request_budget::{RequestPermit, Reservation};
 use crate::status::{Code, Status};
 use crate::thread_state::ThreadState;
 
@@ -18,7 +18,7 @@ pub(crate) struct MessageStream {
     reader: MessageReader,
     thread: Rc<ThreadState>,
     method: Method,
-    unfinished: BudgetPermit,
+    permit: RequestPermit,
     is_ended: bool,
 }
 
@@ -27,35 +27,55 @@ impl MessageStream {
         stream: StreamHandle,
         is_gzip: bool,
         method: Method,
+        permit: RequestPermit,
         thread: Rc<ThreadState>,
     ) -> Self {
         let reader = MessageReader::new(thread.options.max_message_bytes(), is_gzip);
-        let unfinished = thread.unfinished.hold(0);
         Self {
             stream,
             reader,
             thread,
             method,
-            unfinished,
+            permit,
             is_ended: false,
         }
     }
 
+    /// Returns true if a message has memory or waits for it. It must then be read on, since others may wait behind it.
+    pub(super) fn has_reservation(&self) -> bool {
+        self.permit.has_reservation()
+    }
+
     /// Returns the next message, or `None` after the last. Fails if a message is malformed, too large or truncated, if the
-    /// stream is closed, or if the incomplete messages of the thread exceed their limit.
+    /// stream is closed, or if the client stops in a message whose memory others wait for.
     pub(crate) fn poll_message(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
+        let message = ready!(self.poll_next(cx));
+        self.permit.finish();
+        Poll::Ready(message)
+    }
+
+    /// Returns the message of a unary call with its memory, if it is large, and ignores the data after it. Fails with "EOF" if
+    /// the request has no message.
+    ///
+    /// Source: grpc-go v1.82.1 server.go `processUnaryRPC`, which responds as soon as it has the first message.
+    pub(crate) fn poll_unary(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(Bytes, Option<Box<Reservation>>), Status>> {
+        let message = ready!(self.poll_next(cx))?;
+        let message = message.ok_or(Status::fixed(Code::Unknown, "EOF"))?;
+        Poll::Ready(Ok((message, self.permit.finish())))
+    }
+
+    /// Reads until a message is complete. Reads no more than its beginning until it has its memory.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
             if let Some(message) = self.reader.next()? {
-                self.unfinished.resize(0);
                 self.thread.metrics.received(self.method, message.len());
                 return Poll::Ready(Ok(Some(message)));
-            }
-            self.unfinished.resize(self.reader.unfinished_bytes());
-            if self.thread.unfinished.bytes() > self.thread.options.thread_unfinished_max_bytes {
-                return Poll::Ready(Err(Status::UNFINISHED_REQUESTS));
             }
             if self.is_ended {
                 let end = if self.reader.is_between_messages() {
@@ -65,20 +85,23 @@ impl MessageStream {
                 };
                 return Poll::Ready(end);
             }
-            match ready!(self.stream.poll_data(cx)) {
+            let length = self.reader.announced_bytes();
+            ready!(self.permit.poll_reserve(cx, length));
+            self.reader.allocate();
+            let Poll::Ready(data) = self.stream.poll_data(cx) else {
+                if self.permit.has_reservation() {
+                    let missing = length - self.reader.unfinished_bytes();
+                    self.stream.expect_data(missing);
+                }
+                return self.permit.poll_refusal(cx).map(Err);
+            };
+            self.permit.count_piece();
+            match data {
                 Some(Ok(data)) => self.reader.push(data),
                 Some(Err(_)) => return Poll::Ready(Err(Status::CONTEXT_CANCELED)),
                 None => self.is_ended = true,
             }
         }
-    }
-
-    /// Returns the message of a unary call, and ignores the data after it. Fails with "EOF" if the request has no message.
-    ///
-    /// Source: grpc-go v1.82.1 server.go `processUnaryRPC`, which responds as soon as it has the first message.
-    pub(crate) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        let message = ready!(self.poll_message(cx))?;
-        Poll::Ready(message.ok_or(Status::fixed(Code::Unknown, "EOF")))
     }
 
     fn truncated_message_error(&self) -> Status {

@@ -80,6 +80,12 @@ impl StreamHandle {
         data
     }
 
+    /// Says that the reader has room for `bytes` more of the request.
+    pub(super) fn expect_data(&self, bytes: usize) {
+        self.connection.http2().expect_data(self.id, bytes);
+        self.connection.wake_unless_polled();
+    }
+
     /// Becomes ready when the client has reset the stream, or the response is complete.
     pub(super) fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
         self.connection.http2().poll_closed(self.id, cx)

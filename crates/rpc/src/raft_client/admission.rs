@@ -71,6 +71,9 @@ impl RaftClient {
         } else {
             let origin = CallOrigin::current();
             let flow = classify::flow(origin.connection, &proposal);
+            if let Some(cost) = &self.waiting_cost {
+                admission.set_others_cost(cost.of_others() as u64);
+            }
             admission.check(flow).inspect_err(count)?;
             let timeout_us = origin.timeout_ms.map(|ms| ms.saturating_mul(1_000));
             let ticket = admission.push(flow, cost, timeout_us, Box::new((proposal, origin)));
@@ -113,6 +116,16 @@ impl RaftClient {
         }
         if self.admission.borrow().waiting_calls() > 0 {
             self.wake_task();
+        }
+        self.share_waiting_cost();
+    }
+
+    /// Exchanges the cost of the waiting writes with the other threads.
+    pub(super) fn share_waiting_cost(&self) {
+        if let Some(count) = &self.waiting_cost {
+            let mut admission = self.admission.borrow_mut();
+            count.set(usize::try_from(admission.waiting_cost()).unwrap_or(usize::MAX));
+            admission.set_others_cost(count.of_others() as u64);
         }
     }
 

@@ -391,57 +391,13 @@ fn calls_over_thread_limit_are_rejected() {
         }
         wait_until("both run", || server.seen.alive.load(Ordering::SeqCst) == 2).await;
         let (other, _) = connect(server.addr).await;
-        let refused = (8, "etcdserver: too many open streams".to_owned());
+        let refused = (8, "etcdserver: too many requests".to_owned());
         assert_eq!(unary(&other, RANGE, b"x").await.status(), refused);
         held.clear();
         wait_until("both are gone", || {
             server.seen.alive.load(Ordering::SeqCst) == 0
         })
         .await;
-        assert_eq!(unary(&other, RANGE, b"fine").await.value(), "fine");
-    });
-}
-
-#[test]
-fn unfinished_messages_share_one_memory_limit() {
-    let server = TestServer::start(Options {
-        thread_unfinished_max_bytes: 1_000_000,
-        ..Options::default()
-    });
-    run(async {
-        let (client, _) = connect(server.addr).await;
-        let mut streams = Vec::new();
-        let mut responses = Vec::new();
-        for _ in 0..40 {
-            let mut ready = client.clone().ready().await.unwrap();
-            let (response, mut send) = ready
-                .send_request(post(RANGE).body(()).unwrap(), false)
-                .unwrap();
-            let mut part = framed(&vec![1; 1_000_000]).to_vec();
-            part.truncate(60_000);
-            send.send_data(part.into(), false).unwrap();
-            streams.push(send);
-            responses.push(tokio::task::spawn_local(async move {
-                crate::echo_server::collect(response.await.unwrap())
-                    .await
-                    .unwrap()
-                    .status()
-            }));
-        }
-        let refused = (8, "etcdserver: too many unfinished requests".to_owned());
-        wait_until("some are refused", || {
-            responses.iter().filter(|r| r.is_finished()).count() >= 20
-        })
-        .await;
-        for response in responses {
-            if response.is_finished() {
-                assert_eq!(response.await.unwrap(), refused);
-            } else {
-                response.abort();
-            }
-        }
-        drop(streams);
-        let (other, _) = connect(server.addr).await;
         assert_eq!(unary(&other, RANGE, b"fine").await.value(), "fine");
     });
 }
@@ -539,4 +495,75 @@ fn silent_connections_do_not_block_clients_at_connection_limit() {
         let (client, _) = connect(server.addr).await;
         assert_eq!(unary(&client, RANGE, b"fine").await.value(), "fine");
     });
+}
+
+/// Starts a server with 1 MB for incomplete requests.
+fn server_with_little_memory() -> TestServer {
+    TestServer::start(Options {
+        thread_unfinished_max_bytes: 1_000_000,
+        ..Options::default()
+    })
+}
+
+#[test]
+fn loader_with_more_in_flight_than_fits_is_held_back_and_served() {
+    let server = server_with_little_memory();
+    run(async {
+        let (client, _) = connect(server.addr).await;
+        let sizes = [1_500_000, 100_000, 100_000, 9_000].repeat(25);
+        let calls = sizes.into_iter().map(async |size| {
+            let response = unary(&client, RANGE, &vec![7; size]).await;
+            assert_eq!(response.value().len(), size);
+        });
+        futures_util::future::join_all(calls).await;
+    });
+}
+
+#[test]
+fn incomplete_requests_of_others_get_no_call_refused() {
+    let server = server_with_little_memory();
+    run(async {
+        let (mut held, mut responses) = (Vec::new(), Vec::new());
+        for _ in 0..4 {
+            let (client, _) = connect(server.addr).await;
+            for _ in 0..10 {
+                let mut ready = client.clone().ready().await.unwrap();
+                let request = post(RANGE).body(()).unwrap();
+                let (response, mut send) = ready.send_request(request, false).unwrap();
+                let part = framed(&vec![1; 249_000]).slice(..60_000);
+                send.send_data(part, false).unwrap();
+                held.push(send);
+                responses.push(response);
+            }
+            assert_eq!(unary(&client, RANGE, b"small").await.value(), "small");
+        }
+        let (other, _) = connect(server.addr).await;
+        let large = vec![2; 200_000];
+        assert_eq!(unary(&other, RANGE, &large).await.value(), large);
+        // One of those that stopped has made room.
+        let (response, ..) = futures_util::future::select_all(responses).await;
+        let refused = crate::echo_server::collect(response.unwrap()).await;
+        let expected = (8, "etcdserver: too many requests".to_owned());
+        assert_eq!(refused.unwrap().status(), expected);
+        assert!(server.registry.scrape().contains("reason=\"incomplete\"}"));
+    });
+}
+
+#[test]
+fn bodies_for_the_gateway_that_do_not_fit_together_are_served_in_turn() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let server = server_with_little_memory();
+    let body = format!("{{{}}}", " ".repeat(400_000));
+    let head = "POST /v3/kv/range HTTP/1.1\r\nHost: test\r\nContent-Length";
+    let request = format!("{head}: {}\r\n\r\n{body}", body.len());
+    run(futures_util::future::join_all((0..8).map(async |_| {
+        let mut socket = tokio::net::TcpStream::connect(server.addr).await.unwrap();
+        for part in request.as_bytes().chunks(50_000) {
+            socket.write_all(part).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let mut status = [0; 12];
+        socket.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+    })));
 }

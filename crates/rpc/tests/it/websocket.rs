@@ -171,13 +171,11 @@ fn wrong_frames_close_the_websocket_with_a_reason() {
         thread_unfinished_max_bytes: 100_000,
         ..Options::default()
     });
-    let incomplete = [&b"\x81\xff\0\0\0\0\0\x10\0\0\0\0\0\0"[..], &[b' '; 120_000]].concat();
     run(async {
         for (frame, code) in [
             (&b"\x81\x02{}"[..], CloseCode::Protocol),
             (b"\x81\x81\0\0\0\0\xff", CloseCode::Invalid),
             (b"\x81\xff\0\0\x01\0\0\0\0\0\0\0\0\0", CloseCode::Size),
-            (&incomplete, CloseCode::Again),
         ] {
             let mut socket = Socket::open(server.addr, "/v3/watch").await;
             socket.stream.get_mut().write_all(frame).await.unwrap();
@@ -194,7 +192,8 @@ fn wrong_frames_close_the_websocket_with_a_reason() {
             assert!(socket.next().await.is_pong());
         }
         for _ in 0..20 {
-            let request = format!("{}{{}}", " ".repeat(10_000));
+            // Each exceeds the memory for requests, and passes alone.
+            let request = format!("{}{{}}", " ".repeat(120_000));
             assert!(socket.ask(&request).await["result"].is_object());
         }
     });

@@ -1,0 +1,47 @@
+//! Memory budgets that all connection threads share.
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use quorate_http2::WindowBudget;
+
+use crate::options::Options;
+use crate::request_budget::RequestBudget;
+
+/// Default memory for receive windows beyond the initial ones, in bytes.
+pub(crate) const WINDOW_BUDGET_BYTES: usize = 512 << 20;
+
+/// Number of connections whose initial windows together are as large as that memory.
+const INITIAL_WINDOWS: usize = 128;
+
+/// Smallest and largest initial window of a connection, in bytes.
+const INITIAL_WINDOW_BYTES_MIN: u32 = 64 << 10;
+const INITIAL_WINDOW_BYTES_MAX: u32 = 1 << 20;
+
+/// Budgets of an API server. The limits that [`Options`] has for each thread are added up, since the connections of one thread
+/// may need more than those of the others.
+#[derive(Clone, Debug)]
+pub(crate) struct ProcessBudgets {
+    pub(crate) requests: Arc<RequestBudget>,
+    pub(crate) windows: Arc<WindowBudget>,
+    /// Window that each connection has without the budget, in bytes.
+    pub(crate) initial_window_bytes: u32,
+    pub(crate) unsent_max_bytes: usize,
+    /// Bytes of unread responses: all, and those without reserved memory.
+    pub(crate) unsent: [Arc<AtomicUsize>; 2],
+}
+
+impl ProcessBudgets {
+    /// Creates the budgets, with `window_bytes` for receive windows beyond the initial ones.
+    pub(crate) fn new(options: &Options, window_bytes: usize) -> Self {
+        let of_all = |bytes: usize| bytes.saturating_mul(options.threads);
+        let initial = u32::try_from(window_bytes / INITIAL_WINDOWS).unwrap_or(u32::MAX);
+        let requests = RequestBudget::new(of_all(options.thread_unfinished_max_bytes));
+        Self {
+            requests: Arc::new(requests),
+            windows: Arc::new(WindowBudget::new(window_bytes)),
+            initial_window_bytes: initial.clamp(INITIAL_WINDOW_BYTES_MIN, INITIAL_WINDOW_BYTES_MAX),
+            unsent_max_bytes: of_all(options.thread_unsent_max_bytes),
+            unsent: Default::default(),
+        }
+    }
+}

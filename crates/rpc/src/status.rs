@@ -473,6 +473,16 @@ impl Status {
         Code::ResourceExhausted,
         "etcdserver: the request was applied, but its answer is too large",
     );
+    /// Status of a request that would examine more keys than one request may.
+    pub const READS_TOO_MUCH: Status = Status::fixed(
+        Code::ResourceExhausted,
+        "etcdserver: the request would read too much, nothing was changed",
+    );
+    /// Status of a transaction that would crash the members of etcd that apply it.
+    pub const PUT_OF_DELETED_KEY: Status = Status::fixed(
+        Code::InvalidArgument,
+        "etcdserver: key not found: the transaction deletes a key and then puts it with ignore_value or ignore_lease",
+    );
     /// Status of a call rejected because its connection thread has too many calls in progress.
     pub const TOO_MANY_STREAMS: Status =
         Status::fixed(Code::ResourceExhausted, "etcdserver: too many requests");

@@ -91,6 +91,8 @@ pub(crate) struct Context {
     pub(crate) registry: Arc<Registry>,
     pub(crate) raft_client: Rc<RaftClient>,
     pub(crate) watch_driver: WatchDriver,
+    /// This thread's share of the values that proposed puts with `ignore_value` write again, in thousandths.
+    pub(crate) kept_values: tokio::sync::Semaphore,
     /// Stores, with the generation at which they were read.
     cached_stores: RefCell<(u64, StoreHandles)>,
     clock: Clock,
@@ -146,6 +148,7 @@ impl Context {
             options,
             registry,
             watch_driver: watch,
+            kept_values: tokio::sync::Semaphore::new(1000),
             cached_stores: RefCell::new((generation, current)),
             clock,
             leader_watchdog: LeaderWatchdog::default(),

@@ -68,12 +68,15 @@ impl Member {
         match message.get_msg_type() {
             MessageType::MsgPropose => {
                 let entries: Vec<Entry> = message.entries.into();
-                if self.is_leadership_moving() {
+                if self.is_leadership_moving() || self.is_flush_far_behind() {
                     self.queue_forward(entries);
                 } else {
                     // The proposer has its own timeout and gets no response, as for a lost message.
                     let _ = self.step_proposal(entries);
                 }
+            }
+            // The leader sends the entries again, as after a lost message. Its heartbeats still arrive.
+            MessageType::MsgAppend if !message.entries.is_empty() && self.is_flush_far_behind() => {
             }
             MessageType::MsgReadIndex if is_leader && !self.node.raft.commit_to_current_term() => {
                 if self.pending_read_index.len() < self.config.bounds.early_reads {

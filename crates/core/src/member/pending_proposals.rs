@@ -82,8 +82,19 @@ impl PendingProposals {
     }
 }
 
+/// Smallest size of the unflushed data from which on entries of other members are held back, in bytes.
+const FAR_BEHIND_BYTES_MIN: u64 = 16 << 20;
+
 impl Member {
-    /// Keeps proposals of another member for the next leader, up to the limit of uncommitted entries.
+    /// Returns true if twice as much is unflushed as makes this member's own writes wait. It then takes no entries from other
+    /// members either: they would be applied faster than they are flushed, and fill its memory.
+    pub(super) fn is_flush_far_behind(&self) -> bool {
+        let flushes = self.config.bounds.unflushed_flushes.saturating_mul(2);
+        let bytes_max = flushes.saturating_mul(self.config.flush_bytes);
+        self.stores.backend.pending_bytes() > bytes_max.max(FAR_BEHIND_BYTES_MIN)
+    }
+
+    /// Keeps proposals of another member for the next leader or until a flush has ended, up to the limit of uncommitted entries.
     pub(super) fn queue_forward(&mut self, entries: Vec<Entry>) {
         let ends_ms = self.now_ms + self.config.request_timeout_ms();
         let bytes_max = self.config.bounds.uncommitted_bytes;
@@ -97,7 +108,11 @@ impl Member {
         if self.is_leadership_moving() {
             return;
         }
-        for (entries, ends_ms) in self.pending_proposals.take_forwarded() {
+        let forwarded = match self.pending_proposals.forwarded_len() {
+            1.. if !self.is_flush_far_behind() => self.pending_proposals.take_forwarded(),
+            _ => Vec::new(),
+        };
+        for (entries, ends_ms) in forwarded {
             if self.is_leadership_moving() {
                 self.queue_forward(entries);
             } else if self.now_ms <= ends_ms {

@@ -6,7 +6,7 @@ use crate::Error;
 /// Limit for the total size of incomplete requests in bytes.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     reserved: AtomicUsize,
 }
 
@@ -20,9 +20,14 @@ pub(crate) struct BudgetPermit<'a> {
 impl Budget {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
-            bytes_max,
+            bytes_max: AtomicUsize::new(bytes_max),
             reserved: AtomicUsize::new(0),
         }
+    }
+
+    /// Lowers the limit to `bytes`.
+    pub(crate) fn limit(&self, bytes: usize) {
+        self.bytes_max.fetch_min(bytes, Ordering::Relaxed);
     }
 
     /// Returns a permit for one request, with no bytes reserved yet.
@@ -44,10 +49,11 @@ impl BudgetPermit<'_> {
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let reserved_before = self.budget.reserved.fetch_add(bytes, Ordering::Relaxed);
         self.bytes += bytes;
-        if reserved_before + bytes > self.budget.bytes_max {
+        let bytes_max = self.budget.bytes_max.load(Ordering::Relaxed);
+        if reserved_before + bytes > bytes_max {
             return Err(Error::TooLarge {
                 bytes: (reserved_before + bytes) as u64,
-                limit: self.budget.bytes_max as u64,
+                limit: bytes_max as u64,
             });
         }
         Ok(())

@@ -49,9 +49,16 @@ impl Peer {
         tasks.push(shared.handle.spawn(lease_batches).abort_handle());
         let probe = run_probe(Arc::clone(shared), Arc::clone(&peer));
         tasks.push(shared.handle.spawn(probe).abort_handle());
+        let writer = |kind| {
+            StreamWriter::new(
+                kind,
+                Arc::clone(&peer),
+                Arc::clone(&shared.queued_bytes_max),
+            )
+        };
         Arc::new(Self {
-            msg_app_writer: StreamWriter::new(StreamKind::MsgApp, Arc::clone(&peer)),
-            message_writer: StreamWriter::new(StreamKind::Message, Arc::clone(&peer)),
+            msg_app_writer: writer(StreamKind::MsgApp),
+            message_writer: writer(StreamKind::Message),
             state: peer,
             pipeline,
             snapshot_sender: SnapshotSender::default(),

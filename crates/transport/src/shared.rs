@@ -1,7 +1,7 @@
 //! State that all tasks of a transport share.
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::RwLock;
 use quorate_proto::MemberId;
@@ -16,6 +16,7 @@ use crate::memory_budget::Budget;
 use crate::metrics::Registry;
 use crate::outbound::{DialOptions, Pool};
 use crate::peer::{Peer, Remote};
+use crate::stream_writer::QUEUED_BYTES_MAX;
 use crate::{Config, ImageSource, ImageStore, Parts, Receiver, Service};
 
 /// Maximum number of concurrent lease requests with a connection of their own. Additional ones wait.
@@ -42,6 +43,8 @@ pub(crate) struct Shared {
     pub(crate) connection_slots: Arc<ConnectionSlots>,
     /// Memory budget for incomplete requests.
     pub(crate) receive_budget: Budget,
+    /// Maximum size of the messages queued for each stream, in bytes.
+    pub(crate) queued_bytes_max: Arc<AtomicUsize>,
     /// Permits for lease requests with a connection of their own.
     pub(crate) lease_request_permits: Semaphore,
     /// Permits for receiving snapshots.
@@ -72,6 +75,7 @@ impl Shared {
             log_limiter: LogRateLimiter::default(),
             connection_slots: ConnectionSlots::new(CONNECTIONS_MAX),
             receive_budget: Budget::new(PARTIAL_REQUEST_BYTES_MAX),
+            queued_bytes_max: Arc::new(AtomicUsize::new(QUEUED_BYTES_MAX)),
             lease_request_permits: Semaphore::new(LEASE_REQUESTS_MAX),
             snapshot_permits: Semaphore::new(INCOMING_SNAPSHOTS_MAX),
             stopped: watch::Sender::new(false),

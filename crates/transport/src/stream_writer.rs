@@ -4,6 +4,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -27,9 +28,9 @@ use crate::timeout_stream::{SharedWriter, WriteTimeout};
 /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/stream.go `streamBufSize`.
 const QUEUED_MESSAGES_MAX: usize = 4096;
 
-/// Maximum size in bytes of the messages queued for a stream. The first message is always accepted. Queued entries share their
+/// Default maximum size in bytes of the messages queued for a stream. The first message is always accepted. Queued entries share their
 /// memory with raft's log, so a peer that does not read must not keep that memory alive.
-const QUEUED_BYTES_MAX: usize = 256 << 20;
+pub(crate) const QUEUED_BYTES_MAX: usize = 256 << 20;
 
 /// Maximum size in bytes of messages that the sending thread writes itself. The stream's task writes larger ones.
 const DIRECT_WRITE_BYTES_MAX: usize = 64 << 10;
@@ -38,6 +39,7 @@ const DIRECT_WRITE_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct StreamWriter {
     kind: StreamKind,
     peer: Arc<PeerState>,
+    queued_bytes_max: Arc<AtomicUsize>,
     state: Mutex<State>,
 }
 
@@ -73,10 +75,15 @@ pub(crate) enum PushResult {
 }
 
 impl StreamWriter {
-    pub(crate) fn new(kind: StreamKind, peer: Arc<PeerState>) -> Arc<Self> {
+    pub(crate) fn new(
+        kind: StreamKind,
+        peer: Arc<PeerState>,
+        queued_bytes_max: Arc<AtomicUsize>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             kind,
             peer,
+            queued_bytes_max,
             state: Mutex::new(State {
                 generation: 0,
                 attached: false,
@@ -109,7 +116,7 @@ impl StreamWriter {
             for message in messages {
                 let weight = approximate_size(&message);
                 let is_full = state.queue.len() >= QUEUED_MESSAGES_MAX
-                    || state.queued_bytes + weight > QUEUED_BYTES_MAX;
+                    || state.queued_bytes + weight > self.queued_bytes_max.load(Ordering::Relaxed);
                 if is_full && !state.queue.is_empty() {
                     dropped += 1;
                     continue;

@@ -4,6 +4,7 @@ mod requests;
 use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorate_net::Listener;
@@ -95,6 +96,15 @@ impl Transport {
     /// connection that has been idle for the longest time is closed for the next one.
     pub fn set_connections_max(&self, count: usize) {
         self.shared.connection_slots.set_max(count);
+    }
+
+    /// Lowers the limits of the messages that are queued for each stream, and of all incomplete requests, to `bytes`.
+    #[doc(hidden)]
+    pub fn limit_queued_bytes(&self, bytes: usize) {
+        self.shared
+            .queued_bytes_max
+            .fetch_min(bytes, Ordering::Relaxed);
+        self.shared.receive_budget.limit(bytes);
     }
 
     /// Sends each message to the member in its `to` field, and never blocks. Messages keep their order only within one stream.

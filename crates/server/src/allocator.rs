@@ -14,7 +14,15 @@ const PURGE_DELAY_MS: c_long = 10_000;
 pub(crate) fn disable_huge_pages() {
     let [is_disabled, unused]: [libc::c_ulong; 2] = [1, 0];
     // SAFETY: this request takes only numbers, and sets a flag of the process. If it fails, nothing has changed.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, is_disabled, unused, unused, unused) };
+    unsafe {
+        libc::prctl(
+            libc::PR_SET_THP_DISABLE,
+            is_disabled,
+            unused,
+            unused,
+            unused,
+        )
+    };
 }
 
 /// Sets the allocator's options, except for those that the environment sets (`MIMALLOC_PURGE_DELAY`).

@@ -2,7 +2,7 @@
 //! the descriptors that another one needs.
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::crate_options::connection_threads;
+use crate::resources::system_threads;
 
 /// Descriptors reserved for files and for outgoing connections. Source: etcd v3.7.1 server/embed/serve.go,
 /// reservedInternalFDNum.
@@ -32,6 +32,11 @@ impl ConnectionLimits {
     /// Raises the limit of open files to its maximum, and divides the descriptors that are not reserved among clients,
     /// peers and metrics.
     pub(crate) fn raise_and_divide() -> Self {
+        Self::raise_and_divide_for(system_threads())
+    }
+
+    /// Does the same for a process with this number of connection threads.
+    pub(crate) fn raise_and_divide_for(threads: usize) -> Self {
         let limit = getrlimit(Resource::Nofile);
         let raised = Rlimit {
             current: limit.maximum,
@@ -40,7 +45,7 @@ impl ConnectionLimits {
         // If this fails, the old limit is used.
         let _ = setrlimit(Resource::Nofile, raised);
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        Self::from_descriptor_limit(files, connection_threads() as u64)
+        Self::from_descriptor_limit(files, threads as u64)
     }
 
     /// Computes the limits for a process that may open `files` descriptors and has `threads` connection threads.

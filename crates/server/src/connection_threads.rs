@@ -14,6 +14,7 @@ use quorate_trace::Tracer;
 
 use crate::config::Config;
 use crate::crate_options::{api_server_options, http_options, service_options};
+use crate::memory_budgets::MemoryBudgets;
 use crate::observability::Instrumentation;
 
 /// Time in which most calls finish during a shutdown. This member leads until then, so that their reads get a response. After
@@ -29,6 +30,7 @@ const SERVING_INSECURELY: &str = "serving client traffic insecurely; this is str
 pub(crate) struct ServiceParts {
     /// Number of connection threads. Mailboxes and registry have one more place, for the metrics listeners.
     pub(crate) threads: usize,
+    pub(crate) budgets: MemoryBudgets,
     pub(crate) handles: Handles,
     pub(crate) mailboxes: Mailboxes,
     pub(crate) registry: Arc<Registry>,
@@ -75,9 +77,11 @@ impl BoundServer {
             let messages = plain.into_iter().chain(secure);
             announcements.extend(messages.map(|message| (message, *traffic, listener.address())));
         }
-        let options = api_server_options(config, parts.threads);
+        let options = api_server_options(config, &parts.budgets, parts.threads);
         let mut server =
             ApiServer::with_listeners(listeners, &options, parts.clock, &parts.registry);
+        server.set_window_budget(parts.budgets.windows);
+        quorate_rpc::limit_large_responses(parts.budgets.large_responses);
         server.set_http_options(http_options(config, &parts.handles.auth));
         Self {
             server,

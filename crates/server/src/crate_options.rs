@@ -1,5 +1,4 @@
 //! Converts the configuration to the options of the crates.
-use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_auth::AuthReader;
@@ -8,6 +7,7 @@ use quorate_rpc::{HttpOptions, ServiceOptions};
 use crate::bootstrap::{self, Opened, Start};
 use crate::config::{AuthToken, AutoCompaction, Config, Gate};
 use crate::connection_limits::ConnectionLimits;
+use crate::memory_budgets::MemoryBudgets;
 use crate::{defragment, recovery, version};
 
 /// Unflushed bytes that start a flush at once. They are fewer than the backend's cache holds: a full cache writes pages
@@ -17,24 +17,39 @@ const FLUSH_BYTES: u64 = 8 << 20;
 const BATCH_BYTES: u64 = 1 << 20;
 /// Largest number of simple tokens.
 const TOKENS_MAX: usize = 1_000_000;
-/// Largest number of connection threads. Each has a runtime of its own.
-const CONNECTION_THREADS_MAX: usize = 64;
+/// Smallest number of flushes that fit into the budget for unflushed data.
+const UNFLUSHED_FLUSHES_MIN: u64 = 4;
+/// Smallest size of the entries after which the log is shortened, in bytes.
+const SNAPSHOT_LOG_BYTES_MIN: u64 = 4 << 20;
 
 /// Milliseconds for which a shutdown waits for running calls. Streams do not end by themselves.
 const DRAIN_MS: u64 = 1_000;
+
 /// Returns the options for opening the data directory.
-pub(crate) fn bootstrap_options(config: &Config, start: Start) -> bootstrap::Options {
+pub(crate) fn bootstrap_options(
+    config: &Config,
+    budgets: &MemoryBudgets,
+    start: Start,
+) -> bootstrap::Options {
     let election_ms = ms(config.election_timeout());
     bootstrap::Options {
         data_dir: config.data_dir.clone(),
         wal_dir: config.wal_dir.clone(),
         start,
         alone: config.force_new_cluster,
-        wal: quorate_wal::Options::default(),
-        backend: quorate_backend::Options::default(),
+        wal: quorate_wal::Options {
+            segment_bytes: (snapshot_log_bytes(config) / 2).next_multiple_of(1 << 20),
+            ..quorate_wal::Options::default()
+        },
+        backend: quorate_backend::Options {
+            page_cache_bytes: budgets.cache.min(quorate_backend::PAGE_CACHE_BYTES_DEFAULT),
+            value_cache_bytes: budgets.cache as u64,
+            ..quorate_backend::Options::default()
+        },
         recovery: recovery::Options {
             kv: quorate_mvcc::Options {
                 compaction_batch_rows: config.compaction_batch_limit,
+                event_log_bytes_max: budgets.event_log,
                 ..quorate_mvcc::Options::default()
             },
             lease: quorate_lease::Options {
@@ -71,7 +86,11 @@ fn min_ttl_s(tick_ms: u64, election_ticks: u64) -> i64 {
 }
 
 /// Builds the configuration of `quorate_core::Member` from the flags, the ids in `opened` and the current time.
-pub(crate) fn member_config(config: &Config, opened: &Opened) -> quorate_core::Config {
+pub(crate) fn member_config(
+    config: &Config,
+    budgets: &MemoryBudgets,
+    opened: &Opened,
+) -> quorate_core::Config {
     let unix = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -93,7 +112,7 @@ pub(crate) fn member_config(config: &Config, opened: &Opened) -> quorate_core::C
         snapshot_count: config.snapshot_count,
         catchup_entries: config.snapshot_catchup_entries,
         flush_interval_ms: ms(config.backend_batch_interval),
-        flush_bytes: FLUSH_BYTES,
+        flush_bytes: flush_bytes(budgets),
         quota_bytes: config.quota_backend_bytes,
         lease_checkpoint: config.feature_gates.is_enabled(Gate::LeaseCheckpoint),
         auto_compaction: match config.auto_compaction {
@@ -111,7 +130,39 @@ pub(crate) fn member_config(config: &Config, opened: &Opened) -> quorate_core::C
         strict_reconfig_check: config.strict_reconfig_check,
         downgrade_check_ms: ms(config.downgrade_check_time),
         cluster_version: version::CLUSTER_VERSION.to_owned(),
-        bounds: quorate_core::Bounds::default(),
+        bounds: bounds(config, budgets),
+    }
+}
+
+/// Returns the limits inside the raft loop.
+fn bounds(config: &Config, budgets: &MemoryBudgets) -> quorate_core::Bounds {
+    let most = quorate_core::Bounds::default();
+    let batch_bytes = usize::try_from(BATCH_BYTES).unwrap_or(usize::MAX);
+    quorate_core::Bounds {
+        unflushed_flushes: budgets.unflushed as u64 / flush_bytes(budgets),
+        uncommitted_bytes: most.uncommitted_bytes.min(budgets.log as u64),
+        inflight_messages: most
+            .inflight_messages
+            .min(budgets.peer_messages / batch_bytes),
+        backlog_bytes: most.backlog_bytes.min(budgets.log),
+        held_bytes: most.held_bytes.min(budgets.log),
+        catchup_bytes: budgets.catchup,
+        snapshot_log_bytes: snapshot_log_bytes(config),
+        ..most
+    }
+}
+
+/// Returns the size of the unflushed data that starts a flush at once, in bytes.
+fn flush_bytes(budgets: &MemoryBudgets) -> u64 {
+    FLUSH_BYTES.min(budgets.unflushed as u64 / UNFLUSHED_FLUSHES_MIN)
+}
+
+/// Returns the size of the entries after which the log is shortened, in bytes: a quarter of a small quota.
+fn snapshot_log_bytes(config: &Config) -> u64 {
+    let most = quorate_core::Bounds::default().snapshot_log_bytes;
+    match u64::try_from(config.quota_backend_bytes) {
+        Ok(quota @ 1..) => (quota / 4).clamp(SNAPSHOT_LOG_BYTES_MIN, most),
+        _ => most,
     }
 }
 
@@ -120,16 +171,15 @@ pub(crate) fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns the number of connection threads: one per processor, up to `CONNECTION_THREADS_MAX`.
-pub(crate) fn connection_threads() -> usize {
-    thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(CONNECTION_THREADS_MAX)
-}
+pub(crate) use crate::resources::system_threads as connection_threads;
 
 /// Returns the options of the API server. Also raises the process' limit of open files, from which the limit of
 /// connections is derived.
-pub(crate) fn api_server_options(config: &Config, threads: usize) -> quorate_rpc::Options {
+pub(crate) fn api_server_options(
+    config: &Config,
+    budgets: &MemoryBudgets,
+    threads: usize,
+) -> quorate_rpc::Options {
     let defaults = quorate_rpc::Options::default();
     quorate_rpc::Options {
         threads,
@@ -146,7 +196,17 @@ pub(crate) fn api_server_options(config: &Config, threads: usize) -> quorate_rpc
             .grpc_keepalive
             .map_or(defaults.keepalive_timeout_ms, |k| ms(k.timeout)),
         drain_ms: DRAIN_MS,
-        max_connections: ConnectionLimits::raise_and_divide().clients,
+        max_connections: ConnectionLimits::raise_and_divide_for(threads).clients,
+        connection_unsent_max_bytes: defaults
+            .connection_unsent_max_bytes
+            .min(budgets.unread_responses / 2),
+        thread_unsent_max_bytes: defaults
+            .thread_unsent_max_bytes
+            .min(budgets.unread_responses / threads),
+        thread_unfinished_max_bytes: defaults
+            .thread_unfinished_max_bytes
+            .min(budgets.requests / threads),
+        thread_streams_max: defaults.thread_streams_max.min(budgets.calls),
         ..defaults
     }
 }
@@ -187,6 +247,23 @@ pub(crate) fn service_options(config: &Config) -> ServiceOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plenty_of_memory_gives_the_defaults_of_the_crates() {
+        let crate::config::Loaded::Start { config, .. } =
+            crate::config::load(["quorate".into()], [])
+        else {
+            panic!("the defaults are valid");
+        };
+        let budgets = MemoryBudgets::new(16 << 30, config.max_request_bytes);
+        assert_eq!(bounds(&config, &budgets), quorate_core::Bounds::default());
+        let options = bootstrap_options(&config, &budgets, Start::Restart);
+        assert_eq!(options.backend, quorate_backend::Options::default());
+        assert_eq!(
+            options.wal.segment_bytes,
+            quorate_wal::Options::default().segment_bytes
+        );
+    }
 
     #[test]
     fn minimum_lease_ttl_matches_etcd() {

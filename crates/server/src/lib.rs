@@ -26,6 +26,7 @@
 
 pub mod bootstrap;
 mod certificate_reload;
+mod cgroup;
 mod connection_limits;
 mod connection_threads;
 mod crate_options;
@@ -39,6 +40,7 @@ mod found_or_join;
 mod jwt_keys;
 mod listen;
 mod local_client;
+mod memory_budgets;
 mod memory_lock;
 mod metrics;
 mod no_sync;
@@ -51,6 +53,7 @@ mod raft_logger;
 mod raft_loop;
 pub mod recovery;
 mod renamed;
+mod resources;
 mod run;
 mod runtime_thread;
 mod scheduling;

@@ -186,6 +186,8 @@ struct Shared {
     inline_runner: OnceLock<Weak<dyn InlineRunner>>,
     /// Total duration of the iterations, in nanoseconds.
     busy_ns: AtomicU64,
+    /// Lower limit than `MAX_MESSAGE_BYTES`, if there is one.
+    message_bytes_max: Option<usize>,
 }
 
 /// Both ends of the queue. Any thread may submit, and one thread at a time takes the input.
@@ -195,6 +197,15 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
+    /// Creates a queue whose messages have at most `bytes` of entries.
+    pub(crate) fn with_message_bytes_max(bytes: usize) -> Self {
+        let shared = Arc::new(Shared {
+            message_bytes_max: Some(bytes.min(MAX_MESSAGE_BYTES)),
+            ..Shared::default()
+        });
+        Self { shared }
+    }
+
     /// Lets threads that submit something run iterations themselves. Only the first call has an effect.
     pub(crate) fn set_inline_runner(&self, runner: Weak<dyn InlineRunner>) {
         let _ = self.shared.inline_runner.set(runner);
@@ -299,10 +310,11 @@ impl Queue {
     pub(crate) fn push_messages(&self, messages: Vec<Message>) -> usize {
         let mut inbox = self.shared.inbox.lock();
         let mut dropped = 0;
+        let bytes_max = self.shared.message_bytes_max.unwrap_or(MAX_MESSAGE_BYTES);
         for message in messages {
             let bytes: usize = message.entries.iter().map(entry_bytes).sum();
             let is_full = inbox.messages.len() >= MAX_MESSAGES
-                || inbox.message_bytes > 0 && inbox.message_bytes + bytes > MAX_MESSAGE_BYTES;
+                || inbox.message_bytes > 0 && inbox.message_bytes + bytes > bytes_max;
             if is_full {
                 dropped += 1;
             } else {

@@ -18,7 +18,7 @@ use crate::bootstrap::{Opened, Start};
 use crate::certificate_reload::Credentials;
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, LOOKUP_TIMEOUT};
 use crate::connection_threads::{BoundServer, ServiceParts, start_connection_threads};
-use crate::crate_options::{self, connection_threads, member_config, service_options};
+use crate::crate_options::{self, member_config, service_options};
 use crate::data_dir;
 use crate::data_dir_lock;
 use crate::defragment;
@@ -28,6 +28,7 @@ use crate::found_or_join;
 use crate::listen::Listeners;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::{Level, Logger, Record};
+use crate::memory_budgets::MemoryBudgets;
 use crate::memory_lock;
 use crate::metrics::{self, MeteredDisk, Metrics, MetricsServer};
 use crate::no_sync::NoSyncDisk;
@@ -37,6 +38,7 @@ use crate::queue::{Event, Queue};
 use crate::raft_logger::RaftLogger;
 use crate::raft_loop::{ExitReason, RaftLoop, SharedRaftLoop};
 use crate::recovery;
+use crate::resources::Resources;
 use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
 use crate::sd_notify;
 use crate::signals;
@@ -54,21 +56,44 @@ enum MainEvent {
     RaftLoopExited(ExitReason),
 }
 
+/// Reason why a member did not start, and the message with which it is logged.
+struct StartError {
+    message: &'static str,
+    reason: String,
+}
+
+impl StartError {
+    /// Creates the error of a member that could not found or join its cluster.
+    ///
+    /// Differs from etcd, which logs this message for any cause.
+    fn of_discovery(reason: String) -> Self {
+        let message = "discovery failed";
+        Self { message, reason }
+    }
+}
+
+impl From<String> for StartError {
+    fn from(reason: String) -> Self {
+        let message = "failed to start etcd";
+        Self { message, reason }
+    }
+}
+
 /// Runs a member until it is stopped or cannot continue.
 ///
 /// Returns the exit code of the process: 0 after the member's removal, 1 if it did not start or has failed. After a stop by
 /// a signal it ends the process by that signal, or returns 0 if the process has PID 1.
 pub fn run(config: &Config, logger: &Logger) -> ExitCode {
     let started = data_dir::inspect(&config.data_dir, logger)
+        .map_err(StartError::from)
         .and_then(|()| start_on_large_stack(config, logger));
     let code = match started {
         Ok(code) => {
             startup_log::log_closing(config, logger, "closed etcd server");
             code
         }
-        Err(error) => {
-            // etcd logs this message for any cause.
-            logger.write(&Record::new(Level::Fatal, "discovery failed").text("error", error));
+        Err(StartError { message, reason }) => {
+            logger.write(&Record::new(Level::Fatal, message).text("error", reason));
             ExitCode::from(1)
         }
     };
@@ -81,7 +106,7 @@ pub fn run(config: &Config, logger: &Logger) -> ExitCode {
 
 /// Runs `start` on a thread with a large stack, and waits until the member has ended. Entries of the log are applied
 /// there, and the process' first thread has too small a stack for the deepest transactions.
-fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
+fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     thread::scope(|scope| {
         thread::Builder::new()
             .name("start".to_owned())
@@ -89,32 +114,36 @@ fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, St
             .spawn_scoped(scope, || start(config, logger))
             .map_err(|e| format!("cannot start a thread: {e}"))?
             .join()
-            .unwrap_or_else(|_| Err("the starting thread panicked".to_owned()))
+            .unwrap_or_else(|_| Err("the starting thread panicked".to_owned().into()))
     })
 }
 
 /// Starts all parts of the member, runs it until it ends, and returns the exit code. An error means that it did not
 /// start.
-fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
+fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     let exporter = prepare_process(config)?;
+    let resources = Resources::detect(config);
+    resources.log();
+    let (threads, budgets) = (resources.threads, resources.budgets);
     let (events, event_receiver) = channel();
     watch_signals(logger, events.clone())?;
     let (config, listeners, credentials) = open_listeners(config.clone(), logger)?;
     let (config, peer_tls) = (&config, &credentials.peer_client.clone());
     let metrics = Metrics::new();
     let disk = create_disk(config, &metrics);
-    let (opened, recovery, remotes) = open_data_dir(config, &disk, &listeners.peers, peer_tls)
-        .inspect_err(|error| tracing::error!(error = %error, "bootstrap failed"))?;
+    let (opened, recovery, remotes) =
+        open_data_dir(config, &budgets, &disk, &listeners.peers, peer_tls)
+            .inspect_err(|error| tracing::error!(error = %error.reason, "bootstrap failed"))?;
     startup_log::log_data_dir(config, logger, &opened);
     let clock = Clock::start();
     let certificate_metrics = credentials.metrics_source();
     credentials.follow(opened.stores.auth.reader(), clock)?;
-    let threads = connection_threads();
     // The additional mailbox is for the metrics listeners.
-    let mailboxes = Mailboxes::new(threads + 1);
-    let queue = Queue::default();
+    let mailboxes = Mailboxes::new(threads + 1).with_waiting_bytes_max(budgets.waiting_writes);
+    let queue = Queue::with_message_bytes_max(budgets.peer_messages);
     let started = start_raft_loop(
         config,
+        &budgets,
         opened,
         clock,
         &queue,
@@ -141,6 +170,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, String> {
     registry.add_source(certificate_metrics);
     let parts = ServiceParts {
         threads,
+        budgets,
         handles: started.handles,
         mailboxes,
         registry: Arc::new(registry),
@@ -182,14 +212,14 @@ fn prepare_process(config: &Config) -> Result<Option<Exporter>, String> {
 fn open_listeners(
     mut config: Config,
     logger: &Logger,
-) -> Result<(Config, Listeners, Credentials), String> {
+) -> Result<(Config, Listeners, Credentials), StartError> {
     startup_log::log_listeners(&config, logger);
     tls::add_self_signed(&mut config)?;
     let acceptors = Acceptors::start(&config, logger)?;
     let listeners = Listeners::open(&config, &acceptors)?;
     // Discovery comes after binding, so that a member registers only addresses that it has. It comes before the
     // credentials, because DNS may set the name that the certificates of peers must have.
-    discovery::find_initial_cluster(&mut config)?;
+    discovery::find_initial_cluster(&mut config).map_err(StartError::of_discovery)?;
     let credentials = Credentials::open(&config, &acceptors)?;
     Ok((config, listeners, credentials))
 }
@@ -276,14 +306,17 @@ fn run_main_loop(
 /// starts.
 fn open_data_dir(
     config: &Config,
+    budgets: &MemoryBudgets,
     disk: &Arc<dyn Disk>,
     peer_listeners: &[Listener],
     peer_tls: &ClientTls,
-) -> Result<(Opened, recovery::Options, Vec<pb::Member>), String> {
+) -> Result<(Opened, recovery::Options, Vec<pb::Member>), StartError> {
     // A member with data ignores the initial cluster, as in etcd.
     let wal_dir = config.wal_dir();
     data_dir::check_writable([&wal_dir, &config.data_dir.join("member/snap")])?;
     let has_log = quorate_wal::Wal::exists(disk.as_ref(), &wal_dir).map_err(|e| e.to_string())?;
+    // A forced start makes a log for a database that has lost its own.
+    let has_log = has_log || config.force_new_cluster && backend_path(&config.data_dir).exists();
     let lookup_max = if has_log {
         Duration::ZERO
     } else {
@@ -293,12 +326,13 @@ fn open_data_dir(
         Ok(initial) if has_log && initial.joins => Start::Restart,
         Ok(initial) if has_log => found_or_join::new_cluster(config, &initial),
         Ok(initial) => {
-            found_or_join::bootstrap_without_wal(config, peer_tls, &initial, peer_listeners)?
+            found_or_join::bootstrap_without_wal(config, peer_tls, &initial, peer_listeners)
+                .map_err(StartError::of_discovery)?
         }
         Err(_) if has_log => Start::Restart,
-        Err(e) => return Err(e.to_string()),
+        Err(e) => return Err(StartError::of_discovery(e.to_string())),
     };
-    let options = crate_options::bootstrap_options(config, start);
+    let options = crate_options::bootstrap_options(config, budgets, start);
     let opened = data_dir_lock::open_when_unlocked(disk, &options, config.migration)
         .map_err(|e| e.to_string())?;
     if !config.unsafe_no_fsync {
@@ -343,6 +377,7 @@ struct StartedRaftLoop {
 )]
 fn start_raft_loop(
     config: &Config,
+    budgets: &MemoryBudgets,
     opened: Opened,
     clock: Clock,
     queue: &Queue,
@@ -351,7 +386,7 @@ fn start_raft_loop(
     events: &Sender<MainEvent>,
     peer_setup: PeerSetup<'_>,
 ) -> Result<StartedRaftLoop, String> {
-    let member_config = member_config(config, &opened);
+    let member_config = member_config(config, budgets, &opened);
     let is_new = opened.is_new;
     let has_new_history = has_new_history(&RealDisk, &config.data_dir)
         .map_err(|e| format!("cannot look into the data directory: {e}"))?;
@@ -417,6 +452,7 @@ fn start_raft_loop(
         is_new,
     })?;
     let transport = peer_connections.transport.clone();
+    transport.limit_queued_bytes(budgets.peer_messages);
     let leader: Arc<dyn LeaderClient> = Arc::new(PeerLeaderClient {
         transport: transport.clone(),
         view: handles.view.clone(),

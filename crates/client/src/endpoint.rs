@@ -90,6 +90,7 @@ impl Endpoint {
     pub(crate) fn host(&self) -> &str {
         match split_host_port(self.name()).map_or(self.name(), |(host, _)| host) {
             "" => "localhost",
+            host if host.contains(':') => host.split_once('%').map_or(host, |(ip, _zone)| ip),
             host => host.strip_suffix('.').unwrap_or(host),
         }
     }
@@ -117,6 +118,13 @@ mod tests {
             (":1", tcp(":1"), IfConfigured, "localhost", "localhost"),
             ("HTTP://u:p@a:1/x", tcp("a:1"), Never, "a:1", "a"),
             ("https://[::1]:1", tcp("[::1]:1"), Always, "[::1]:1", "::1"),
+            (
+                "https://[::1%25lo]:1",
+                tcp("[::1%lo]:1"),
+                Always,
+                "[::1%lo]:1",
+                "::1",
+            ),
             ("https://a.:1", tcp("a.:1"), Always, "a.:1", "a"),
             ("unix:d/s", unix("d/s"), IfConfigured, "s", "s"),
             (

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_go_std::split_host_port;
 use quorate_tls::{ClientTls, go_error_text};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use crate::channel::ConnectError;
 use crate::endpoint::{Address, Endpoint};
@@ -58,14 +58,8 @@ pub(crate) async fn open(
 async fn dial(address: &Address) -> io::Result<Box<dyn Socket>> {
     match address {
         Address::Tcp(address) => {
-            let (host, port) = split_host_port(address)
-                .ok_or_else(|| io::Error::other("missing port in address"))?;
-            let port: u16 = port.parse().map_err(|_| io::Error::other("invalid port"))?;
-            let stream =
-                TcpStream::connect((if host.is_empty() { "localhost" } else { host }, port))
-                    .await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream))
+            split_host_port(address).ok_or_else(|| io::Error::other("missing port in address"))?;
+            Ok(Box::new(quorate_net::dial(address, None).await?))
         }
         // Go writes a socket in the abstract namespace of Linux with `@`, and tokio with a zero byte.
         Address::Unix(path) => match path.strip_prefix('@') {

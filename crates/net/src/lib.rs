@@ -19,6 +19,7 @@
 //! # }
 //! ```
 
+mod dial;
 mod incoming;
 mod listener;
 mod read_ahead;
@@ -29,6 +30,8 @@ mod tls_acceptor;
 // Public signatures contain types of this crate.
 pub use quorate_tls;
 
+#[doc(hidden)]
+pub use dial::dial;
 pub use incoming::Incoming;
 pub use listener::{ActiveListener, Listener, SocketOptions};
 pub use socket::Socket;

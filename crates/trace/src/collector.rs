@@ -9,7 +9,7 @@ use h2::client::SendRequest;
 use http::HeaderMap;
 use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 
 use crate::options::percent_decode;
@@ -87,8 +87,7 @@ impl Connection {
                 Self::handshake(UnixStream::connect(path).await.map_err(retryable)?).await
             }
             Address::Tcp(host) => {
-                let socket = TcpStream::connect(host).await.map_err(retryable)?;
-                socket.set_nodelay(true).map_err(retryable)?;
+                let socket = quorate_net::dial(host, None).await.map_err(retryable)?;
                 Self::handshake(socket).await
             }
         }

@@ -194,8 +194,7 @@ impl Gateway {
     /// Connects to the endpoint with the index `at`, and marks it as active on success.
     async fn dial(&self, at: usize) -> io::Result<TcpStream> {
         let address = self.addresses[at].as_str();
-        let socket = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await??;
-        socket.set_nodelay(true)?;
+        let socket = timeout(DIAL_TIMEOUT, quorate_net::dial(address, None)).await??;
         sockopt::set_socket_keepalive(&socket, true)?;
         sockopt::set_tcp_keepidle(&socket, KEEPALIVE)?;
         sockopt::set_tcp_keepintvl(&socket, KEEPALIVE)?;

@@ -1,0 +1,173 @@
+//! Outgoing TCP connections.
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::time::Duration;
+
+use rustix::net::{AddressFamily, SocketType, netdevice};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::JoinSet;
+
+/// Time after which the next address of a host name is dialed in parallel. Source: RFC 8305, section 5.
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// Connects to `host:port`, from the local address `from` if given, and enables `TCP_NODELAY`.
+///
+/// An empty host is `localhost`, and an IPv6 address may have a zone: `[fe80::1%eth0]:2379`. An address of the host that does
+/// not respond does not hold up the others. The caller limits the time.
+///
+/// # Errors
+/// If the host has no address, or if none of them accepts the connection.
+///
+/// # Cancel safety
+/// Cancel safe: unfinished connections are closed.
+pub async fn dial(address: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    let mut found = resolve(address).await?;
+    found.retain(|to| from.is_none_or(|from| from.is_ipv4() == to.is_ipv4()));
+    let socket = dial_any(alternate_families(found), from).await?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let invalid = |text| io::Error::new(io::ErrorKind::InvalidInput, text);
+    let (host, port) = address
+        .rsplit_once(':')
+        .ok_or_else(|| invalid("missing port in address"))?;
+    let port = port.parse().map_err(|_| invalid("invalid port"))?;
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    if let Some((ip, zone)) = host.split_once('%')
+        && let Ok(ip) = ip.parse::<Ipv6Addr>()
+    {
+        return Ok(vec![
+            SocketAddrV6::new(ip, port, 0, zone_index(zone)).into(),
+        ]);
+    }
+    let host = if host.is_empty() { "localhost" } else { host };
+    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+}
+
+/// Returns the index of the interface with this name or number, or 0 if there is none. The resolver of the system takes a name
+/// only after a link-local address.
+///
+/// Source: Go 1.26 net/interface.go `ipv6ZoneCache.index`.
+fn zone_index(zone: &str) -> u32 {
+    let socket = rustix::net::socket(AddressFamily::INET6, SocketType::DGRAM, None);
+    let index = socket.and_then(|socket| netdevice::name_to_index(socket, zone));
+    index.ok().or_else(|| zone.parse().ok()).unwrap_or(0)
+}
+
+/// Orders addresses so that IPv6 and IPv4 take turns, beginning with the first address. Source: RFC 8305, section 4.
+fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let is_ipv4_first = addresses.first().is_some_and(SocketAddr::is_ipv4);
+    let (preferred, others): (Vec<_>, Vec<_>) = addresses
+        .into_iter()
+        .partition(|address| address.is_ipv4() == is_ipv4_first);
+    let turns = 0..preferred.len().max(others.len());
+    let ordered = turns.flat_map(|turn| [preferred.get(turn), others.get(turn)]);
+    ordered.flatten().copied().collect()
+}
+
+/// Dials the addresses in turn, and returns the first connection that succeeds. The next attempt starts after a failure or a
+/// short delay, so that an address that does not respond does not hold up the others.
+async fn dial_any(addresses: Vec<SocketAddr>, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    let mut failed = io::Error::new(
+        io::ErrorKind::AddrNotAvailable,
+        "the name has no address that can be dialed",
+    );
+    let mut addresses = addresses.into_iter();
+    let mut dials = JoinSet::new();
+    loop {
+        match addresses.next() {
+            Some(address) => {
+                dials.spawn(dial_address(address, from));
+            }
+            None if dials.is_empty() => return Err(failed),
+            None => {}
+        }
+        let ended = if addresses.len() == 0 {
+            dials.join_next().await
+        } else {
+            let attempt = tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
+            attempt.await.unwrap_or_default()
+        };
+        match ended {
+            Some(Ok(Ok(socket))) => return Ok(socket),
+            Some(Ok(Err(error))) => failed = error,
+            Some(Err(error)) => failed = io::Error::other(error),
+            None => {}
+        }
+    }
+}
+
+async fn dial_address(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
+    if let Some(from) = from {
+        socket.bind((from, 0).into())?;
+    }
+    let socket = socket.connect(address).await?;
+    // If no process listens on a local port, the system may give this port to the new socket. The socket is then connected to
+    // itself and keeps the port occupied.
+    if socket.local_addr()? == socket.peer_addr()? {
+        return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
+    }
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connection_uses_requested_local_address() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let authority = listener.local_addr().unwrap().to_string();
+        let from = [127, 0, 0, 9].into();
+        let made = dial(&authority, Some(from)).await.unwrap();
+        assert_eq!(listener.accept().await.unwrap().1.ip(), from);
+        drop(made);
+        let of_other_kind = Ipv6Addr::LOCALHOST.into();
+        let refused = dial(&authority, Some(of_other_kind)).await.unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::AddrNotAvailable);
+    }
+
+    #[tokio::test]
+    async fn unresponsive_address_does_not_delay_next_address() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let full = socket.listen(1).unwrap();
+        let mut waiting = Vec::new();
+        // The listener accepts connections until its backlog is full. It then ignores further ones.
+        let silence = Duration::from_millis(200);
+        while let Ok(Ok(one)) =
+            tokio::time::timeout(silence, TcpStream::connect(full.local_addr().unwrap())).await
+        {
+            waiting.push(one);
+        }
+        let answering = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = vec![full.local_addr().unwrap(), answering.local_addr().unwrap()];
+        let made = tokio::time::timeout(Duration::from_secs(60), dial_any(addresses, None));
+        let made = made.await.expect("the other has its turn").unwrap();
+        assert_eq!(made.peer_addr().unwrap(), answering.local_addr().unwrap());
+    }
+
+    #[test]
+    fn families_take_turns() {
+        let parse = |list: &str| Vec::from_iter(list.split(' ').map(|one| one.parse().unwrap()));
+        assert_eq!(
+            alternate_families(parse("[::1]:1 [::1]:2 [::1]:3 127.0.0.1:4")),
+            parse("[::1]:1 127.0.0.1:4 [::1]:2 [::1]:3")
+        );
+    }
+
+    #[tokio::test]
+    async fn zone_is_the_name_or_the_number_of_an_interface() {
+        for address in ["[::1%lo]:5", "[::1%1]:5"] {
+            let expected = SocketAddrV6::new(Ipv6Addr::LOCALHOST, 5, 0, 1);
+            assert_eq!(resolve(address).await.unwrap(), [expected.into()]);
+        }
+    }
+}

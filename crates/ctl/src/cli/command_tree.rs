@@ -18,6 +18,7 @@ pub(crate) enum Action {
     Completion,
     DataDropEtcd,
     DataInspect,
+    DataSalvage,
     DataToEtcd,
     Defrag,
     DefragOffline,

@@ -250,6 +250,7 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::Completion
         | Action::DataDropEtcd
         | Action::DataInspect
+        | Action::DataSalvage
         | Action::DataToEtcd
         | Action::DefragOffline
         | Action::HashKv

@@ -10,6 +10,8 @@
 mod duration;
 pub mod json;
 pub mod path;
+#[doc(hidden)]
+pub mod pem;
 mod quote;
 pub mod time;
 mod url;

@@ -23,6 +23,24 @@ pub fn format_rfc3339(ns: i64) -> String {
     text
 }
 
+/// Formats seconds since 1970 in UTC, like Go's `time.RFC3339`.
+#[doc(hidden)]
+#[must_use]
+pub fn format_rfc3339_seconds(seconds: i64) -> String {
+    let mut text = String::new();
+    push_seconds(&mut text, seconds);
+    text + "Z"
+}
+
+/// Returns the seconds from 1970 to the begin of a day in UTC. Returns `None` if the years 0 to 9999 have no such day.
+#[doc(hidden)]
+#[must_use]
+pub fn seconds_of_date(year: i64, month: i64, day: i64) -> Option<i64> {
+    let in_range = matches!((year, month, day), (0..=9999, 1..=12, 1..=31));
+    let days = in_range.then(|| days_from_civil(year, month, day))?;
+    (civil_from_days(days) == (year, month, day)).then_some(days * S_PER_DAY)
+}
+
 /// Appends microseconds since 1970 in UTC, always with six digits after the dot, as in the log lines of etcd.
 pub fn push_rfc3339_micros(text: &mut String, micros: u64) {
     let seconds = i64::try_from(micros / MICROS_PER_S).unwrap_or(i64::MAX);

@@ -1,7 +1,6 @@
 //! Signed tokens (JWT), which every member with the key can check.
 mod accepted_keys;
 mod key;
-mod pem;
 mod verified_tokens;
 
 use std::fmt;

@@ -7,10 +7,11 @@ use aws_lc_rs::signature::{
     ParsedPublicKey, RsaEncoding, RsaKeyPair, RsaParameters, VerificationAlgorithm,
 };
 use aws_lc_rs::{hmac, rsa};
-use x509_cert::certificate::{CertificateInner, Raw};
-use x509_cert::der::{Decode as _, Encode as _};
+use quorate_go_std::pem::{self, Block};
+use x509_cert::der::asn1::AnyRef;
+use x509_cert::der::{Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
 
-use super::{JwtOptions, pem};
+use super::JwtOptions;
 use crate::Error;
 
 /// Sizes of RSA keys, in bits.
@@ -62,7 +63,9 @@ impl SignMethod {
     }
 
     fn parse_private_key(&self, file: &[u8]) -> Result<PrivateKey, Error> {
-        let der = pem::decode(file).ok_or_else(not_pem)?;
+        let is_public =
+            |block: &Block| block.is_certificate() || block.label.ends_with("PUBLIC KEY");
+        let der = read_key(file, "private", is_public)?;
         let key = match *self {
             Self::Hmac(algorithm) => Some(PrivateKey::Hmac(hmac::Key::new(algorithm, file))),
             Self::Rsa(_, encoding) => RsaKeyPair::from_der(&der)
@@ -81,15 +84,11 @@ impl SignMethod {
 
     /// Parses a public key, or the one in a certificate.
     fn parse_public_key(&self, file: &[u8]) -> Result<ParsedPublicKey, Error> {
-        let mut der = pem::decode(file).ok_or_else(not_pem)?;
+        let mut der = read_key(file, "public", Block::is_private_key)?;
         if matches!(self, Self::Rsa(..) | Self::Ecdsa(..))
-            && let Ok(certificate) = CertificateInner::<Raw>::from_der(&der)
-            && let Ok(key) = certificate
-                .tbs_certificate()
-                .subject_public_key_info()
-                .to_der()
+            && let Some(key) = key_of_certificate(&der)
         {
-            der = key;
+            der = key.to_vec();
         }
         // A key of another size is parsed, but accepts no signature.
         let is_usable = !matches!(self, Self::Rsa(..))
@@ -118,6 +117,9 @@ impl SignMethod {
                 RSA_BITS.start(),
                 RSA_BITS.end()
             );
+            if kind == "private" {
+                text += " and exactly two primes";
+            }
         }
         Error::InvalidKey(text)
     }
@@ -129,8 +131,39 @@ fn rsa_bits(der: &[u8]) -> Option<u32> {
     RsaParameters::public_modulus_len(key.as_ref()).ok()
 }
 
-fn not_pem() -> Error {
-    Error::InvalidKey("invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key".to_owned())
+/// Returns the contents of the first PEM block that is neither parameters nor the other half of the pair (`is_other_half`), or else
+/// of the first block. As in Go, its label may say anything. `kind` is "public" or "private".
+fn read_key(file: &[u8], kind: &str, is_other_half: fn(&Block) -> bool) -> Result<Vec<u8>, Error> {
+    let invalid = |reason: String| Error::InvalidKey(format!("invalid key: {reason}"));
+    let file = pem::read(file).map_err(|error| invalid(format!("{kind} key: {error}")))?;
+    let mut keys = file
+        .blocks
+        .into_iter()
+        .filter(|block| !block.is_parameters())
+        .collect::<Vec<_>>();
+    keys.sort_by_key(is_other_half);
+    match keys.into_iter().next() {
+        None => Err(invalid(
+            "Key must be a PEM encoded PKCS1 or PKCS8 key".to_owned(),
+        )),
+        Some(block) if block.is_encrypted => Err(invalid(format!(
+            "the {kind} key is encrypted; decrypt it (openssl pkey -in FILE -out NEW)"
+        ))),
+        Some(block) => Ok(block.der),
+    }
+}
+
+/// Returns the public key of a certificate with its algorithm, or `None` if `der` is no certificate. The other fields do not count.
+///
+/// Source: RFC 5280, section 4.1.
+fn key_of_certificate(der: &[u8]) -> Option<&[u8]> {
+    let mut parts = SliceReader::new(AnyRef::from_der(der).ok()?.value()).ok()?;
+    let mut fields = SliceReader::new(AnyRef::decode(&mut parts).ok()?.value()).ok()?;
+    let fields = std::iter::from_fn(|| fields.tlv_bytes().ok());
+    let is_sequence =
+        |field: &&[u8]| AnyRef::from_der(field).is_ok_and(|any| any.tag() == Tag::Sequence);
+    // The algorithm, the issuer, the validity and the subject come before the key.
+    fields.filter(is_sequence).nth(4)
 }
 
 /// Returns true for the name of any supported signing method, configured or not, and for `none`.

@@ -108,6 +108,38 @@ fn private_keys_are_read_in_their_older_forms() {
 }
 
 #[test]
+fn keys_are_found_in_files_as_people_have_them() {
+    let pair = key_pair(&rcgen::PKCS_ECDSA_P256_SHA256);
+    let mut params = CertificateParams::default();
+    let long_oid = [[2, 999].as_slice(), &[12_345_678; 12]].concat();
+    (params.custom_extensions).push(rcgen::CustomExtension::from_oid_content(
+        &long_oid,
+        vec![5, 0],
+    ));
+    let (certificate, key) = (
+        params.self_signed(&pair).unwrap().pem(),
+        pair.serialize_pem(),
+    );
+    let parameters = String::from_utf8(pem("EC PARAMETERS", b"\x06\x01\x2a")).unwrap();
+    for file in [
+        format!("\u{feff}{certificate}\u{feff}{key}"),
+        format!("{parameters}{}{certificate}", key.trim_end()),
+        format!("Bag Attributes\n{certificate}{key}").replace('\n', "\r\n    "),
+    ] {
+        let keys = keys("ES256", file.as_bytes(), file.as_bytes());
+        assert!(keys.verify(&keys.sign("a", 1, 0).unwrap(), 0).is_ok());
+    }
+}
+
+#[test]
+fn encrypted_and_cut_keys_are_called_so() {
+    let text = |file: &[u8]| (JwtKeys::new(options("RS256", file, b"")).unwrap_err()).to_string();
+    let encrypted = pem("ENCRYPTED PRIVATE KEY", b"abc");
+    assert!(text(&encrypted).contains("the private key is encrypted; decrypt it"));
+    assert!(text(&encrypted[..42]).contains("a PEM block has no end (line 1)"));
+}
+
+#[test]
 fn short_rsa_key_is_rejected_at_once() {
     // PKCS#1 with a modulus of 1024 bits and the exponent 65537.
     let der = [

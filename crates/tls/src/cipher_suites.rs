@@ -6,6 +6,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::default_provider;
 
 use crate::error::Error;
+use crate::key_exchange::further_groups;
 
 /// All names that etcd accepts, with their numbers in TLS.
 ///
@@ -66,6 +67,7 @@ pub fn check_cipher_suites(names: &[String]) -> Result<(), Error> {
 /// of TLS 1.3 are always enabled.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>, Error> {
     let mut provider = default_provider();
+    provider.kx_groups.extend(further_groups());
     // As in Go, AES-128 comes first. Its handshakes use SHA-256, for which processors have instructions.
     (provider.cipher_suites).sort_by_key(|suite| !AES_128_GCM.contains(&number_of(suite)));
     if !names.is_empty() {

@@ -1,5 +1,6 @@
 //! The client side of TLS connections.
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
@@ -16,14 +17,14 @@ use crate::options::TlsOptions;
 use crate::rustls_config::{ConfigCache, Credentials};
 use crate::server::HANDSHAKE_TIMEOUT;
 use crate::validity::Validity;
-use crate::verifier::with_reason;
+use crate::verifier::{Verifier, with_reason};
 
 /// A TLS connection to a server.
 pub type ClientStream<IO> = tokio_rustls::client::TlsStream<IO>;
 
 /// The client side of TLS connections. Each handshake uses the files as they are at that moment. Clones share the certificates.
 #[derive(Clone, Debug)]
-pub struct ClientTls(Arc<ConfigCache<ClientConfig>>);
+pub struct ClientTls(Arc<ConfigCache<Config>>);
 
 impl ClientTls {
     /// Reads the files. `alpn` are the application protocols that this side offers, the preferred one first. Without a file of
@@ -62,9 +63,8 @@ impl ClientTls {
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let host = self.0.options.server_name.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let config = self.0.config().map_err(io::Error::other)?;
+        let (config, name) = config.for_host(host.trim_matches(['[', ']']));
         let connect = with_reason(TlsConnector::from(config).connect(name, io));
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, connect).await {
             Ok((_, Some(reason))) => Err(io::Error::new(io::ErrorKind::InvalidData, reason.text)),
@@ -74,14 +74,34 @@ impl ClientTls {
     }
 }
 
-fn build_config(
-    cache: &ConfigCache<ClientConfig>,
-    credentials: &Credentials,
-) -> Result<ClientConfig, Error> {
+/// Configuration of `rustls` with its verifier.
+#[derive(Debug)]
+struct Config {
+    rustls: Arc<ClientConfig>,
+    verifier: Arc<Verifier>,
+}
+
+impl Config {
+    /// Returns the configuration and the server name for a connection to `host`.
+    ///
+    /// `rustls` rejects some names that resolvers and Go accept, such as `etcd.0`. It then gets an address, for which it sends no
+    /// name, and the verifier gets the host.
+    fn for_host(&self, host: &str) -> (Arc<ClientConfig>, ServerName<'static>) {
+        if let Ok(name) = ServerName::try_from(host.to_owned()) {
+            return (Arc::clone(&self.rustls), name);
+        }
+        let mut config = ClientConfig::clone(&self.rustls);
+        (config.dangerous()).set_certificate_verifier(Arc::new(self.verifier.for_host(host)));
+        (Arc::new(config), Ipv4Addr::UNSPECIFIED.into())
+    }
+}
+
+fn build_config(cache: &ConfigCache<Config>, credentials: &Credentials) -> Result<Config, Error> {
+    let verifier = cache.verifier(credentials);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&cache.provider))
         .with_protocol_versions(&cache.options.versions()?)?
         .dangerous()
-        .with_custom_certificate_verifier(cache.verifier(credentials));
+        .with_custom_certificate_verifier(verifier.clone());
     let mut config = match &credentials.identity {
         Some(identity) => {
             let key = SingleCertAndKey::from(Arc::clone(&identity.key));
@@ -93,5 +113,8 @@ fn build_config(
     // A resumed session would show the server the certificate of its first handshake, and would not verify the server's again.
     // Connections between members and of the command line are few.
     config.resumption = rustls::client::Resumption::disabled();
-    Ok(config)
+    Ok(Config {
+        rustls: Arc::new(config),
+        verifier,
+    })
 }

@@ -24,8 +24,8 @@ pub(crate) async fn verify_address(
     certificate: &Certificate,
     address: IpAddr,
 ) -> Result<(), String> {
-    let names = &certificate.dns_names;
-    if !certificate.addresses.is_empty() {
+    let names = &certificate.extensions.names.dns_names;
+    if !certificate.extensions.names.addresses().is_empty() {
         let result = verify_host(certificate, &address.to_string());
         if result.is_ok() || names.is_empty() {
             return result;

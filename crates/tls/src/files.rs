@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use crate::certificate::Certificate;
+use quorate_go_std::pem::{self, Block};
+
+use crate::certificate::Malformed;
 use crate::error::Error;
-use crate::pem::{Block, read_blocks};
 
 /// Size up to which a file is read. Bundles of all public authorities have less than 1 MiB, and revocation lists can be large.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -40,33 +41,70 @@ impl Files {
         &self.0[path]
     }
 
-    /// Returns all PEM blocks of a file.
+    /// Returns all PEM blocks of a file, and warns about those that are commented out. The caller uses each block, rejects it, or
+    /// warns about it.
     pub(crate) fn blocks(&self, path: &Path) -> Result<Vec<Block>, Error> {
-        read_blocks(self.bytes(path))
-            .map_err(|reason| Error::of_file(path, format!("{reason}; write the whole file again")))
-    }
-
-    /// Parses all certificates of a file. Fails if there is none, or if one is malformed.
-    pub(crate) fn certificates(&self, path: &Path) -> Result<Vec<Certificate>, Error> {
-        let blocks = self.blocks(path)?;
-        let certificates = blocks.iter().filter(|block| block.label == "CERTIFICATE");
-        let certificates: Result<Vec<_>, _> = certificates
-            .map(|block| Certificate::parse(&block.der))
-            .collect();
-        let certificates = certificates.map_err(|error| {
-            let reason = format!("x509: malformed certificate: {error}; create it again");
-            Error::of_file(path, reason)
-        })?;
-        if !certificates.is_empty() {
-            return Ok(certificates);
+        let file = pem::read(self.bytes(path));
+        let file = file.map_err(|error| Error::of_file(path, error.to_string()))?;
+        if let Some(line) = file.quoted_lines.first() {
+            tracing::warn!(
+                file = %path.display(),
+                line,
+                count = file.quoted_lines.len(),
+                "ignored a PEM block whose BEGIN is not at the start of its line"
+            );
         }
-        let reason = match blocks.first() {
-            None => "tls: failed to find any PEM data in certificate input; convert the certificate to PEM (openssl x509)".to_owned(),
-            Some(block) if block.label.ends_with("PRIVATE KEY") => "tls: failed to find certificate PEM data in certificate input, but did find a private key; PEM inputs may have been switched".to_owned(),
-            Some(block) => format!("tls: failed to find \"CERTIFICATE\" PEM block in certificate input, but did find {:?}; name a file with a certificate", block.label),
-        };
-        Err(Error::of_file(path, reason))
+        Ok(file.blocks)
     }
+}
+
+/// Returns true for a key, its parameters, or a request to sign it. Such a block holds neither an authority nor a revocation.
+pub(crate) fn is_key_material(block: &Block) -> bool {
+    block.label.ends_with(" KEY") || block.label.ends_with(" REQUEST") || block.is_parameters()
+}
+
+/// Logs that a block has no use in its file.
+pub(crate) fn warn_unused(path: &Path, block: &Block) {
+    tracing::warn!(
+        file = %path.display(),
+        line = block.line,
+        "type" = block.label,
+        "ignored a PEM block that has no use in this file"
+    );
+}
+
+/// Returns the error for a block that may hold what the file is for, but not in the format `wanted`.
+pub(crate) fn unreadable(path: &Path, block: &Block, wanted: &str) -> Error {
+    let Block { label, line, .. } = block;
+    let remedy = match label.as_str() {
+        "TRUSTED CERTIFICATE" => {
+            "remove its trust settings (openssl x509 -in FILE -out NEW)".to_owned()
+        }
+        _ => format!("remove it, or convert it to {wanted:?}"),
+    };
+    let reason =
+        format!("a PEM block of the type {label:?} cannot be used (line {line}); {remedy}");
+    Error::of_file(path, reason)
+}
+
+/// Returns the error for a certificate that cannot be parsed.
+pub(crate) fn malformed(path: &Path, block: &Block, error: &Malformed) -> Error {
+    let line = block.line;
+    let reason = format!("{error} (malformed certificate in line {line}); create it again");
+    Error::of_file(path, reason)
+}
+
+/// Returns the error for a file whose `blocks` include no certificate.
+pub(crate) fn no_certificate(path: &Path, blocks: &[Block]) -> Error {
+    if let Some(block) = blocks.iter().find(|block| block.is_certificate()) {
+        return unreadable(path, block, "CERTIFICATE");
+    }
+    let reason = match blocks.first() {
+        None => "tls: failed to find any PEM data in certificate input; convert the certificate to PEM (openssl x509)".to_owned(),
+        Some(block) if block.is_private_key() => "tls: failed to find certificate PEM data in certificate input, but did find a private key; PEM inputs may have been switched".to_owned(),
+        Some(block) => format!("tls: failed to find \"CERTIFICATE\" PEM block in certificate input, but did find {:?}; name a file with a certificate", block.label),
+    };
+    Error::of_file(path, reason)
 }
 
 /// Reads a file of at most 64 MiB. The error tells the operator what to do.

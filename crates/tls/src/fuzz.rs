@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_go_std::pem::{self, Block};
 use quorate_random::SplitMix64;
 
-use crate::authorities::{Authorities, Chain};
+use crate::authorities::Authorities;
 use crate::certificate::{Certificate, Usage};
 use crate::files::Files;
 use crate::host_name::verify_host;
 use crate::identity::Identity;
-use crate::pem::{Block, read_blocks};
+use crate::path_search::Chain;
 use crate::revocations::Revocations;
 
 /// A certificate with its key, its authority, and a revocation list.
@@ -31,7 +32,9 @@ const SAMPLES: [&str; 3] = [
 pub fn files(seed: u64) {
     let mut random = SplitMix64::new(seed);
     let path = Path::new("file");
-    let mut blocks = read_blocks(SAMPLES.concat().as_bytes()).expect("the samples are PEM");
+    let mut blocks = pem::read(SAMPLES.concat().as_bytes())
+        .expect("the samples are PEM")
+        .blocks;
     let originals = blocks.clone();
     let damaged = random.index(blocks.len());
     damage(&mut random, &mut blocks[damaged].der);
@@ -52,13 +55,11 @@ pub fn files(seed: u64) {
     drop(verify_host(&leaf, "localhost"));
     let trusted = Files::with_contents(path, SAMPLES[1].into());
     let authorities = Authorities::new(&trusted, path).expect("the sample is an authority");
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
     let verified = authorities.verify(&Chain {
         leaf: &leaf,
         intermediates: std::slice::from_ref(&leaf),
         usage: Usage::Client,
         now: leaf.validity().0 + Duration::from_secs(1),
-        algorithms: provider.signature_verification_algorithms.all,
     });
     let is_original = originals.iter().any(|block| block.der == leaf.der);
     assert!(

@@ -61,6 +61,12 @@ pub fn go_error_text(error: &io::Error) -> String {
         Incompatible(PeerIncompatible::NoCipherSuitesInCommon) => {
             "no cipher suite supported by both client and server"
         }
+        Incompatible(PeerIncompatible::NoKxGroupsInCommon) => {
+            "no key exchanges supported by both client and server"
+        }
+        Invalid(InvalidMessage::HandshakePayloadTooLarge) => {
+            "handshake message exceeds maximum of 65535 bytes; send fewer or smaller certificates"
+        }
         Incompatible(
             PeerIncompatible::SupportedVersionsExtensionRequired
             | PeerIncompatible::SignatureAlgorithmsExtensionRequired

@@ -11,18 +11,20 @@ const LISTED_NAMES_MAX: usize = 100;
 /// Source: Go 1.26 crypto/x509/verify.go `VerifyHostname`, `HostnameError`.
 pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), String> {
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    let names = &certificate.extensions.names;
+    let has_extension = names.der.is_some();
     let is_valid = match address {
-        Some(address) => certificate.addresses.contains(&address.to_canonical()),
-        None => certificate.dns_names.iter().any(|name| matches(name, host)),
+        Some(address) => names.addresses().contains(&address.to_canonical()),
+        None => names.dns_names.iter().any(|name| matches(name, host)),
     };
     if is_valid {
         return Ok(());
     }
     let names: Vec<String> = match address {
-        Some(_) => (certificate.addresses.iter().map(IpAddr::to_string)).collect(),
-        None => certificate.dns_names.clone(),
+        Some(_) => (names.addresses().iter().map(IpAddr::to_string)).collect(),
+        None => names.dns_names.clone(),
     };
-    let is_legacy = !certificate.has_alternative_names && matches(&certificate.common_name, host);
+    let is_legacy = !has_extension && matches(&certificate.common_name, host);
     Err(match (names.len(), address) {
         _ if is_legacy => {
             "x509: certificate relies on legacy Common Name field, use SANs instead".to_owned()
@@ -43,15 +45,28 @@ pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), S
     })
 }
 
-/// Returns true if `host` matches `pattern`, a DNS name of a certificate. A `*` as its first label matches one label.
+/// Returns true if `host` matches `pattern`, a DNS name of a certificate. A `*` as its first label matches one label. If one of
+/// them is no regular host name, they must be equal.
 fn matches(pattern: &str, host: &str) -> bool {
-    let host = host.strip_suffix('.').unwrap_or(host);
-    match (pattern.strip_prefix("*."), host.split_once('.')) {
-        (Some(domain), Some((label, rest))) => {
-            !label.is_empty() && domain.eq_ignore_ascii_case(rest)
-        }
-        _ => !host.is_empty() && pattern.eq_ignore_ascii_case(host),
+    let name = host.strip_suffix('.').unwrap_or(host);
+    let domain = pattern.strip_prefix("*.");
+    if !is_host_name(name) || !is_host_name(domain.unwrap_or(pattern)) {
+        return !matches!(host, "" | ".") && pattern.eq_ignore_ascii_case(host);
     }
+    match domain {
+        Some(domain) => {
+            (name.split_once('.')).is_some_and(|(_, rest)| domain.eq_ignore_ascii_case(rest))
+        }
+        None => pattern.eq_ignore_ascii_case(name),
+    }
+}
+
+/// Returns true if all labels consist of letters, digits, `_` and `-`, and do not begin with `-`.
+fn is_host_name(name: &str) -> bool {
+    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    let is_label =
+        |label: &str| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_letter);
+    name.split('.').all(is_label)
 }
 
 #[cfg(test)]
@@ -67,5 +82,11 @@ mod tests {
         }
         assert!(!matches("m*.etcd.svc", "m0.etcd.svc"));
         assert!(!matches("", ""));
+    }
+
+    #[test]
+    fn irregular_names_must_be_equal() {
+        assert!(matches("etcd.svc.", "Etcd.svc.") && !matches("etcd.svc.", "etcd.svc"));
+        assert!(matches("*.svc", "*.svc") && !matches("*.svc", "-a.svc") && !matches("*", "a"));
     }
 }

@@ -2,15 +2,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_go_std::pem::Block;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SigningKey};
-use x509_cert::der::Decode as _;
-use x509_cert::spki::SubjectPublicKeyInfoRef;
 
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, KEY_REMEDY, PublicKey, RSA_BITS};
+use crate::der::{INTEGER, OCTET_STRING, Reader, SEQUENCE, bit_len};
 use crate::error::Error;
-use crate::files::Files;
+use crate::files::{Files, malformed, no_certificate, warn_unused};
 use crate::reloading::Watched;
 use crate::validity::Validity;
 
@@ -27,14 +27,30 @@ impl Identity {
     /// certificate belongs to the key.
     pub(crate) fn new(files: &Files, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
         let key = private_key(files, key_file)?;
-        let rest = files.certificates(cert_file)?;
-        let public = public_key(&*key).ok_or_else(|| {
+        let blocks = certificate_blocks(files, cert_file)?;
+        let (mut rest, mut rejected) = (Vec::new(), Vec::new());
+        for block in blocks {
+            match Certificate::parse(&block.der) {
+                Ok(certificate) => rest.push(certificate),
+                Err(error) => rejected.push((malformed(cert_file, &block, &error), block.der)),
+            }
+        }
+        let public = key
+            .public_key()
+            .and_then(|info| PublicKey::parse(&info).ok());
+        let public = public.ok_or_else(|| {
             Error::of_file(
                 key_file,
-                "tls: unknown public key algorithm; use RSA, ECDSA or Ed25519",
+                format!("tls: unknown public key algorithm; {KEY_REMEDY}"),
             )
         })?;
-        let leaf = rest.iter().position(|one| one.public_key() == public);
+        let leaf = rest.iter().position(|one| one.key.bits == public.bits);
+        // As in Go, an issuer that only Go's rules reject is sent all the same, since other clients may accept it.
+        if let Some((error, _)) =
+            (rejected.iter()).find(|(_, der)| leaf.is_none() || !is_whole(der))
+        {
+            return Err(error.clone());
+        }
         let Some(leaf) = leaf else {
             let reason = format!(
                 "tls: private key does not match public key; name the key of this certificate instead of {}",
@@ -42,9 +58,15 @@ impl Identity {
             );
             return Err(Error::of_file(cert_file, reason));
         };
+        (rest[leaf].key.check_for_handshake())
+            .map_err(|reason| Error::of_file(cert_file, reason))?;
         let chain = sorted_chain(rest, leaf);
         let validity = Validity::of(cert_file, &chain);
-        let chain = chain.into_iter().map(|one| one.der.into()).collect();
+        let mut chain: Vec<_> = chain.into_iter().map(|one| one.der.into()).collect();
+        for (error, der) in rejected {
+            tracing::warn!(error = %error, "members and clients in Go will reject this chain");
+            chain.push(der.into());
+        }
         Ok(Self {
             key: Arc::new(CertifiedKey::new(chain, key)),
             validity,
@@ -57,6 +79,30 @@ impl Identity {
         let paths = vec![cert_file.clone(), key_file.clone()];
         Watched::new(paths, move |files| Self::new(files, &cert_file, &key_file))
     }
+}
+
+/// Returns the blocks with certificates, of which there is at least one. The file may also hold the key.
+fn certificate_blocks(files: &Files, path: &Path) -> Result<Vec<Block>, Error> {
+    let blocks = files.blocks(path)?.into_iter();
+    let (certificates, others): (Vec<_>, Vec<_>) =
+        blocks.partition(|one| one.label == "CERTIFICATE");
+    if certificates.is_empty() {
+        return Err(no_certificate(path, &others));
+    }
+    let unused = others
+        .iter()
+        .filter(|one| !one.is_private_key() && !one.is_parameters());
+    unused.for_each(|block| warn_unused(path, block));
+    Ok(certificates)
+}
+
+/// Returns true if `der` has the three parts of a certificate, and nothing else.
+fn is_whole(der: &[u8]) -> bool {
+    let mut input = Reader(der);
+    let parts = input
+        .enter(SEQUENCE)
+        .and_then(|parts| parts.all(Reader::any));
+    input.is_empty() && parts.is_some_and(|parts| parts.len() == 3)
 }
 
 /// Orders certificates as a chain: the one at the index `leaf`, then each issuer in turn, then the unrelated ones.
@@ -72,12 +118,11 @@ fn sorted_chain(mut rest: Vec<Certificate>, leaf: usize) -> Vec<Certificate> {
     chain
 }
 
-/// Parses the first private key in a PEM file. An encrypted key is an error.
+/// Parses the first private key in a PEM file. An encrypted key is an error. The file may also hold certificates.
 fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error> {
     let fail = |reason: &str| Err(Error::of_file(path, reason));
     let blocks = files.blocks(path)?;
-    let is_key = |label: &str| label == "PRIVATE KEY" || label.ends_with(" PRIVATE KEY");
-    let Some(block) = blocks.iter().find(|block| is_key(&block.label)) else {
+    let Some(block) = blocks.iter().find(|block| block.is_private_key()) else {
         return fail(match blocks.first() {
             None => {
                 "tls: failed to find any PEM data in key input; convert the key to PEM (openssl pkey)"
@@ -93,20 +138,35 @@ fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error>
     if block.is_encrypted {
         return fail("the private key is encrypted; decrypt it (openssl pkey -in FILE -out NEW)");
     }
-    let key = PrivateKeyDer::try_from(block.der.as_slice())
-        .ok()
-        .and_then(|der| any_supported_type(&der).ok());
-    match key {
-        Some(key) => Ok(key),
-        None => fail(
-            "tls: failed to parse private key; use RSA with 2048 to 8192 bits, ECDSA with P-256, P-384 or P-521, or Ed25519",
-        ),
-    }
+    let unused = blocks.iter().filter(|one| !std::ptr::eq(*one, block));
+    let unused = unused.filter(|one| !one.is_certificate() && !one.is_parameters());
+    unused.for_each(|block| warn_unused(path, block));
+    let key = PrivateKeyDer::try_from(block.der.as_slice()).ok();
+    key.and_then(|der| any_supported_type(&der).ok())
+        .ok_or_else(|| {
+            let fault = rsa_fault(&block.der);
+            let fault =
+                fault.unwrap_or_else(|| format!("it is damaged or of another kind; {KEY_REMEDY}"));
+            Error::of_file(path, format!("tls: failed to parse private key: {fault}"))
+        })
 }
 
-/// Returns the bits of the public key that belongs to a private key; `None` if its algorithm does not provide them.
-fn public_key(key: &dyn SigningKey) -> Option<Vec<u8>> {
-    let info = key.public_key()?;
-    let info = SubjectPublicKeyInfoRef::from_der(&info).ok()?;
-    Some(info.subject_public_key.raw_bytes().to_vec())
+/// Returns the reason with a remedy if `der` is a private RSA key in PKCS#1 or PKCS#8 that `aws-lc-rs` does not support.
+///
+/// Source: RFC 8017, appendix A.1.2; RFC 5208, section 5.
+fn rsa_fault(der: &[u8]) -> Option<String> {
+    let mut fields = Reader(der).enter(SEQUENCE)?;
+    let mut version = fields.i64(INTEGER)?;
+    if fields.is_at(SEQUENCE) {
+        fields.algorithm()?;
+        fields = fields.enter(OCTET_STRING)?.enter(SEQUENCE)?;
+        version = fields.i64(INTEGER)?;
+    }
+    let bits = bit_len(fields.positive()?);
+    if !RSA_BITS.contains(&bits) {
+        return Some(format!("the RSA key has {bits} bits; {KEY_REMEDY}"));
+    }
+    let reason =
+        "the RSA key has more than two primes; create a key with two, and a certificate for it";
+    (version == 1).then(|| reason.to_owned())
 }

@@ -29,6 +29,7 @@ pub fn check_own_certificate(options: &TlsOptions, host: &str) -> Result<(), Err
         revocations: None,
         options: Arc::new(options.clone()),
         algorithms: provider(&[])?.signature_verification_algorithms,
+        host: None,
         verified: VerifiedChains::default(),
     };
     let mut results = Vec::new();
@@ -72,8 +73,18 @@ fn check_files(
 ) -> Result<(), Error> {
     let chain = own_chain(cert_file, key_file)?;
     let checked = verifier.check(&chain, server_name, since_epoch(SystemTime::now()));
-    checked.map(drop).map_err(|failure| {
-        Error::of_file(cert_file, failure.text).with_unknown_authority(failure.is_unknown_authority)
+    let Err(failure) = checked else {
+        return Ok(());
+    };
+    // The signature of a self-signed certificate is never verified.
+    let issued = chain.first().filter(|leaf| !leaf.names_issuer(leaf));
+    Err(match issued.and_then(Certificate::insecure_algorithm) {
+        Some(name) if failure.is_unknown_authority => {
+            let reason = format!("x509: cannot verify signature: insecure algorithm {name}");
+            Error::of_file(cert_file, reason)
+        }
+        _ => Error::of_file(cert_file, failure.text)
+            .with_unknown_authority(failure.is_unknown_authority),
     })
 }
 

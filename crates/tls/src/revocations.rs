@@ -3,12 +3,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use x509_cert::der::asn1::AnyRef;
-use x509_cert::der::{self, Decode as _, Tag, Tagged as _};
-
-use crate::certificate::{Certificate, elements};
+use crate::certificate::Certificate;
+use crate::der::{GENERALIZED_TIME, INTEGER, Reader, SEQUENCE, UTC_TIME};
 use crate::error::Error;
-use crate::files::Files;
+use crate::files::{Files, is_key_material, unreadable, warn_unused};
 use crate::reloading::Watched;
 
 /// Serial numbers of revoked certificates, without leading zeros. As in etcd, the issuer, the signature and the dates of a list do
@@ -19,19 +17,32 @@ use crate::reloading::Watched;
 pub(crate) struct Revocations(BTreeSet<Vec<u8>>);
 
 impl Revocations {
-    /// Parses the file `path` of `files`: one revocation list in DER, or several in PEM.
+    /// Parses the file `path` of `files`: revocation lists that are all in DER, or all in PEM.
     pub(crate) fn new(files: &Files, path: &Path) -> Result<Self, Error> {
-        let mut serials = BTreeSet::new();
-        if read_serials(files.bytes(path), &mut serials).is_ok() {
-            return Ok(Self(serials));
+        let malformed = |place: &str| {
+            let remedy = "name a file with whole revocation lists, all in DER or all in PEM";
+            Error::of_file(path, format!("x509: malformed crl{place}; {remedy}"))
+        };
+        if let Some(serials) = read_lists(files.bytes(path)) {
+            return Ok(Self(serials.into_iter().collect()));
         }
-        let blocks = files.blocks(path)?;
-        let mut lists = blocks.iter().filter(|b| b.label == "X509 CRL").peekable();
-        if lists.peek().is_some() && lists.all(|b| read_serials(&b.der, &mut serials).is_ok()) {
-            return Ok(Self(serials));
+        let mut lists = Vec::new();
+        for block in &files.blocks(path)? {
+            match read_lists(&block.der) {
+                Some(serials) => lists.push(serials),
+                None if block.label == "X509 CRL" => {
+                    return Err(malformed(&format!(" (line {})", block.line)));
+                }
+                None if block.is_certificate() || is_key_material(block) => {
+                    warn_unused(path, block)
+                }
+                None => return Err(unreadable(path, block, "X509 CRL")),
+            }
         }
-        let reason = "x509: malformed crl; name a whole revocation list in DER or PEM";
-        Err(Error::of_file(path, reason))
+        if lists.is_empty() {
+            return Err(malformed(""));
+        }
+        Ok(Self(lists.into_iter().flatten().collect()))
     }
 
     /// Loads the revocation lists, and returns a value that reloads them whenever the file changes.
@@ -42,7 +53,7 @@ impl Revocations {
 
     /// Fails with etcd's text if the certificate is revoked.
     pub(crate) fn check(&self, certificate: &Certificate) -> Result<(), String> {
-        let serial = without_leading_zeros(certificate.serial_number());
+        let serial = without_leading_zeros(&certificate.serial_number);
         if !self.0.contains(serial) {
             return Ok(());
         }
@@ -54,26 +65,35 @@ impl Revocations {
     }
 }
 
-/// Adds the revoked serial numbers of a DER `CertificateList` to `serials`. Its entries are the sequence that follows
-/// its update times.
+/// Returns the revoked serial numbers of one or more lists in DER. White space may follow each list.
+fn read_lists(der: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (mut input, mut serials) = (Reader(der), Vec::new());
+    loop {
+        serials.extend(read_serials(&mut input)?);
+        input = Reader(input.0.trim_ascii_start());
+        if input.is_empty() {
+            return Some(serials);
+        }
+    }
+}
+
+/// Reads a `CertificateList`, and returns its revoked serial numbers. Its entries are the sequence that follows its update times.
 ///
 /// Source: RFC 5280, section 5.1.
-fn read_serials(list: &[u8], serials: &mut BTreeSet<Vec<u8>>) -> der::Result<()> {
-    let is_time = |field: &AnyRef<'_>| matches!(field.tag(), Tag::UtcTime | Tag::GeneralizedTime);
-    let incomplete = || der::Error::from(der::ErrorKind::Failed);
-    let parts = elements(AnyRef::from_der(list)?)?;
-    let fields = elements(*parts.first().ok_or_else(incomplete)?)?;
-    let time = fields.iter().position(is_time).ok_or_else(incomplete)?;
-    let after_times = fields.iter().skip(time).find(|field| !is_time(field));
-    let Some(entries) = after_times.filter(|field| field.tag() == Tag::Sequence) else {
-        return Ok(());
-    };
-    for entry in elements(*entries)? {
-        let serial = *elements(entry)?.first().ok_or_else(incomplete)?;
-        serial.tag().assert_eq(Tag::Integer)?;
-        serials.insert(without_leading_zeros(serial.value()).to_vec());
+fn read_serials(input: &mut Reader<'_>) -> Option<Vec<Vec<u8>>> {
+    let is_time = |tag: u8| matches!(tag, UTC_TIME | GENERALIZED_TIME);
+    let mut parts = input.enter(SEQUENCE)?;
+    let fields = parts.enter(SEQUENCE)?.all(Reader::any)?;
+    parts.algorithm()?;
+    parts.bits().filter(|_| parts.is_empty())?;
+    let time = fields.iter().position(|(tag, _)| is_time(*tag))?;
+    match fields.iter().skip(time).find(|(tag, _)| !is_time(*tag)) {
+        Some((SEQUENCE, entries)) => Reader(entries).all(|entries| {
+            let serial = entries.enter(SEQUENCE)?.read(INTEGER)?;
+            Some(without_leading_zeros(serial).to_vec())
+        }),
+        _ => Some(Vec::new()),
     }
-    Ok(())
 }
 
 fn without_leading_zeros(number: &[u8]) -> &[u8] {

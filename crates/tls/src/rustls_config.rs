@@ -107,6 +107,7 @@ impl<C> ConfigCache<C> {
             revocations: credentials.revocations.clone(),
             options: Arc::clone(&self.options),
             algorithms: self.provider.signature_verification_algorithms,
+            host: None,
             verified: VerifiedChains::default(),
         })
     }

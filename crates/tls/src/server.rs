@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::CryptoProvider;
-use rustls::server::{Acceptor, ClientHello, NoServerSessionStorage};
+use rustls::server::{ClientHello, NoServerSessionStorage};
 use rustls::sign::SingleCertAndKey;
 use rustls::{NamedGroup, ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::LazyConfigAcceptor;
 
 use crate::authorities::AuthoritySource;
 use crate::certificate::Certificate;
 use crate::client_address::verify_address;
+use crate::client_hello::read_hello;
 use crate::error::Error;
 use crate::go_errors::timed_out;
 use crate::identity::Identity;
@@ -61,8 +61,8 @@ impl From<Reason> for Rejection {
     fn from(reason: Reason) -> Self {
         let mut rejection = Self::from(io::Error::new(io::ErrorKind::InvalidData, reason.text));
         if let Some(certificate) = reason.certificate {
-            rejection.ip_addresses = certificate.addresses;
-            rejection.dns_names = certificate.dns_names;
+            rejection.ip_addresses = certificate.extensions.names.addresses();
+            rejection.dns_names = certificate.extensions.names.dns_names;
         }
         rejection
     }
@@ -136,8 +136,7 @@ impl ServerTls {
     {
         let mut server_name = String::new();
         let accept = async {
-            let start = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
-            server_name.push_str(start.client_hello().server_name().unwrap_or(""));
+            let start = read_hello(io, &mut server_name).await?;
             let configs = self.0.config().map_err(io::Error::other)?;
             let config = configs.for_client(&start.client_hello());
             let stream = match with_reason(with_tickets(start.into_stream(config))).await {

@@ -10,10 +10,11 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 use webpki::{EndEntityCert, RawPublicKeyEntity};
 
-use crate::authorities::{Authorities, Chain, ChainError};
+use crate::authorities::Authorities;
 use crate::certificate::{Certificate, Usage};
 use crate::host_name::verify_host;
 use crate::options::TlsOptions;
+use crate::path_search::{Chain, ChainError};
 use crate::revocations::Revocations;
 use crate::tickets::end_tickets_at;
 use crate::verified_chains::{ChainKey, VerifiedChains};
@@ -74,10 +75,24 @@ pub(crate) struct Verifier {
     pub(crate) revocations: Option<Arc<Revocations>>,
     pub(crate) options: Arc<TlsOptions>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
+    /// Name of the server in place of the one that `rustls` passes.
+    pub(crate) host: Option<String>,
     pub(crate) verified: VerifiedChains,
 }
 
 impl Verifier {
+    /// Returns a verifier with the same rules for the server with this name.
+    pub(crate) fn for_host(&self, host: &str) -> Self {
+        Self {
+            authorities: self.authorities.clone(),
+            revocations: self.revocations.clone(),
+            options: Arc::clone(&self.options),
+            algorithms: self.algorithms,
+            host: Some(host.to_owned()),
+            verified: VerifiedChains::default(),
+        }
+    }
+
     /// Verifies the chain of a server with this name, or of a client if there is no name. On success it caches the chain and
     /// limits session tickets to its expiry; on failure it stores the reason for `with_reason`.
     fn verify(
@@ -128,6 +143,11 @@ impl Verifier {
     ) -> Result<Option<Duration>, Failure> {
         let failed = |reason: String| format!("tls: failed to verify certificate: {reason}");
         let (leaf, intermediates) = chain.split_first().expect("a chain begins with its leaf");
+        if chain.iter().any(|one| one.key.is_too_large()) {
+            let text = "tls: certificate contains an RSA key larger than 8192 bits";
+            return Err(text.to_owned().into());
+        }
+        leaf.key.check_for_handshake()?;
         let mut expiry = None;
         if let Some(authorities) = &self.authorities {
             if let Some(name) = server_name {
@@ -138,18 +158,19 @@ impl Verifier {
                 intermediates,
                 usage: server_name.map_or(Usage::Client, |_| Usage::Server),
                 now,
-                algorithms: self.algorithms.all,
             };
             authorities.verify(&chain).map_err(|reason| {
                 let error = match (&reason, server_name) {
-                    (ChainError::UnknownAuthority, None) => CertificateError::UnknownIssuer,
+                    (ChainError::UnknownAuthority(_) | ChainError::RejectedSignature(_), None) => {
+                        CertificateError::UnknownIssuer
+                    }
                     (ChainError::Expired(_), None) => CertificateError::Expired,
                     _ => BAD_CERTIFICATE,
                 };
                 Failure {
                     error,
                     text: failed(reason.text()),
-                    is_unknown_authority: reason == ChainError::UnknownAuthority,
+                    is_unknown_authority: matches!(reason, ChainError::UnknownAuthority(_)),
                 }
             })?;
             expiry = Some(authorities.next_expiry(&chain));
@@ -170,6 +191,14 @@ impl Verifier {
         let (common_names, hosts) = (&self.options.allowed_cns, &self.options.allowed_hostnames);
         (common_names.is_empty() || common_names.contains(&leaf.common_name))
             && (hosts.is_empty() || hosts.iter().any(|host| verify_host(leaf, host).is_ok()))
+    }
+
+    /// Returns the signature schemes that the other side may use. Go has none with ML-DSA.
+    fn schemes(&self) -> Vec<SignatureScheme> {
+        use SignatureScheme::{ML_DSA_44, ML_DSA_65, ML_DSA_87};
+        let mut schemes = self.algorithms.supported_schemes();
+        schemes.retain(|scheme| !matches!(scheme, ML_DSA_44 | ML_DSA_65 | ML_DSA_87));
+        schemes
     }
 
     /// Verifies a signature of TLS 1.2, in which a scheme does not fix the curve. The functions of `rustls` would reject
@@ -210,8 +239,8 @@ fn public_key(
     if let Ok(certificate) = EndEntityCert::try_from(der) {
         return Ok(certificate.subject_public_key_info());
     }
-    let key = Certificate::parse(der).and_then(|certificate| certificate.public_key_der());
-    key.map(Into::into).map_err(|_| BAD_CERTIFICATE)
+    let certificate = Certificate::parse(der).map_err(|_| BAD_CERTIFICATE)?;
+    Ok(certificate.key.der.into())
 }
 
 impl ClientCertVerifier for Verifier {
@@ -249,7 +278,7 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.schemes()
     }
 }
 
@@ -262,7 +291,13 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.verify(leaf, intermediates, Some(&server_name.to_str()), now)?;
+        let name = server_name.to_str();
+        self.verify(
+            leaf,
+            intermediates,
+            Some(self.host.as_deref().unwrap_or(&name)),
+            now,
+        )?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -285,55 +320,9 @@ impl ServerCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.schemes()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use rcgen::{
-        BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd,
-    };
-
-    use super::*;
-    use crate::authorities::AuthoritySource;
-
-    fn valid_in(years: std::ops::Range<i32>, name: &str) -> CertificateParams {
-        let mut params = CertificateParams::default();
-        params
-            .distinguished_name
-            .push(rcgen::DnType::CommonName, name);
-        params.not_before = date_time_ymd(years.start, 1, 1);
-        params.not_after = date_time_ymd(years.end, 1, 1);
-        params
-    }
-
-    #[test]
-    fn cached_chain_is_valid_only_while_all_its_certificates_are() {
-        let mut root = valid_in(2000..2030, "root");
-        root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let root = CertifiedIssuer::self_signed(root, KeyPair::generate().unwrap()).unwrap();
-        let key = KeyPair::generate().unwrap();
-        let leaf = valid_in(2010..2040, "leaf").signed_by(&key, &root).unwrap();
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, root.pem()).unwrap();
-        let provider = rustls::crypto::aws_lc_rs::default_provider();
-        let mut verifier = Verifier {
-            authorities: Some(AuthoritySource::new(Some(file.path())).unwrap().current()),
-            revocations: None,
-            options: Arc::default(),
-            algorithms: provider.signature_verification_algorithms,
-            verified: VerifiedChains::default(),
-        };
-        let is_valid = |verifier: &Verifier, year| {
-            let seconds = date_time_ymd(year, 6, 1).unix_timestamp().cast_unsigned();
-            let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-            verifier.verify(leaf.der(), &[], None, now).is_ok()
-        };
-        assert!(is_valid(&verifier, 2020));
-        assert!(!is_valid(&verifier, 2005) && !is_valid(&verifier, 2035));
-        // Without algorithms, only the cache can accept a chain.
-        verifier.algorithms.all = &[];
-        assert!(is_valid(&verifier, 2025) && !is_valid(&verifier, 2015));
-    }
-}
+mod tests;

@@ -1,9 +1,15 @@
 //! Files as people have them. OpenSSL made those in `tests/data`.
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use quorate_tls::{ServerTls, TlsOptions};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
+
+use crate::authority::{
+    Fixture, assert_rejected, authority, connect, issue, leaf, pem, self_signed,
+};
 
 const RSA: &str = include_str!("../data/rsa-pkcs1.pem");
 
@@ -78,6 +84,16 @@ fn errors_say_the_file_the_reason_and_the_remedy() {
             "a.crt: tls: private key does not match public key; name the key",
         ),
         (
+            certificate,
+            include_str!("../data/rsa-1024.pem"),
+            "a.key: tls: failed to parse private key: the RSA key has 1024 bits; use RSA with 2048",
+        ),
+        (
+            certificate,
+            include_str!("../data/rsa-three-primes.pem"),
+            "a.key: tls: failed to parse private key: the RSA key has more than two primes; create",
+        ),
+        (
             &certificate[..certificate.len() - 40],
             key,
             "a.crt: a PEM block has no end",
@@ -91,4 +107,84 @@ fn errors_say_the_file_the_reason_and_the_remedy() {
     let error = ServerTls::new(&options(missing, missing), &[]).unwrap_err();
     let expected = "/nonexistent/a.crt: no such file or directory; check the path";
     assert_eq!(error.to_string(), expected);
+}
+
+fn block(label: &str, der: &[u8]) -> String {
+    let base64 = STANDARD.encode(der);
+    format!("-----BEGIN {label}-----\n{base64}\n-----END {label}-----\n")
+}
+
+#[tokio::test]
+async fn every_authority_of_a_bundle_is_trusted_unless_it_is_commented_out() {
+    let fixture = Fixture::new();
+    let (client, mut server) = (fixture.options(leaf("a")), fixture.options(leaf("b")));
+    let (first, second) = (self_signed(authority("other")).pem(), fixture.root.pem());
+    for bundle in [
+        format!("\u{feff}{first}\u{feff}{second}"),
+        format!("{}{second}", first.trim_end()),
+        format!("Bag Attributes\n    friendlyName: a\n{first}subject=CN = root\n{second}"),
+        first.clone() + &block("TRUSTED CERTIFICATE", fixture.root.der()),
+        first.clone() + &block("X509 CERTIFICATE", fixture.root.der()),
+    ] {
+        server.trusted_ca_file = fixture.file(&bundle);
+        assert_eq!(
+            connect(&server, &client).await.as_deref(),
+            Ok("a"),
+            "{bundle}"
+        );
+    }
+    server.trusted_ca_file = fixture.file(format!("{first}#{}", second.replace('\n', "\n#")));
+    assert_rejected(connect(&server, &client).await, "unknown authority", "");
+}
+
+#[test]
+fn bundle_with_an_authority_that_cannot_be_read_is_an_error() {
+    let fixture = Fixture::new();
+    let mut options = fixture.options(leaf("a"));
+    let (text, der) = (fixture.root.pem(), fixture.root.der());
+    let with_trust = block("TRUSTED CERTIFICATE", &[&der[..], b"\x30\0"].concat());
+    for (part, expected) in [
+        (with_trust.as_bytes(), "(line 1); remove its trust settings"),
+        (
+            block("PKCS7", b"\x30\0").as_bytes(),
+            "\"PKCS7\" cannot be used",
+        ),
+        (&text.as_bytes()[..100], "a PEM block has no end (line 1)"),
+        (
+            &text.as_bytes()[100..],
+            "a PEM block has an end and no begin",
+        ),
+        (&[&der[..], b"\n"].concat(), "such as DER"),
+    ] {
+        options.trusted_ca_file = fixture.file([part, text.as_bytes()].concat());
+        let error = ServerTls::new(&options, &[]).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error:?} lacks {expected:?}");
+    }
+}
+
+#[test]
+fn key_may_follow_its_certificate_and_its_parameters() {
+    let own = self_signed(leaf("a"));
+    let parameters = block("EC PARAMETERS", b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07");
+    let key = own.key().serialize_pem();
+    let file = format!("\u{feff}{}{parameters}\u{feff}{key}", own.pem());
+    load(&file, &file).unwrap();
+}
+
+#[test]
+fn issuer_that_only_go_rejects_does_not_stop_the_start() {
+    let mut params = authority("issuer");
+    let huge = rcgen::CustomExtension::from_oid_content(&[2, 25, 1 << 40], vec![5, 0]);
+    params.custom_extensions.push(huge);
+    let issuer = self_signed(params);
+    let file = pem(&[&issue(leaf("a"), &issuer), &issuer]);
+    load(&file, &file).unwrap();
+    let cut = file.clone() + &block("CERTIFICATE", &issuer.der()[..100]);
+    assert!(
+        load(&cut, &file)
+            .unwrap_err()
+            .contains("malformed certificate")
+    );
+    let own = pem(&[&issuer]);
+    assert!(load(&own, &own).unwrap_err().contains("OID"));
 }

@@ -6,6 +6,7 @@
 
 mod authority;
 mod formats;
+mod handshake;
 mod own_certificate;
 mod rotation;
 mod verification;

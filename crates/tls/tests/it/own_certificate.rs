@@ -27,6 +27,18 @@ fn own_certificate_is_checked_as_server_and_as_client() {
 }
 
 #[test]
+fn sha_1_is_reported_even_if_the_issuer_is_unknown() {
+    let fixture = Fixture::new();
+    let options = fixture.options_with(include_str!("../data/sha1.pem"));
+    let error = check_own_certificate(&options, "localhost").unwrap_err();
+    assert!(
+        error.to_string().contains("insecure algorithm ECDSA-SHA1"),
+        "{error}"
+    );
+    assert!(!error.is_unknown_authority());
+}
+
+#[test]
 fn own_common_name_is_that_of_the_certificate_with_the_key() {
     let fixture = Fixture::new();
     let own = issue(leaf("alice"), &fixture.root);

@@ -97,6 +97,46 @@ async fn revocation_lists_in_der_and_pem_apply_to_the_whole_chain() {
 }
 
 #[tokio::test]
+async fn no_list_of_a_joined_file_is_skipped() {
+    const REVOKED: &str = "serial 07 revoked";
+    let fixture = Fixture::new();
+    let mut params = leaf("client");
+    params.serial_number = Some(7.into());
+    let client = fixture.options(params);
+    let (other, own) = (revoke(&fixture, &[1]), revoke(&fixture, &[7]));
+    let (first, second) = (other.pem().unwrap(), own.pem().unwrap());
+    let mut options = fixture.options(leaf("server"));
+    for file in [
+        format!("\u{feff}{first}\u{feff}{second}").into_bytes(),
+        format!("{}{second}", first.trim_end()).into_bytes(),
+        format!("{first}{}", second.replace("X509 CRL", "CRL")).into_bytes(),
+        [&other.der()[..], own.der(), b"\n"].concat(),
+    ] {
+        options.crl_file = fixture.file(file);
+        assert_rejected(connect(&options, &client).await, REVOKED, "");
+    }
+    let server = ServerTls::new(&options, &[]).unwrap();
+    let client = ClientTls::new(&client, &[]).unwrap();
+    for file in [
+        format!("{}\n{first}", &second[..100]).into_bytes(),
+        format!("{first}{}", &second[100..]).into_bytes(),
+        format!(
+            "{first}{}",
+            second
+                .replace("X509 CRL", "PKCS7")
+                .replacen("-\nM", "-\nA", 1)
+        )
+        .into_bytes(),
+        [first.as_bytes(), own.der()].concat(),
+        [own.der(), first.as_bytes()].concat(),
+    ] {
+        fs::write(options.crl_file.as_ref().unwrap(), file).unwrap();
+        assert!(ServerTls::new(&options, &[]).is_err());
+        assert_rejected(connect_from(&server, &client, None).await, REVOKED, "");
+    }
+}
+
+#[tokio::test]
 async fn revocation_list_of_version_1_is_read() {
     let fixture = Fixture::new();
     let mut server = fixture.options(leaf("server"));

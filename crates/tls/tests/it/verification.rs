@@ -1,8 +1,8 @@
 //! Certificates that Go and etcd accept or reject, with their texts and alerts.
 use quorate_tls::{ClientTls, ServerTls, TlsOptions, TlsVersion};
 use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, GeneralSubtree,
-    IsCa, KeyUsagePurpose, NameConstraints, date_time_ymd,
+    BasicConstraints, CertificateParams, CustomExtension, DnType, DnValue, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
 };
 
 use crate::authority::{
@@ -110,7 +110,7 @@ fn changes() -> [(usize, Change, &'static str, &'static str); 19] {
     ]
 }
 
-/// Each rule holds for ordinary leaves, and for those that are authorities, which take another way through the code.
+/// Each rule holds for ordinary leaves, and for those that are authorities.
 #[tokio::test]
 async fn chains_are_verified_by_the_rules_of_go() {
     let fixture = Fixture::new();
@@ -130,6 +130,25 @@ async fn chains_are_verified_by_the_rules_of_go() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn chain_of_a_company_serves_both_sides() {
+    let fixture = Fixture::new();
+    let critical = |number, value: &[u8]| {
+        let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, number], value.to_vec());
+        extension.set_criticality(true);
+        extension
+    };
+    let (mut middle, mut own) = (authority("middle"), leaf(""));
+    let only_uris_of_a_b = b"\x30\x09\xa0\x07\x30\x05\x86\x03a.b";
+    middle.custom_extensions = vec![critical(54, b"\x02\x01\0"), critical(30, only_uris_of_a_b)];
+    let name = DnValue::BmpString("jürgen".try_into().unwrap());
+    own.distinguished_name.push(DnType::CommonName, name);
+    (own.subject_alt_names).push(SanType::URI("spiffe://a.b/c".try_into().unwrap()));
+    let middle = issue(middle, &fixture.root);
+    let options = fixture.options_with(&pem(&[&issue(own, &middle), &middle]));
+    assert_eq!(connect(&options, &options).await.as_deref(), Ok("jürgen"));
 }
 
 #[tokio::test]

@@ -1,0 +1,286 @@
+//! Constraints of an authority on the alternative names of the certificates below it.
+//!
+//! Constraints are sorted, so that a name costs one binary search however many there are. As in Go, constraints on other kinds of
+//! names than DNS names, addresses, e-mail addresses and URIs are ignored unless the extension is critical.
+//!
+//! Source: RFC 5280, section 4.2.1.10; Go 1.26 crypto/x509/constraints.go, also for the texts of errors.
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use quorate_go_std::{Url, split_host_port};
+
+use super::Malformed;
+use super::alternative_names::{
+    ADDRESS, AlternativeNames, DNS, EMAIL, URI, address_of, ascii, is_domain,
+};
+use super::mailbox::Mailbox;
+use crate::der::{Reader, SEQUENCE, constructed};
+
+const INVALID: &str = "invalid NameConstraints extension";
+
+/// Name constraints of one certificate.
+#[derive(Clone, Debug)]
+pub(crate) struct NameConstraints {
+    permitted: Subtrees,
+    excluded: Subtrees,
+    pub(super) has_unknown_kind: bool,
+}
+
+impl NameConstraints {
+    pub(super) fn parse(value: Reader<'_>) -> Result<Self, Malformed> {
+        let [permitted, excluded] = read_lists(value).ok_or(INVALID)?;
+        if permitted.is_empty() && excluded.is_empty() {
+            return Err("empty name constraints extension".into());
+        }
+        let mut tags = permitted.iter().chain(&excluded).map(|(tag, _)| *tag);
+        Ok(Self {
+            has_unknown_kind: tags.any(|tag| !matches!(tag, DNS | EMAIL | URI | ADDRESS)),
+            permitted: Subtrees::parse(&permitted)?,
+            excluded: Subtrees::parse(&excluded)?,
+        })
+    }
+
+    /// Checks the names of a certificate below this one. A malformed name fails even if its kind has no constraints.
+    pub(crate) fn check(&self, names: &AlternativeNames) -> Result<(), String> {
+        let (permitted, excluded) = (&self.permitted, &self.excluded);
+        for address in &names.raw_addresses {
+            let found = [permitted, excluded].map(|subtrees| subtrees.networks.contain(*address));
+            judge("IP address", &address.to_string(), found)?;
+        }
+        for name in &names.dns_names {
+            if !is_domain(name) {
+                return Err(format!("cannot parse dnsName {name:?}"));
+            }
+            let found = [permitted.dns.contain(name), excluded.dns.overlap(name)];
+            judge("DNS name", name, found)?;
+        }
+        for uri in &names.uris {
+            let host = host_of(uri)?;
+            let found = [permitted.uris.contain(host), excluded.uris.overlap(host)];
+            judge("URI", uri.as_str(), found)?;
+        }
+        for email in &names.emails {
+            let mailbox = Mailbox::parse(email);
+            let mailbox = mailbox.ok_or_else(|| format!("cannot parse rfc822Name {email:?}"))?;
+            let found = [
+                permitted.find_mailbox(&mailbox, Domains::contain),
+                excluded.find_mailbox(&mailbox, Domains::overlap),
+            ];
+            judge("email address", email, found)?;
+        }
+        Ok(())
+    }
+}
+
+/// Result of a search for a name: `None` if there are no constraints of its kind, otherwise true if one matches.
+type Found = Option<bool>;
+
+/// Decides on a name from its search in the permitted and in the excluded subtrees.
+fn judge(kind: &str, name: &str, found: [Found; 2]) -> Result<(), String> {
+    match found {
+        [Some(false), _] => Err(format!(
+            "{kind} {name:?} is not permitted by any constraint"
+        )),
+        [_, Some(true)] => Err(format!("{kind} {name:?} is excluded by a constraint")),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the host of a URI without its port. Fails if it has none, or if it is an address.
+fn host_of(uri: &Url) -> Result<&str, String> {
+    let host = Some(uri.host()).filter(|host| !host.contains(':'));
+    let host = host.or_else(|| Some(split_host_port(uri.host())?.0));
+    let is_name = |host: &&str| is_domain(host) && host.parse::<IpAddr>().is_err();
+    let may_be_name = !uri.host().is_empty() && !uri.host().starts_with('[');
+    (host.filter(|host| may_be_name && is_name(host))).ok_or_else(|| {
+        let uri = uri.as_str();
+        format!("URI without a host name ({uri:?}) cannot be matched against constraints")
+    })
+}
+
+/// Tag and contents of the name at the base of a subtree.
+type Base<'a> = (u8, &'a [u8]);
+
+/// Returns the permitted and the excluded subtrees.
+fn read_lists(mut value: Reader<'_>) -> Option<[Vec<Base<'_>>; 2]> {
+    let mut fields = value.enter(SEQUENCE)?;
+    let mut list = |number| {
+        let list = fields.optional(constructed(number), Reader::default(), Reader::enter)?;
+        list.all(|list| list.enter(SEQUENCE)?.any())
+    };
+    let lists = [list(0)?, list(1)?];
+    (value.is_empty() && fields.is_empty()).then_some(lists)
+}
+
+/// The permitted or the excluded subtrees.
+#[derive(Clone, Debug)]
+struct Subtrees {
+    dns: Domains,
+    uris: Domains,
+    mail_domains: Domains,
+    mailboxes: BTreeSet<Mailbox>,
+    networks: Networks,
+}
+
+impl Subtrees {
+    fn parse(bases: &[Base<'_>]) -> Result<Self, Malformed> {
+        let (mut dns, mut uris, mut mail_domains) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut mailboxes, mut networks) = (BTreeSet::new(), Vec::new());
+        for &(tag, bytes) in bases {
+            let invalid = || {
+                let name = bytes.escape_ascii();
+                Malformed(format!("failed to parse name constraint \"{name}\""))
+            };
+            let text = ascii(bytes);
+            let domain = text
+                .filter(|text| *text != "." && is_domain(text.strip_prefix('.').unwrap_or(text)));
+            match tag {
+                DNS => dns.push(domain.ok_or_else(invalid)?),
+                URI => {
+                    let host = domain.filter(|host| host.parse::<IpAddr>().is_err());
+                    uris.push(host.ok_or_else(invalid)?);
+                }
+                EMAIL if bytes.contains(&b'@') => {
+                    mailboxes.insert(text.and_then(Mailbox::parse).ok_or_else(invalid)?);
+                }
+                EMAIL => mail_domains.push(domain.ok_or_else(invalid)?),
+                ADDRESS => networks.push(Network::parse(bytes).ok_or_else(invalid)?),
+                _ => {}
+            }
+        }
+        Ok(Self {
+            dns: Domains::new(&dns),
+            uris: Domains::new(&uris),
+            mail_domains: Domains::new(&mail_domains),
+            mailboxes,
+            networks: Networks::new(networks),
+        })
+    }
+
+    /// Searches for the whole address, and with `find` for its domain.
+    fn find_mailbox(&self, mailbox: &Mailbox, find: fn(&Domains, &str) -> Found) -> Found {
+        let whole = (!self.mailboxes.is_empty()).then(|| self.mailboxes.contains(mailbox));
+        whole.max(find(&self.mail_domains, &mailbox.domain))
+    }
+}
+
+/// Domains with their subdomains. One with a leading dot stands only for its subdomains, and an empty one for all names.
+#[derive(Clone, Debug)]
+struct Domains {
+    /// **Invariant:** sorted, and none covers another.
+    keys: Vec<Vec<u8>>,
+    /// Each of `keys` without its first label.
+    parents: BTreeSet<Vec<u8>>,
+}
+
+/// Byte for a dot in a key. It sorts first, so that the subdomains of a domain follow it directly.
+const DOT: u8 = 0;
+
+impl Domains {
+    fn new(domains: &[&str]) -> Self {
+        let mut keys: Vec<_> = domains.iter().map(|domain| key_of(domain)).collect();
+        keys.sort();
+        keys.dedup_by(|key, kept| covers(kept, key));
+        let parents = keys.iter().filter_map(|key| parent_of(key));
+        let parents = parents.map(<[u8]>::to_vec).collect();
+        Self { keys, parents }
+    }
+
+    fn contain(&self, name: &str) -> Found {
+        let key = key_of(name);
+        let after = self.keys.partition_point(|domain| *domain <= key);
+        Some(covers(self.keys.get(after.saturating_sub(1))?, &key))
+    }
+
+    /// Searches like `contain`, and also for a domain that a wildcard in the name may stand for.
+    fn overlap(&self, name: &str) -> Found {
+        let has_sibling = || parent_of(&key_of(name)).is_some_and(|key| self.parents.contains(key));
+        Some(self.contain(name)? || (name.starts_with('*') && has_sibling()))
+    }
+}
+
+/// Returns a domain backwards and in lower case.
+fn key_of(domain: &str) -> Vec<u8> {
+    let byte = |byte: u8| {
+        if byte == b'.' {
+            DOT
+        } else {
+            byte.to_ascii_lowercase()
+        }
+    };
+    domain.bytes().rev().map(byte).collect()
+}
+
+/// Returns a key without the first label of its domain; `None` if that is the only one.
+fn parent_of(key: &[u8]) -> Option<&[u8]> {
+    key.get(..key.iter().rposition(|byte| *byte == DOT)?)
+}
+
+/// Returns true if the key `name` lies in the key `domain`.
+fn covers(domain: &[u8], name: &[u8]) -> bool {
+    let is_boundary = |byte: Option<&u8>| byte.is_none_or(|byte| *byte == DOT);
+    (name.strip_prefix(domain))
+        .is_some_and(|rest| is_boundary(domain.last()) || is_boundary(rest.first()))
+}
+
+/// Networks of IPv4 and IPv6. **Invariant:** sorted, and none contains the next one.
+#[derive(Clone, Debug)]
+struct Networks(Vec<Network>);
+
+impl Networks {
+    fn new(mut networks: Vec<Network>) -> Self {
+        networks.sort();
+        networks.dedup_by(|next, kept| {
+            next.address.is_ipv4() == kept.address.is_ipv4()
+                && next.host_bits <= kept.host_bits
+                && kept.contains(next.address)
+        });
+        Self(networks)
+    }
+
+    /// Searches for an address. An IPv4-mapped address counts as IPv6.
+    fn contain(&self, address: IpAddr) -> Found {
+        let (v4, v6) = (self.0).split_at(self.0.partition_point(|one| one.address.is_ipv4()));
+        let networks = if address.is_ipv4() { v4 } else { v6 };
+        let after = networks.partition_point(|one| one.address <= address);
+        let nearest = networks.get(after.saturating_sub(1));
+        (!self.0.is_empty()).then(|| nearest.is_some_and(|one| one.contains(address)))
+    }
+}
+
+/// A network. Its order is that of the addresses, and larger networks come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Network {
+    address: IpAddr,
+    prefix_bits: u32,
+    host_bits: u32,
+}
+
+impl Network {
+    /// Parses an address that is followed by its mask.
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let (address, mask) = bytes.split_at(bytes.len() / 2);
+        let (address, mask) = (address_of(address)?, address_of(mask)?);
+        let size = if mask.is_ipv4() { 32 } else { 128 };
+        let prefix_bits = (bits_of(mask) << (128 - size)).leading_ones();
+        (bits_of(mask).count_ones() == prefix_bits).then_some(Self {
+            address,
+            prefix_bits,
+            host_bits: size - prefix_bits,
+        })
+    }
+
+    /// Returns true if the address lies in this network. As in Go, an IPv4-mapped address lies only in an IPv4-mapped network.
+    fn contains(self, address: IpAddr) -> bool {
+        let (own, other) = (self.address.to_canonical(), address.to_canonical());
+        let difference = (bits_of(own) ^ bits_of(other)).checked_shr(self.host_bits);
+        own.is_ipv4() == other.is_ipv4() && difference.unwrap_or(0) == 0
+    }
+}
+
+fn bits_of(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}

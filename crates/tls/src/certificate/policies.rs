@@ -1,0 +1,147 @@
+//! Certificate policies, and their validation along a path.
+//!
+//! No particular policy is demanded, so the only question is whether any policy is left at the leaf when an authority requires
+//! one. That needs only the last level of the RFC's policy tree.
+//!
+//! Source: RFC 5280, section 6.1; RFC 9618; Go 1.26 crypto/x509/verify.go `policiesValid`.
+use std::collections::BTreeSet;
+
+use super::Certificate;
+use crate::der::{INTEGER, OID, Reader, SEQUENCE, primitive};
+
+/// 2.5.29.32.0
+const ANY_POLICY: &[u8] = &[0x55, 29, 32, 0];
+
+/// The extensions of a certificate that concern policies.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Policies {
+    list: BTreeSet<Vec<u8>>,
+    /// Policies of the issuer, each with one that stands for it below this certificate.
+    mappings: Vec<(Vec<u8>, Vec<u8>)>,
+    limits: Limits,
+}
+
+/// Numbers of further certificates after which a rule begins to hold; `None` for never.
+#[derive(Clone, Copy, Debug, Default)]
+struct Limits {
+    require_explicit: Option<u64>,
+    inhibit_mapping: Option<u64>,
+    inhibit_any: Option<u64>,
+}
+
+impl Policies {
+    pub(super) fn read_list(&mut self, mut value: Reader<'_>) -> Option<()> {
+        let list = (value.enter(SEQUENCE)?).all(|list| list.enter(SEQUENCE)?.long_oid())?;
+        self.list = list.iter().map(|oid| oid.to_vec()).collect();
+        (self.list.len() == list.len()).then_some(())
+    }
+
+    pub(super) fn read_mappings(&mut self, mut value: Reader<'_>) -> Option<()> {
+        self.mappings = value.enter(SEQUENCE)?.all(|list| {
+            let mut pair = list.enter(SEQUENCE)?;
+            Some((pair.read(OID)?.to_vec(), pair.read(OID)?.to_vec()))
+        })?;
+        Some(())
+    }
+
+    /// Reads policy constraints. As in Go, a negative number is the same as none.
+    pub(super) fn read_constraints(&mut self, mut value: Reader<'_>) -> Option<()> {
+        let mut fields = value.enter(SEQUENCE)?;
+        let mut number = |tag| fields.optional(primitive(tag), -1, Reader::i64);
+        self.limits.require_explicit = number(0)?.try_into().ok();
+        self.limits.inhibit_mapping = number(1)?.try_into().ok();
+        Some(())
+    }
+
+    pub(super) fn read_inhibit_any(&mut self, mut value: Reader<'_>) -> Option<()> {
+        self.limits.inhibit_any = value.i64(INTEGER)?.try_into().ok();
+        Some(())
+    }
+}
+
+impl Limits {
+    /// Returns the limits below a certificate that has the limits `own`, and that counts as `steps` certificates.
+    fn below(self, own: Self, steps: u64) -> Self {
+        let next = |left: Option<u64>, own: Option<u64>| {
+            let left = left.map(|left| left.saturating_sub(steps));
+            left.into_iter().chain(own).min()
+        };
+        Self {
+            require_explicit: next(self.require_explicit, own.require_explicit),
+            inhibit_mapping: next(self.inhibit_mapping, own.inhibit_mapping),
+            inhibit_any: next(self.inhibit_any, own.inhibit_any),
+        }
+    }
+}
+
+/// Policies that are valid for a certificate; `None` from the first certificate without policies on.
+type Valid<'a> = Option<BTreeSet<&'a [u8]>>;
+
+/// Returns true if the policies of a path allow its leaf. `path` begins with the leaf, and ends with the trusted authority, whose
+/// own policies and constraints do not count.
+pub(crate) fn has_valid_policies(path: &[&Certificate]) -> bool {
+    let [leaf, intermediates @ .., _] = path else {
+        return true;
+    };
+    let mut valid = Some(BTreeSet::from([ANY_POLICY]));
+    let mut limits = Limits::default();
+    for certificate in intermediates.iter().rev() {
+        let policies = &certificate.extensions.policies;
+        let is_self_issued = certificate.names_issuer(certificate);
+        valid = narrow(
+            valid,
+            policies,
+            limits.inhibit_any != Some(0) || is_self_issued,
+        );
+        if let Some(valid) = &mut valid
+            && !apply_mappings(valid, policies, limits.inhibit_mapping != Some(0))
+        {
+            return false;
+        }
+        limits = limits.below(policies.limits, u64::from(!is_self_issued));
+    }
+    let policies = &leaf.extensions.policies;
+    let is_required = matches!(limits.require_explicit, Some(0 | 1))
+        || policies.limits.require_explicit == Some(0);
+    let valid = narrow(valid, policies, limits.inhibit_any != Some(0));
+    !is_required || valid.is_some_and(|valid| !valid.is_empty())
+}
+
+/// Returns the policies that are valid for a certificate, from those that its issuer allows.
+fn narrow<'a>(allowed: Valid<'a>, policies: &'a Policies, may_use_any: bool) -> Valid<'a> {
+    let mut allowed = allowed.filter(|_| !policies.list.is_empty())?;
+    let allows_any = allowed.contains(ANY_POLICY);
+    let own = policies.list.iter().map(Vec::as_slice);
+    let own = own.filter(|oid| *oid != ANY_POLICY && (allows_any || allowed.contains(oid)));
+    let own: BTreeSet<_> = own.collect();
+    if may_use_any && policies.list.contains(ANY_POLICY) {
+        allowed.extend(own);
+        return Some(allowed);
+    }
+    Some(own)
+}
+
+/// Replaces each mapped policy by those that stand for it, or only removes it if mapping is inhibited. Returns false if a mapping
+/// names `anyPolicy`.
+fn apply_mappings<'a>(
+    valid: &mut BTreeSet<&'a [u8]>,
+    policies: &'a Policies,
+    may_map: bool,
+) -> bool {
+    let mappings = policies.mappings.iter();
+    let mappings = mappings.map(|(from, to)| (from.as_slice(), to.as_slice()));
+    let mut mapped = Vec::new();
+    for (from, to) in mappings.clone().filter(|_| may_map) {
+        if from == ANY_POLICY || to == ANY_POLICY {
+            return false;
+        }
+        if valid.contains(from) || valid.contains(ANY_POLICY) {
+            mapped.push(to);
+        }
+    }
+    for (from, _) in mappings {
+        valid.remove(from);
+    }
+    valid.extend(mapped);
+    true
+}

@@ -1,0 +1,202 @@
+//! Search for a valid path from a certificate to a trusted authority.
+//!
+//! Source: Go 1.26 crypto/x509/verify.go `Verify`, `buildChains`.
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::certificate::{Certificate, SignatureError, Usage, has_valid_policies};
+
+/// Largest number of issuers that are tried for one chain. Source: Go 1.26 crypto/x509/verify.go `maxChainSignatureChecks`.
+const SIGNATURE_CHECKS_MAX: usize = 100;
+
+/// Certificates that the other side has sent, and what they must be valid for.
+pub(crate) struct Chain<'a> {
+    pub(crate) leaf: &'a Certificate,
+    pub(crate) intermediates: &'a [Certificate],
+    pub(crate) usage: Usage,
+    /// Time since the Unix epoch.
+    pub(crate) now: Duration,
+}
+
+/// Reason why a chain is not trusted. Of several reasons, the greatest tells the most.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ChainError {
+    /// No trusted authority has issued it. With a hint if one has the name of the issuer.
+    UnknownAuthority(String),
+    /// A signature has an algorithm or a key that Go rejects; with a hint.
+    RejectedSignature(String),
+    /// A certificate has expired or is not yet valid; with its dates.
+    Expired(String),
+    /// Any other reason.
+    Invalid(String),
+}
+
+impl ChainError {
+    /// Returns the reason in Go's words.
+    pub(crate) fn text(&self) -> String {
+        match self {
+            Self::UnknownAuthority(hint) | Self::RejectedSignature(hint) => {
+                format!("x509: certificate signed by unknown authority{hint}")
+            }
+            Self::Expired(dates) => {
+                format!("x509: certificate has expired or is not yet valid: {dates}")
+            }
+            Self::Invalid(reason) => format!("x509: {reason}"),
+        }
+    }
+
+    fn of_signature(error: SignatureError, issuer: &Certificate) -> Self {
+        let name = &issuer.common_name;
+        let hint = |reason: &str| {
+            format!(
+                " (possibly because of {reason:?} while trying to verify candidate authority certificate {name:?})"
+            )
+        };
+        match error {
+            SignatureError::Wrong(reason) => Self::UnknownAuthority(hint(reason)),
+            SignatureError::Rejected(reason) => Self::RejectedSignature(hint(&reason)),
+            SignatureError::Unsupported(reason) => Self::Invalid(format!(
+                "cannot verify a signature of the authority {name:?}: {reason}"
+            )),
+        }
+    }
+}
+
+fn invalid<T>(reason: &str) -> Result<T, ChainError> {
+    Err(ChainError::Invalid(reason.to_owned()))
+}
+
+/// Verifies that the leaf is valid, and that it is one of the `trusted` authorities or its chain leads to one.
+pub(crate) fn verify(chain: &Chain<'_>, trusted: &[Certificate]) -> Result<(), ChainError> {
+    check_certificate(chain.leaf, chain.now)?;
+    let mut search = PathSearch {
+        trusted,
+        chain,
+        path: vec![chain.leaf],
+        name_verdicts: Vec::new(),
+        checks_left: SIGNATURE_CHECKS_MAX,
+    };
+    if trusted.iter().any(|one| one.der == chain.leaf.der) {
+        return search.check_path();
+    }
+    search.extend(chain.leaf)
+}
+
+/// Depth-first search among the trusted and the sent certificates.
+struct PathSearch<'a> {
+    trusted: &'a [Certificate],
+    chain: &'a Chain<'a>,
+    /// The leaf, then each issuer in turn.
+    path: Vec<&'a Certificate>,
+    /// Verdicts of the name constraints of the first certificates of `path` on those before them. Paths with the same beginning
+    /// share them, so that constraints are evaluated at most once for each signature check.
+    name_verdicts: Vec<Result<(), String>>,
+    checks_left: usize,
+}
+
+impl<'a> PathSearch<'a> {
+    /// Tries all issuers of `child`, which is the end of the path, until one leads to a valid path.
+    fn extend(&mut self, child: &Certificate) -> Result<(), ChainError> {
+        let trusted = candidates(child, self.trusted).map(|issuer| (issuer, true));
+        let sent = candidates(child, self.chain.intermediates).map(|issuer| (issuer, false));
+        let mut error = ChainError::UnknownAuthority(String::new());
+        for (issuer, is_trusted) in trusted.chain(sent) {
+            let Some(checks_left) = self.checks_left.checked_sub(1) else {
+                return invalid(
+                    "signature check attempts limit reached while verifying certificate chain",
+                );
+            };
+            self.checks_left = checks_left;
+            if self.path.iter().any(|one| one.has_same_holder(issuer)) {
+                continue;
+            }
+            match self.try_issuer(child, issuer, is_trusted) {
+                Ok(()) => return Ok(()),
+                Err(reason) => error = error.max(reason),
+            }
+        }
+        Err(error)
+    }
+
+    /// Searches for a valid path in which `issuer` follows `child`.
+    fn try_issuer(
+        &mut self,
+        child: &Certificate,
+        issuer: &'a Certificate,
+        is_trusted: bool,
+    ) -> Result<(), ChainError> {
+        (child.check_signature(issuer)).map_err(|error| ChainError::of_signature(error, issuer))?;
+        check_certificate(issuer, self.chain.now)?;
+        if !issuer.may_issue(is_trusted) {
+            return invalid("certificate is not authorized to sign other certificates");
+        }
+        let intermediates = self.path.len() as u64 - 1;
+        if (issuer.extensions.intermediates_max).is_some_and(|limit| intermediates > limit) {
+            return invalid("too many intermediates for path length constraint");
+        }
+        self.path.push(issuer);
+        let result = if is_trusted {
+            self.check_path()
+        } else {
+            self.extend(issuer)
+        };
+        self.path.pop();
+        self.name_verdicts.truncate(self.path.len());
+        result
+    }
+
+    /// Checks the policies, the extended key usages and the name constraints of a path that ends with a trusted authority.
+    fn check_path(&mut self) -> Result<(), ChainError> {
+        if !has_valid_policies(&self.path) {
+            return invalid("no valid chains built: candidate chains with invalid policies");
+        }
+        if !(self.path.iter()).all(|one| one.extensions.allows(self.chain.usage)) {
+            return invalid("certificate specifies an incompatible key usage");
+        }
+        for (index, issuer) in self.path.iter().enumerate().skip(self.name_verdicts.len()) {
+            let mut below = self.path.iter().take(index);
+            let verdict = match &issuer.extensions.name_constraints {
+                Some(constraints) => {
+                    below.try_for_each(|one| constraints.check(&one.extensions.names))
+                }
+                None => Ok(()),
+            };
+            self.name_verdicts.push(verdict);
+        }
+        match self
+            .name_verdicts
+            .iter()
+            .find_map(|verdict| verdict.as_ref().err())
+        {
+            Some(reason) => invalid(&format!(
+                "a root or intermediate certificate is not authorized to sign for this name: {reason}"
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the different certificates of `pool` that have the name of the issuer of `child`. Those with the key id that it names
+/// come first, and those with another one last.
+fn candidates<'a>(
+    child: &Certificate,
+    pool: &'a [Certificate],
+) -> impl Iterator<Item = &'a Certificate> + use<'a> {
+    let mut seen = BTreeSet::new();
+    let named = pool.iter().filter(|one| child.names_issuer(one));
+    let mut candidates: Vec<_> = named.filter(|one| seen.insert(&one.der)).collect();
+    let wanted = &child.extensions.authority_key_id;
+    candidates.sort_by_key(|one| {
+        let id = &one.extensions.subject_key_id;
+        (id != wanted, !id.is_empty() && !wanted.is_empty())
+    });
+    candidates.into_iter()
+}
+
+/// Checks the critical extensions and the dates, as for every certificate of a path.
+fn check_certificate(certificate: &Certificate, now: Duration) -> Result<(), ChainError> {
+    if certificate.extensions.has_unhandled_critical {
+        return invalid("unhandled critical extension");
+    }
+    (certificate.invalidity(now)).map_or(Ok(()), |dates| Err(ChainError::Expired(dates)))
+}

@@ -1,25 +1,26 @@
 //! Delivery of past events to unsynced watchers, from the event log or the backend.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::deferred::{DeferredEvents, EncodeBudget, revision_after};
+use super::batch_encoder::defer;
+use super::deferred::{EncodeBudget, revision_after};
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{EventRange, History, PrevKvCache};
 use super::hub::WatchHub;
+use super::indexed_events::IndexedEvents;
 use super::interval_tree::Ranges as _;
 use super::large_revision::HistoryRead;
 use super::message::WatchResponse;
 use super::options::WatchOptions;
 use super::packed_range::PackedRange;
-use super::range_index::RangeIndex;
 use super::stream::SendResult;
 use super::watcher::Watcher;
-use super::watcher_group::{WatchFilter, WatcherGroups};
+use super::watcher_group::WatchFilter;
 use crate::event_log::LogRead;
 use crate::{Error, EventRecord};
 
-/// Most ranges that are compared with each key one by one. For more ranges, a search tree is built.
+/// Most ranges that are compared with each key one by one. For more ranges, the events are sorted by key.
 const RANGES_COMPARED_MAX: usize = 4;
 
 /// Revisions at which the next catch-up steps begin, for events from the log and from the backend. Each step continues after the
@@ -34,6 +35,7 @@ pub(super) struct CatchUpCursors {
 impl<H: History> WatchHub<H> {
     /// Sends the next events to unsynced watchers: one event range from the log, and one from the backend.
     pub(super) fn step_catch_up(&mut self) -> Result<(), Error> {
+        self.forget_large_revisions();
         if self.unsynced.is_empty() {
             if self.slow_count == 0 {
                 self.event_ranges.clear();
@@ -48,6 +50,9 @@ impl<H: History> WatchHub<H> {
             .or_else(|| self.next_unsynced_revision(log_first))
         {
             self.catch_up_cursors.in_log = self.catch_up_from(from)?;
+        }
+        if self.step_search()? {
+            return Ok(());
         }
         let before_log = |from: &i64| *from < log_first;
         let turn = self.catch_up_cursors.in_backend;
@@ -99,7 +104,7 @@ impl<H: History> WatchHub<H> {
                 // Rows may have been removed during the read, but the compact revision moves before that. The next step cancels
                 // the watchers whose history is compacted.
                 _ if from < self.source.compact_revision() => return Ok(from),
-                HistoryRead::Large { main } => return self.catch_up_large(from, main),
+                HistoryRead::Large { main } => return Ok(self.catch_up_large(from, main)),
                 HistoryRead::Revisions(revisions) => {
                     let event_range = Arc::new(EventRange::new(from, to, revisions));
                     self.event_ranges
@@ -108,47 +113,73 @@ impl<H: History> WatchHub<H> {
                 }
             },
         };
-        let revisions = (from, 0)..(event_range.to, 0);
-        let chosen: Vec<(i64, u32)> = self
-            .unsynced
-            .range(revisions.clone())
-            .take(self.options.watchers_per_step)
-            .copied()
-            .collect();
-        let budget = EncodeBudget::new(self.response_bytes_max);
-        let mut encoder = HistoryEncoder::new(&event_range, budget);
-        let groups = chosen
-            .iter()
-            .map(|&(_, watcher)| self.watchers[watcher].group);
-        encoder.match_groups(&self.groups, groups.collect());
-        for &(next, watcher) in &chosen {
-            self.send_history(watcher, next, &mut encoder)?;
+        if let [revision] = &event_range.revisions[..]
+            && revision.events.len() > self.options.stretch_rows
+        {
+            return self.catch_up_in_memory(from, revision);
         }
-        let is_done = chosen.len() < self.options.watchers_per_step;
+        let is_done = self.send_event_range(from, &event_range)?;
         Ok(if is_done { event_range.to + 1 } else { from })
     }
 
+    /// Sends an event range to the unsynced watchers whose next revision is in it, from `from` on, until the step's limit is
+    /// reached. Returns true if all of them were handled.
+    fn send_event_range(&mut self, from: i64, event_range: &EventRange) -> Result<bool, Error> {
+        let chosen = self.unsynced.range((from, 0)..(event_range.to, 0));
+        let mut by_need: BTreeMap<_, Vec<u32>> = BTreeMap::new();
+        for &(next, watcher) in chosen.take(self.options.watchers_per_step) {
+            let Watcher { group, filter, .. } = self.watchers[watcher];
+            by_need
+                .entry((next, group, filter))
+                .or_default()
+                .push(watcher);
+        }
+        // Watchers that get the same bytes are served in the same step.
+        let mut chosen: Vec<_> = (by_need.into_iter())
+            .map(|((next, _, _), alike)| (next, alike))
+            .collect();
+        chosen.sort_unstable();
+        let budget = EncodeBudget::new(self.response_bytes_max);
+        let mut encoder = HistoryEncoder::new(event_range, budget);
+        let mut full_streams = BTreeSet::new();
+        for &(next, ref alike) in &chosen {
+            if encoder.work >= self.options.step_work_max() {
+                return Ok(false);
+            }
+            for &watcher in alike {
+                let stream = self.watchers[watcher].stream;
+                if full_streams.contains(&stream) {
+                    self.make_victim(watcher, next);
+                } else if !self.send_history(watcher, next, &mut encoder)? {
+                    full_streams.insert(stream);
+                }
+            }
+        }
+        let count: usize = chosen.iter().map(|(_, alike)| alike.len()).sum();
+        Ok(count < self.options.watchers_per_step)
+    }
+
     /// Sends an unsynced watcher its events of the encoder's range, from revision `next` on, and moves its cursor past the
-    /// range. If its stream gets full, the watcher becomes a victim instead.
+    /// range. If its stream gets full, the watcher becomes a victim instead, and the result is false.
     fn send_history(
         &mut self,
         watcher: u32,
         mut next: i64,
         encoder: &mut HistoryEncoder<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let Watcher { group, filter, .. } = self.watchers[watcher];
         while next < encoder.range.to {
             let watched = (group, self.groups.range(group));
             let (events, next_cursor) =
                 encoder.next_batch(&self.source, &self.options, watched, filter, next)?;
             if !self.send_or_make_victim(watcher, next, &events) {
-                return Ok(());
+                return Ok(false);
             }
             next = next_cursor;
         }
         self.leave_state(watcher);
         self.enter_state(watcher, next);
-        Ok(())
+        Ok(true)
     }
 
     /// Queues events, if there are any, for an unsynced watcher that needs revision `next`. If its stream is full,
@@ -206,6 +237,10 @@ struct HistoryEncoder<'a> {
     range: &'a EventRange,
     /// All events of the range, in order.
     events: Vec<&'a EventRecord>,
+    /// The same events by key, once many groups have asked for theirs.
+    index: Option<IndexedEvents>,
+    /// Number of events that were matched or encoded.
+    work: usize,
     /// For each group, the positions in `events` of the events it watches, ascending.
     matches: BTreeMap<u32, Vec<u32>>,
     prev_kvs: PrevKvCache,
@@ -223,6 +258,8 @@ impl<'a> HistoryEncoder<'a> {
                 .iter()
                 .flat_map(|revision| &revision.events)
                 .collect(),
+            index: None,
+            work: 0,
             matches: BTreeMap::new(),
             prev_kvs: PrevKvCache::default(),
             budget,
@@ -230,34 +267,22 @@ impl<'a> HistoryEncoder<'a> {
         }
     }
 
-    /// Fills `matches` with the positions of the events that each group in `wanted` watches.
-    fn match_groups(&mut self, groups: &WatcherGroups, mut wanted: Vec<u32>) {
-        wanted.sort_unstable();
-        wanted.dedup();
-        self.matches = wanted.iter().map(|&group| (group, Vec::new())).collect();
-        if wanted.len() <= RANGES_COMPARED_MAX {
-            for (&group, found) in &mut self.matches {
-                let range = groups.range(group);
-                found.extend(
-                    (0..)
-                        .zip(&self.events)
-                        .filter(|(_, event)| range.contains(&event.key))
-                        .map(|(at, _)| at),
-                );
-            }
+    /// Adds the positions of the events that a group watches to `matches`, unless it has them.
+    fn match_group(&mut self, group: u32, range: &PackedRange) {
+        if self.matches.contains_key(&group) {
             return;
         }
-        let mut index = RangeIndex::new(u64::from(wanted[0]));
-        for &group in &wanted {
-            index.insert(groups, group);
-        }
-        for (at, event) in (0..).zip(&self.events) {
-            index.for_each_containing(groups, &event.key, |group| {
-                if let Some(found) = self.matches.get_mut(&group) {
-                    found.push(at);
-                }
-            });
-        }
+        let positions: Vec<u32> = if self.matches.len() < RANGES_COMPARED_MAX {
+            let events = (0..).zip(&self.events);
+            let watched = events.filter(|(_, event)| range.contains(&event.key));
+            watched.map(|(at, _)| at).collect()
+        } else {
+            let new_index = || IndexedEvents::new(self.range.revisions.clone());
+            let index = self.index.get_or_insert_with(new_index);
+            index.positions(index.select(range, WatchFilter::default()))
+        };
+        self.work += positions.len();
+        self.matches.insert(group, positions);
     }
 
     /// Encodes one batch of a watcher's events, from revision `next` on, or defers it if it exceeds the budget. Returns it with
@@ -270,6 +295,7 @@ impl<'a> HistoryEncoder<'a> {
         filter: WatchFilter,
         next: i64,
     ) -> Result<(EventBatch, i64), Error> {
+        self.match_group(group, range);
         let matches = &self.matches[&group];
         let first = matches.partition_point(|&at| self.events[at as usize].revision.main < next);
         if let Some(batch) = self.batches.get(&(group, filter, first)) {
@@ -280,6 +306,7 @@ impl<'a> HistoryEncoder<'a> {
         let (mut span, mut is_deferred) = (None, false);
         for &at in &matches[first..] {
             let event = self.events[at as usize];
+            self.work += 1;
             if !filter.wants(event.kind) {
                 continue;
             }
@@ -312,11 +339,7 @@ impl<'a> HistoryEncoder<'a> {
         }
         self.budget.spend(builder.len_bytes());
         let events = match span.filter(|_| is_deferred) {
-            Some(revisions) => EventBatch::deferred(DeferredEvents {
-                range: range.clone(),
-                filter,
-                revisions,
-            }),
+            Some(revisions) => defer(range, filter, revisions),
             None => builder.finish(),
         };
         let batch = (events, next_cursor);

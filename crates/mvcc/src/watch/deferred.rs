@@ -11,7 +11,7 @@ use super::packed_range::PackedRange;
 use super::watcher_group::WatchFilter;
 use crate::{Error, EventRecord, Revision};
 
-/// Number of responses of the largest size whose bytes one step may encode. Further responses of the step are deferred.
+/// Number of responses of the largest size whose bytes are encoded for the same events. Further responses are deferred.
 const STEP_RESPONSES_MAX: usize = 4;
 
 /// Reader of a response whose events are deferred: see [`WatchHub::with_deferred_events`].
@@ -67,7 +67,7 @@ pub(super) struct DeferredEvents {
     pub(super) revisions: Range<Revision>,
 }
 
-/// Limit for the bytes that one step of a hub encodes.
+/// Limit for the bytes that a hub encodes from one batch of revisions.
 #[derive(Debug)]
 pub(super) struct EncodeBudget {
     response_bytes_max: usize,
@@ -276,7 +276,9 @@ impl<H: History> WatchHub<H> {
         response: &mut DeferredResponse,
     ) -> Result<ResponsePart, Error> {
         let is_end = response.is_done() || response.read(&self.source, &self.options)?;
+        // Any number of streams may be reading, so each keeps little.
         let bytes_max = self.response_bytes_max.unwrap_or(usize::MAX);
+        let bytes_max = bytes_max.min(self.options.stretch_bytes);
         let part = response.take_part(self.options.fragment_bytes, bytes_max, is_end)?;
         let events = match &part {
             ResponsePart::Messages(messages) => messages.iter().map(|one| one.events.len()).sum(),

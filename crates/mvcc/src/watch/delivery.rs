@@ -6,12 +6,14 @@
 //!
 //! As in etcd, a watcher is *synced* if it has all events up to the cursor, *unsynced* while it catches up with older ones, and
 //! a *victim* while its stream is full. Synced watchers of the same key range form a *group*.
+//!
+//! `large_delivery.rs` takes over if a batch of revisions is too much work for one step.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::deferred::{DeferredEvents, EncodeBudget, revision_after};
-use super::encode::{BatchBuilder, EventBatch};
-use super::history::{History, PrevKvCache};
+use super::batch_encoder::BatchEncoder;
+use super::encode::EventBatch;
+use super::history::History;
 use super::hub::WatchHub;
 use super::interval_tree::Ranges as _;
 use super::message::{StreamId, WatchResponse};
@@ -31,12 +33,12 @@ const STEP_RESPONSES_MAX: usize = 16 << 10;
 
 /// Events of several revisions for the synced watchers of one filter group.
 #[derive(Debug)]
-struct WatcherBatch {
-    group: u32,
-    filter: WatchFilter,
-    events: EventBatch,
+pub(super) struct WatcherBatch {
+    pub(super) group: u32,
+    pub(super) filter: WatchFilter,
+    pub(super) events: EventBatch,
     /// Main revision of the last event.
-    revision: i64,
+    pub(super) revision: i64,
 }
 
 impl<H: History> WatchHub<H> {
@@ -47,8 +49,10 @@ impl<H: History> WatchHub<H> {
     /// The backend cannot be read. No watcher has skipped any events, and a later call tries again.
     pub fn advance(&mut self) -> Result<bool, Error> {
         self.step_synced()?;
-        self.step_catch_up()?;
-        self.step_progress();
+        if self.large_delivery.is_none() {
+            self.step_catch_up()?;
+            self.step_progress();
+        }
         self.step_close();
         Ok(
             self.synced_revision < self.source.event_log().last_revision()
@@ -79,6 +83,9 @@ impl<H: History> WatchHub<H> {
     ///
     /// After an error, no events of the current batch of revisions are queued, and the next call tries again.
     pub(super) fn step_synced(&mut self) -> Result<(), Error> {
+        if self.large_delivery.is_some() {
+            return self.step_large_delivery();
+        }
         let last = self.source.event_log().last_revision();
         if self.synced_revision >= last {
             return Ok(());
@@ -107,7 +114,11 @@ impl<H: History> WatchHub<H> {
         while !rest.is_empty() {
             self.start_future_watchers();
             let (batch, later) = rest.split_at(self.batch_len(rest));
-            responses += self.deliver(batch)?;
+            let Some(count) = self.deliver(batch)? else {
+                self.begin_large_delivery(batch);
+                return self.step_large_delivery();
+            };
+            responses += count;
             if self.streams.take_half_full_flag() || responses >= STEP_RESPONSES_MAX {
                 break;
             }
@@ -133,18 +144,29 @@ impl<H: History> WatchHub<H> {
         revisions.iter().take_while(fits).count()
     }
 
-    /// Sends a batch of revisions to all synced watchers and moves their cursor. Watchers whose stream is full become victims.
-    /// Returns the number of responses, including those that did not fit.
-    fn deliver(&mut self, revisions: &[Arc<RevisionEvents>]) -> Result<usize, Error> {
+    /// Sends a batch of revisions to all synced watchers and moves their cursor. Returns the number of responses. Returns `None`
+    /// and changes nothing if that is too much work for one step.
+    fn deliver(&mut self, revisions: &[Arc<RevisionEvents>]) -> Result<Option<usize>, Error> {
         let first = revisions[0].main;
         assert!(
             first == self.synced_revision + 1,
             "revision {first} after {}",
             self.synced_revision
         );
-        let batches = self.encode_batches(revisions)?;
+        let Some(batches) = self.encode_batches(revisions)? else {
+            return Ok(None);
+        };
+        let response_count = self.send_batches(&batches);
+        self.synced_revision = revisions[revisions.len() - 1].main;
+        Ok(Some(response_count))
+    }
+
+    /// Queues events of the revisions after the cursor for the members of their groups. Watchers whose stream is full become
+    /// victims. Returns the number of responses, including those that did not fit.
+    pub(super) fn send_batches(&mut self, batches: &[WatcherBatch]) -> usize {
+        let first = self.synced_revision + 1;
         let (mut full, mut response_count) = (Vec::new(), 0);
-        for batch in &batches {
+        for batch in batches {
             let send = |watchers: &mut Slab<Watcher>, member: &Member| {
                 response_count += 1;
                 if self.streams.send(
@@ -166,12 +188,11 @@ impl<H: History> WatchHub<H> {
         for watcher in full {
             self.make_victim(watcher, first);
         }
-        self.synced_revision = revisions[revisions.len() - 1].main;
-        Ok(response_count)
+        response_count
     }
 
     /// Turns the watchers whose start revision is the next one to be sent into synced watchers.
-    fn start_future_watchers(&mut self) {
+    pub(super) fn start_future_watchers(&mut self) {
         while let Some(&(next, watcher)) = self.future_watchers.first() {
             if next > self.synced_revision + 1 {
                 break;
@@ -181,25 +202,32 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Encodes the events of a batch of revisions for each filter group that has members.
+    /// Encodes the events of a batch of revisions for each filter group that has members. Returns `None` if there are too
+    /// many events or matches for one step.
     fn encode_batches(
         &self,
         revisions: &[Arc<RevisionEvents>],
-    ) -> Result<Vec<WatcherBatch>, Error> {
+    ) -> Result<Option<Vec<WatcherBatch>>, Error> {
+        if revisions[0].events.len() > self.options.stretch_rows {
+            return Ok(None);
+        }
         let events: Vec<&EventRecord> = revisions
             .iter()
             .flat_map(|revision| &revision.events)
             .collect();
         let mut matches: Vec<(u32, u32)> = Vec::new();
         for (at, event) in (0..).zip(&events) {
+            if matches.len() > self.options.step_work_max() {
+                return Ok(None);
+            }
             self.groups
                 .for_each_containing(&event.key, |group| matches.push((group, at)));
         }
         if events.len() > 1 {
             matches.sort_unstable();
         }
-        let budget = EncodeBudget::new(self.response_bytes_max);
-        let mut encoder = EventEncoder::new(&self.source, events, budget);
+        let encoder = BatchEncoder::new(self.response_bytes_max);
+        let mut encoder = EventEncoder::new(&self.source, events, encoder);
         let mut batches = Vec::new();
         for group_matches in matches.chunk_by(|a, b| a.0 == b.0) {
             let group = group_matches[0].0;
@@ -217,7 +245,7 @@ impl<H: History> WatchHub<H> {
                 }
             }
         }
-        Ok(batches)
+        Ok(Some(batches))
     }
 }
 
@@ -226,8 +254,7 @@ struct EventEncoder<'a, H> {
     source: &'a H,
     /// All events of the batch, in order.
     events: Vec<&'a EventRecord>,
-    prev_kvs: PrevKvCache,
-    budget: EncodeBudget,
+    encoder: BatchEncoder,
     /// All events of the batch, encoded without and with previous key-values.
     whole: [Option<EventBatch>; 2],
     /// Other sets of events, by their positions and whether they include previous key-values.
@@ -235,12 +262,11 @@ struct EventEncoder<'a, H> {
 }
 
 impl<'a, H: History> EventEncoder<'a, H> {
-    fn new(source: &'a H, events: Vec<&'a EventRecord>, budget: EncodeBudget) -> Self {
+    fn new(source: &'a H, events: Vec<&'a EventRecord>, encoder: BatchEncoder) -> Self {
         EventEncoder {
             source,
             events,
-            prev_kvs: PrevKvCache::default(),
-            budget,
+            encoder,
             whole: [None, None],
             parts: BTreeMap::new(),
         }
@@ -276,59 +302,15 @@ impl<'a, H: History> EventEncoder<'a, H> {
         if let Some(batch) = self.parts.get(&part) {
             return Ok(Some((batch.clone(), revision)));
         }
-        let batch = self.encode(&part.0, range, filter)?;
+        let event_at = |at: u32| self.events[at as usize];
+        let batch = self
+            .encoder
+            .encode(self.source, event_at, &part.0, (range, filter))?;
         if is_whole {
             self.whole[usize::from(filter.prev_kv)] = Some(batch.clone());
         } else {
             self.parts.insert(part, batch.clone());
         }
         Ok(Some((batch, revision)))
-    }
-
-    /// Encodes the events at the positions in `wanted`, which must not be empty. If they exceed the budget, returns a
-    /// deferred batch, which only names their revisions.
-    fn encode(
-        &mut self,
-        wanted: &[u32],
-        range: &PackedRange,
-        filter: WatchFilter,
-    ) -> Result<EventBatch, Error> {
-        let event_at = |at: u32| self.events[at as usize];
-        let revisions =
-            event_at(wanted[0]).revision..revision_after(event_at(wanted[wanted.len() - 1]));
-        let deferred = || {
-            let (range, revisions) = (range.clone(), revisions.clone());
-            EventBatch::deferred(DeferredEvents {
-                range,
-                filter,
-                revisions,
-            })
-        };
-        let bytes = wanted
-            .iter()
-            .map(|&at| BatchBuilder::event_bytes_max(event_at(at)))
-            .sum();
-        if self.budget.defers(self.source, bytes, revisions.start) {
-            return Ok(deferred());
-        }
-        let mut builder = BatchBuilder::with_capacity(bytes);
-        for &at in wanted {
-            if self
-                .budget
-                .defers(self.source, builder.len_bytes(), revisions.start)
-            {
-                self.budget.spend(builder.len_bytes());
-                return Ok(deferred());
-            }
-            let prev = if filter.prev_kv {
-                self.prev_kvs
-                    .cached_or_read(self.source, at, event_at(at))?
-            } else {
-                None
-            };
-            builder.push(event_at(at), prev.as_ref());
-        }
-        self.budget.spend(builder.len_bytes());
-        Ok(builder.finish())
     }
 }

@@ -8,6 +8,8 @@ use quorate_random::SplitMix64;
 
 use super::catch_up::CatchUpCursors;
 use super::history::{EventRangeCache, History};
+use super::large_delivery::LargeDelivery;
+use super::large_revision::LargeRevisions;
 use super::message::{StreamId, WatchCreate, WatchResponse};
 use super::options::WatchOptions;
 use super::progress::ProgressRound;
@@ -22,7 +24,8 @@ use crate::{KeyRange, Reader};
 /// The hub is single-threaded and deterministic. The owner calls [`advance`](WatchHub::advance) after the store has published,
 /// after a request on a stream, after a stream has drained, and after [`tick`](WatchHub::tick), and repeats it as long as it
 /// returns true. Between these calls, the owner sends the responses from [`take_ready`](WatchHub::take_ready) and
-/// [`take`](WatchHub::take). Every call does a limited amount of work; the smallest unit is one revision for all of its watchers.
+/// [`take`](WatchHub::take). Every call does a limited amount of work; the smallest units are one event for all of its
+/// watchers, one response for all watchers of its range, and one sort of the keys of a revision.
 ///
 /// A stream queues a limited number of bytes. If it is full, its watchers keep only their cursors, and continue from the log or
 /// the store after it has drained. Responses to requests are always queued. So the owner must accept no more requests from a
@@ -65,6 +68,8 @@ pub struct WatchHub<H = Reader> {
     ///
     /// **Invariant:** at most the log's last revision.
     pub(super) synced_revision: i64,
+    /// Delivery of the revisions after `synced_revision`, while it takes several steps.
+    pub(super) large_delivery: Option<Box<LargeDelivery>>,
     pub(super) streams: Streams,
     pub(super) watchers: Slab<Watcher>,
     pub(super) groups: WatcherGroups,
@@ -72,12 +77,13 @@ pub struct WatchHub<H = Reader> {
     pub(super) future_watchers: BTreeSet<(i64, u32)>,
     /// Watchers that need history and whose streams are not full, ordered by the first revision that they need.
     ///
-    /// **Invariant:** that revision is at most `synced_revision`.
+    /// **Invariant:** that revision is at most `synced_revision`, or the next one during a large delivery.
     pub(super) unsynced: BTreeSet<(i64, u32)>,
     /// Number of unsynced and victim watchers.
     pub(super) slow_count: usize,
     pub(super) catch_up_cursors: CatchUpCursors,
     pub(super) event_ranges: EventRangeCache,
+    pub(super) large_revisions: LargeRevisions,
     pub(super) progress_rounds: VecDeque<ProgressRound>,
     /// Time of the next progress notifications of each stream, in milliseconds.
     progress_deadlines: BTreeSet<(u64, u32)>,
@@ -122,6 +128,7 @@ impl<H: History> WatchHub<H> {
         WatchHub {
             synced_revision: source.event_log().last_revision(),
             response_bytes_max: None,
+            large_delivery: None,
             streams: Streams::new(&options),
             watchers: Slab::new(),
             groups: WatcherGroups::new(options.seed),
@@ -130,6 +137,7 @@ impl<H: History> WatchHub<H> {
             slow_count: 0,
             catch_up_cursors: CatchUpCursors::default(),
             event_ranges: EventRangeCache::default(),
+            large_revisions: LargeRevisions::default(),
             progress_rounds: VecDeque::new(),
             progress_deadlines: BTreeSet::new(),
             closing_streams: VecDeque::new(),
@@ -267,13 +275,16 @@ impl<H: History> WatchHub<H> {
 
     /// Sends synced watchers the published events, within a limit of work, then queues one progress response for the whole
     /// stream. If the stream has no watchers or is full, or if a watcher is not synced or has not reached its start revision,
-    /// no progress is queued, now or later.
+    /// no progress is queued, now or later. During the delivery of a large revision, the request waits for its end.
     pub fn request_progress(&mut self, stream: StreamId) {
         let Some(at) = self.streams.resolve(stream) else {
             return;
         };
         self.deliver_published();
-        self.send_progress_if_synced(at);
+        match &mut self.large_delivery {
+            Some(delivery) => delivery.progress_requests.extend([stream]),
+            None => self.send_progress_if_synced(at),
+        }
     }
 
     /// Schedules the periodic progress notifications that are due. Later calls of `advance` send them.
@@ -320,6 +331,7 @@ impl<H: History> WatchHub<H> {
     pub fn replace_source(&mut self, source: H) {
         self.source = source;
         self.event_ranges.clear();
+        self.large_revisions = LargeRevisions::default();
         self.move_synced_revision(self.source.event_log().last_revision());
     }
 
@@ -393,6 +405,9 @@ impl<H: History> WatchHub<H> {
     fn remove_watcher(&mut self, watcher: u32) {
         self.leave_state(watcher);
         let watcher = self.watchers.remove(watcher);
+        if self.watchers.len() == 0 {
+            self.large_delivery = None;
+        }
         self.groups.release(watcher.group);
         self.streams
             .remove_watcher(watcher.stream, watcher.watch_id);

@@ -88,14 +88,24 @@ impl IntervalTree {
         key: &[u8],
         found: &mut impl FnMut(u32),
     ) {
-        self.for_each_in_subtree(ranges, self.root, key, found);
+        self.for_each_in_subtree(ranges, self.root, (key, None), found);
+    }
+
+    /// Calls `found` with the number of every interval that contains the key and starts after `previous`, in order.
+    pub(super) fn for_each_starting_after(
+        &self,
+        ranges: &impl Ranges,
+        (key, previous): (&[u8], &[u8]),
+        found: &mut impl FnMut(u32),
+    ) {
+        self.for_each_in_subtree(ranges, self.root, (key, Some(previous)), found);
     }
 
     fn for_each_in_subtree(
         &self,
         ranges: &impl Ranges,
         at: u32,
-        key: &[u8],
+        (key, previous): (&[u8], Option<&[u8]>),
         found: &mut impl FnMut(u32),
     ) {
         if at == NONE {
@@ -106,13 +116,16 @@ impl IntervalTree {
         if !is_before(ranges.range(node.furthest).bounds().1) {
             return;
         }
-        self.for_each_in_subtree(ranges, node.left, key, found);
         let (start, end) = ranges.range(node.number).bounds();
+        let is_new = previous.is_none_or(|previous| previous < start);
+        if is_new {
+            self.for_each_in_subtree(ranges, node.left, (key, previous), found);
+        }
         if start <= key {
-            if is_before(end) {
+            if is_new && is_before(end) {
                 found(node.number);
             }
-            self.for_each_in_subtree(ranges, node.right, key, found);
+            self.for_each_in_subtree(ranges, node.right, (key, previous), found);
         }
     }
 

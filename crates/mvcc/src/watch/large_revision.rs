@@ -1,15 +1,21 @@
-//! History of a hub that defers events. A revision that is too large for the memory is never read as a whole.
-use std::collections::BTreeMap;
+//! Catch-up with large revisions, in steps. A hub that defers events never reads one as a whole if it is too large for the memory.
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::deferred::{DeferredEvents, revision_after};
+use super::batch_encoder::{IndexedEncoder, defer};
+use super::deferred::revision_after;
 use super::encode::EventBatch;
 use super::history::History;
 use super::hub::WatchHub;
+use super::indexed_events::IndexedEvents;
 use super::interval_tree::Ranges as _;
-use super::watcher::Watcher;
-use crate::{Error, EventKind, EventRecord, Revision, RevisionEvents};
+use super::span_search::SpanSearch;
+use super::watcher::{State, Watcher};
+use crate::{Error, EventRecord, Revision, RevisionEvents};
+
+/// Most encoders that are kept: one for a revision from the log, and one for a revision from the backend.
+const ENCODERS_MAX: usize = 2;
 
 /// Most watchers that each search a large revision for their events. For more, the hub searches it once.
 const SEARCHING_WATCHERS_MAX: usize = 4;
@@ -22,8 +28,23 @@ pub(super) enum HistoryRead {
     Large { main: i64 },
 }
 
-/// Sub revisions from the first to the last event that a group watches, by the group and whether the events are puts.
-type GroupSpans = BTreeMap<(u32, bool), Range<i64>>;
+/// Work on large revisions that continues in the next step.
+#[derive(Debug, Default)]
+pub(super) struct LargeRevisions {
+    /// Encoders of revisions in memory, with their main revision, the newest encoder first.
+    encoders: VecDeque<(i64, IndexedEncoder)>,
+    search: Option<Box<WatchersSearch>>,
+}
+
+/// Search of a revision in the backend for unsynced watchers.
+#[derive(Debug)]
+struct WatchersSearch {
+    /// First revision that one of the watchers needs. No events lie between it and the large revision.
+    from: i64,
+    /// Numbers of the watchers. They may belong to other watchers by the end of the search.
+    watchers: Vec<u32>,
+    spans: SpanSearch,
+}
 
 impl<H: History> WatchHub<H> {
     /// Reads a limited number of whole revisions from `from` to `to`, without `to`, from the backend. Returns `Large`
@@ -57,68 +78,112 @@ impl<H: History> WatchHub<H> {
         Ok(HistoryRead::Revisions(into_revisions(events)))
     }
 
-    /// Queues the large revision `main` as deferred events for the unsynced watchers whose next revision is in
-    /// `from..=main`. Returns the revision at which the next catch-up step begins.
-    pub(super) fn catch_up_large(&mut self, from: i64, main: i64) -> Result<i64, Error> {
-        let chosen = self.unsynced.range((from, 0)..(main + 1, 0));
-        let chosen: Vec<(i64, u32)> = chosen.copied().collect();
-        let spans = (chosen.len() > SEARCHING_WATCHERS_MAX).then(|| self.find_spans(main));
-        let spans = spans.transpose()?;
-        if from < self.source.compact_revision() {
-            // The next step cancels the watchers whose history is compacted.
-            return Ok(from);
-        }
-        for (next, watcher) in chosen {
-            let Watcher { group, filter, .. } = self.watchers[watcher];
-            let revisions = match &spans {
-                None => Some(start_of(main)..start_of(main + 1)),
-                Some(spans) => [EventKind::Put, EventKind::Delete]
-                    .into_iter()
-                    .filter(|&kind| filter.wants(kind))
-                    .filter_map(|kind| spans.get(&(group, kind == EventKind::Put)).cloned())
-                    .reduce(|a, b| a.start.min(b.start)..a.end.max(b.end))
-                    .map(|subs| {
-                        Revision {
-                            main,
-                            sub: subs.start,
-                        }..Revision {
-                            main,
-                            sub: subs.end,
-                        }
-                    }),
-            };
-            let events = revisions.map_or_else(EventBatch::default, |revisions| {
-                let range = self.groups.range(group).clone();
-                EventBatch::deferred(DeferredEvents {
-                    range,
-                    filter,
-                    revisions,
-                })
-            });
-            if self.send_or_make_victim(watcher, next, &events) {
-                self.leave_state(watcher);
-                self.enter_state(watcher, main + 1);
+    /// Sends a large revision in memory to the first unsynced watchers whose next revision is from `from` up to it. Returns the
+    /// revision at which the next catch-up step begins.
+    pub(super) fn catch_up_in_memory(
+        &mut self,
+        from: i64,
+        revision: &Arc<RevisionEvents>,
+    ) -> Result<i64, Error> {
+        let (main, encoders) = (revision.main, &mut self.large_revisions.encoders);
+        let kept = encoders.iter().position(|(kept, _)| *kept == main);
+        let (_, mut encoder) = kept.and_then(|at| encoders.remove(at)).unwrap_or_else(|| {
+            let events = IndexedEvents::new(vec![Arc::clone(revision)]);
+            (main, IndexedEncoder::new(events, self.response_bytes_max))
+        });
+        let mut work = 0;
+        while let Some(&(next, watcher)) = self.unsynced.range((from, 0)..(main + 1, 0)).next() {
+            if work >= self.options.step_work_max() {
+                self.large_revisions.encoders.push_front((main, encoder));
+                self.large_revisions.encoders.truncate(ENCODERS_MAX);
+                return Ok(from);
             }
+            let Watcher { group, filter, .. } = self.watchers[watcher];
+            let watched = (self.groups.range(group), filter);
+            let encoded = encoder.encode(&self.source, watched, &mut work)?;
+            let (events, _) = encoded.unwrap_or_default();
+            self.send_revision(watcher, next, main, &events);
         }
         Ok(main + 1)
     }
 
-    /// Returns, for each group of watchers, the ranges of sub revisions of `main` that contain its puts and deletions.
-    fn find_spans(&self, main: i64) -> Result<GroupSpans, Error> {
-        let mut spans = GroupSpans::new();
-        let mut next = start_of(main);
-        loop {
-            let events = self.read_events(next..start_of(main + 1))?;
-            for event in &events {
-                let (sub, is_put) = (event.revision.sub, event.kind == EventKind::Put);
-                self.groups.for_each_containing(&event.key, |group| {
-                    spans.entry((group, is_put)).or_insert(sub..sub).end = sub + 1;
-                });
+    /// Queues the large revision `main` as deferred events for the unsynced watchers whose next revision is in
+    /// `from..=main`, or begins a search for them if they are many. Returns the revision at which the next catch-up step begins.
+    pub(super) fn catch_up_large(&mut self, from: i64, main: i64) -> i64 {
+        let chosen = self.unsynced.range((from, 0)..(main + 1, 0));
+        let chosen: Vec<(i64, u32)> = chosen.take(self.options.step_work_max()).copied().collect();
+        if chosen.len() > SEARCHING_WATCHERS_MAX {
+            let watchers: Vec<u32> = chosen.iter().map(|&(_, watcher)| watcher).collect();
+            let range = |&watcher: &u32| self.groups.range(self.watchers[watcher].group);
+            let spans = SpanSearch::new(main, watchers.iter().map(range), self.options.seed);
+            self.large_revisions.search = Some(Box::new(WatchersSearch {
+                from,
+                watchers,
+                spans,
+            }));
+            return main + 1;
+        }
+        for (next, watcher) in chosen {
+            let Watcher { group, filter, .. } = self.watchers[watcher];
+            let whole = start_of(main)..start_of(main + 1);
+            let events = defer(self.groups.range(group), filter, whole);
+            self.send_revision(watcher, next, main, &events);
+        }
+        main + 1
+    }
+
+    /// Continues the search of a large revision, and at its end queues deferred events for its watchers. Returns false if
+    /// there is no search.
+    pub(super) fn step_search(&mut self) -> Result<bool, Error> {
+        let Some(mut search) = self.large_revisions.search.take() else {
+            return Ok(false);
+        };
+        let main = search.spans.next.main;
+        let events = self.read_events(search.spans.next..start_of(main + 1))?;
+        if search.from < self.source.compact_revision() {
+            // The next step cancels the watchers whose history is compacted.
+            return Ok(true);
+        }
+        if !events.is_empty() {
+            search.spans.add(events);
+            self.large_revisions.search = Some(search);
+            return Ok(true);
+        }
+        for &watcher in &search.watchers {
+            let Some(&Watcher {
+                group,
+                filter,
+                state: State::Unsynced { next },
+                ..
+            }) = self.watchers.get(watcher)
+            else {
+                continue;
+            };
+            let range = self.groups.range(group);
+            if (search.from..=main).contains(&next)
+                && let Some(span) = search.spans.span(range, filter)
+            {
+                let events = span.map(|span| defer(range, filter, span));
+                self.send_revision(watcher, next, main, &events.unwrap_or_default());
             }
-            match events.last() {
-                Some(last) => next = revision_after(last),
-                None => return Ok(spans),
-            }
+        }
+        Ok(true)
+    }
+
+    /// Drops the work on large revisions that no unsynced watcher needs.
+    pub(super) fn forget_large_revisions(&mut self) {
+        let oldest = self.unsynced.first().map_or(i64::MAX, |&(next, _)| next);
+        let LargeRevisions { encoders, search } = &mut self.large_revisions;
+        encoders.retain(|(main, _)| *main >= oldest);
+        search.take_if(|search| search.spans.next.main < oldest);
+    }
+
+    /// Queues the events that an unsynced watcher has in the revisions `next..=main`, and moves its cursor past them. If its
+    /// stream is full, the watcher becomes a victim instead.
+    fn send_revision(&mut self, watcher: u32, next: i64, main: i64, events: &EventBatch) {
+        if self.send_or_make_victim(watcher, next, events) {
+            self.leave_state(watcher);
+            self.enter_state(watcher, main + 1);
         }
     }
 

@@ -12,19 +12,25 @@
 //! backend for older events, in limited event ranges until they reach `synced_revision`. Watchers whose cursors are in the same
 //! event range share it.
 //!
+//! Many events under many ranges are sorted by key, so that a range finds its events by a binary search, and are delivered in
+//! several steps.
+//!
 //! A response that is too large to queue can be **deferred**: it only names its events, and the owner of the hub reads them from
 //! the backend as fast as the client reads.
 //!
 //! All responses follow from these cursors. An event is sent when a cursor passes it, so no event is lost, sent twice or out of
 //! order. Progress reports the cursor itself, so it cannot overtake an event.
 
+mod batch_encoder;
 mod catch_up;
 mod deferred;
 mod delivery;
 mod encode;
 mod history;
 mod hub;
+mod indexed_events;
 mod interval_tree;
+mod large_delivery;
 mod large_revision;
 mod message;
 mod options;
@@ -32,6 +38,7 @@ mod packed_range;
 mod progress;
 mod range_index;
 mod slab;
+mod span_search;
 mod stream;
 mod watcher;
 mod watcher_group;

@@ -22,13 +22,15 @@ pub struct WatchOptions {
     pub live_revisions_per_step: usize,
     /// Approximate limit in bytes up to which several revisions are merged into one response for synced watchers.
     pub live_batch_bytes: usize,
-    /// Most rows in an event range for unsynced watchers. A revision with more rows is not split.
+    /// Most rows in an event range for unsynced watchers. A revision with more rows is not split, and may take
+    /// several steps, also for synced watchers.
     pub stretch_rows: usize,
     /// Most bytes in an event range for unsynced watchers. A revision with more bytes is not split.
     pub stretch_bytes: usize,
     /// Most event ranges from the backend that are cached.
     pub stretches_kept: usize,
-    /// Most unsynced watchers, notified watchers or watchers of closed streams handled in one step.
+    /// Most unsynced watchers, notified watchers or watchers of closed streams handled in one step. A step ends early after it has
+    /// matched or encoded eight times as many events.
     pub watchers_per_step: usize,
     /// Most revisions merged into one response to an unsynced watcher.
     ///
@@ -43,6 +45,11 @@ impl WatchOptions {
     ///
     /// Source: etcd v3.7.1 `server/etcdserver/api/v3rpc/watch.go` `minWatchProgressInterval`.
     pub const PROGRESS_INTERVAL_MS_MIN: u64 = 100;
+
+    /// Returns the number of events that a step matches or encodes, and of watchers that it serves, after which it ends.
+    pub(super) fn step_work_max(&self) -> usize {
+        self.watchers_per_step.max(1).saturating_mul(8)
+    }
 }
 
 impl Default for WatchOptions {

@@ -78,6 +78,24 @@ impl RangeIndex {
         self.intervals.for_each_containing(ranges, key, &mut found);
     }
 
+    /// Calls `found` with the number of every range that contains the key, but not `previous`, which must not be greater. So
+    /// calls for ascending keys find each range once.
+    pub(super) fn for_each_newly_containing(
+        &self,
+        ranges: &impl Ranges,
+        (key, previous): (&[u8], Option<&[u8]>),
+        mut found: impl FnMut(u32),
+    ) {
+        let Some(previous) = previous else {
+            return self.for_each_containing(ranges, key, found);
+        };
+        if let Some(number) = self.find_single(ranges, key).filter(|_| key != previous) {
+            found(number);
+        }
+        self.intervals
+            .for_each_starting_after(ranges, (key, previous), &mut found);
+    }
+
     /// Returns the number of the range that consists of only this key.
     fn find_single(&self, ranges: &impl Ranges, key: &[u8]) -> Option<u32> {
         if self.single_count == 0 {

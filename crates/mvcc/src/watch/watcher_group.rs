@@ -42,7 +42,7 @@ struct FilterGroup {
 }
 
 /// Filter of a watcher, and whether its events include previous key-values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchFilter {
     pub(super) prev_kv: bool,
     pub(super) no_put: bool,
@@ -218,6 +218,21 @@ impl WatcherGroups {
     /// Calls `found` with every group whose range contains the key.
     pub(super) fn for_each_containing(&self, key: &[u8], found: impl FnMut(u32)) {
         self.index.for_each_containing(&self.groups, key, found);
+    }
+
+    /// Calls `found` with every group whose range contains the first key but not the second, which must not be greater.
+    pub(super) fn for_each_newly_containing(
+        &self,
+        keys: (&[u8], Option<&[u8]>),
+        found: impl FnMut(u32),
+    ) {
+        self.index
+            .for_each_newly_containing(&self.groups, keys, found);
+    }
+
+    /// Returns true if a group has this number.
+    pub(super) fn contains(&self, group: u32) -> bool {
+        self.groups.get(group).is_some()
     }
 }
 

@@ -7,6 +7,7 @@ use super::watcher::State;
 impl<H: History> WatchHub<H> {
     /// Moves the cursor of the synced watchers without sending events. Watchers that need the skipped events become unsynced.
     pub(super) fn move_synced_revision(&mut self, revision: i64) {
+        self.abandon_large_delivery();
         if revision == self.synced_revision {
             return;
         }
@@ -73,7 +74,7 @@ impl<H: History> WatchHub<H> {
         self.watchers[at].state = if next > self.synced_revision + 1 {
             self.future_watchers.insert((next, at));
             State::Future { next }
-        } else if next == self.synced_revision + 1 {
+        } else if next == self.synced_revision + 1 && self.large_delivery.is_none() {
             State::Synced {
                 position: self.groups.add_member(&self.watchers, at),
             }

@@ -5,6 +5,7 @@
     reason = "a helper of a test fails as the test does"
 )]
 
+mod allocations;
 mod compaction;
 mod concurrency;
 mod etcd_hashes;
@@ -16,6 +17,7 @@ mod quirks;
 mod random;
 mod renamed;
 mod watch_faults;
+mod watch_growth;
 mod watch_model;
 mod watch_real;
 mod watch_script;

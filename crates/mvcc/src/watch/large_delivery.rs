@@ -1,0 +1,141 @@
+//! Delivery of a batch of revisions that is too much work for one step: it has many events, or many ranges watch each of them.
+//!
+//! The events are sorted by key. The first steps find the groups that watch any of them, each group once. The next steps send
+//! each of these groups its events. So work and memory grow with events plus groups, and with the bytes that are encoded.
+//!
+//! The hub's cursor moves only at the end. Until then some synced watchers are ahead of it. So no watcher becomes synced, no
+//! watcher catches up, and no progress is reported.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::batch_encoder::IndexedEncoder;
+use super::delivery::WatcherBatch;
+use super::history::History;
+use super::hub::WatchHub;
+use super::indexed_events::IndexedEvents;
+use super::interval_tree::Ranges as _;
+use super::message::StreamId;
+use super::watcher::{State, Watcher};
+use crate::{Error, RevisionEvents};
+
+/// State of the delivery of the revisions after the hub's cursor.
+#[derive(Debug)]
+pub(super) struct LargeDelivery {
+    encoder: IndexedEncoder,
+    /// Last revision of the batch.
+    last: i64,
+    /// Rank of the next event whose groups are searched.
+    next_rank: usize,
+    /// Groups that were found and not sent their events yet. A number may belong to a newer group, which has no members.
+    groups: BTreeSet<u32>,
+    /// Streams that have requested progress during the delivery.
+    pub(super) progress_requests: BTreeSet<StreamId>,
+}
+
+impl LargeDelivery {
+    /// Returns true if the synced watchers of a group have all their events of the batch.
+    fn has_served(&self, group: u32) -> bool {
+        self.next_rank == self.encoder.events.len() && !self.groups.contains(&group)
+    }
+}
+
+impl<H: History> WatchHub<H> {
+    /// Begins the delivery of the revisions after the cursor.
+    pub(super) fn begin_large_delivery(&mut self, revisions: &[Arc<RevisionEvents>]) {
+        let events = IndexedEvents::new(revisions.to_vec());
+        self.large_delivery = Some(Box::new(LargeDelivery {
+            encoder: IndexedEncoder::new(events, self.response_bytes_max),
+            last: revisions[revisions.len() - 1].main,
+            next_rank: 0,
+            groups: BTreeSet::new(),
+            progress_requests: BTreeSet::new(),
+        }));
+    }
+
+    /// Continues the delivery, if there is one. After its last step, moves the cursor and answers the requests for progress.
+    pub(super) fn step_large_delivery(&mut self) -> Result<(), Error> {
+        let Some(mut delivery) = self.large_delivery.take() else {
+            return Ok(());
+        };
+        let is_done = self.deliver_part(&mut delivery);
+        if !matches!(is_done, Ok(true)) {
+            self.large_delivery = Some(delivery);
+            return is_done.map(drop);
+        }
+        self.synced_revision = delivery.last;
+        self.start_future_watchers();
+        for stream in delivery.progress_requests {
+            if let Some(at) = self.streams.resolve(stream) {
+                self.send_progress_if_synced(at);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the delivery early, if there is one. The watchers that it has served wait for the revision after it.
+    pub(super) fn abandon_large_delivery(&mut self) {
+        let Some(delivery) = self.large_delivery.take() else {
+            return;
+        };
+        let cursor = |(at, watcher): (u32, &Watcher)| match watcher.state {
+            State::Synced { .. } if delivery.has_served(watcher.group) => {
+                Some((at, delivery.last + 1))
+            }
+            State::Unsynced { next } if next > self.synced_revision => Some((at, next)),
+            _ => None,
+        };
+        let cursors: Vec<(u32, i64)> = self.watchers.iter().filter_map(cursor).collect();
+        for (watcher, next) in cursors {
+            self.leave_state(watcher);
+            self.enter_state(watcher, next);
+        }
+    }
+
+    /// Does the work of one step. Returns true if all groups are served.
+    fn deliver_part(&mut self, delivery: &mut LargeDelivery) -> Result<bool, Error> {
+        let mut work = 0;
+        while work < self.options.step_work_max() {
+            if delivery.next_rank < delivery.encoder.events.len() {
+                let keys = delivery.encoder.events.key_and_previous(delivery.next_rank);
+                self.groups.for_each_newly_containing(keys, |group| {
+                    delivery.groups.insert(group);
+                    work += 1;
+                });
+                delivery.next_rank += 1;
+            } else if let Some(&group) = delivery.groups.first() {
+                let batches = self.encode_group(&mut delivery.encoder, group, &mut work)?;
+                work += self.send_batches(&batches);
+                delivery.groups.pop_first();
+            } else {
+                return Ok(true);
+            }
+            work += 1;
+        }
+        Ok(false)
+    }
+
+    /// Encodes the events for each filter that members of a group have. The group may have been removed.
+    fn encode_group(
+        &self,
+        encoder: &mut IndexedEncoder,
+        group: u32,
+        work: &mut usize,
+    ) -> Result<Vec<WatcherBatch>, Error> {
+        let mut batches = Vec::new();
+        if !self.groups.contains(group) {
+            return Ok(batches);
+        }
+        for filter in self.groups.filters(&self.watchers, group) {
+            let watched = (self.groups.range(group), filter);
+            if let Some((events, revision)) = encoder.encode(&self.source, watched, work)? {
+                batches.push(WatcherBatch {
+                    group,
+                    filter,
+                    events,
+                    revision,
+                });
+            }
+        }
+        Ok(batches)
+    }
+}

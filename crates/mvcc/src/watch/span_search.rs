@@ -1,0 +1,96 @@
+//! Search of a large revision in the backend for the parts that ranges watch, a few rows at a time.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::deferred::revision_after;
+use super::indexed_events::IndexedEvents;
+use super::interval_tree::Ranges;
+use super::packed_range::PackedRange;
+use super::range_index::RangeIndex;
+use super::watcher_group::WatchFilter;
+use crate::{EventKind, EventRecord, Revision, RevisionEvents};
+
+/// Revisions from the first to the last of some events; `None` if there are none.
+type Span = Option<Range<Revision>>;
+
+/// The spans that some ranges have in one revision. It has its own copies of the ranges, since groups come and go meanwhile.
+#[derive(Debug)]
+pub(super) struct SpanSearch {
+    /// Revision at which the search continues.
+    pub(super) next: Revision,
+    ranges: Vec<PackedRange>,
+    index: RangeIndex,
+    /// For each range, the spans of its puts and of its deletions so far.
+    spans: Vec<[(EventKind, Span); 2]>,
+}
+
+impl Ranges for Vec<PackedRange> {
+    fn range(&self, number: u32) -> &PackedRange {
+        &self[number as usize]
+    }
+}
+
+impl SpanSearch {
+    /// Creates a search of the revision `main`. A range may be given several times.
+    pub(super) fn new<'a>(
+        main: i64,
+        watched: impl Iterator<Item = &'a PackedRange>,
+        seed: u64,
+    ) -> SpanSearch {
+        let (mut ranges, mut index) = (Vec::new(), RangeIndex::new(seed));
+        for range in watched {
+            if index.find(&ranges, range).is_none() {
+                let number = u32::try_from(ranges.len()).expect("fewer than 2^32 watchers");
+                ranges.push(range.clone());
+                index.insert(&ranges, number);
+            }
+        }
+        SpanSearch {
+            next: Revision { main, sub: 0 },
+            spans: vec![[(EventKind::Put, None), (EventKind::Delete, None)]; ranges.len()],
+            ranges,
+            index,
+        }
+    }
+
+    /// Adds the next events of the revision.
+    pub(super) fn add(&mut self, events: Vec<EventRecord>) {
+        self.next = events.last().map_or(self.next, revision_after);
+        let main = self.next.main;
+        let events = IndexedEvents::new(vec![Arc::new(RevisionEvents { main, events })]);
+        let mut found = BTreeSet::new();
+        for rank in 0..events.len() {
+            let keys = events.key_and_previous(rank);
+            self.index
+                .for_each_newly_containing(&self.ranges, keys, |number| {
+                    found.insert(number);
+                });
+        }
+        for number in found {
+            for (kind, span) in &mut self.spans[number as usize] {
+                let only_kind = WatchFilter {
+                    prev_kv: false,
+                    no_put: *kind != EventKind::Put,
+                    no_delete: *kind != EventKind::Delete,
+                };
+                let selection = events.select(self.ranges.range(number), only_kind);
+                *span = join(span.take(), events.span(selection, &mut 0));
+            }
+        }
+    }
+
+    /// Returns the span of the events in a range that pass a filter, or `None` if the range was not searched.
+    pub(super) fn span(&self, range: &PackedRange, filter: WatchFilter) -> Option<Span> {
+        let spans = self.spans[self.index.find(&self.ranges, range)? as usize].iter();
+        let wanted = spans.filter(|(kind, _)| filter.wants(*kind));
+        Some(wanted.map(|(_, span)| span.clone()).fold(None, join))
+    }
+}
+
+/// Returns the shortest span that contains both.
+fn join(a: Span, b: Span) -> Span {
+    let both = a.into_iter().chain(b);
+    both.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end))
+}

@@ -20,7 +20,7 @@ use quorate_proto::authpb::Permission;
 /// Largest number of elements that Go sorts by insertion.
 const INSERTION_MAX: usize = 12;
 /// Smallest length of a nearly sorted list that Go repairs by moving the elements that are out of place.
-const SHIFTING_MIN: usize = 50;
+pub(crate) const SHIFTING_MIN: usize = 50;
 
 /// Inserts a permission at the position that it has in etcd.
 pub(crate) fn insert_permission(permissions: &mut Vec<Permission>, new: Permission) {

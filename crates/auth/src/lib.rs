@@ -80,6 +80,7 @@ mod access;
 mod authorize;
 mod key_range;
 mod key_range_set;
+mod permission_list;
 mod range_perm_cache;
 mod range_tree;
 mod users_by_role;

@@ -9,6 +9,7 @@ use quorate_proto::authpb::{Permission, permission};
 
 use crate::KeyRange;
 use crate::key_range_set::{KeyRangeSet, union_covers};
+use crate::permission_list::PermissionList;
 use crate::range_tree::RangeTree;
 use crate::state::{State, User};
 
@@ -29,7 +30,9 @@ struct PerAccessKind<T> {
 /// A role: its stored permissions, and the key ranges that they allow.
 #[derive(Debug, Default)]
 pub(crate) struct Role {
-    permissions: Vec<Permission>,
+    list: PermissionList,
+    /// Decoded at the first check.
+    permissions: OnceLock<Vec<Permission>>,
     /// Computed at the first check.
     allowed: PerAccessKind<OnceLock<KeyRangeSet>>,
 }
@@ -66,15 +69,18 @@ impl<T> PerAccessKind<T> {
 
 impl Role {
     pub(crate) fn new(permissions: Vec<Permission>) -> Self {
-        Self {
-            permissions,
-            allowed: PerAccessKind::default(),
-        }
+        Self::from(PermissionList::new(&permissions))
+    }
+
+    /// Returns the permissions in their stored form.
+    pub(crate) fn list(&self) -> &PermissionList {
+        &self.list
     }
 
     /// Returns the permissions in the order in which they are stored.
     pub(crate) fn permissions(&self) -> &[Permission] {
-        &self.permissions
+        let decode = || self.list.decode(0..self.list.len()).collect();
+        self.permissions.get_or_init(decode)
     }
 
     /// Returns the permissions that allow this kind of access, including those for both reading and writing.
@@ -84,7 +90,7 @@ impl Role {
             AccessKind::Write => permission::Type::Write,
         };
         let wanted = [wanted as i32, permission::Type::Readwrite as i32];
-        let all = self.permissions.iter();
+        let all = self.permissions().iter();
         all.filter(move |p| wanted.contains(&p.perm_type))
     }
 
@@ -92,6 +98,15 @@ impl Role {
     fn allowed(&self, kind: AccessKind) -> &KeyRangeSet {
         let allowed = self.allowed.get(kind);
         allowed.get_or_init(|| KeyRangeSet::new(self.permissions_for(kind)))
+    }
+}
+
+impl From<PermissionList> for Role {
+    fn from(list: PermissionList) -> Self {
+        Self {
+            list,
+            ..Self::default()
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use quorate_backend::Table;
 use quorate_proto::authpb;
 
 use crate::Error;
+use crate::permission_list::PermissionList;
 use crate::state::{Secret, User};
 
 pub(crate) const ENABLED_KEY: &[u8] = b"authEnabled";
@@ -84,14 +85,14 @@ pub(crate) fn decode_user(key: &Bytes, value: Bytes) -> Result<(String, User), E
     Ok((name.to_owned(), user))
 }
 
-pub(crate) fn encode_role(name: &str, permissions: &[authpb::Permission]) -> Bytes {
+pub(crate) fn encode_role(name: &str, permissions: &PermissionList) -> Bytes {
     let before_permissions = authpb::Role {
         name: Bytes::copy_from_slice(name.as_bytes()),
         key_permission: Vec::new(),
     };
-    let mut value = before_permissions.encode_to_vec();
-    prost::encoding::message::encode_repeated(2, permissions, &mut value);
-    value.into()
+    [&before_permissions.encode_to_vec(), permissions.encoded()]
+        .concat()
+        .into()
 }
 
 /// Decodes a row of `authRoles` into the name and the permissions. Fails with `Corrupt` if the row is damaged or the value has
@@ -153,7 +154,7 @@ mod tests {
                 range_end: "".into(),
             },
         ];
-        let value = encode_role("r1", &permissions);
+        let value = encode_role("r1", &PermissionList::new(&permissions));
         assert_eq!(
             value[..],
             *b"\n\x02r1\x12\x08\x08\x02\x12\x01a\x1a\x01\x00\x12\x03\x12\x01b"

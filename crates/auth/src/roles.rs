@@ -1,9 +1,12 @@
 //! Methods of the store that read and change roles.
+use std::slice;
+
 use bytes::Bytes;
 use quorate_backend::{ApplyTxn, Table};
 use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb as pb;
 
+use crate::permission_list::PermissionList;
 use crate::range_perm_cache::Role;
 use crate::state::ROOT;
 use crate::{AuthStore, Error, KeyRange, go_sort, record};
@@ -24,7 +27,7 @@ impl AuthStore {
         if self.state.roles.contains_key(&request.name) {
             return Err(Error::RoleAlreadyExist);
         }
-        self.put_role(txn, &request.name, Vec::new());
+        self.put_role(txn, &request.name, PermissionList::default());
         self.advance_revision(txn);
         Ok(())
     }
@@ -66,7 +69,7 @@ impl AuthStore {
                 range_end: Bytes::from_static(&[0]),
             }]);
         }
-        Ok(permissions.to_vec())
+        Ok(permissions.decode(0..permissions.len()).collect())
     }
 
     /// Returns the names of all roles in ascending order.
@@ -95,14 +98,18 @@ impl AuthStore {
         if !range.is_grantable() {
             return Err(Error::InvalidAuthMgmt);
         }
-        let mut permissions = self.role(&request.name)?.to_vec();
-        let at = permissions.partition_point(|p| p.key < granted.key);
-        match permissions.get_mut(at) {
-            Some(first) if first.key == granted.key && first.range_end == granted.range_end => {
-                first.perm_type = granted.perm_type;
-            }
-            _ => go_sort::insert_permission(&mut permissions, copy_permission(granted)),
-        }
+        let list = self.role(&request.name)?;
+        let same_key = list.positions_of(&granted.key);
+        let first = list.decode(same_key.clone()).next();
+        let permissions = if first.is_some_and(|first| first.range_end == granted.range_end) {
+            list.replace(same_key.start..same_key.start + 1, slice::from_ref(granted))
+        } else if list.len() >= go_sort::SHIFTING_MIN {
+            list.replace(same_key.end..same_key.end, slice::from_ref(granted))
+        } else {
+            let mut permissions = list.decode(0..list.len()).collect();
+            go_sort::insert_permission(&mut permissions, granted.clone());
+            PermissionList::new(&permissions)
+        };
         self.put_role(txn, &request.name, permissions);
         self.advance_revision(txn);
         Ok(())
@@ -117,41 +124,95 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthRoleRevokePermissionRequest,
     ) -> Result<(), Error> {
-        let mut permissions = self.role(&request.role)?.to_vec();
-        let before = permissions.len();
-        permissions.retain(|p| p.key != request.key || p.range_end != request.range_end);
-        if permissions.len() == before {
+        let list = self.role(&request.role)?;
+        let same_key = list.positions_of(&request.key);
+        let mut kept: Vec<Permission> = list.decode(same_key.clone()).collect();
+        kept.retain(|p| p.range_end != request.range_end);
+        if kept.len() == same_key.len() {
             return Err(Error::PermissionNotGranted);
         }
+        let permissions = list.replace(same_key, &kept);
         self.put_role(txn, &request.role, permissions);
         self.advance_revision(txn);
         Ok(())
     }
 
-    fn role(&self, name: &str) -> Result<&[Permission], Error> {
+    fn role(&self, name: &str) -> Result<&PermissionList, Error> {
         self.state
             .roles
             .get(name)
-            .map(|role| role.permissions())
+            .map(|role| role.list())
             .ok_or(Error::RoleNotFound)
     }
 
     /// Writes a role to the transaction and to memory. If a user has the role, invalidates the cached permissions of all users.
-    fn put_role(&mut self, txn: &mut ApplyTxn, name: &str, permissions: Vec<Permission>) {
+    fn put_role(&mut self, txn: &mut ApplyTxn, name: &str, permissions: PermissionList) {
         let value = record::encode_role(name, &permissions);
         txn.put(Table::AuthRoles, name.as_bytes(), value);
-        self.state.set_role(name, Some(Role::new(permissions)));
+        self.state.set_role(name, Some(Role::from(permissions)));
         if self.holders.has_any(name) {
             self.state.count_permission_change();
         }
     }
 }
 
-/// Copies a permission, so that it does not keep the request's buffer in memory.
-fn copy_permission(permission: &Permission) -> Permission {
-    Permission {
-        perm_type: permission.perm_type,
-        key: Bytes::copy_from_slice(&permission.key),
-        range_end: Bytes::copy_from_slice(&permission.range_end),
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use prost::Message as _;
+    use quorate_backend::Backend;
+    use quorate_disk::SimDisk;
+    use quorate_proto::authpb;
+
+    use super::*;
+    use crate::Options;
+    use crate::permission_list::DECODED;
+
+    #[test]
+    fn change_of_large_role_decodes_few_permissions_and_stores_all() {
+        let disk = Arc::new(SimDisk::new(1));
+        let backend = Backend::open(disk, "db".as_ref(), Default::default()).unwrap();
+        let mut store = AuthStore::restore(&backend, Options::default()).unwrap();
+        let mut txn = backend.begin_apply(1, 1);
+        let name = || "r".to_owned();
+        (store.role_add(&mut txn, &pb::AuthRoleAddRequest { name: name() })).unwrap();
+        let mut expected: Vec<Permission> = Vec::new();
+        for n in 0..900 {
+            let granted = Permission {
+                perm_type: n % 7 % 3,
+                key: format!("k{}", n * 37 % 200).into(),
+                range_end: ["", "x", "y"][usize::try_from(n).unwrap() % 3].into(),
+            };
+            let is_same = |p: &Permission| p.key == granted.key && p.range_end == granted.range_end;
+            let decoded_before = DECODED.get();
+            if n % 5 == 0 && expected.iter().any(is_same) {
+                let request = pb::AuthRoleRevokePermissionRequest {
+                    role: name(),
+                    key: granted.key.clone(),
+                    range_end: granted.range_end.clone(),
+                };
+                store.role_revoke_permission(&mut txn, &request).unwrap();
+                expected.retain(|p| !is_same(p));
+            } else {
+                let (name, perm) = (name(), Some(granted.clone()));
+                let request = pb::AuthRoleGrantPermissionRequest { name, perm };
+                store.role_grant_permission(&mut txn, &request).unwrap();
+                match expected.iter_mut().find(|p| p.key == granted.key) {
+                    Some(first) if is_same(first) => *first = granted,
+                    _ => go_sort::insert_permission(&mut expected, granted),
+                }
+            }
+            assert!(DECODED.get() - decoded_before < 100);
+        }
+        assert!(expected.len() > 500);
+        assert_eq!(store.role_get("r").unwrap(), expected);
+        let role = authpb::Role {
+            name: "r".into(),
+            key_permission: expected,
+        };
+        let stored = txn.get(Table::AuthRoles, b"r").unwrap();
+        assert_eq!(stored.unwrap(), role.encode_to_vec());
+        txn.commit(0);
     }
 }

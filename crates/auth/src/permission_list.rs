@@ -1,0 +1,83 @@
+//! The permissions of a role in their stored form, so that a change copies bytes and handles no other permission.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_proto::authpb::Permission;
+
+/// Number of the field `key_permission` of `authpb.Role`.
+const FIELD: u32 = 2;
+
+/// Permissions, ascending by key.
+///
+/// **Shape**: the fields `key_permission` of an `authpb.Role`, one after another, each with its tag and length.
+#[derive(Debug, Default)]
+pub(crate) struct PermissionList {
+    encoded: Bytes,
+    /// Offset of each permission in `encoded`.
+    starts: Vec<usize>,
+}
+
+impl PermissionList {
+    pub(crate) fn new(permissions: &[Permission]) -> Self {
+        let (mut encoded, mut starts) = (Vec::new(), Vec::with_capacity(permissions.len()));
+        for permission in permissions {
+            starts.push(encoded.len());
+            prost::encoding::message::encode(FIELD, permission, &mut encoded);
+        }
+        let encoded = encoded.into();
+        Self { encoded, starts }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    pub(crate) fn encoded(&self) -> &[u8] {
+        &self.encoded
+    }
+
+    /// Decodes the permissions at these positions. Their keys are slices of the list.
+    pub(crate) fn decode(&self, positions: Range<usize>) -> impl Iterator<Item = Permission> {
+        self.starts[positions]
+            .iter()
+            .map(|&start| self.decode_at(start))
+    }
+
+    /// Returns the positions of the permissions with this key. They are empty, at the place for this key, if there are none.
+    pub(crate) fn positions_of(&self, key: &[u8]) -> Range<usize> {
+        let key_at = |&start: &usize| self.decode_at(start).key;
+        let start = self.starts.partition_point(|start| key_at(start) < key);
+        start..self.starts.partition_point(|start| key_at(start) <= key)
+    }
+
+    /// Returns a copy in which `new` replaces the permissions at these positions.
+    pub(crate) fn replace(&self, positions: Range<usize>, new: &[Permission]) -> Self {
+        let offset = |at: usize| self.starts.get(at).copied().unwrap_or(self.encoded.len());
+        let (from, to) = (offset(positions.start), offset(positions.end));
+        let new = Self::new(new);
+        let rest = from + new.encoded.len();
+        let mut starts = Vec::with_capacity(self.len() - positions.len() + new.len());
+        starts.extend_from_slice(&self.starts[..positions.start]);
+        starts.extend(new.starts.iter().map(|start| from + start));
+        starts.extend((self.starts[positions.end..].iter()).map(|start| start - to + rest));
+        let parts = [&self.encoded[..from], &new.encoded, &self.encoded[to..]];
+        let encoded = parts.concat().into();
+        Self { encoded, starts }
+    }
+
+    fn decode_at(&self, start: usize) -> Permission {
+        #[cfg(test)]
+        DECODED.set(DECODED.get() + 1);
+        // The tag has one byte.
+        Permission::decode_length_delimited(self.encoded.slice(start + 1..))
+            .expect("the permission was encoded here")
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// Number of permissions that were decoded on this thread, as a measure of work.
+    pub(crate) static DECODED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}

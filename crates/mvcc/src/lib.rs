@@ -77,6 +77,7 @@ mod visible_revisions;
 mod compare;
 mod interval_set;
 mod pinned_read;
+mod queue_range;
 mod range;
 mod range_cursor;
 mod range_stream;

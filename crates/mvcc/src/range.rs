@@ -1,14 +1,16 @@
 //! Execution of a range request: fetching, filtering, sorting and limiting its keys.
 
-use std::cell::Cell;
-use std::cmp::Ordering;
+use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
+use crate::queue_range::read_queue_end;
 use crate::record::{KeyVersion, Record, encode_without_value};
+use crate::value_order::sort_by_value;
 use crate::view::{ReadError, View};
 use crate::{Error, KeyRange};
 
@@ -44,7 +46,7 @@ struct RangeMatch {
 /// Keys that were fetched for a range request.
 #[derive(Default)]
 struct Fetched {
-    /// The keys, in key order.
+    /// The keys. Those with equal sort values are in key order.
     matches: Vec<RangeMatch>,
     /// Encoded key-values without values, one after another. Used if only keys are requested and the index alone provides them.
     keys_only: Option<Vec<u8>>,
@@ -52,8 +54,16 @@ struct Fetched {
 }
 
 impl Fetched {
-    /// Adds a key, and returns the memory in bytes that it takes here.
-    fn push(&mut self, key: (&[u8], &[u8]), version: KeyVersion) -> usize {
+    fn new(request: &RangeRequest) -> Fetched {
+        let keys_only = request.keys_only && target(request) != Some(SortTarget::Value);
+        Fetched {
+            keys_only: keys_only.then(Vec::new),
+            ..Fetched::default()
+        }
+    }
+
+    /// Adds a key, which must be above all earlier ones.
+    fn push(&mut self, key: (&[u8], &[u8]), version: KeyVersion) {
         let position = match &mut self.keys_only {
             None => 0..0,
             Some(out) => {
@@ -62,12 +72,38 @@ impl Fetched {
                 start..out.len()
             }
         };
-        let bytes = size_of::<RangeMatch>() + position.len();
         self.matches.push(RangeMatch {
             version,
             keys_only: position,
         });
-        bytes
+    }
+
+    /// Returns the memory of the keys, in bytes.
+    fn memory_bytes(&self) -> usize {
+        size_of_val(&self.matches[..]) + self.keys_only.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Drops the keys that the limit will leave out, once they are the majority. One of them stays, to show that there are
+    /// more. A sort by value drops none.
+    fn drop_beyond_limit(&mut self, request: &RangeRequest) {
+        let kept = limit(request).saturating_add(1);
+        if self.matches.len() / 2 < kept || target(request) == Some(SortTarget::Value) {
+            return;
+        }
+        if is_by_descending_key(request) {
+            self.matches.drain(..self.matches.len() - kept);
+        } else {
+            sort_by_number(request, &mut self.matches);
+            self.matches.truncate(kept);
+        }
+        if let Some(out) = &mut self.keys_only {
+            let all = std::mem::take(out);
+            for found in &mut self.matches {
+                let start = out.len();
+                out.extend_from_slice(&all[found.keys_only.clone()]);
+                found.keys_only = start..out.len();
+            }
+        }
     }
 }
 
@@ -94,6 +130,16 @@ pub(crate) fn read_range(
             revision: current,
             count,
             ..RangeResult::default()
+        });
+    }
+    if let Some(end) = read_queue_end(view, request, &range, at)? {
+        let mut fetched = Fetched::new(request);
+        fetched.push((&end.key, &[]), end.version);
+        return Ok(RangeResult {
+            revision: current,
+            kvs: sort_then_read(view, request, fetched)?.0,
+            more: true,
+            count: to_i64(end.count),
         });
     }
     let fetched = fetch(view, request, &range, at, count_mode)?;
@@ -153,7 +199,7 @@ pub(crate) fn target(request: &RangeRequest) -> Option<SortTarget> {
     SortTarget::try_from(request.sort_target).ok()
 }
 
-/// Fetches the keys that may be in the result, in key order. Also counts the keys of the range, or with `CountMode::Fetched`
+/// Fetches the keys that may be in the result. Also counts the keys of the range, or with `CountMode::Fetched`
 /// only those up to `fetch_limit`.
 fn fetch(
     view: &View<'_>,
@@ -162,11 +208,7 @@ fn fetch(
     at: i64,
     count_mode: CountMode,
 ) -> Result<Fetched, ReadError> {
-    let keys_only = request.keys_only && target(request) != Some(SortTarget::Value);
-    let mut fetched = Fetched {
-        keys_only: keys_only.then(Vec::new),
-        ..Fetched::default()
-    };
+    let mut fetched = Fetched::new(request);
     if let Some(key) = range.as_single() {
         if let Some(version) = view.get(key, at)? {
             fetched.count = 1;
@@ -178,11 +220,12 @@ fn fetch(
     }
     let limit = fetch_limit(request);
     let mut last = None;
-    let new_bytes = Cell::new(0);
+    let (fetched, mut charged_bytes) = (RefCell::new(fetched), 0);
     let visitor = |key: (&[u8], &[u8]), version| {
+        let mut fetched = fetched.borrow_mut();
         fetched.count += 1;
         if passes_filters(request, &version) {
-            new_bytes.set(new_bytes.get() + fetched.push(key, version));
+            fetched.push(key, version);
         }
         if fetched.count == limit {
             last = Some([key.0, key.1].concat());
@@ -191,9 +234,14 @@ fn fetch(
         ControlFlow::Continue(())
     };
     view.walk(range, at, visitor, || {
-        view.charge_bytes(new_bytes.take())?;
+        let mut fetched = fetched.borrow_mut();
+        fetched.drop_beyond_limit(request);
+        let new_bytes = fetched.memory_bytes().saturating_sub(charged_bytes);
+        charged_bytes += new_bytes;
+        view.charge_bytes(new_bytes)?;
         Ok(ControlFlow::Continue(()))
     })?;
+    let mut fetched = fetched.into_inner();
     if let (Some(last), CountMode::All) = (last, count_mode) {
         fetched.count += view.count(&range.after(&last), at)?;
     }
@@ -234,19 +282,10 @@ fn sort_then_read(
         keys_only,
         ..
     } = fetched;
-    match target(request) {
-        Some(SortTarget::Key) | None => {
-            if order(request) == Some(SortOrder::Descend) {
-                found.reverse();
-            }
-        }
-        Some(SortTarget::Version) => sort(request, &mut found, |found| found.version.version),
-        Some(SortTarget::Create) => {
-            sort(request, &mut found, |found| found.version.create_revision)
-        }
-        Some(SortTarget::Mod) => sort(request, &mut found, |found| found.version.revision.main),
-        Some(SortTarget::Value) => unreachable!("values are not in the index"),
+    if is_by_descending_key(request) {
+        found.reverse();
     }
+    sort_by_number(request, &mut found);
     let more = truncate_to_limit(request, &mut found);
     if let Some(keys_only) = keys_only {
         let keys_only = Bytes::from(keys_only);
@@ -258,37 +297,30 @@ fn sort_then_read(
     Ok((kvs, more))
 }
 
-/// Reads the records of all fetched keys, sorts them by value and truncates the result. Returns the key-values, and
-/// whether the limit left keys out.
+/// Sorts the fetched keys by their values, of which it keeps only two at a time, and reads the records within the limit.
+/// Returns the key-values, and whether the limit left keys out.
 fn read_then_sort(
     view: &View<'_>,
     request: &RangeRequest,
     found: &[RangeMatch],
 ) -> Result<(Vec<Bytes>, bool), ReadError> {
-    let mut bytes = Vec::new();
-    view.records(found.iter().map(|found| found.version.revision), &mut bytes)?;
-    let mut records: Vec<(Bytes, Record)> = Vec::with_capacity(found.len());
-    for (found, bytes) in found.iter().zip(bytes) {
-        let record = Record::parse_stored(&bytes, found.version.revision)?;
-        records.push((bytes, record));
+    let mut revisions: Vec<_> = found.iter().map(|found| found.version.revision).collect();
+    if let Some(order) = order(request) {
+        revisions = sort_by_value(view, revisions, order == SortOrder::Descend)?.collect();
     }
-    sort_by(request, &mut records, |a, b| value_of(a).cmp(value_of(b)));
-    let more = truncate_to_limit(request, &mut records);
-    let kvs = records
-        .into_iter()
-        .map(|(bytes, record)| {
-            if request.keys_only {
-                without_value(&bytes, &record)
-            } else {
-                bytes
-            }
-        })
-        .collect();
+    let more = truncate_to_limit(request, &mut revisions);
+    let mut kvs = Vec::new();
+    if !request.keys_only {
+        view.records(revisions.into_iter(), &mut kvs)?;
+        return Ok((kvs, more));
+    }
+    for revision in revisions {
+        let bytes = view.record_to_compare(revision)?;
+        let kv = without_value(&bytes, &Record::parse_stored(&bytes, revision)?);
+        view.charge_record(&kv)?;
+        kvs.push(kv);
+    }
     Ok((kvs, more))
-}
-
-fn value_of((bytes, record): &(Bytes, Record)) -> &[u8] {
-    &bytes[record.value.clone()]
 }
 
 /// Encodes a record again without its value. The lease stays.
@@ -311,27 +343,37 @@ pub(crate) fn without_value(bytes: &Bytes, record: &Record) -> Bytes {
     out.into()
 }
 
-fn sort(request: &RangeRequest, found: &mut [RangeMatch], key: impl Fn(&RangeMatch) -> i64) {
-    sort_by(request, found, |a, b| key(a).cmp(&key(b)));
+fn is_by_descending_key(request: &RangeRequest) -> bool {
+    matches!(target(request), Some(SortTarget::Key) | None)
+        && order(request) == Some(SortOrder::Descend)
 }
 
-/// Sorts stably with `compare`, in the request's sort order. `SortOrder::None` means ascending; an unknown order sorts nothing.
-fn sort_by<T>(request: &RangeRequest, items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
-    match order(request) {
-        Some(SortOrder::None | SortOrder::Ascend) => items.sort_by(compare),
-        Some(SortOrder::Descend) => items.sort_by(|a, b| compare(b, a)),
+/// Sorts stably if the request sorts by version or by a revision. `SortOrder::None` means ascending; an unknown order sorts
+/// nothing.
+fn sort_by_number(request: &RangeRequest, found: &mut [RangeMatch]) {
+    let mut sort = |number: &dyn Fn(&KeyVersion) -> i64| match order(request) {
+        Some(SortOrder::None | SortOrder::Ascend) => found.sort_by_key(|one| number(&one.version)),
+        Some(SortOrder::Descend) => found.sort_by_key(|one| Reverse(number(&one.version))),
         None => {}
+    };
+    match target(request) {
+        Some(SortTarget::Version) => sort(&|version| version.version),
+        Some(SortTarget::Create) => sort(&|version| version.create_revision),
+        Some(SortTarget::Mod) => sort(&|version| version.revision.main),
+        Some(SortTarget::Key | SortTarget::Value) | None => {}
     }
+}
+
+/// Returns the request's limit of keys, or `usize::MAX` if it has none.
+pub(crate) fn limit(request: &RangeRequest) -> usize {
+    let limit = usize::try_from(request.limit).ok();
+    limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
 /// Truncates the items to the request's limit. Returns true if any were removed.
 fn truncate_to_limit<T>(request: &RangeRequest, items: &mut Vec<T>) -> bool {
-    let limit =
-        usize::try_from(request.limit).unwrap_or(if request.limit > 0 { usize::MAX } else { 0 });
-    let more = limit > 0 && items.len() > limit;
-    if more {
-        items.truncate(limit);
-    }
+    let more = items.len() > limit(request);
+    items.truncate(limit(request));
     more
 }
 

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::index::KeyParts;
 use crate::pinned_read::{PinnedRange, PinnedRead};
-use crate::range::{fetch_limit, order, passes_filters, target, to_i64, without_value};
+use crate::range::{fetch_limit, limit, order, passes_filters, target, to_i64, without_value};
 use crate::record::{KeyVersion, Record, encode_without_value};
 use crate::value_order::sort_by_value;
 use crate::view::{RECORDS_PER_READ, ReadError, View};
@@ -87,7 +87,7 @@ impl RangeCursor {
             } else {
                 Position::Start
             },
-            left: limit(range),
+            left: limit(&range.request),
             mean_bytes: None,
             read,
             index,
@@ -226,7 +226,7 @@ pub(crate) fn sort_bytes(range: &PinnedRange, chunk_keys: usize) -> usize {
         _ if range.request.count_only => 0,
         None => 0,
         Some(SortTarget::Value) => fetched,
-        Some(_) => (sorted_batch_len(range, chunk_keys).min(fetched)).min(limit(range)),
+        Some(_) => (sorted_batch_len(range, chunk_keys).min(fetched)).min(limit(&range.request)),
     };
     let KeyBytes { longest, total } = range.key_bytes;
     let key_bytes = keys.saturating_mul(longest).min(total);
@@ -247,12 +247,6 @@ pub(crate) fn measure_keys(view: &View<'_>, range: &PinnedRange) -> Result<KeyBy
         })?;
     }
     Ok(bytes)
-}
-
-/// Returns the request's limit of keys, or `usize::MAX` if it has none.
-fn limit(range: &PinnedRange) -> usize {
-    let limit = usize::try_from(range.request.limit).ok();
-    limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
 /// Returns the field by which the result is sorted, or `None` if it is in ascending key order.

@@ -322,7 +322,7 @@ impl View<'_> {
 
     /// Locks the index for a read at revision `main`. Fails with `Overtaken` if the view has no pin and that revision
     /// is compacted.
-    fn lock(&self, main: i64) -> Result<RwLockReadGuard<'_, KeyIndex>, ReadError> {
+    pub(crate) fn lock(&self, main: i64) -> Result<RwLockReadGuard<'_, KeyIndex>, ReadError> {
         let index = self.index.read();
         // A compaction changes the index only after it has moved the compact revision. So if the revision is not compacted
         // now, the index still has all of it.

@@ -2,8 +2,11 @@
 
 use std::ops::{Bound, ControlFlow};
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_backend::Revision;
 
+use super::oldest_keys::OldestKeys;
 use super::packed_keys::KeyParts;
 use super::recent_changes::RecentKeyChanges;
 use super::tree::{Bounds, Tree, Upsert};
@@ -20,7 +23,11 @@ pub(crate) struct KeyIndex {
     recent_changes: RecentKeyChanges,
     /// Newest main revision in the index.
     newest_main: i64,
+    pub(crate) oldest_keys: Mutex<OldestKeys>,
 }
+
+/// Most recent changes that a search for the youngest key of a range examines, while it holds the lock.
+const CHANGES_SEARCHED_MAX: usize = 1024;
 
 /// A key that a deletion removed, and its last version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +70,7 @@ impl KeyIndex {
             tree: Tree::new(),
             recent_changes: RecentKeyChanges::new(current, recent_births_max),
             newest_main: current,
+            oldest_keys: Mutex::default(),
         }
     }
 
@@ -111,6 +119,7 @@ impl KeyIndex {
             tree,
             recent_changes: recent,
             newest_main,
+            ..
         } = self;
         if let Some(key) = range.as_single() {
             let deleted = tree.upsert(key, |slot| match slot {
@@ -206,6 +215,32 @@ impl KeyIndex {
         let now = end - self.tree.live_before(range.start());
         let then = i64::try_from(now).expect("a count of keys fits") - net_created;
         Some(usize::try_from(then).expect("no more keys were born than exist"))
+    }
+
+    /// Returns the key of a range at a main revision that has the highest create revision up to `created_max`, and among those
+    /// the lowest. Returns `None` unless the recent changes show both this key and an older one.
+    pub(crate) fn youngest_of_several(
+        &self,
+        range: &KeyRange,
+        main: i64,
+        created_max: i64,
+    ) -> Option<(Bytes, KeyVersion)> {
+        let mut youngest: Option<(&[u8], KeyVersion)> = None;
+        let changes = self.recent_changes.newest_up_to(created_max);
+        for (changed, key) in changes.take(CHANGES_SEARCHED_MAX) {
+            let version = range.contains(key).then(|| self.get(key, main)).flatten();
+            let Some(version) = version.filter(|version| version.create_revision == changed) else {
+                continue;
+            };
+            match youngest {
+                Some((key, version)) if changed < version.create_revision => {
+                    return Some((Bytes::copy_from_slice(key), version));
+                }
+                Some((lower, _)) if lower <= key => {}
+                _ => youngest = Some((key, version)),
+            }
+        }
+        None
     }
 
     /// Compacts the keys of one leaf of the tree at revision `main`: the leaf to which the key `from` belongs. Returns

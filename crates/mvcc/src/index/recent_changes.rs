@@ -75,6 +75,16 @@ impl RecentKeyChanges {
         Some(net_created)
     }
 
+    /// Iterates over the available changes up to a main revision, the newest first. Each item is its main revision and key.
+    pub(super) fn newest_up_to(&self, main: i64) -> impl Iterator<Item = (i64, &[u8])> {
+        let arenas = [&self.arenas[self.active], &self.arenas[1 - self.active]];
+        arenas.into_iter().flat_map(move |arena| {
+            let end = arena.changes.partition_point(|change| change.main <= main);
+            let changes = arena.changes[..end].iter().rev();
+            changes.map(|change| (change.main, &arena.keys[change.key.clone()]))
+        })
+    }
+
     /// Sets the oldest main revision for which `net_created_after` has a result.
     pub(super) fn set_floor(&mut self, floor: i64) {
         self.floor = floor;

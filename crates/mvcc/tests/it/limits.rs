@@ -67,7 +67,7 @@ fn read_limit_counts_all_data_read_not_only_data_returned() {
         ..range("k", "l")
     };
     for request in [by_value, keys_only] {
-        let read = db.reader().range_within(&request, bytes(1_000));
+        let read = db.reader().range_within(&request, bytes(900));
         assert!(matches!(read, Err(Error::TooLarge)), "{request:?}");
     }
 }

@@ -1,0 +1,103 @@
+//! The two reads of a waiter for a lock or an election: the oldest key of the queue, and the youngest one before its own.
+//!
+//! Every waiter makes them, so they must not visit the whole queue.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+
+use crate::KeyRange;
+use crate::index::{KeyParts, OldestKey};
+use crate::range::{has_revision_filters, order, target};
+use crate::record::KeyVersion;
+use crate::view::{ReadError, View};
+
+/// The only key in the result of such a read. The limit has left out others.
+pub(crate) struct QueueEnd {
+    pub(crate) key: Bytes,
+    pub(crate) version: KeyVersion,
+    /// Number of keys in the range.
+    pub(crate) count: usize,
+}
+
+/// Reads a range of many keys with limit 1 that is sorted by create revision. Returns `None` for other requests, and if the
+/// range must be sorted after all.
+pub(crate) fn read_queue_end(
+    view: &View<'_>,
+    request: &RangeRequest,
+    range: &KeyRange,
+    at: i64,
+) -> Result<Option<QueueEnd>, ReadError> {
+    if request.limit != 1 || target(request) != Some(SortTarget::Create) {
+        return Ok(None);
+    }
+    let count = view.lock(at)?.count(range, at);
+    let Some(count) = count.filter(|count| *count > (view.chunk_keys / 8).max(1)) else {
+        return Ok(None);
+    };
+    let other_filters = [
+        request.min_create_revision,
+        request.min_mod_revision,
+        request.max_mod_revision,
+    ];
+    let found = match order(request) {
+        Some(SortOrder::Ascend) if !has_revision_filters(request) => {
+            oldest(view, request, range, at)?
+        }
+        Some(SortOrder::Descend) if other_filters == [0; 3] => {
+            let created_max = match request.max_create_revision {
+                0 => at,
+                revision => revision.min(at),
+            };
+            view.lock(at)?.youngest_of_several(range, at, created_max)
+        }
+        _ => None,
+    };
+    Ok(found.map(|(key, version)| QueueEnd {
+        key,
+        version,
+        count,
+    }))
+}
+
+/// Returns the key with the lowest create revision, and among those the lowest. Walks the range only if the key that the last
+/// walk has found is deleted.
+fn oldest(
+    view: &View<'_>,
+    request: &RangeRequest,
+    range: &KeyRange,
+    at: i64,
+) -> Result<Option<(Bytes, KeyVersion)>, ReadError> {
+    let bounds = [&request.key[..], &request.range_end[..]];
+    let known = view.lock(at)?.oldest_keys.lock().get(bounds, at);
+    if let Some(known) = known
+        && let Some(version) = view.get(&known.key, at)?
+        && version.create_revision == known.create_revision
+    {
+        return Ok(Some((known.key, version)));
+    }
+    let (mut key, mut oldest) = (Vec::new(), None::<KeyVersion>);
+    let visitor = |(prefix, rest): KeyParts<'_>, version: KeyVersion| {
+        if oldest.is_none_or(|oldest| version.create_revision < oldest.create_revision) {
+            key.clear();
+            key.extend_from_slice(prefix);
+            key.extend_from_slice(rest);
+            oldest = Some(version);
+        }
+        ControlFlow::Continue(())
+    };
+    view.walk(range, at, visitor, || Ok(ControlFlow::Continue(())))?;
+    let Some(version) = oldest else {
+        return Ok(None);
+    };
+    let key = Bytes::from(key);
+    let found = OldestKey {
+        key: key.clone(),
+        create_revision: version.create_revision,
+        found_at: at,
+    };
+    view.lock(at)?.oldest_keys.lock().insert(bounds, found);
+    Ok(Some((key, version)))
+}

@@ -111,11 +111,10 @@ pub(crate) fn encode_put(key: &[u8], version: &KeyVersion, value: &[u8], lease: 
     out.into()
 }
 
-/// Encodes the record of a deletion.
-pub(crate) fn encode_tombstone(key: (&[u8], &[u8])) -> Bytes {
-    let mut out = Vec::with_capacity(key_parts_len(key));
-    put_key_parts(&mut out, key);
-    out.into()
+/// Appends the record of a deletion.
+pub(crate) fn encode_tombstone(out: &mut Vec<u8>, key: (&[u8], &[u8])) {
+    out.reserve(key_parts_len(key));
+    put_key_parts(out, key);
 }
 
 /// Appends an encoded record without its value. The key is passed in two parts.
@@ -280,7 +279,9 @@ mod tests {
             let message = KeyValue { value: Bytes::new(), ..message };
             prop_assert_eq!(&keys_only[..], &message.encode_to_vec()[..]);
             let message = KeyValue { key: key.clone().into(), ..Default::default() };
-            prop_assert_eq!(&encode_tombstone(key.split_at(split))[..], &message.encode_to_vec()[..]);
+            let mut tombstone = Vec::new();
+            encode_tombstone(&mut tombstone, key.split_at(split));
+            prop_assert_eq!(tombstone, message.encode_to_vec());
         }
 
         #[test]

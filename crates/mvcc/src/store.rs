@@ -4,6 +4,7 @@
 //! The member calls [`Store::publish`] after each batch. That shows the writes to readers, and appends their events to the
 //! [`EventLog`](crate::EventLog), a bounded list of the newest revisions. The raft loop then wakes the watch drivers of the
 //! connection threads, which read this log (`rpc/src/service/watch_driver.rs`).
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
@@ -492,10 +493,12 @@ impl Store {
     ) -> Result<(i64, Vec<Bytes>), Error> {
         let before = set.next_sub;
         let mut prevs = Vec::new();
-        let mut deleted: Vec<(Bytes, Revision, Revision)> = Vec::new();
+        let mut deleted: Vec<(Range<usize>, Revision, Revision)> = Vec::new();
         let mut rest = None;
         loop {
             let chunk_keys = self.shared.options.index_chunk_keys;
+            // The tombstones of a chunk share one buffer: a buffer for each would take several times their size.
+            let mut records = Vec::new();
             let walk = self.shared.index.write().delete(
                 rest.as_ref().unwrap_or(range),
                 Revision {
@@ -504,15 +507,20 @@ impl Store {
                 },
                 chunk_keys,
                 |removed| {
-                    deleted.push((
-                        encode_tombstone(removed.key),
-                        removed.version.revision,
-                        removed.tombstone,
-                    ))
+                    let start = records.len();
+                    encode_tombstone(&mut records, removed.key);
+                    let record = start..records.len();
+                    deleted.push((record, removed.version.revision, removed.tombstone));
                 },
             );
+            if rest.is_none() && walk != WalkProgress::Done {
+                let left = self.shared.index.read().count(range, set.main);
+                set.reserve_deletions(deleted.len() + left.unwrap_or(0));
+            }
+            let records = Bytes::from(records.into_boxed_slice());
             set.next_sub += to_i64(deleted.len());
             for (record, previous, revision) in deleted.drain(..) {
+                let record = records.slice(record);
                 if with_prevs {
                     let read = |view: &View<'_>| view.record(previous);
                     prevs.extend(self.view_for_response(txn, &mut set.response_budget, read)?);

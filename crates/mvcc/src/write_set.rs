@@ -27,6 +27,12 @@ impl WriteSet {
         revision
     }
 
+    /// Makes room for the deletion of many keys, so that the lists do not grow by doubling.
+    pub(crate) fn reserve_deletions(&mut self, count: usize) {
+        self.events.reserve(count);
+        self.changes.deleted.reserve(count);
+    }
+
     /// Returns the revision that reads of this request see: its own once it has changed something, and until then
     /// `before`, the store's revision before the request.
     pub(crate) fn read_revision(&self, before: i64) -> i64 {

@@ -9,6 +9,7 @@ mod allocations;
 mod compaction;
 mod concurrency;
 mod etcd_hashes;
+mod growth;
 mod harness;
 mod limits;
 mod model;

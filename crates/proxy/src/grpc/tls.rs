@@ -1,30 +1,21 @@
 //! TLS on both sides of the proxy.
-use std::path::Path;
 use std::thread;
 
 use quorate_client::{Security, Tls};
 use quorate_go_std::split_host_port;
 use quorate_net::TlsAcceptor;
-use quorate_tls::{ServerTls, TlsOptions, check_cipher_suites, self_signed};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
-use x509_cert::certificate::{CertificateInner, Raw};
-use x509_cert::der::Decode as _;
-use x509_cert::der::asn1::ObjectIdentifier;
+use quorate_tls::{ServerTls, TlsOptions, check_cipher_suites, own_common_name, self_signed};
 
 use super::Options;
 use crate::process;
-
-const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
 /// Loads the certificates for the connections to members.
 ///
 /// A certificate with a common name is rejected: members would give the rights of that user to every client without a token.
 pub(super) fn for_members(security: &Security) -> Result<Option<Tls>, String> {
     let tls = security.load().map_err(|error| error.to_string())?;
-    if let Some(file) = &security.cert {
-        let name = common_name(file)
-            .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    if let (Some(file), Some(key)) = (&security.cert, &security.key) {
+        let name = own_common_name(file, key).map_err(|error| error.to_string())?;
         if !name.is_empty() {
             return Err(format!(
                 "cert has non empty Common Name ({name}): {}",
@@ -44,21 +35,6 @@ pub(super) fn for_members(security: &Security) -> Result<Option<Tls>, String> {
         tracing::info!("tls-info" = info.to_string(), "gRPC proxy client TLS");
     }
     Ok(tls)
-}
-
-/// Returns the last common name of the first certificate in a file, as Go does; empty if there is none.
-fn common_name(file: &Path) -> Result<String, String> {
-    let der = CertificateDer::from_pem_file(file).map_err(|error| error.to_string())?;
-    let certificate = CertificateInner::<Raw>::from_der(&der).map_err(|error| error.to_string())?;
-    let names = certificate
-        .tbs_certificate()
-        .subject()
-        .iter()
-        .filter(|attribute| attribute.oid == COMMON_NAME);
-    Ok(names
-        .last()
-        .map(|name| String::from_utf8_lossy(name.value.value()).into_owned())
-        .unwrap_or_default())
 }
 
 /// Returns the settings for the connections of clients, or `None` without TLS. Creates a self-signed certificate if needed.

@@ -9,8 +9,8 @@ use crate::alarms::Alarms;
 use crate::cluster::Cluster;
 use crate::{Error, Request, quota};
 
-/// Maximum number of keys that are read for the response to a replicated request.
-const RESPONSE_KEYS_MAX: usize = 4_000_000;
+/// Maximum number of keys that are read for the response to a replicated request. It is the same as for a read.
+const RESPONSE_KEYS_MAX: usize = 50_000_000;
 /// Maximum size of such a response in memory, in bytes, approximately.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 

@@ -77,6 +77,7 @@ mod visible_revisions;
 mod compare;
 mod interval_set;
 mod pinned_read;
+mod put_guard;
 mod queue_range;
 mod range;
 mod range_cursor;
@@ -111,6 +112,8 @@ pub use hash::{CompactionHash, HashKv};
 pub use key_range::KeyRange;
 pub use options::Options;
 pub use pinned_read::PinnedRead;
+#[doc(hidden)]
+pub use put_guard::deleted_key_put;
 pub use quorate_backend::Revision;
 pub use range::RangeResult;
 pub use range_cursor::RangeCursor;

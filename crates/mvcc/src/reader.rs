@@ -31,6 +31,10 @@ impl Reader {
         Reader { shared }
     }
 
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
     /// Returns the current revision, that of the newest published write. A new store has revision 1.
     pub fn current_revision(&self) -> i64 {
         self.shared.revisions.current()
@@ -138,14 +142,28 @@ impl Reader {
     /// [`Reader::range`] for the ranges in the transaction.
     pub fn response_bytes(&self, request: &TxnRequest, limit: ReadLimit) -> Result<usize, Error> {
         let budget = Budget::new(limit);
-        self.shared.read_pinned(|view, pin| {
-            let view = View {
-                budget: Some(&budget),
-                ..*view
-            };
-            measure_response(&view, request, pin.current, pin.compact)
-        })?;
+        self.measure(request, &budget)?;
         Ok(limit.bytes_max - budget.bytes_left())
+    }
+
+    /// Returns true if the compares of a writing transaction and the reads for its response would now examine more than
+    /// `limit.keys_max` keys, before the response exceeds `limit.bytes_max`. It tells why [`Reader::response_bytes`] has failed.
+    #[doc(hidden)]
+    pub fn examines_too_many_keys(&self, request: &TxnRequest, limit: ReadLimit) -> bool {
+        let budget = Budget::new(limit);
+        self.measure(request, &budget).is_err() && budget.is_out_of_keys()
+    }
+
+    /// Returns the length of the current record of a key, in bytes, or 0 if the key does not exist.
+    ///
+    /// # Errors
+    /// The backend fails.
+    #[doc(hidden)]
+    pub fn record_len(&self, key: &[u8]) -> Result<usize, Error> {
+        self.shared.read(|view, current, _| {
+            let revision = view.get(key, current)?.map(|version| version.revision);
+            Ok(view.record_lens(revision.as_slice())?.iter().sum())
+        })
     }
 
     /// Returns the hash of the history up to a revision; 0 means the current one. It equals etcd's hash for the same history.
@@ -281,6 +299,17 @@ impl Reader {
     /// bytes. This visits the whole index, so use it only for tests and diagnosis.
     pub fn index_size(&self) -> (usize, usize) {
         self.shared.index.read().size()
+    }
+
+    /// Charges the reads of a writing transaction to a budget.
+    fn measure(&self, request: &TxnRequest, budget: &Budget) -> Result<(), Error> {
+        self.shared.read_pinned(|view, pin| {
+            let view = View {
+                budget: Some(budget),
+                ..*view
+            };
+            measure_response(&view, request, pin.current, pin.compact)
+        })
     }
 
     pub(crate) fn range_with_count_mode(

@@ -14,6 +14,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 use crate::interval_set::IntervalSet;
+use crate::put_guard::deleted_key_put;
 use crate::range::{has_revision_filters, is_default_order};
 use crate::{Error, KeyRange};
 
@@ -95,47 +96,23 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), Error> {
 /// # Errors
 /// [`Error::TooManyOps`], [`Error::EmptyKey`], the errors of its operations, and [`Error::KeyNotFound`] for an operation without
 /// a request. After these checks, [`Error::DuplicateKey`]. Last, [`Error::KeyNotFound`] for a put that keeps the value or the
-/// lease of a key which the transaction may have deleted.
+/// lease of a key which the transaction may have deleted. Differs from etcd, whose members crash when they apply such a put.
 pub fn txn(request: &TxnRequest, limits: &Limits) -> Result<(), Error> {
+    txn_unguarded(request, limits)?;
+    deleted_key_put(request).map_or(Ok(()), |_| Err(Error::KeyNotFound))
+}
+
+/// Checks a transaction as etcd does. The caller must also check it with [`deleted_key_put`].
+///
+/// # Errors
+/// Those of [`txn`] but the last.
+#[doc(hidden)]
+pub fn txn_unguarded(request: &TxnRequest, limits: &Limits) -> Result<(), Error> {
     check_ops(request, limits.txn_ops_max)?;
     // These checks come after the number of operations is checked, so that their work is limited.
     changes_of_branch(&request.success)?;
     changes_of_branch(&request.failure)?;
-    check_puts_after_deletes(request, None)?;
     Ok(())
-}
-
-/// Rejects a put with `ignore_value` or `ignore_lease` if the transaction may have deleted its key before, with a range to the
-/// end of all keys. `deleted` is the lowest start of such a range among the earlier operations. Returns the lowest start that
-/// includes both branches of this transaction.
-///
-/// Differs from etcd, which accepts such a transaction. Its members then crash when they apply it, again after each restart.
-/// Other ranges need no check here, because [`changes_of_branch`] has already rejected a put of a key that they delete.
-fn check_puts_after_deletes<'a>(
-    request: &'a TxnRequest,
-    deleted: Option<&'a [u8]>,
-) -> Result<Option<&'a [u8]>, Error> {
-    let mut first = deleted;
-    for branch in [&request.success, &request.failure] {
-        let mut from = deleted;
-        for op in branch {
-            match &op.request {
-                Some(Request::RequestDeleteRange(delete)) if *delete.range_end == [0] => {
-                    from = Some(from.map_or(&delete.key[..], |from| from.min(&delete.key)));
-                }
-                Some(Request::RequestPut(put))
-                    if (put.ignore_value || put.ignore_lease)
-                        && from.is_some_and(|from| from <= &put.key[..]) =>
-                {
-                    return Err(Error::KeyNotFound);
-                }
-                Some(Request::RequestTxn(inner)) => from = check_puts_after_deletes(inner, from)?,
-                _ => {}
-            }
-        }
-        first = first.into_iter().chain(from).min();
-    }
-    Ok(first)
 }
 
 /// Checks the compares and operations of a transaction. `budget` is the most compares, or operations in a branch, that

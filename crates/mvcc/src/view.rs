@@ -108,6 +108,7 @@ impl ReadLimit {
 pub(crate) struct Budget {
     keys: Cell<usize>,
     bytes: Cell<usize>,
+    is_out_of_keys: Cell<bool>,
 }
 
 impl Budget {
@@ -115,7 +116,13 @@ impl Budget {
         Budget {
             keys: Cell::new(limit.keys_max),
             bytes: Cell::new(limit.bytes_max),
+            is_out_of_keys: Cell::new(false),
         }
+    }
+
+    /// Returns true if a read has failed because of the limit of keys.
+    pub(crate) fn is_out_of_keys(&self) -> bool {
+        self.is_out_of_keys.get()
     }
 
     /// Returns the remaining bytes.
@@ -264,8 +271,9 @@ impl View<'_> {
 
     /// Counts examined keys against the budget of the read.
     fn charge_keys(&self, keys: usize) -> Result<(), ReadError> {
-        self.budget
-            .map_or(Ok(()), |budget| charge(&budget.keys, keys))
+        self.budget.map_or(Ok(()), |budget| {
+            charge(&budget.keys, keys).inspect_err(|_| budget.is_out_of_keys.set(true))
+        })
     }
 
     /// Visits the keys of a range that exist at a main revision, in key order, until the visitor breaks. The visitor runs with

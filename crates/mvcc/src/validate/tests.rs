@@ -258,8 +258,8 @@ fn put_cannot_keep_lease_of_key_that_txn_may_have_deleted() {
     for refused in [
         vec![to_the_end(), keep("b")],
         vec![delete_op("c", "\0"), to_the_end(), keep("b")],
-        vec![to_the_end(), nested(vec![], vec![keep("c")])],
-        vec![nested(vec![], vec![to_the_end()]), keep("c")],
+        vec![to_the_end(), nested(vec![keep("c")], vec![])],
+        vec![nested(vec![to_the_end()], vec![]), keep("c")],
     ] {
         assert!(matches!(check(refused), Err(Error::KeyNotFound)));
     }
@@ -268,6 +268,9 @@ fn put_cannot_keep_lease_of_key_that_txn_may_have_deleted() {
         vec![to_the_end(), keep("a")],
         vec![to_the_end(), put_op("b")],
         vec![nested(vec![to_the_end()], vec![keep("b")])],
+        // Without compares, the second branch is never taken.
+        vec![to_the_end(), nested(vec![], vec![keep("c")])],
+        vec![nested(vec![], vec![to_the_end()]), keep("c")],
     ] {
         assert!(check(taken).is_ok());
     }

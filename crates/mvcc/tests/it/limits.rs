@@ -257,3 +257,12 @@ fn txns_that_may_read_much_are_recognized() {
         assert!(may_read_much(&request), "{request:?}");
     }
 }
+
+#[test]
+fn limit_of_keys_is_told_from_that_of_bytes() {
+    let reader = filled().reader();
+    let request = txn(vec![op(Request::RequestRange(range("k", "l")))]);
+    for (limit, is_keys) in [(keys(19), true), (bytes(2_000), false), (keys(20), false)] {
+        assert_eq!(reader.examines_too_many_keys(&request, limit), is_keys);
+    }
+}

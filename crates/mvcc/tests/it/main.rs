@@ -14,6 +14,7 @@ mod harness;
 mod limits;
 mod model;
 mod pinned;
+mod put_guard;
 mod quirks;
 mod random;
 mod renamed;

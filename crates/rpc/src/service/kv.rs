@@ -2,6 +2,8 @@
 //!
 //! The connection's task calls these functions with the bytes of a request, and sends the response that they return. A write
 //! ends in [`replicate`], which hands it to `RaftClient::propose` (`raft_client.rs`) and encodes the result.
+mod guarded_txn;
+mod kept_values;
 mod read;
 
 use std::rc::Rc;
@@ -12,14 +14,15 @@ use bytes::Bytes;
 use quorate_auth::{Identity, Operation};
 use quorate_core::{ApplyResult, Request, put_cost, response_limit, txn_cost};
 use quorate_mvcc::{
-    Error, ReadLimit, is_read_only, is_serializable as is_txn_serializable, may_read_much, validate,
+    Error, ReadLimit, deleted_key_put, is_read_only, is_serializable as is_txn_serializable,
+    may_read_much, validate,
 };
 use quorate_proto::etcdserverpb as pb;
 
 use self::read::read_inline_or_on_pool;
 use super::context::{Context, decode, decode_ref};
 use super::credentials::Credentials;
-use crate::blocking::{SMALL_READ, read_with_growing_budget};
+use crate::blocking::{SMALL_READ, read_with_growing_budget, step_on_pool};
 use crate::encode;
 use crate::memory_budget::{MemoryPermit, kib};
 use crate::message::Message;
@@ -165,7 +168,7 @@ fn replicate_with_reserved_memory(
 }
 
 /// Reserves memory for the response to a write, which reads as much as `request`. Returns `None` if the response is
-/// small or the caller lacks the permission. Fails if the response would be too large.
+/// small or the caller lacks the permission. Fails if the response would be too large, or too much must be read.
 async fn reserve_response_memory(
     context: &Rc<Context>,
     identity: &Identity,
@@ -184,7 +187,17 @@ async fn reserve_response_memory(
         context.read_index().await?;
         permit = measure_and_reserve(context, &request).await?;
     }
-    permit.map(Some).ok_or(Status::ANSWER_WOULD_BE_TOO_LARGE)
+    if permit.is_some() {
+        return Ok(permit);
+    }
+    let (reader, most) = (
+        context.reader().clone(),
+        response_limit(context.options.max_request_bytes),
+    );
+    if step_on_pool(move || Ok(reader.examines_too_many_keys(&request, most))).await? {
+        return Err(Status::READS_TOO_MUCH);
+    }
+    Err(Status::ANSWER_WOULD_BE_TOO_LARGE)
 }
 
 /// Reserves as much memory as the response to a write would need now. Returns `None` if the response would exceed
@@ -230,6 +243,22 @@ pub(super) fn put(context: &Rc<Context>, credentials: &Credentials, body: Bytes)
     if let Err(error) = validate::put(&request) {
         return UnaryResponse::Now(Err(error.into()));
     }
+    let kept_bytes = kept_values::of_put(&context.reader(), &request);
+    if kept_values::must_wait(kept_bytes) {
+        let (credentials, bytes) = (credentials.clone(), (kept_bytes, put_cost(&request)));
+        return kept_values::replicate_in_turn(context, bytes, move |context| {
+            replicate_put(context, &credentials, request, body)
+        });
+    }
+    replicate_put(context, credentials, request, body)
+}
+
+fn replicate_put(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    request: pb::PutRequest,
+    body: Bytes,
+) -> UnaryResponse {
     replicate(
         context,
         credentials,
@@ -289,12 +318,43 @@ pub(super) fn txn(context: &Rc<Context>, credentials: &Credentials, body: Bytes)
     if exceeds_quota(context, txn_cost(&request)) {
         return reject_over_quota(context);
     }
-    if let Err(error) = validate::txn(&request, &context.limits()) {
+    if let Err(error) = validate::txn_unguarded(&request, &context.limits()) {
         return UnaryResponse::Now(Err(error.into()));
     }
     if is_read_only(&request) {
         return read_only_txn(context, credentials, request);
     }
+    let kept_bytes = kept_values::of_txn(&context.reader(), &request);
+    if kept_values::must_wait(kept_bytes) {
+        let (credentials, bytes) = (credentials.clone(), (kept_bytes, txn_cost(&request)));
+        return kept_values::replicate_in_turn(context, bytes, move |context| {
+            guard_and_replicate_txn(context, &credentials, request, body)
+        });
+    }
+    guard_and_replicate_txn(context, credentials, request, body)
+}
+
+/// Replicates a valid transaction with writes, unless it would crash members of etcd.
+fn guard_and_replicate_txn(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    request: pb::TxnRequest,
+    body: Bytes,
+) -> UnaryResponse {
+    if deleted_key_put(&request).is_some() {
+        let (context, credentials) = (context.clone(), credentials.clone());
+        return UnaryResponse::later(guarded_txn::replicate(context, credentials, request));
+    }
+    replicate_txn(context, credentials, request, body)
+}
+
+/// Replicates a transaction that is safe to propose. First reserves memory if its response may be large.
+fn replicate_txn(
+    context: &Rc<Context>,
+    credentials: &Credentials,
+    request: pb::TxnRequest,
+    body: Bytes,
+) -> UnaryResponse {
     let encode = |context: &Context, applied| match applied {
         ApplyResult::Txn(result) => encode::txn(&context.header(result.revision), &result),
         other => panic_on_unexpected_result(&other),

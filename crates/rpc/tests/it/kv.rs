@@ -335,3 +335,98 @@ fn exceeded_quota_raises_nospace_alarm_and_rejects_puts() {
         );
     });
 }
+
+fn keep_value(key: &str) -> pb::PutRequest {
+    pb::PutRequest {
+        ignore_value: true,
+        ..put(key, "")
+    }
+}
+
+#[test]
+fn txn_is_refused_only_if_it_reaches_the_put_that_crashes_etcd() {
+    let member = TestMember::start();
+    // Deletes all keys from `a` on, and puts `k` with its value unless the compares hold.
+    let request = |compare: &[pb::Compare]| {
+        let delete = pb::DeleteRangeRequest {
+            key: "a".into(),
+            range_end: "\0".into(),
+            ..Default::default()
+        };
+        let nested = pb::TxnRequest {
+            compare: compare.to_vec(),
+            failure: vec![op(Op::RequestPut(keep_value("k")))],
+            ..Default::default()
+        };
+        pb::TxnRequest {
+            success: vec![
+                op(Op::RequestDeleteRange(delete)),
+                op(Op::RequestTxn(nested)),
+            ],
+            ..Default::default()
+        }
+    };
+    let is_missing = |key: &'static str| pb::Compare {
+        key: key.into(),
+        ..Default::default()
+    };
+    run(async {
+        let client = member.client().await;
+        let txn = async |request| client.call::<pb::TxnResponse>(TXN, &request).await;
+        for served in [request(&[]), request(&[is_missing("x")])] {
+            client.put("k", "1").await.unwrap();
+            assert_eq!(txn(served).await.unwrap().responses.len(), 2);
+            assert_eq!(client.get("k").await.unwrap().count, 0);
+        }
+        client.put("x", "1").await.unwrap();
+        let missing = call_error(3, "etcdserver: key not found");
+        assert_eq!(txn(request(&[is_missing("x")])).await, Err(missing));
+        client.put("k", "1").await.unwrap();
+        let (code, text) = txn(request(&[is_missing("x")])).await.unwrap_err();
+        assert!(
+            code == 3 && text.contains("deletes a key and then puts it"),
+            "{text}"
+        );
+        assert_eq!(client.get("k").await.unwrap().count, 1);
+
+        let mut leased = request(&[is_missing("y")]);
+        let lease = pb::PutRequest {
+            lease: 7,
+            ..put("0", "")
+        };
+        leased.success.push(op(Op::RequestPut(lease)));
+        let no_lease = call_error(5, "etcdserver: requested lease not found");
+        assert_eq!(txn(leased).await, Err(no_lease));
+    });
+}
+
+#[test]
+fn concurrent_puts_that_keep_a_large_value_stop_near_the_quota() {
+    let member = TestMember::with_options(10_000_000, ServiceOptions::default());
+    run(async {
+        let client = std::sync::Arc::new(member.client().await);
+        client.put("k", &"v".repeat(1_000_000)).await.unwrap();
+        let hanging = member.hang_log();
+        let mut puts = tokio::task::JoinSet::new();
+        for _ in 0..100 {
+            let client = client.clone();
+            puts.spawn(async move { client.call::<pb::PutResponse>(PUT, &keep_value("k")).await });
+        }
+        // The puts have reached the member when later calls on their connection are answered.
+        let read = pb::RangeRequest {
+            key: "none".into(),
+            serializable: true,
+            ..Default::default()
+        };
+        for _ in 0..3 {
+            client
+                .call::<pb::RangeResponse>(RANGE, &read)
+                .await
+                .unwrap();
+        }
+        drop(hanging);
+        puts.join_all().await;
+        let version = client.get("k").await.unwrap().kvs[0].version;
+        assert!((5..30).contains(&version), "{version} values");
+    });
+}

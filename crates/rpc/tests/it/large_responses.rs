@@ -180,6 +180,31 @@ fn write_is_not_applied_if_its_response_would_be_too_large() {
 }
 
 #[test]
+fn write_that_compares_millions_of_keys_is_applied() {
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        fill(&client).await;
+        // Each kilobyte of a compared value counts as a key.
+        let differs = pb::Compare {
+            key: "large/".into(),
+            range_end: "large0".into(),
+            target: pb::compare::CompareTarget::Value.into(),
+            result: pb::compare::CompareResult::NotEqual.into(),
+            ..Default::default()
+        };
+        let nested = op(Op::RequestTxn(pb::TxnRequest {
+            compare: vec![differs; 110],
+            ..Default::default()
+        }));
+        let mut request = reads(put_small(), 0);
+        request.success.extend(vec![nested; 5]);
+        client.call::<pb::TxnResponse>(TXN, &request).await.unwrap();
+        assert_eq!(client.get("small").await.unwrap().count, 1);
+    });
+}
+
+#[test]
 fn unread_large_responses_do_not_block_other_clients() {
     let member = TestMember::start();
     run(async {

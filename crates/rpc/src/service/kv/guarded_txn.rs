@@ -1,0 +1,57 @@
+//! Transactions that would crash members of etcd for some result of their compares. `mvcc/src/put_guard.rs` has the rules.
+use std::rc::Rc;
+use std::sync::Arc;
+
+use prost::Message as _;
+use quorate_auth::Operation;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request;
+
+use super::replicate_txn;
+use crate::blocking::{LARGE_READ, step_on_pool};
+use crate::message::Message;
+use crate::service::context::Context;
+use crate::service::credentials::Credentials;
+use crate::status::Status;
+
+/// Most proposals of a transaction whose compares keep changing between their evaluation and its application.
+const ATTEMPTS_MAX: usize = 16;
+
+/// Replicates the transaction in a form that fails unless it takes the branches that it would take now, and tries again if it
+/// fails for that reason. Rejects it if these branches delete a key and then put it with `ignore_value` or `ignore_lease`.
+pub(super) async fn replicate(
+    context: Rc<Context>,
+    credentials: Credentials,
+    request: pb::TxnRequest,
+) -> Result<Message, Status> {
+    let (request, mut previous) = (Arc::new(request), None);
+    for _ in 0..ATTEMPTS_MAX {
+        context.read_index().await?;
+        let identity = context.identity(&credentials).await?;
+        context.authorize(&identity, &Operation::ReadOnlyTxn(&request))?;
+        let (reader, asked) = (context.reader().clone(), request.clone());
+        let guarded = step_on_pool(move || reader.guard_txn(&asked, LARGE_READ)).await?;
+        let guarded = guarded.ok_or(Status::PUT_OF_DELETED_KEY)?;
+        if previous.as_ref() == Some(&guarded) && has_lease(&request) {
+            // The branches are the same, so a lease of the caller is missing.
+            return Err(Status::LEASE_NOT_FOUND);
+        }
+        let body = guarded.encode_to_vec().into();
+        let response = replicate_txn(&context, &credentials, guarded.clone(), body);
+        match response.wait().await {
+            Err(status) if status == Status::LEASE_NOT_FOUND => previous = Some(guarded),
+            result => return result,
+        }
+    }
+    Err(Status::PUT_OF_DELETED_KEY)
+}
+
+/// Returns true if a put of the transaction names a lease.
+fn has_lease(request: &pb::TxnRequest) -> bool {
+    let mut ops = request.success.iter().chain(&request.failure);
+    ops.any(|op| match &op.request {
+        Some(Request::RequestPut(put)) => put.lease != 0,
+        Some(Request::RequestTxn(nested)) => has_lease(nested),
+        _ => false,
+    })
+}

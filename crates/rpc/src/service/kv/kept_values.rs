@@ -1,0 +1,68 @@
+//! Puts with `ignore_value`. They are small, but write the whole value again.
+//!
+//! The quota and the admission know only the size of a request. So these puts wait here while those before them would write
+//! much, and meet the quota again afterwards.
+use std::rc::Rc;
+
+use quorate_mvcc::Reader;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request;
+
+use super::{exceeds_quota, reject_over_quota};
+use crate::service::context::Context;
+use crate::service_api::UnaryResponse;
+use crate::status::Status;
+
+/// Most bytes that the proposed puts of all threads write again. Each thread may always propose one request.
+const PROPOSED_BYTES_MAX: usize = 16 << 20;
+
+/// Size up to which the values of a request do not count, in bytes.
+const SMALL_BYTES_MAX: usize = 1024;
+
+/// Number of permits in `Context::kept_values`.
+const THREAD_PERMITS: u32 = 1000;
+
+/// Returns the bytes that a put would write again now.
+pub(super) fn of_put(reader: &Reader, put: &pb::PutRequest) -> usize {
+    if !put.ignore_value {
+        return 0;
+    }
+    // If the record cannot be read, applying the put reports that.
+    reader.record_len(&put.key).unwrap_or(0)
+}
+
+/// Returns the bytes that the larger branch of a transaction would write again now.
+pub(super) fn of_txn(reader: &Reader, txn: &pb::TxnRequest) -> usize {
+    let of_op = |op: &pb::RequestOp| match &op.request {
+        Some(Request::RequestPut(put)) => of_put(reader, put),
+        Some(Request::RequestTxn(nested)) => of_txn(reader, nested),
+        _ => 0,
+    };
+    let of_branch = |ops: &[pb::RequestOp]| ops.iter().map(of_op).sum::<usize>();
+    of_branch(&txn.success).max(of_branch(&txn.failure))
+}
+
+/// Returns true if a request that writes this many bytes again must pass [`replicate_in_turn`].
+pub(super) fn must_wait(kept_bytes: usize) -> bool {
+    kept_bytes > SMALL_BYTES_MAX
+}
+
+/// Calls `replicate` when there is room for `kept_bytes`, unless a request of `cost_bytes` exceeds the quota by then.
+pub(super) fn replicate_in_turn(
+    context: &Rc<Context>,
+    (kept_bytes, cost_bytes): (usize, i64),
+    replicate: impl FnOnce(&Rc<Context>) -> UnaryResponse + 'static,
+) -> UnaryResponse {
+    let share_bytes = PROPOSED_BYTES_MAX / context.registry.threads().max(1);
+    let permits = kept_bytes.div_ceil(share_bytes.div_ceil(THREAD_PERMITS as usize));
+    let permits = u32::try_from(permits).map_or(THREAD_PERMITS, |n| n.min(THREAD_PERMITS));
+    let context = context.clone();
+    UnaryResponse::later(async move {
+        let turn = context.kept_values.acquire_many(permits).await;
+        let _turn = turn.map_err(|_| Status::STOPPED)?;
+        if exceeds_quota(&context, cost_bytes) {
+            return reject_over_quota(&context).wait().await;
+        }
+        replicate(&context).wait().await
+    })
+}

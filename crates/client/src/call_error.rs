@@ -1,5 +1,8 @@
 //! Errors of calls, with the texts of etcd's Go client.
 
+use std::error::Error;
+use std::iter;
+
 use tonic::{Code, Status};
 
 use crate::channel::ConnectError;
@@ -44,7 +47,31 @@ impl std::fmt::Display for CallError {
     }
 }
 
-impl std::error::Error for CallError {}
+impl Error for CallError {}
+
+/// Returns true if the server was not reached or could not accept the call.
+pub fn is_unreached(status: &Status) -> bool {
+    // Only a status that tonic has made from an error of the connection has a source.
+    let is_broken =
+        matches!(status.code(), Code::Unknown | Code::Internal) && status.source().is_some();
+    status.code() == Code::Unavailable || is_broken || is_unsent(status)
+}
+
+/// Returns true if the server has certainly not begun the call: there was no connection, it ended before it took the call, or
+/// the server has refused the stream.
+///
+/// Source: RFC 9113, section 8.7.
+pub(crate) fn is_unsent(status: &Status) -> bool {
+    let is_refused = |error: &h2::Error| {
+        error.is_remote()
+            && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
+    };
+    iter::successors(status.source(), |&error| error.source()).any(|error| {
+        error.is::<ConnectError>()
+            || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
+            || error.downcast_ref().is_some_and(is_refused)
+    })
+}
 
 /// Formats a status as Go's gRPC library does.
 pub fn rpc_text(status: &Status) -> String {

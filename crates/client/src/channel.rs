@@ -58,11 +58,21 @@ impl fmt::Display for ConnectError {
 
 impl std::error::Error for ConnectError {}
 
+/// Decides what a channel does with a call after its connection has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reconnect {
+    /// It dials the same endpoint again.
+    SameEndpoint,
+    /// It fails with a [`ConnectError`], so that the caller can choose an endpoint.
+    Never,
+}
+
 /// Opens a channel, and waits at most `timeout` for the first frame of the server.
 pub(crate) async fn open(
     endpoint: Endpoint,
     settings: &Settings,
     timeout: Duration,
+    reconnect: Reconnect,
 ) -> Result<Channel, ConnectError> {
     let tls = endpoint
         .tls(settings.tls.as_ref())
@@ -76,6 +86,7 @@ pub(crate) async fn open(
             socket,
             report: Some(report),
         })),
+        reconnect,
         endpoint,
         tls,
         dial_timeout: settings.dial_timeout,
@@ -125,9 +136,10 @@ fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::t
     }
 }
 
-/// Gives tonic the first socket, and a new one whenever a connection has ended.
+/// Gives tonic the first socket, and a new one after a connection has ended if `reconnect` allows it.
 struct Connector {
     first: Option<Box<dyn Socket>>,
+    reconnect: Reconnect,
     endpoint: Endpoint,
     tls: Option<ClientTls>,
     dial_timeout: Duration,
@@ -149,9 +161,13 @@ impl tower_service::Service<Uri> for Connector {
             self.tls.clone(),
             self.dial_timeout,
         );
+        let reconnect = self.reconnect;
         Box::pin(async move {
             match first {
                 Some(socket) => Ok(TokioIo::new(socket)),
+                None if reconnect == Reconnect::Never => {
+                    Err(ConnectError::unreachable("the connection is closed"))
+                }
                 None => socket::open(&endpoint, tls.as_ref(), timeout)
                     .await
                     .map(TokioIo::new),

@@ -1,10 +1,11 @@
 //! Client for calls to the servers: connects to an endpoint that responds, logs in, and retries.
 //!
 //! Source: the behaviour of etcd v3.7.1's Go client. A call waits until an endpoint can be connected or its deadline
-//! passes. Reads are retried if the server was not reached; writes are not. An expired token is replaced by a new
-//! login.
+//! passes. Reads are retried if the server was not reached; writes only if they were not sent. An expired token is
+//! replaced by a new login.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,11 +17,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::call_error::{CallError, rpc_text};
-use crate::channel::{self, ConnectError};
+use crate::call_error::{CallError, is_unreached, is_unsent, rpc_text};
+use crate::channel::{self, ConnectError, Reconnect};
+use crate::deadline::{Deadline, with_deadline};
 use crate::endpoint::Endpoint;
 use crate::settings::{Credentials, Settings, Warning};
 
@@ -41,6 +43,8 @@ const ATTEMPTS_MAX: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// Maximum number of requests queued for one stream.
 pub const STREAM_QUEUE_MAX: usize = 64;
+
+const AUTHENTICATE: &str = "Auth/Authenticate";
 
 const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
@@ -69,9 +73,6 @@ pub struct Client {
     connect_error: RefCell<Option<ConnectError>>,
 }
 
-/// Time at which a call must be finished; `None` for no limit.
-pub type Deadline = Option<Instant>;
-
 impl Client {
     /// Creates a client, and logs in if there are credentials.
     ///
@@ -98,7 +99,7 @@ impl Client {
     }
 
     /// Calls a unary method of the etcd API. `method` has the form `KV/Put`. Sends the call again after a new login if
-    /// the token was stale, and on the next endpoint if the server was not reached and `retry` allows it.
+    /// the token was stale, and on the next endpoint if it was not sent, or if it got no response and `retry` allows it.
     ///
     /// # Errors
     /// If the deadline passes, or if the server rejects the call.
@@ -122,20 +123,13 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            self.warn(method, attempt, &error);
             attempt += 1;
-            let CallError::Status(status) = &error else {
-                return Err(error);
-            };
-            if attempt >= ATTEMPTS_MAX {
-                return Err(error);
-            }
-            if self.is_stale_token(status) {
+            if !self.retry_elsewhere(method, attempt, &error, retry) {
+                let is_stale = matches!(&error, CallError::Status(status) if self.is_stale_token(status.message()));
+                if !is_stale || attempt >= ATTEMPTS_MAX {
+                    return Err(error);
+                }
                 self.log_in(deadline).await?;
-            } else if retry == RetryPolicy::Repeatable && is_unreached(status) {
-                self.drop_channel();
-            } else {
-                return Err(error);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -196,6 +190,19 @@ impl Client {
         Ok(answer.into_inner())
     }
 
+    /// Connects unless there is a connection, and returns its endpoint.
+    ///
+    /// # Errors
+    /// If the deadline passes.
+    ///
+    /// # Cancel safety
+    /// It can be dropped at any time.
+    #[doc(hidden)]
+    pub async fn endpoint(&self, deadline: Deadline) -> Result<&str, CallError> {
+        let (at, _) = self.connect(deadline).await?;
+        Ok(&self.settings.endpoints[at])
+    }
+
     /// Drops the connection, so that the next call tries the next endpoint.
     pub fn drop_channel(&self) {
         if let Some((at, _)) = self.channel.borrow_mut().take() {
@@ -226,28 +233,34 @@ impl Client {
             return Err(CallError::Status(Status::resource_exhausted(text)));
         }
         let mut grpc = self.grpc(deadline).await?;
-        let request = self.request(request.clone(), deadline);
+        let mut request = self.request(request.clone(), deadline);
+        // The old token stays in use for other calls during a login, but would make the login fail.
+        if method == AUTHENTICATE {
+            request.metadata_mut().remove("token");
+        }
         let call = grpc.unary(request, path(method), ProstCodec::<Q, A>::default());
         Ok(with_deadline(deadline, call).await?.into_inner())
     }
 
     /// Connects if needed, and returns a gRPC client that is ready for one call.
     async fn grpc(&self, deadline: Deadline) -> Result<tonic::client::Grpc<Channel>, CallError> {
-        let channel = self.connect(deadline).await?;
+        let (_, channel) = self.connect(deadline).await?;
         let mut grpc = tonic::client::Grpc::new(channel)
             .max_decoding_message_size(self.settings.max_response_bytes)
             .max_encoding_message_size(self.settings.max_request_bytes);
         if let Err(error) = grpc.ready().await {
             self.drop_channel();
-            return Err(CallError::Status(Status::unavailable(error.to_string())));
+            let mut status = Status::unavailable(error.to_string());
+            status.set_source(Arc::new(ConnectError::unreachable(error.to_string())));
+            return Err(CallError::Status(status));
         }
         Ok(grpc)
     }
 
-    /// Returns the current channel, or connects to an endpoint. Retries until one can be connected.
-    async fn connect(&self, deadline: Deadline) -> Result<Channel, CallError> {
-        if let Some((_, channel)) = self.channel.borrow().as_ref() {
-            return Ok(channel.clone());
+    /// Returns the current channel with the index of its endpoint, or connects to an endpoint. Retries until one can be connected.
+    async fn connect(&self, deadline: Deadline) -> Result<(usize, Channel), CallError> {
+        if let Some(current) = self.channel.borrow().clone() {
+            return Ok(current);
         }
         let dial = async {
             let mut pause = RECONNECT_MIN;
@@ -268,7 +281,7 @@ impl Client {
         })?;
         *self.connect_error.borrow_mut() = None;
         *self.channel.borrow_mut() = Some((at, channel.clone()));
-        Ok(channel)
+        Ok((at, channel))
     }
 
     /// Dials the endpoints in turn, and returns the index and the channel of the first that responds; `None` if all
@@ -289,9 +302,12 @@ impl Client {
                         FIRST_RESPONSE_TIMEOUT
                     };
                     let settings = self.settings.clone();
-                    dials.spawn(
-                        async move { (at, channel::open(endpoint, &settings, timeout).await) },
-                    );
+                    dials.spawn(async move {
+                        (
+                            at,
+                            channel::open(endpoint, &settings, timeout, Reconnect::Never).await,
+                        )
+                    });
                 }
                 None if dials.is_empty() => return None,
                 None => {}
@@ -365,16 +381,11 @@ impl Client {
                     name: name.clone(),
                     password: password.clone(),
                 };
-                *self.token.borrow_mut() = None;
-                let answer: Result<AuthenticateResponse, CallError> = self
-                    .call_once("Auth/Authenticate", &request, deadline)
-                    .await;
-                match answer {
-                    Ok(answer) => answer.token,
-                    Err(error) if error.is(AUTH_NOT_ENABLED) => return Ok(()),
-                    Err(error) => {
-                        self.warn("Auth/Authenticate", 0, &error);
-                        return Err(error);
+                match self.authenticate(&request, deadline).await? {
+                    Some(token) => token,
+                    None => {
+                        *self.token.borrow_mut() = None;
+                        return Ok(());
                     }
                 }
             }
@@ -387,10 +398,58 @@ impl Client {
         Ok(())
     }
 
-    /// Returns true if the server rejected the token as missing or outdated, and there is a password to log in again.
-    fn is_stale_token(&self, status: &Status) -> bool {
-        matches!(&self.settings.credentials, Some(Credentials::Password { password, .. }) if !password.is_empty())
-            && matches!(status.message(), INVALID_TOKEN | OLD_REVISION | USER_EMPTY)
+    /// Returns a new token, or `None` if authentication is off.
+    async fn authenticate(
+        &self,
+        request: &AuthenticateRequest,
+        deadline: Deadline,
+    ) -> Result<Option<String>, CallError> {
+        let mut attempt = 0;
+        loop {
+            let error = match self.call_once(AUTHENTICATE, request, deadline).await {
+                Ok(AuthenticateResponse { token, .. }) => return Ok(Some(token)),
+                Err(error) if error.is(AUTH_NOT_ENABLED) => return Ok(None),
+                Err(error) => error,
+            };
+            attempt += 1;
+            if !self.retry_elsewhere(AUTHENTICATE, attempt, &error, RetryPolicy::Repeatable) {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Returns true if `reason` rejects the token as missing or outdated, and there is a password to log in again. `reason` is
+    /// the message of a status, or the reason for which a watch was canceled.
+    #[doc(hidden)]
+    pub fn is_stale_token(&self, reason: &str) -> bool {
+        let has_password = matches!(&self.settings.credentials, Some(Credentials::Password { name, password }) if !name.is_empty() && !password.is_empty());
+        has_password
+            && [INVALID_TOKEN, OLD_REVISION, USER_EMPTY]
+                .iter()
+                .any(|stale| reason.ends_with(stale))
+    }
+
+    /// Handles a call that has failed `failures` times. Returns true if it may be sent again, which is then on the next endpoint.
+    fn retry_elsewhere(
+        &self,
+        method: &str,
+        failures: u32,
+        error: &CallError,
+        retry: RetryPolicy,
+    ) -> bool {
+        let (is_unsent, is_unanswered) = match error {
+            CallError::Status(status) => (is_unsent(status), is_unreached(status)),
+            _ => (false, false),
+        };
+        if !is_unsent {
+            self.warn(method, failures - 1, error);
+        }
+        if is_unanswered {
+            self.drop_channel();
+        }
+        failures < ATTEMPTS_MAX
+            && (is_unsent || (is_unanswered && retry == RetryPolicy::Repeatable))
     }
 
     /// Logs a failed attempt of a call through the settings' `warn` function, in the words of etcd's client.
@@ -429,42 +488,6 @@ impl<T> futures_core::Stream for ReceiverStream<T> {
     ) -> std::task::Poll<Option<T>> {
         self.0.poll_recv(cx)
     }
-}
-
-/// Returns true if the server was not reached or could not accept the call.
-pub fn is_unreached(status: &Status) -> bool {
-    status.code() == Code::Unavailable
-        || (matches!(status.code(), Code::Unknown | Code::Internal)
-            && std::error::Error::source(status).is_some())
-}
-
-/// Runs `call` until `deadline`.
-///
-/// # Errors
-/// If the deadline passes, or if the call fails.
-///
-/// # Cancel safety
-/// The call is dropped, as it is when the deadline passes.
-pub async fn with_deadline<T>(
-    deadline: Deadline,
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, CallError> {
-    let Some(deadline) = deadline else {
-        return call.await.map_err(CallError::Status);
-    };
-    match tokio::time::timeout_at(deadline, call).await {
-        Ok(result) => result.map_err(|status| to_call_error(deadline, status)),
-        Err(_) => Err(CallError::DeadlineExceeded),
-    }
-}
-
-/// Converts a status to an error. A timeout status after the deadline becomes [`CallError::DeadlineExceeded`].
-fn to_call_error(deadline: Instant, status: Status) -> CallError {
-    let is_timeout = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
-    if is_timeout && Instant::now() >= deadline {
-        return CallError::DeadlineExceeded;
-    }
-    CallError::Status(status)
 }
 
 /// Returns the gRPC path of a method such as `KV/Put`.

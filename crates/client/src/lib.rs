@@ -26,15 +26,17 @@
 mod call_error;
 mod channel;
 mod client;
+mod deadline;
 mod endpoint;
 mod http_get;
 mod raw_channel;
 mod settings;
 mod socket;
 
-pub use call_error::{CallError, is_known, rpc_text};
+pub use call_error::{CallError, is_known, is_unreached, rpc_text};
 pub use channel::ConnectError;
-pub use client::{Client, Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached, with_deadline};
+pub use client::{Client, RetryPolicy, STREAM_QUEUE_MAX};
+pub use deadline::{Deadline, with_deadline};
 pub use http_get::{HttpResponse, http_get, http_get_response};
 pub use raw_channel::{RawChannel, RawError, RawResponses};
 pub use settings::{Credentials, Security, Settings, Tls, Warning};

@@ -11,7 +11,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-use crate::channel::{self, ConnectError};
+use crate::channel::{self, ConnectError, Reconnect};
 use crate::client::ReceiverStream;
 use crate::endpoint::Endpoint;
 use crate::settings::Settings;
@@ -59,7 +59,7 @@ impl RawChannel {
         let timeout = Some(settings.dial_timeout).filter(|timeout| !timeout.is_zero());
         let timeout = timeout.unwrap_or(std::time::Duration::MAX);
         Ok(Self {
-            channel: channel::open(endpoint, settings, timeout).await?,
+            channel: channel::open(endpoint, settings, timeout, Reconnect::SameEndpoint).await?,
             max_response_bytes: settings.max_response_bytes,
         })
     }

@@ -193,3 +193,21 @@ async fn http_get_returns_the_body_only_for_status_200() {
         assert_eq!(body.unwrap_or_else(|error| error.to_string()), expected);
     }
 }
+
+#[tokio::test]
+async fn write_goes_to_the_next_endpoint_after_the_first_has_stopped() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let first = listener.local_addr().unwrap().to_string();
+    let server = tokio::spawn(async move { respond(listener.accept().await.unwrap().0).await });
+    let second = tcp_server(&Security::default()).await;
+    let mut settings = Settings::default();
+    settings.endpoints = vec![first, second.clone()];
+    let client = Client::new(settings).await.unwrap();
+    let write = || client.call::<(), String>("A/B", &(), None, RetryPolicy::NonRepeatable);
+    write().await.unwrap();
+    server.abort();
+    server.await.unwrap_err();
+    // The runtime notices the closed socket before it lets a timer expire.
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    assert!(write().await.unwrap().contains(&second));
+}

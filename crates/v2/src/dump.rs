@@ -1,9 +1,9 @@
 //! A whole tree with its users and roles.
+mod json;
+
 use std::collections::BTreeMap;
 
-use quorate_go_std::time::parse_rfc3339;
 use quorate_proto::mvccpb::KeyValue;
-use serde::Deserialize;
 
 use crate::account::{from_go_json, to_go_json};
 use crate::layout::Indexes;
@@ -13,7 +13,8 @@ use crate::{Error, KeyPath, Layout, MemoryTree, Node, Role, User};
 /// A whole tree with its users and roles.
 ///
 /// **Shape** as JSON: an object with `index`, `authEnabled`, `users`, `roles` and `nodes`. A node has the fields that it has in
-/// a response. The list is flat, with one node on each line.
+/// a response. The list is flat, with one node on each line. A key or a value that is not UTF-8 also has its bytes in
+/// `keyBase64` or `valueBase64`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Dump {
@@ -29,36 +30,6 @@ pub struct Dump {
     pub roles: Vec<Role>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct DumpJson {
-    index: u64,
-    #[serde(default)]
-    auth_enabled: bool,
-    #[serde(default)]
-    users: Vec<User>,
-    #[serde(default)]
-    roles: Vec<Role>,
-    nodes: Vec<NodeJson>,
-}
-
-#[derive(Deserialize)]
-struct ResponseJson {
-    node: NodeJson,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct NodeJson {
-    key: String,
-    value: String,
-    dir: bool,
-    expiration: Option<String>,
-    nodes: Vec<NodeJson>,
-    modified_index: u64,
-    created_index: u64,
-}
-
 fn invalid(reason: impl std::fmt::Display) -> Error {
     Error::message(400, format!("invalid v2 data: {reason}"))
 }
@@ -67,7 +38,7 @@ impl Dump {
     /// Creates a dump from all keys in [`Layout::ranges`] at a revision.
     ///
     /// # Errors
-    /// An import has not finished.
+    /// An import has not finished, or a user or role cannot be decoded.
     pub fn from_records(
         layout: &Layout,
         revision: i64,
@@ -86,10 +57,18 @@ impl Dump {
         };
         let (users, roles) = (layout.user(""), layout.role(""));
         for record in records {
+            let undecodable = || {
+                invalid(format!(
+                    "cannot decode {}",
+                    quorate_go_std::quote(&record.key)
+                ))
+            };
             if record.key.starts_with(&users) {
-                dump.users.extend(from_go_json(&record.value));
+                dump.users
+                    .push(from_go_json(&record.value).ok_or_else(undecodable)?);
             } else if record.key.starts_with(&roles) {
-                dump.roles.extend(from_go_json(&record.value));
+                dump.roles
+                    .push(from_go_json(&record.value).ok_or_else(undecodable)?);
             }
         }
         for user in &mut dump.users {
@@ -137,31 +116,22 @@ impl Dump {
     /// Adds the nodes in the response to a `GET`.
     ///
     /// # Errors
-    /// The response is invalid.
+    /// The response is invalid, or has a key twice.
     pub fn add_response(&mut self, json: &[u8]) -> Result<(), Error> {
-        let response: ResponseJson = serde_json::from_slice(json).map_err(invalid)?;
-        self.add(response.node)
+        self.nodes
+            .extend(json::decode_response(json).map_err(invalid)?);
+        Ok(())
     }
 
     /// Decodes a dump.
     ///
     /// # Errors
-    /// The JSON is invalid.
+    /// The JSON is invalid, has an unknown field, or has a node, a user or a role twice.
     pub fn from_json(json: &[u8]) -> Result<Self, Error> {
-        let json: DumpJson = serde_json::from_slice(json).map_err(invalid)?;
-        let mut dump = Self {
-            index: json.index,
-            nodes: BTreeMap::new(),
-            is_auth_enabled: json.auth_enabled,
-            users: json.users,
-            roles: json.roles,
-        };
-        json.nodes.into_iter().try_for_each(|node| dump.add(node))?;
-        Ok(dump)
+        json::decode_dump(json).map_err(invalid)
     }
 
-    /// Encodes the dump as JSON, with the remaining TTLs at `now_ns`. As in a response, bytes that are not UTF-8 become
-    /// replacement characters.
+    /// Encodes the dump as JSON, with the remaining TTLs at `now_ns`.
     pub fn to_json(&self, now_ns: i64) -> Vec<u8> {
         let (users, roles) = (to_go_json(&self.users), to_go_json(&self.roles));
         let (index, is_enabled) = (self.index, self.is_auth_enabled);
@@ -171,7 +141,7 @@ impl Dump {
         let mut out = head.into_bytes();
         for (at, node) in self.nodes.values().enumerate() {
             out.extend_from_slice(if at == 0 { b"\n" } else { b",\n" });
-            node.push_json(now_ns, &mut out);
+            json::push_node(node, now_ns, &mut out);
         }
         out.extend_from_slice(b"\n]}\n");
         out
@@ -195,26 +165,5 @@ impl Dump {
             }
         }
         Ok(())
-    }
-
-    /// Adds a node and all its descendants to the flat map of nodes. The root itself is not stored.
-    fn add(&mut self, json: NodeJson) -> Result<(), Error> {
-        let path = KeyPath::parse(json.key.as_bytes())?;
-        let parse = |text: &String| {
-            parse_rfc3339(text).ok_or_else(|| invalid(format!("{text:?} is not a time")))
-        };
-        let node = Node {
-            path: path.clone(),
-            value: (!json.dir).then(|| json.value.into()),
-            is_dir: json.dir,
-            expiration_ns: json.expiration.as_ref().map(parse).transpose()?,
-            children: Vec::new(),
-            modified_index: json.modified_index,
-            created_index: json.created_index,
-        };
-        if !path.is_root() {
-            self.nodes.insert(path, node);
-        }
-        json.nodes.into_iter().try_for_each(|child| self.add(child))
     }
 }

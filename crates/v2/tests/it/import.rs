@@ -94,3 +94,69 @@ fn dump_that_is_no_tree_is_rejected() {
         assert!(error.to_string().contains(reason), "{error}");
     }
 }
+
+#[test]
+fn export_keeps_bytes_that_are_not_utf8() {
+    let mut member = Member::new();
+    let json = r#"{"index":1,"nodes":[
+        {"key":"/k\ufffd","keyBase64":"L2vp","value":"ab","valueBase64":"Yf/+Yg=="},
+        {"key":"/k\ufffd","keyBase64":"L2vo","value":"c"}]}"#;
+    let dump = Dump::from_json(json.as_bytes()).unwrap();
+    let import = Import::new(&member.layout, &dump, 1).unwrap();
+    for txn in [&import.begin].into_iter().chain(&import.steps) {
+        assert!(member.apply(txn).succeeded);
+    }
+    let dump = Dump::from_json(export(&member).as_bytes()).unwrap();
+    let nodes = dump
+        .nodes
+        .values()
+        .map(|node| (node.path.as_bytes(), node.value.as_deref().unwrap()));
+    let expected: [(&[u8], &[u8]); 2] = [(b"/k\xe8", b"c"), (b"/k\xe9", b"a\xff\xfeb")];
+    assert_eq!(Vec::from_iter(nodes), expected);
+}
+
+#[test]
+fn data_that_would_be_lost_is_rejected_with_its_line() {
+    for (list, item, reason) in [
+        ("nodes", r#"{"key":"/a/"}"#, "duplicate key"),
+        (
+            "nodes",
+            r#"{"key":"/b","Value":"x"}"#,
+            "unknown field `Value`",
+        ),
+        ("nodes", r#"{"value":"x"}"#, "missing field `key`"),
+        ("nodes", r#"{"key":"/b","ttl":5}"#, "no `expiration`"),
+        (
+            "nodes",
+            r#"{"key":"/b","dir":true,"value":"x"}"#,
+            "has a value",
+        ),
+        (
+            "nodes",
+            r#"{"key":"/b","value":"x","valueBase64":"/w=="}"#,
+            "differ",
+        ),
+        ("users", r#"{"user":"a"}"#, "duplicate user"),
+        (
+            "users",
+            r#"{"user":"b","Roles":[]}"#,
+            "unknown field `Roles`",
+        ),
+        ("roles", r#"{"role":"a"}"#, "duplicate role"),
+        (
+            "roles",
+            r#"{"role":"b","permissions":{"kv":{"Read":[]}}}"#,
+            "unknown field `Read`",
+        ),
+    ] {
+        let json =
+            r#"{"index":1,"users":[{"user":"a"}],"roles":[{"role":"a"}],"nodes":[{"key":"/a"}]}"#;
+        let end = json.find(list).unwrap() + json[json.find(list).unwrap()..].find(']').unwrap();
+        let json = format!("{},\n{item}\n{}", &json[..end], &json[end..]);
+        let error = Dump::from_json(json.as_bytes()).unwrap_err().to_string();
+        assert!(
+            error.contains(reason) && error.contains("at line 2 "),
+            "{error}"
+        );
+    }
+}

@@ -1,13 +1,12 @@
 //! Flags from environment variables.
 //!
 //! Source: etcd v3.7.1 `pkg/flags/flag.go`. The variable of a flag is `ETCDCTL_` and the flag's name in upper case,
-//! with `_` for `-`. Only flags inherited from parent commands have one. It is a fatal error to set both a flag and its
-//! variable. An unknown variable only causes a warning.
+//! with `_` for `-`. Only flags inherited from parent commands have one. An unknown variable causes a warning.
 //!
-//! Differs from etcd: the warning shows only the variable's name, since its value may be a password.
+//! Differs from etcd: a flag wins over its variable, where etcdctl fails. An invalid value causes a warning. Warnings show only
+//! the variable's name, since its value may be a password.
 
 use super::flags::{Flag, Flags};
-use crate::failure::{Failure, Outcome};
 use crate::log;
 
 /// Prefix of all variables of this program.
@@ -23,27 +22,33 @@ pub(crate) fn variable(flag: &str) -> String {
 
 /// Sets the flags in `inherited` from `environment` unless they were given. Returns the names of unknown variables. If
 /// `is_watch`, the variables that `watch` reads count as known.
-///
-/// # Errors
-/// If both a flag and its variable are set.
 pub(crate) fn apply(
     flags: &mut Flags,
     inherited: &[&'static Flag],
     environment: &[(Vec<u8>, Vec<u8>)],
     is_watch: bool,
-) -> Outcome<Vec<String>> {
-    let mut used = Vec::new();
-    let mut shadowed = Vec::new();
-    for flag in inherited {
-        let name = variable(flag.name).into_bytes();
-        if flags.is_given(flag.name) {
-            shadowed.push(name);
-        } else if let Some((_, value)) = environment
+) -> Vec<String> {
+    let value_of = |flag: &str| {
+        let name = variable(flag).into_bytes();
+        let found = environment
             .iter()
-            .find(|(n, v)| *n == name && !v.is_empty())
-        {
+            .find(|(n, v)| *n == name && !v.is_empty());
+        found.map(|(_, value)| value)
+    };
+    // The password of the variables belongs to their user, and not to one that the flag names with another password.
+    let replaces_login = flags.string("user").contains(':') && value_of("user").is_some();
+    let mut used = Vec::new();
+    for flag in inherited {
+        let name = variable(flag.name);
+        if flags.is_given(flag.name) || (replaces_login && flag.name == "password") {
+            used.push(name.into_bytes());
+        } else if let Some(value) = value_of(flag.name) {
             flags.set(flag.name, value);
-            used.push(name);
+            if !flags.is_given(flag.name) {
+                let message = "ignoring environment variable with an invalid value";
+                log::write("warn", message, &[("environment-variable", &name)]);
+            }
+            used.push(name.into_bytes());
         }
     }
     let mut warnings = Vec::new();
@@ -52,17 +57,12 @@ pub(crate) fn apply(
         .filter(|(name, _)| name.starts_with(PREFIX))
     {
         let text = String::from_utf8_lossy(name);
-        if shadowed.contains(name) {
-            let what = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
-            log::write("fatal", what, &[("environment-variable", &text)]);
-            return Err(Failure::silent(crate::failure::exit_status::ERROR));
-        }
         let watched = is_watch && !value.is_empty() && WATCH_VARIABLES.contains(&&*text);
         if !used.contains(name) && !watched {
             warnings.push(text.into_owned());
         }
     }
-    Ok(warnings)
+    warnings
 }
 
 #[cfg(test)]
@@ -92,33 +92,36 @@ mod tests {
             ("ETCDCTL_USER", ""),
             ("ETCD_NAME", "x"),
         ]);
-        let warnings = apply(&mut flags, &all, &environment, false).unwrap();
+        let warnings = apply(&mut flags, &all, &environment, false);
         assert_eq!(flags.string("write-out"), "json");
         assert!(!flags.bool("hex"));
         assert_eq!(warnings, ["ETCDCTL_API", "ETCDCTL_USER"]);
     }
 
     #[test]
-    fn environment_variable_together_with_its_flag_is_fatal() {
+    fn flag_wins_over_its_variable() {
         let (mut flags, all) = global();
-        flags.parse(&[b"--endpoints=a".to_vec()]).unwrap();
-        let failure = apply(
-            &mut flags,
-            &all,
-            &pairs(&[("ETCDCTL_ENDPOINTS", "b")]),
-            false,
+        flags
+            .parse(&[b"--endpoints=a".to_vec(), b"--user=u:p".to_vec()])
+            .unwrap();
+        let environment = pairs(&[
+            ("ETCDCTL_ENDPOINTS", "b,c"),
+            ("ETCDCTL_USER", "root"),
+            ("ETCDCTL_PASSWORD", "other"),
+        ]);
+        assert!(apply(&mut flags, &all, &environment, false).is_empty());
+        assert_eq!(flags.list("endpoints"), ["a"]);
+        assert_eq!(
+            [flags.string("user"), flags.string("password")],
+            ["u:p", ""]
         );
-        assert_eq!(failure, Err(Failure::silent(1)));
     }
 
     #[test]
     fn watch_variables_are_recognized_only_by_watch_command() {
         let environment = pairs(&[("ETCDCTL_WATCH_KEY", "k")]);
         let (mut flags, all) = global();
-        assert_eq!(apply(&mut flags, &all, &environment, true), Ok(vec![]));
-        assert_eq!(
-            apply(&mut flags, &all, &environment, false).unwrap().len(),
-            1
-        );
+        assert_eq!(apply(&mut flags, &all, &environment, true), [""; 0]);
+        assert_eq!(apply(&mut flags, &all, &environment, false).len(), 1);
     }
 }

@@ -49,7 +49,8 @@ impl Invocation {
 
     /// Reads flags from the environment, selects the output format and creates a client.
     pub(crate) async fn connect(mut self) -> Outcome<Connected> {
-        self.read_environment()?;
+        self.check_names()?;
+        self.read_environment();
         let settings = self.settings(&Resolver::default()).await?;
         let printer = Printer::new(&self.flags.string("write-out"), self.flags.bool("hex"))?;
         let client = Client::new(settings.clone()).await;
@@ -63,13 +64,13 @@ impl Invocation {
     }
 
     /// Sets flags from `ETCDCTL_*` variables and warns of unknown ones. With `--debug`, prints the inherited flags.
-    fn read_environment(&mut self) -> Outcome {
+    fn read_environment(&mut self) {
         let environment: Vec<(Vec<u8>, Vec<u8>)> = std::env::vars_os()
             .map(|(name, value)| (OsString::into_vec(name), OsString::into_vec(value)))
             .collect();
         let is_watch = self.chosen.command().action == Some(Action::Watch);
         let inherited = self.chosen.inherited();
-        for variable in env::apply(&mut self.flags, &inherited, &environment, is_watch)? {
+        for variable in env::apply(&mut self.flags, &inherited, &environment, is_watch) {
             log::write(
                 "warn",
                 "unrecognized environment variable",
@@ -84,6 +85,34 @@ impl Invocation {
                     redacted_value(&self.flags, flag.name)
                 ));
             }
+        }
+    }
+
+    /// Fails if a name or a new password is not UTF-8. The API cannot carry it, and with replacement characters it would
+    /// stand for another one.
+    fn check_names(&self) -> Outcome {
+        let names = match self.chosen.command().action {
+            Some(
+                Action::UserAdd
+                | Action::UserDelete
+                | Action::UserGet
+                | Action::UserPasswd
+                | Action::UserGrantRole
+                | Action::UserRevokeRole,
+            ) => self.args.len(),
+            Some(
+                Action::RoleAdd
+                | Action::RoleDelete
+                | Action::RoleGet
+                | Action::RoleGrantPermission
+                | Action::RoleRevokePermission,
+            ) => 1,
+            _ => 0,
+        };
+        let password = self.flags.bytes("new-user-password");
+        let mut texts = self.args.iter().take(names).chain([&password]);
+        if texts.any(|text| str::from_utf8(text).is_err()) {
+            return Err(Failure::bad_args("names and passwords must be UTF-8"));
         }
         Ok(())
     }

@@ -110,10 +110,21 @@ fn new_member_settings(s: &Connected, answer: &MemberAddResponse, id: u64) -> St
     }
     format!(
         "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
-        quote(name.as_bytes()),
-        quote(cluster.join(",").as_bytes()),
-        quote(&s.flags.bytes("peer-urls"))
+        quote_for_shell(name.as_bytes()),
+        quote_for_shell(cluster.join(",").as_bytes()),
+        quote_for_shell(&s.flags.bytes("peer-urls"))
     )
+}
+
+/// Quotes a value on one line, so that a shell expands nothing in it. Only single quotes keep an interactive shell from
+/// replacing `!` with its history.
+///
+/// Differs from etcd, whose lines run commands in the names and URLs of members.
+fn quote_for_shell(value: &[u8]) -> String {
+    quote(value)
+        .replace('$', r"\$")
+        .replace('`', r"\`")
+        .replace('!', r#""'!'""#)
 }
 
 fn cluster_id(header: Option<&ResponseHeader>) -> u64 {
@@ -230,4 +241,21 @@ pub(super) async fn downgrade(invocation: Invocation, action: Action) -> Outcome
         .await?;
     print(&s.printer.downgrade(what, &answer)?);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shell_reads_quoted_values_unchanged() {
+        assert_eq!(quote_for_shell(b"a=http://b:1"), r#""a=http://b:1""#);
+        for value in ["m$(echo x)", "`echo x`", r"\$HOME", "a\"; echo 'b", "é!!"] {
+            let line = format!("A={}; printf %s \"$A\"", quote_for_shell(value.as_bytes()));
+            let output = std::process::Command::new("sh")
+                .args(["-c", &line])
+                .output();
+            assert_eq!(output.unwrap().stdout, value.as_bytes());
+        }
+    }
 }

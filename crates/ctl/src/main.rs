@@ -7,6 +7,7 @@
 mod cli;
 mod failure;
 mod go;
+mod input;
 mod log;
 mod metrics;
 mod print;

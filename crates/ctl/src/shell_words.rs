@@ -8,26 +8,36 @@ use crate::go::quote;
 ///
 /// Source: etcd v3.7.1 `etcdctl/ctlv3/command/util.go` `Argify`.
 ///
+/// Differs from etcd, which drops a quote that is not closed, and begins a new word right after a closing one.
+///
 /// # Errors
-/// If a double-quoted word has an invalid escape.
+/// If a quoted word has no end, an invalid escape, or no blank after it.
 pub(crate) fn split_words(line: &[u8]) -> Outcome<Vec<Vec<u8>>> {
+    let shown = String::from_utf8_lossy(line);
+    let invalid = |cause: &str| Failure::invalid_input(format!("{cause}: {shown}"));
     let mut words = Vec::new();
     let mut rest = line;
     while let Some(&first) = rest.first() {
         let len = match first {
             b'"' => quoted_len(rest),
             b'\'' => rest[1..].iter().position(|b| *b == b'\'').map(|at| at + 2),
-            _ if is_blank(first) => None,
+            _ if is_blank(first) => {
+                rest = &rest[1..];
+                continue;
+            }
             _ => Some(rest.iter().take_while(|b| !is_blank(**b)).count()),
         };
-        let Some(len) = len else {
-            rest = &rest[1..];
-            continue;
-        };
-        let (word, after) = rest.split_at(len);
+        let (word, after) = rest.split_at(len.ok_or_else(|| invalid("a quote is not closed"))?);
+        if after.first().is_some_and(|next| !is_blank(*next)) {
+            return Err(invalid("a blank must follow a closing quote"));
+        }
         words.push(match first {
-            b'\'' => word[1..len - 1].to_vec(),
-            b'"' => quote::scan(word).map_err(Failure::invalid_input)?.0,
+            b'\'' => word[1..word.len() - 1].to_vec(),
+            b'"' => {
+                quote::scan(word)
+                    .map_err(|_| invalid("invalid syntax of an escape"))?
+                    .0
+            }
             _ => word.to_vec(),
         });
         rest = after;
@@ -74,15 +84,19 @@ mod tests {
         assert_eq!(split(r#"put "a\tb\"\x41""#), ["put", "a\tb\"A"]);
         assert_eq!(split("\"\" ''"), ["", ""]);
         assert_eq!(split("a\"b c"), ["a\"b", "c"]);
-        assert_eq!(split("\"open word"), ["open", "word"]);
         assert!(split("").is_empty());
     }
 
     #[test]
-    fn invalid_escape_is_rejected() {
-        assert_eq!(
-            split_words(br#""\q""#),
-            Err(Failure::invalid_input("invalid syntax"))
-        );
+    fn invalid_quoting_is_rejected() {
+        for (line, cause) in [
+            (r#""\q""#, "invalid syntax of an escape"),
+            (r#"a "open word"#, "a quote is not closed"),
+            ("a 'open", "a quote is not closed"),
+            ("'it''s'", "a blank must follow a closing quote"),
+        ] {
+            let failure = Failure::invalid_input(format!("{cause}: {line}"));
+            assert_eq!(split_words(line.as_bytes()), Err(failure));
+        }
     }
 }

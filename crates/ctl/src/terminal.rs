@@ -5,7 +5,9 @@
 
 use std::borrow::Cow;
 use std::io::{self, BufRead as _, IsTerminal, Read as _, Write as _};
+use std::time::Duration;
 
+use rustix::io::Errno;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::failure::{Failure, Outcome};
@@ -13,10 +15,54 @@ use crate::failure::{Failure, Outcome};
 /// Control characters that are allowed in a text of several lines.
 const ALLOWED_CONTROLS: &[char] = &['\n', '\t'];
 
-/// Prints bytes on standard output; for a terminal, with control characters escaped. Write errors are ignored.
+/// Pause before another write to an output that is full and does not block.
+const FULL_OUTPUT_PAUSE: Duration = Duration::from_millis(2);
+
+/// Prints as [`try_print`] does, but ends the program if that fails.
 pub(crate) fn print(bytes: &[u8]) {
+    if let Err(failure) = try_print(bytes) {
+        print_failure(&failure.message.unwrap_or_default());
+        std::process::exit(failure.status.into());
+    }
+}
+
+/// Prints bytes on standard output; for a terminal, with control characters escaped.
+///
+/// # Errors
+/// If the output cannot be written, unless it is a pipe that its reader has closed.
+pub(crate) fn try_print(bytes: &[u8]) -> Outcome {
+    write_output(&escape_for_stream(&io::stdout(), bytes, ALLOWED_CONTROLS)).map(drop)
+}
+
+/// Prints as [`try_print`] does, for a command that runs until it is ended. A closed pipe ends it with the exit status 0.
+pub(crate) fn print_or_end(bytes: &[u8]) -> Outcome {
+    let is_open = write_output(&escape_for_stream(&io::stdout(), bytes, ALLOWED_CONTROLS))?;
+    is_open.then_some(()).ok_or(Failure::silent(0))
+}
+
+/// Writes all bytes to standard output. Returns false if it is a pipe that its reader has closed.
+fn write_output(mut bytes: &[u8]) -> Outcome<bool> {
+    // The standard library would report success for a descriptor that is not open for writing.
     let out = io::stdout().lock();
-    write(out, bytes, ALLOWED_CONTROLS);
+    while !bytes.is_empty() {
+        let error = match rustix::io::write(&out, bytes) {
+            Ok(0) => io::ErrorKind::WriteZero.into(),
+            Ok(len) => {
+                bytes = &bytes[len..];
+                continue;
+            }
+            Err(Errno::INTR | Errno::AGAIN) => {
+                std::thread::sleep(FULL_OUTPUT_PAUSE);
+                continue;
+            }
+            Err(Errno::PIPE) => return Ok(false),
+            Err(errno) => io::Error::from(errno),
+        };
+        return Err(Failure::error(format!(
+            "cannot write to standard output: {error}"
+        )));
+    }
+    Ok(true)
 }
 
 /// Prints a line on standard error.
@@ -45,9 +91,9 @@ pub(crate) fn show_progress(text: &str) {
 }
 
 /// Prints the next frame of a live display. A terminal shows only this frame; other outputs get all frames. Returns false if the
-/// output is closed.
-pub(crate) fn print_frame(frame: &[u8]) -> bool {
-    let mut out = io::stdout().lock();
+/// output is a closed pipe.
+pub(crate) fn print_frame(frame: &[u8]) -> Outcome<bool> {
+    let out = io::stdout();
     let (before, after): (&[u8], &[u8]) = if out.is_terminal() {
         (b"\x1b[H\x1b[J", b"")
     } else {
@@ -59,7 +105,13 @@ pub(crate) fn print_frame(frame: &[u8]) -> bool {
         after,
     ]
     .concat();
-    out.write_all(&frame).and_then(|()| out.flush()).is_ok()
+    write_output(&frame)
+}
+
+/// Returns the width of standard output, if that is a terminal.
+pub(crate) fn columns() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
 }
 
 /// Escapes a key or a name for a line of standard output, so that it cannot break the line on a terminal.
@@ -117,23 +169,6 @@ fn escape_controls(bytes: &[u8], kept: &[char]) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// Returns the next line of standard input, including its line end. An incomplete last line does not count as a line.
-///
-/// # Errors
-/// If the input has ended or cannot be read.
-pub(crate) fn read_line() -> Result<Vec<u8>, String> {
-    let mut line = Vec::new();
-    io::stdin()
-        .lock()
-        .read_until(b'\n', &mut line)
-        .map_err(|e| e.to_string())?;
-    if line.last() == Some(&b'\n') {
-        Ok(line)
-    } else {
-        Err("EOF".to_owned())
-    }
-}
-
 /// Returns all of standard input, or `None` if it is empty or cannot be read.
 pub(crate) fn read_all() -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
@@ -141,16 +176,29 @@ pub(crate) fn read_all() -> Option<Vec<u8>> {
     (!bytes.is_empty()).then_some(bytes)
 }
 
-/// Returns the first word of the next line of standard input; empty if there is none.
-pub(crate) fn read_word() -> String {
-    let mut line = Vec::new();
-    // A read error is treated like the end of the input.
-    let _ = io::stdin().lock().read_until(b'\n', &mut line);
-    let text = String::from_utf8_lossy(&line);
-    text.split_whitespace()
-        .next()
-        .unwrap_or_default()
-        .to_owned()
+/// Returns the first word in the next line of standard input, as etcdctl does; empty if there is none. Warns of further words.
+///
+/// # Errors
+/// If the line is not UTF-8.
+pub(crate) fn read_password_word() -> Outcome<String> {
+    let line = read_password_line()?;
+    let mut words = line.split_whitespace();
+    let password = words.next().unwrap_or_default();
+    if words.next().is_some() {
+        let message = "with --interactive=false the password ends at its first blank";
+        crate::log::write("warn", message, &[]);
+    }
+    Ok(password.to_owned())
+}
+
+/// Returns the next line of standard input, without a byte order mark and the line end.
+fn read_password_line() -> Outcome<String> {
+    let mut line = String::new();
+    let read = io::stdin().lock().read_line(&mut line);
+    read.map_err(|e| Failure::invalid_input(format!("cannot read the password: {e}")))?;
+    let line = line.trim_start_matches('\u{feff}');
+    let line = line.strip_suffix('\n').unwrap_or(line);
+    Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }
 
 /// Prompts for a line, and does not show it while it is typed.
@@ -164,17 +212,13 @@ pub(crate) fn ask_secret(prompt: &str) -> Outcome<String> {
         let result = tcsetattr(&stdin, OptionalActions::Flush, &hidden);
         result.map_err(|e| Failure::error(e.to_string()))?;
     }
-    let mut line = Vec::new();
-    let read = stdin.lock().read_until(b'\n', &mut line);
+    let line = read_password_line();
     if let Some(mode) = &original_mode {
         // An error is ignored: the line was read, and only the terminal's echo stays off.
         let _ = tcsetattr(&stdin, OptionalActions::Now, mode);
     }
     print(b"\n");
-    read.map_err(|e| Failure::error(e.to_string()))?;
-    let line = line.strip_suffix(b"\n").unwrap_or(&line);
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
-    Ok(String::from_utf8_lossy(line).into_owned())
+    line
 }
 
 #[cfg(test)]

@@ -7,8 +7,10 @@
 
 mod commands;
 mod connections;
+mod locks;
 mod offline;
 mod program;
+mod streams;
 mod utilities;
 
 use std::env;

@@ -24,7 +24,7 @@ pub(super) const V2: Command = command_group(
         ),
         subcommand(
             "import <URL, data directory or file>",
-            "Fills the empty tree from an old cluster or from an export",
+            "Fills the empty tree from an old cluster or from an export; - is standard input",
             &[
                 Flag::text("from-cacert", "authority of the old cluster's certificates"),
                 Flag::text("from-cert", "certificate to show to the old cluster"),

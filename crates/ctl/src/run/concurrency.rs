@@ -1,60 +1,68 @@
 //! Key of the commands `lock` and `elect` in a queue of etcd's locks and elections.
 
+use std::cell::Cell;
+use std::fmt;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{CallError, Deadline, RetryPolicy, STREAM_QUEUE_MAX, is_unreached};
+use quorate_client::{CallError, RetryPolicy, with_deadline};
 use quorate_proto::concurrency::{KeyQueue, Position, QueuedKey};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, ResponseHeader, TxnRequest, TxnResponse,
-    WatchCreateRequest, WatchRequest, WatchResponse,
+    LeaseGrantRequest, LeaseGrantResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest,
+    TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tonic::Status;
 
+use super::interrupt::Interrupt;
 use super::invocation::{Connected, to_failure};
-use super::lease;
+use super::renewal::{Lease, LeaseEnd, Validity};
+use super::retry;
 use crate::failure::{Failure, Outcome};
+use crate::log;
+use crate::terminal::try_print;
 
-/// Pause before the queue is read again after its watch broke.
-const REOPEN_PAUSE: Duration = Duration::from_millis(100);
+/// Time without a response before a release is also sent to the next endpoint.
+const RELEASE_HEDGE_DELAY: Duration = Duration::from_secs(2);
+/// Pause after the server has refused to read or watch the key of a holder.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// Signals that end the command in an orderly way.
-pub(super) struct Interrupt {
-    interrupt: Signal,
-    terminate: Signal,
+/// Key that is the oldest one of its queue: it holds the lock, or leads.
+pub(super) struct Holder<'a> {
+    key: Key<'a>,
+    /// Header of the response in which the key was the oldest one.
+    pub(super) header: ResponseHeader,
+    /// Renews the lease of the key. Ready when the lease has ended, or is about to.
+    lease_ended: Pin<Box<dyn Future<Output = LeaseEnd> + 'a>>,
 }
 
-impl Interrupt {
-    /// Starts listening for SIGINT and SIGTERM.
-    pub(super) fn new() -> Outcome<Interrupt> {
-        let listen = |kind| signal(kind).map_err(|e| Failure::error(e.to_string()));
-        Ok(Interrupt {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
+/// Reason why a holder has lost its key.
+#[derive(Debug)]
+pub(super) enum Loss {
+    Lease(LeaseEnd),
+    Deleted,
+}
 
-    /// Waits for SIGINT or SIGTERM.
-    pub(super) async fn wait(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lease(end) => end.fmt(f),
+            Self::Deleted => f.write_str("its key was deleted, or its lease has ended"),
         }
     }
 }
 
-/// Key that is the oldest one of its queue: it holds the lock, or leads.
-pub(super) struct Holder<'a> {
-    s: &'a Connected,
-    pub(super) entry: QueuedKey,
-    /// Header of the response in which the key was the oldest one.
-    pub(super) header: ResponseHeader,
-    /// Renews the lease of the key. Ready when the lease has ended.
-    pub(super) lease_ended: Pin<Box<dyn Future<Output = ()> + 'a>>,
+impl Loss {
+    /// Logs the reason, and returns a failure with etcdctl's `message`, which has none.
+    fn into_failure(self, message: &str) -> Failure {
+        log::write("warn", "session ended", &[("reason", &self.to_string())]);
+        Failure::error(message)
+    }
 }
 
 impl<'a> Holder<'a> {
@@ -68,114 +76,264 @@ impl<'a> Holder<'a> {
         interrupt: &mut Interrupt,
     ) -> Outcome<Holder<'a>> {
         let canceled = || Failure::error("context canceled");
-        let queue = KeyQueue::new(name);
-        let add = async {
-            let request = LeaseGrantRequest { ttl, id: 0 };
-            let policy = RetryPolicy::NonRepeatable;
-            let lease: LeaseGrantResponse =
-                s.call("Lease/LeaseGrant", request, None, policy).await?;
-            let response = txn(s, queue.add(lease.id, value), None, policy).await?;
-            Ok::<_, Failure>((lease.id, queue.added(lease.id, &response)))
-        };
-        let (lease, added) = tokio::select! {
-            added = add => added?,
+        let (mut holder, is_first) = tokio::select! {
+            joined = Self::join(s, KeyQueue::new(name), value, ttl, expired) => joined?,
             () = interrupt.wait() => return Err(canceled()),
         };
-        let mut holder = Holder {
-            s,
-            entry: added.key,
-            header: added.header,
-            lease_ended: Box::pin(async move {
-                // An error also means that the lease cannot be renewed.
-                let _ = lease::renew_until_ended(s, lease, |_| Ok(())).await;
-            }),
-        };
-        if added.is_first {
+        if is_first {
             return Ok(holder);
         }
-        let first = tokio::select! {
-            first = wait_until_first(s, &queue, &holder.entry, expired) => first,
-            () = &mut holder.lease_ended => Err(Failure::error(expired)),
-            () = interrupt.wait() => Err(canceled()),
+        let failure = tokio::select! {
+            biased;
+            end = &mut holder.lease_ended => Loss::Lease(end).into_failure(expired),
+            () = interrupt.wait() => canceled(),
+            first = holder.key.wait_until_first() => match first {
+                Ok(Some(header)) => {
+                    holder.header = header;
+                    return Ok(holder);
+                }
+                Ok(None) => Loss::Deleted.into_failure(expired),
+                Err(failure) => failure,
+            },
         };
-        match first {
-            Ok(header) => holder.header = header,
-            Err(failure) => {
-                // If this fails, the key is deleted with its lease.
-                let _ = holder.release().await;
-                return Err(failure);
+        // If this fails, the key is deleted with its lease.
+        let _ = holder.release(s.deadline()).await;
+        Err(failure)
+    }
+
+    /// Adds a key with a new lease to the queue. The second value is true if the key is the oldest one.
+    async fn join(
+        s: &'a Connected,
+        queue: KeyQueue,
+        value: Bytes,
+        ttl: i64,
+        expired: &str,
+    ) -> Outcome<(Holder<'a>, bool)> {
+        // A lease whose response is lost has no key, and expires.
+        let request = LeaseGrantRequest { ttl, id: 0 };
+        let granted = retry::call(&s.client, "Lease/LeaseGrant", &request).await;
+        let LeaseGrantResponse { id, .. } = granted.map_err(to_failure)?;
+        let lease = Rc::new(Lease::new(&s.client, id));
+        let ended = |end| Loss::Lease(end).into_failure(expired);
+        let (first, renewed) = (lease.begin().await.map_err(ended)?, Rc::clone(&lease));
+        let mut lease_ended = Box::pin(async move {
+            let limit = |validity: Validity| validity.end() - validity.margin();
+            renewed.keep_alive(first, limit, drop).await
+        });
+        let added = tokio::select! {
+            biased;
+            end = &mut lease_ended => return Err(ended(end)),
+            response = txn(s, queue.add(id, value)) => queue.added(id, &response?),
+        };
+        let holder = Holder {
+            key: Key {
+                s,
+                queue,
+                entry: added.key,
+                lease,
+            },
+            header: added.header,
+            lease_ended,
+        };
+        Ok((holder, added.is_first))
+    }
+
+    pub(super) fn key(&self) -> &Bytes {
+        &self.key.entry.key
+    }
+
+    /// Returns the time that the last confirmed renewal of the lease covers.
+    pub(super) fn validity(&self) -> Validity {
+        self.key
+            .lease
+            .validity()
+            .expect("the lease was renewed before the key was added")
+    }
+
+    /// Renews the lease and watches the key until one of them is lost. If no renewal is confirmed, it returns
+    /// [`Validity::margin`] before another one can become the holder.
+    pub(super) async fn hold(&mut self) -> Loss {
+        tokio::select! {
+            end = &mut self.lease_ended => Loss::Lease(end),
+            () = self.key.wait_until_deleted(self.header.revision) => Loss::Deleted,
+        }
+    }
+
+    /// Prints the key, holds it until a signal arrives, and releases it. Fails with the message `expired` if it is lost.
+    pub(super) async fn hold_until_signal(
+        mut self,
+        expired: &str,
+        mut interrupt: Interrupt,
+    ) -> Outcome {
+        let s = self.key.s;
+        let request = RangeRequest {
+            key: self.key().clone(),
+            ..RangeRequest::default()
+        };
+        let show = async {
+            let found = retry::call(&s.client, "KV/Range", &request).await;
+            let found: RangeResponse = found.map_err(to_failure)?;
+            if found.kvs.is_empty() {
+                return Err(Failure::error("lock lost on init"));
+            }
+            try_print(&s.printer.range(&found)?)?;
+            std::future::pending().await
+        };
+        let shown = tokio::select! {
+            biased;
+            loss = self.hold() => return Err(loss.into_failure(expired)),
+            () = interrupt.wait() => Ok(()),
+            failed = show => failed,
+        };
+        let released = self.release(s.deadline()).await;
+        shown?;
+        released?.map_err(|loss| loss.into_failure(expired))
+    }
+
+    /// Deletes the key, which gives up the lock or the leadership. Does not revoke the lease. The inner result is an error if
+    /// the key was gone already.
+    pub(super) async fn release(&self, deadline: Option<Instant>) -> Outcome<Result<(), Loss>> {
+        let (client, delete) = (&self.key.s.client, self.key.entry.delete());
+        // Number of deletions that may have reached a server.
+        let sent = Cell::new(0);
+        let attempt = || async {
+            loop {
+                client.endpoint(None).await?;
+                sent.update(|count| count + 1);
+                match client
+                    .call("KV/Txn", &delete, None, RetryPolicy::NonRepeatable)
+                    .await
+                {
+                    Ok(TxnResponse { succeeded, .. }) => return Ok(succeeded || sent.get() > 1),
+                    Err(error) => retry::recover(client, error).await?,
+                }
+            }
+        };
+        let released = async { Ok(retry::hedge(client, RELEASE_HEDGE_DELAY, attempt).await) };
+        let was_held = with_deadline(deadline, released)
+            .await
+            .flatten()
+            .map_err(to_failure)?;
+        Ok(was_held.then_some(()).ok_or(Loss::Deleted))
+    }
+}
+
+/// Key of this program in a queue.
+struct Key<'a> {
+    s: &'a Connected,
+    queue: KeyQueue,
+    entry: QueuedKey,
+    lease: Rc<Lease<'a>>,
+}
+
+impl Key<'_> {
+    /// Waits until the key is the oldest one, and returns the header of the last read; `None` if the key was deleted.
+    async fn wait_until_first(&self) -> Outcome<Option<ResponseHeader>> {
+        loop {
+            let turn = async {
+                let position = self.position().await?;
+                if let Position::Behind { key, revision } = &position {
+                    watch_deletion(self.s, key, *revision).await?;
+                }
+                Ok(position)
+            };
+            match self.unless_reopened(turn).await? {
+                Some(Position::First(header)) => return Ok(Some(header)),
+                Some(Position::Deleted) => return Ok(None),
+                _ => {}
             }
         }
-        Ok(holder)
     }
 
-    /// Deletes the key, which gives up the lock or the leadership. Does not revoke the lease.
-    pub(super) async fn release(&self) -> Outcome {
-        let (delete, deadline) = (self.entry.delete(), self.s.deadline());
-        txn(self.s, delete, deadline, RetryPolicy::NonRepeatable).await?;
-        Ok(())
+    /// Waits until the key, which was the oldest one at `revision`, is deleted.
+    async fn wait_until_deleted(&self, revision: i64) {
+        let mut known = Some(revision);
+        loop {
+            let turn = async {
+                let revision = match known.take() {
+                    Some(revision) => revision,
+                    None => match self.position().await? {
+                        Position::First(header) => header.revision,
+                        _ => return Ok(true),
+                    },
+                };
+                watch_deletion(self.s, &self.entry.key, revision).await
+            };
+            match self.unless_reopened(turn).await {
+                Ok(Some(true)) => return,
+                Ok(_) => {}
+                // A refusal does not show that the key is lost.
+                Err(_) => tokio::time::sleep(REFUSAL_PAUSE).await,
+            }
+        }
+    }
+
+    async fn position(&self) -> Outcome<Position> {
+        let found = txn(self.s, self.queue.find(&self.entry)).await?;
+        Ok(self.entry.position(&found))
+    }
+
+    /// Waits for `turn`. Returns `None` if the renewals move to another stream first, since its member may hang.
+    async fn unless_reopened<T>(
+        &self,
+        turn: impl Future<Output = Outcome<T>>,
+    ) -> Outcome<Option<T>> {
+        tokio::select! {
+            biased;
+            result = turn => result.map(Some),
+            () = self.lease.reopened.notified() => Ok(None),
+        }
     }
 }
 
-async fn txn(
-    s: &Connected,
-    request: TxnRequest,
-    deadline: Deadline,
-    retry: RetryPolicy,
-) -> Outcome<TxnResponse> {
-    s.call("KV/Txn", request, deadline, retry).await
+/// Runs a transaction that may be repeated.
+async fn txn(s: &Connected, request: TxnRequest) -> Outcome<TxnResponse> {
+    retry::call(&s.client, "KV/Txn", &request)
+        .await
+        .map_err(to_failure)
 }
 
-/// Waits until a key is the oldest one of its queue, and returns the header of the last read. Fails with the message
-/// `expired` if the key was deleted.
-async fn wait_until_first(
-    s: &Connected,
-    queue: &KeyQueue,
-    entry: &QueuedKey,
-    expired: &str,
-) -> Outcome<ResponseHeader> {
-    loop {
-        let found = txn(s, queue.find(entry), None, RetryPolicy::Repeatable).await?;
-        let (key, revision) = match entry.position(&found) {
-            Position::First(header) => return Ok(header),
-            Position::Deleted => return Err(Failure::error(expired)),
-            Position::Behind { key, revision } => (key, revision),
-        };
-        let deletion = WatchCreateRequest {
-            key,
-            start_revision: revision + 1,
-            filters: vec![FilterType::Noput.into()],
-            ..WatchCreateRequest::default()
-        };
-        watch_until(s, deletion, |_| Ok(Some(()))).await?;
-    }
+/// Waits for a deletion of `key` after `revision`. Returns false if the watch ends first.
+async fn watch_deletion(s: &Connected, key: &Bytes, revision: i64) -> Outcome<bool> {
+    let deletion = WatchCreateRequest {
+        key: key.clone(),
+        start_revision: revision + 1,
+        filters: vec![FilterType::Noput.into()],
+        ..WatchCreateRequest::default()
+    };
+    Ok(watch_until(s, deletion, |_| Ok(Some(()))).await?.is_some())
 }
 
 /// Opens a watch, and calls `check` with each response that has events, until it returns a value. Returns `None` if the
-/// stream ends or breaks or the revision is compacted, so that the keys must be read again.
+/// stream breaks, the member has no leader, the token is stale or the revision is compacted, so that the keys must be read
+/// again.
 pub(super) async fn watch_until<T>(
     s: &Connected,
     request: WatchCreateRequest,
     mut check: impl FnMut(WatchResponse) -> Outcome<Option<T>>,
 ) -> Outcome<Option<T>> {
-    let (sender, requests) = mpsc::channel(STREAM_QUEUE_MAX);
+    let (sender, requests) = mpsc::channel(1);
     let request = WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(request)),
     };
     sender.try_send(request).expect("a new queue has room");
     let watched = async {
-        let opened = s.client.stream("Watch/Watch", requests, false).await;
+        let opened = s.client.stream("Watch/Watch", requests, true).await;
         let mut responses: tonic::Streaming<WatchResponse> = opened?;
         loop {
             let response = responses.message().await.map_err(CallError::Status)?;
-            match response {
-                None => return Ok(Ok(None)),
-                Some(response) if response.compact_revision != 0 => return Ok(Ok(None)),
-                Some(response) if response.canceled => {
+            match response.ok_or_else(retry::stream_ended)? {
+                response if response.compact_revision != 0 => return Ok(Ok(None)),
+                response if s.client.is_stale_token(&response.cancel_reason) => {
+                    return Err(CallError::Status(Status::unauthenticated(
+                        response.cancel_reason,
+                    )));
+                }
+                response if response.canceled => {
                     return Ok(Err(Failure::error(response.cancel_reason)));
                 }
-                Some(response) if response.events.is_empty() => {}
-                Some(response) => match check(response) {
+                response if response.events.is_empty() => {}
+                response => match check(response) {
                     Ok(None) => {}
                     ended => return Ok(ended),
                 },
@@ -184,11 +342,9 @@ pub(super) async fn watch_until<T>(
     };
     match watched.await {
         Ok(ended) => ended,
-        Err(CallError::Status(status)) if is_unreached(&status) => {
-            s.client.drop_channel();
-            tokio::time::sleep(REOPEN_PAUSE).await;
+        Err(error) => {
+            retry::recover(&s.client, error).await.map_err(to_failure)?;
             Ok(None)
         }
-        Err(error) => Err(to_failure(error)),
     }
 }

@@ -1,20 +1,18 @@
 //! Command `elect`.
 
 use bytes::Bytes;
-use quorate_client::RetryPolicy;
 use quorate_proto::concurrency::KeyQueue;
-use quorate_proto::etcdserverpb::{
-    RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
-};
+use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 
-use super::Invocation;
-use super::concurrency::{Holder, Interrupt, watch_until};
-use super::invocation::Connected;
+use super::concurrency::{Holder, watch_until};
+use super::interrupt::Interrupt;
+use super::invocation::{Connected, to_failure};
 use super::lock::TTL_DEFAULT_S;
+use super::{Invocation, retry};
 use crate::failure::{Failure, Outcome};
-use crate::terminal::print;
+use crate::terminal::print_or_end;
 
 /// Runs `elect`: campaigns with a proposal, or with `--listen` prints the leaders, until a signal arrives.
 pub(super) async fn elect(invocation: Invocation) -> Outcome {
@@ -47,29 +45,19 @@ pub(super) async fn elect(invocation: Invocation) -> Outcome {
 }
 
 /// Joins the election given by `entry` (its name and the proposal), waits until elected, prints its key, and resigns
-/// when a signal arrives. Fails if the lease ends first.
+/// when a signal arrives. Fails if the key or its lease is lost first.
 async fn campaign(s: &Connected, entry: (&[u8], Bytes), mut interrupt: Interrupt) -> Outcome {
     let expired = "elect: session expired";
-    let mut held = Holder::acquire(s, entry, TTL_DEFAULT_S, expired, &mut interrupt).await?;
-    let request = RangeRequest {
-        key: held.entry.key.clone(),
-        ..RangeRequest::default()
-    };
-    let policy = RetryPolicy::Repeatable;
-    let found: RangeResponse = s.call("KV/Range", request, None, policy).await?;
-    print(&s.printer.range(&found)?);
-    tokio::select! {
-        () = interrupt.wait() => held.release().await,
-        () = &mut held.lease_ended => Err(Failure::error(expired)),
-    }
+    let held = Holder::acquire(s, entry, TTL_DEFAULT_S, expired, &mut interrupt).await?;
+    held.hold_until_signal(expired, interrupt).await
 }
 
 /// Prints each leader of the election, and each new value that a leader sets. Only an error ends it.
 async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
     let mut shown = KeyValue::default();
     loop {
-        let policy = RetryPolicy::Repeatable;
-        let oldest: RangeResponse = s.call("KV/Range", queue.oldest(), None, policy).await?;
+        let oldest = retry::call(&s.client, "KV/Range", &queue.oldest()).await;
+        let oldest: RangeResponse = oldest.map_err(to_failure)?;
         let mut header = oldest.header.unwrap_or_default();
         let leader = match oldest.kvs.into_iter().next() {
             Some(leader) => leader,
@@ -139,6 +127,5 @@ fn show(s: &Connected, header: ResponseHeader, leader: KeyValue) -> Outcome {
         kvs: vec![leader],
         ..RangeResponse::default()
     };
-    print(&s.printer.range(&answer)?);
-    Ok(())
+    print_or_end(&s.printer.range(&answer)?)
 }

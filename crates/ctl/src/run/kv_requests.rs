@@ -50,6 +50,12 @@ pub(crate) fn range(flags: &Flags, args: &[Vec<u8>]) -> Outcome<RangeRequest> {
         let text = "`--keys-only` and `--count-only` cannot be set at the same time, choose one";
         return Err(Failure::bad_args(text));
     }
+    if let Some(surplus) = args.get(2) {
+        print_error(&format!(
+            "Warning: get takes a key and the end of a range; the arguments from {} on are ignored",
+            quote(surplus)
+        ));
+    }
     let serializable = is_serializable(&flags.bytes("consistency"))?;
     let (key, range_end) = key_and_range_end(flags, key, args.get(1))?;
     let (sort_target, sort_order) = sorting(flags)?;
@@ -152,6 +158,12 @@ pub(crate) fn put(flags: &Flags, args: &[Vec<u8>]) -> Outcome<PutRequest> {
         return Err(Failure::bad_args(
             "put command needs only 1 argument when 'ignore-value' is set",
         ));
+    }
+    // Differs from etcd, which stores only the first word of a value that lacks its quotes.
+    if args.len() > 2 {
+        return Err(Failure::bad_args(format!(
+            "{PUT_ARGUMENTS}; put quotes around a value that has blanks"
+        )));
     }
     let value = match args.get(1) {
         _ if ignore_value => Vec::new(),

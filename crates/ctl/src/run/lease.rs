@@ -1,25 +1,23 @@
 //! Commands `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
 
-use std::time::Duration;
-
-use quorate_client::{CallError, RetryPolicy, STREAM_QUEUE_MAX, is_unreached};
+use quorate_client::{CallError, RetryPolicy};
 use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesRequest, LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseRevokeRequest,
+    LeaseRevokeResponse, LeaseTimeToLiveRequest,
 };
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::task::JoinError;
 
 use super::Invocation;
-use super::invocation::Connected;
+use super::renewal::{Lease, LeaseEnd, Validity};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::number::parse_int;
 use crate::print::Format;
-use crate::terminal::print;
+use crate::terminal::{print, try_print};
 
 const NOT_FOUND: &str = "etcdserver: requested lease not found";
-/// Pause before a broken keep-alive stream is opened again.
-const REOPEN_PAUSE: Duration = Duration::from_millis(500);
+/// Maximum number of renewals that wait to be printed. Further ones are not printed.
+const UNPRINTED_MAX: usize = 16;
 
 /// Parses the only argument as a hexadecimal lease ID. `missing` is the error text for another number of arguments.
 fn lease_id(args: &[Vec<u8>], missing: &str) -> Outcome<i64> {
@@ -122,138 +120,40 @@ pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
         "lease keep-alive command needs lease ID as argument",
     )?;
     let s = invocation.connect().await?;
-    if s.flags.bool("once") {
-        return keep_alive_once(&s, id).await;
+    let lease = Lease::new(&s.client, id);
+    let end = match lease.begin().await {
+        Ok(first) if s.flags.bool("once") => {
+            print(&s.printer.lease_keep_alive(&first.response)?);
+            return Ok(());
+        }
+        Err(LeaseEnd::NotFound) if s.flags.bool("once") => {
+            return Err(Failure::new(exit_status::BAD_CONNECTION, NOT_FOUND));
+        }
+        Err(end) => end,
+        Ok(first) => {
+            // Another thread prints, so that the lease stays alive while nobody reads the output.
+            let (sender, mut lines) = mpsc::channel::<Outcome<Vec<u8>>>(UNPRINTED_MAX);
+            let mut printing = tokio::task::spawn_blocking(move || {
+                std::iter::from_fn(|| lines.blocking_recv()).try_for_each(|line| try_print(&line?))
+            });
+            let show = |response| drop(sender.try_send(s.printer.lease_keep_alive(&response)));
+            let joined = |result: Result<Outcome, JoinError>| {
+                result.map_err(|e| Failure::error(e.to_string()))?
+            };
+            let end = tokio::select! {
+                end = lease.keep_alive(first, Validity::end, show) => end,
+                failed = &mut printing => return joined(failed),
+            };
+            drop(sender);
+            joined(printing.await)?;
+            end
+        }
+    };
+    if let LeaseEnd::Refused(error) = end {
+        return Err(bad_connection(error));
     }
-    renew_until_ended(&s, id, |answer| {
-        print(&s.printer.lease_keep_alive(answer)?);
-        Ok(())
-    })
-    .await?;
     if s.printer.format == Format::Simple {
         print(format!("lease {id:016x} expired or revoked.\n").as_bytes());
     }
     Ok(())
-}
-
-/// Renews a lease until it expires or is revoked, and reopens the stream if it breaks. Calls `show` with each
-/// successful renewal.
-pub(super) async fn renew_until_ended(
-    s: &Connected,
-    id: i64,
-    show: impl Fn(&LeaseKeepAliveResponse) -> Outcome,
-) -> Outcome {
-    // The TTL of the lease is unknown until the first response.
-    let mut expires: Option<Instant> = None;
-    while expires.is_none_or(|at| Instant::now() < at) {
-        match renew(s, id, &mut expires, &show).await? {
-            StopReason::Expired => break,
-            StopReason::Broken => tokio::time::sleep(REOPEN_PAUSE).await,
-        }
-    }
-    Ok(())
-}
-
-/// Renews a lease once and prints the response. Retries without limit while no server is reached; fails if the lease
-/// does not exist.
-async fn keep_alive_once(s: &Connected, id: i64) -> Outcome {
-    loop {
-        let (_sender, mut answers) = match open(s, id).await {
-            Ok(open) => open,
-            Err(CallError::Status(status)) if is_unreached(&status) => {
-                s.client.drop_channel();
-                tokio::time::sleep(REOPEN_PAUSE).await;
-                continue;
-            }
-            Err(error) => return Err(bad_connection(error)),
-        };
-        match answers.message().await {
-            Ok(Some(answer)) if answer.ttl <= 0 => {
-                return Err(Failure::new(exit_status::BAD_CONNECTION, NOT_FOUND));
-            }
-            Ok(Some(answer)) => {
-                print(&s.printer.lease_keep_alive(&answer)?);
-                return Ok(());
-            }
-            Err(status) if !is_unreached(&status) => {
-                return Err(bad_connection(CallError::Status(status)));
-            }
-            Ok(None) | Err(_) => {
-                s.client.drop_channel();
-                tokio::time::sleep(REOPEN_PAUSE).await;
-            }
-        }
-    }
-}
-
-type Renewals = (
-    mpsc::Sender<LeaseKeepAliveRequest>,
-    tonic::Streaming<LeaseKeepAliveResponse>,
-);
-
-/// Opens a keep-alive stream and sends the first request.
-async fn open(s: &Connected, id: i64) -> Result<Renewals, CallError> {
-    let (sender, requests) = mpsc::channel(STREAM_QUEUE_MAX);
-    sender
-        .try_send(LeaseKeepAliveRequest { id })
-        .expect("a new queue has room");
-    let answers = s
-        .client
-        .stream("Lease/LeaseKeepAlive", requests, false)
-        .await?;
-    Ok((sender, answers))
-}
-
-/// Reason why a keep-alive stream ended.
-enum StopReason {
-    Expired,
-    Broken,
-}
-
-/// Waits for `future`. Returns `None` if there is a deadline, and it passes first.
-async fn until<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
-    match deadline {
-        Some(at) => tokio::time::timeout_at(at, future).await.ok(),
-        None => Some(future.await),
-    }
-}
-
-/// Renews a lease on one stream, each time after a third of its TTL, until the lease ends or the stream breaks. Keeps
-/// the time of expiry in `expires`, and calls `show` with each renewal.
-async fn renew(
-    s: &Connected,
-    id: i64,
-    expires: &mut Option<Instant>,
-    show: &impl Fn(&LeaseKeepAliveResponse) -> Outcome,
-) -> Outcome<StopReason> {
-    // Opening waits for a reachable server, and others may get the lease's lock meanwhile.
-    let Some(opened) = until(*expires, open(s, id)).await else {
-        return Ok(StopReason::Expired);
-    };
-    let Ok((sender, mut answers)) = opened else {
-        s.client.drop_channel();
-        return Ok(StopReason::Broken);
-    };
-    loop {
-        let answer = match until(*expires, answers.message()).await {
-            None => return Ok(StopReason::Expired),
-            Some(Ok(Some(answer))) => answer,
-            Some(Ok(None)) => return Ok(StopReason::Broken),
-            Some(Err(status)) if is_unreached(&status) => {
-                s.client.drop_channel();
-                return Ok(StopReason::Broken);
-            }
-            Some(Err(status)) => return Err(bad_connection(CallError::Status(status))),
-        };
-        if answer.ttl <= 0 {
-            return Ok(StopReason::Expired);
-        }
-        show(&answer)?;
-        let life = Duration::from_secs(answer.ttl.unsigned_abs());
-        *expires = Instant::now().checked_add(life);
-        tokio::time::sleep(life / 3).await;
-        if sender.send(LeaseKeepAliveRequest { id }).await.is_err() {
-            return Ok(StopReason::Broken);
-        }
-    }
 }

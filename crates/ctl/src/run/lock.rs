@@ -1,4 +1,6 @@
 //! Command `lock`.
+//!
+//! Differs from etcd: a command whose lock is lost is stopped. etcdctl lets it run beside that of the next holder.
 
 use std::ffi::OsString;
 use std::io;
@@ -7,14 +9,16 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus, Stdio};
 
 use bytes::Bytes;
-use quorate_client::RetryPolicy;
-use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use rustix::process::Pid;
+use tokio::time::Instant;
 
 use super::Invocation;
-use super::concurrency::{Holder, Interrupt};
+use super::concurrency::{Holder, Loss};
+use super::interrupt::Interrupt;
+use super::invocation::Connected;
+use super::process_tree;
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
-use crate::terminal::print;
 
 /// TTL of the lease if `--ttl` is not positive, in seconds.
 ///
@@ -43,7 +47,7 @@ const SIGNALS: [&str; 15] = [
 ];
 
 /// Runs `lock`: acquires the lock, and holds it until the given command ends or, without a command, until a signal
-/// arrives or the lease ends.
+/// arrives. Fails if the lock is lost before.
 pub(super) async fn lock(invocation: Invocation) -> Outcome {
     let Some((name, command)) = invocation.args.split_first() else {
         return Err(Failure::bad_args(
@@ -56,50 +60,57 @@ pub(super) async fn lock(invocation: Invocation) -> Outcome {
     let ttl = Some(s.flags.int("ttl")).filter(|ttl| *ttl > 0);
     let (ttl, entry) = (ttl.unwrap_or(TTL_DEFAULT_S), (&name[..], Bytes::new()));
     let expired = "mutex: session is expired";
-    let mut held = Holder::acquire(&s, entry, ttl, expired, &mut interrupt).await?;
-    if !command.is_empty() {
-        let ended = run_while_locked(&mut held, &command).await;
-        let released = held.release().await;
-        return ended.and(released);
+    let held = Holder::acquire(&s, entry, ttl, expired, &mut interrupt).await?;
+    if command.is_empty() {
+        return held.hold_until_signal("session expired", interrupt).await;
     }
-    let request = RangeRequest {
-        key: held.entry.key.clone(),
-        ..RangeRequest::default()
+    run_while_locked(&s, held, &command).await
+}
+
+/// Runs `command`, and releases the lock after its end. Stops the command if the lock is lost.
+async fn run_while_locked(s: &Connected, mut held: Holder<'_>, command: &[Vec<u8>]) -> Outcome {
+    let lost =
+        |loss: Loss, consequence: &str| Failure::error(format!("lock lost: {loss}; {consequence}"));
+    let status = match process_tree::spawn(prepare(&held, command)) {
+        Err(error) => Err(error),
+        Ok(mut child) => {
+            let pid = Pid::from_child(&child);
+            tokio::select! {
+                biased;
+                status = tokio::task::spawn_blocking(move || child.wait()) => status.map_err(io::Error::other).flatten(),
+                loss = held.hold() => {
+                    let validity = held.validity();
+                    let kill_at = validity.end().min(Instant::now() + validity.margin());
+                    return Err(if process_tree::stop(pid, kill_at).await {
+                        lost(loss, "the command was stopped")
+                    } else {
+                        lost(loss, "the command cannot be stopped, and may still run")
+                    });
+                }
+            }
+        }
     };
-    let policy = RetryPolicy::Repeatable;
-    let found: RangeResponse = s.call("KV/Range", request, None, policy).await?;
-    if found.kvs.is_empty() {
-        return Err(Failure::error("lock lost on init"));
-    }
-    print(&s.printer.range(&found)?);
-    tokio::select! {
-        () = interrupt.wait() => held.release().await,
-        () = &mut held.lease_ended => Err(Failure::error("session expired")),
+    // A release is of use until the lease expires.
+    let deadline = s
+        .deadline()
+        .map(|deadline| deadline.max(held.validity().end()));
+    match held.release(deadline).await {
+        Ok(Err(loss)) => Err(lost(loss, "the command has run to its end")),
+        released => to_outcome(&command[0], status).and(released.map(drop)),
     }
 }
 
-/// Runs `command` to its end while renewing the lock's lease; the command keeps running if the lease ends. Sets
-/// `ETCD_LOCK_KEY` and `ETCD_LOCK_REV` for it, unless this program's environment has them.
-async fn run_while_locked(held: &mut Holder<'_>, command: &[Vec<u8>]) -> Outcome {
-    let words = command.iter().cloned().map(OsString::from_vec);
-    let words: Vec<OsString> = words.collect();
-    let mut child = Command::new(&words[0]);
-    let key = OsString::from_vec(held.entry.key.to_vec());
+/// Returns the command with `ETCD_LOCK_KEY` and `ETCD_LOCK_REV`, unless this program's environment has them.
+fn prepare(held: &Holder<'_>, command: &[Vec<u8>]) -> Command {
+    let mut words = command.iter().cloned().map(OsString::from_vec);
+    let mut child = Command::new(words.next().unwrap_or_default());
+    let key = OsString::from_vec(held.key().to_vec());
     let revision = held.header.revision.to_string().into();
     for (name, value) in [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision)] {
         child.env(name, std::env::var_os(name).unwrap_or(value));
     }
-    child.args(&words[1..]).stdin(Stdio::null());
-    let child = tokio::task::spawn_blocking(move || child.status());
-    let renew = async {
-        (&mut held.lease_ended).await;
-        std::future::pending().await
-    };
-    let status = tokio::select! {
-        status = child => status,
-        () = renew => unreachable!("it is never ready"),
-    };
-    to_outcome(&command[0], status.map_err(io::Error::other).flatten())
+    child.args(words).stdin(Stdio::null());
+    child
 }
 
 /// Converts the exit status of the child process `program` to the result of `lock`, with Go's error texts.

@@ -3,37 +3,35 @@
 //! Source: etcd v3.7.1 `etcdctl/ctlv3/command/make_mirror_command.go`, `client/v3/mirror/syncer.go`.
 //!
 //! Differs from etcd: keys keep their prefix with `--rev` too, and a watch that the server cancels is reported with its reason.
+//! Changes are followed during the first copy, so that it needs no old revision.
+
+mod changes;
+mod first_copy;
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{CallError, Client, RetryPolicy, Security, is_unreached};
+use quorate_client::{Client, Security};
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    DeleteRangeRequest, PutRequest, PutResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
-use tokio::sync::mpsc;
 
-use super::Invocation;
+use self::changes::{Changes, Queue, revision};
+use self::first_copy::FirstCopy;
 use super::invocation::{
     Connected, file_flag, password_credentials, strip_credentials, to_failure,
 };
+use super::{Invocation, retry};
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::range::prefix_range;
 use crate::terminal::print;
 
-/// Number of keys in one read of the source.
-const PAGE_KEYS_MAX: i64 = 1000;
 /// Time between two lines with the number of copied keys.
 const COUNT_INTERVAL: Duration = Duration::from_secs(30);
-/// Pause before a broken watch is opened again.
-const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
@@ -114,104 +112,51 @@ struct Mirror {
 impl Mirror {
     /// Copies the existing keys, unless `--rev` is above 1, and then all changes. Only an error ends it.
     async fn run(&self) -> Outcome<Infallible> {
-        let mut next = match self.source.flags.int("rev") {
-            ..=1 => self.copy_keys().await? + 1,
-            revision => revision,
+        let (source, prefix) = (&self.source, &self.prefix[..]);
+        let mut copy = FirstCopy::new(source, prefix);
+        let changes = match source.flags.int("rev") {
+            ..=1 => {
+                let (revision, key_count) = copy.begin().await?;
+                Changes::after_copy(source, prefix, revision, key_count)
+            }
+            revision => Changes::from_revision(source, prefix, revision).await,
         };
-        loop {
-            self.follow(&mut next).await?;
-            self.source.client.drop_channel();
-            tokio::time::sleep(REOPEN_PAUSE).await;
-            // The token may have expired since the last request. If the login fails, the watch reports why.
-            let _ = self.source.client.log_in(self.source.deadline()).await;
+        let (sender, queue) = changes::queue();
+        let newest_copied = Cell::new(0);
+        tokio::select! {
+            // The reader returns its error through the queue, so that earlier changes are still written.
+            never = changes.read(sender, &newest_copied) => match never {},
+            failed = self.write(copy, queue, &newest_copied) => failed,
         }
     }
 
-    /// Copies all keys at one revision, and returns that revision.
-    async fn copy_keys(&self) -> Outcome<i64> {
-        let (key, range_end) = prefix_range(&self.prefix);
-        let mut request = RangeRequest {
-            key,
-            range_end,
-            limit: PAGE_KEYS_MAX,
-            ..RangeRequest::default()
-        };
+    /// Writes the first copy and the changes to the destination. Keeps the highest revision of a copied key in
+    /// `newest_copied`.
+    async fn write(
+        &self,
+        mut copy: FirstCopy<'_>,
+        mut queue: Queue,
+        newest_copied: &Cell<i64>,
+    ) -> Outcome<Infallible> {
+        let mut is_copying = true;
         loop {
-            let page: RangeResponse = self
-                .source
-                .call("KV/Range", request.clone(), None, RetryPolicy::Repeatable)
-                .await?;
-            if request.revision == 0 {
-                request.revision = page.header.map_or(0, |header| header.revision);
+            // Changes come first, since the source keeps them only until its next compaction.
+            let due = if is_copying { queue.len() } else { 1 };
+            for _ in 0..due {
+                let mut batch = queue.recv().await.expect("the reader never ends")?;
+                batch.events.retain(|event| copy.admit(event));
+                for events in batch.events.chunk_by(|a, b| revision(a) == revision(b)) {
+                    self.apply(events).await?;
+                }
             }
-            for kv in &page.kvs {
-                let put = self.put(kv);
-                let put = self.destination.call::<_, PutResponse>(
-                    "KV/Put",
-                    &put,
-                    None,
-                    RetryPolicy::NonRepeatable,
-                );
-                put.await.map_err(to_failure)?;
-                self.copied.update(|count| count + 1);
-            }
-            match page.kvs.last() {
-                Some(last) if page.more => request.key = [&last.key[..], b"\0"].concat().into(),
-                _ => return Ok(request.revision),
-            }
-        }
-    }
-
-    /// Copies the changes from revision `next` on, and keeps `next` at the first revision not yet copied. Returns when
-    /// the connection to the source breaks.
-    async fn follow(&self, next: &mut i64) -> Outcome {
-        let (key, range_end) = prefix_range(&self.prefix);
-        let create = WatchCreateRequest {
-            key,
-            range_end,
-            start_revision: *next,
-            ..WatchCreateRequest::default()
-        };
-        let (sender, requests) = mpsc::channel(1);
-        sender
-            .try_send(WatchRequest {
-                request_union: Some(RequestUnion::CreateRequest(create)),
-            })
-            .expect("a new queue has room");
-        let broken = |error| match error {
-            CallError::Status(status) if is_unreached(&status) => Ok(()),
-            error => Err(to_failure(error)),
-        };
-        let mut responses: tonic::Streaming<WatchResponse> = match self
-            .source
-            .client
-            .stream("Watch/Watch", requests, true)
-            .await
-        {
-            Ok(responses) => responses,
-            Err(error) => return broken(error),
-        };
-        loop {
-            let response = match responses.message().await {
-                Ok(Some(response)) => response,
-                Ok(None) => return Ok(()),
-                Err(status) => return broken(CallError::Status(status)),
-            };
-            if response.compact_revision != 0 {
-                return Err(Failure::error(
-                    "etcdserver: mvcc: required revision has been compacted",
-                ));
-            }
-            if response.canceled {
-                return Err(Failure::error(format!(
-                    "watch is canceled by the server: {}",
-                    response.cancel_reason
-                )));
-            }
-            let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-            for events in response.events.chunk_by(|a, b| revision(a) == revision(b)) {
-                self.apply(events).await?;
-                *next = revision(&events[0]).saturating_add(1).max(*next);
+            match copy.next().await? {
+                Some(kv) => {
+                    newest_copied.set(copy.newest_revision());
+                    let put = retry::call(&self.destination, "KV/Put", &self.put(&kv)).await;
+                    let _: PutResponse = put.map_err(to_failure)?;
+                    self.copied.update(|count| count + 1);
+                }
+                None => is_copying = false,
             }
         }
     }
@@ -226,13 +171,8 @@ impl Mirror {
                     .collect(),
                 ..TxnRequest::default()
             };
-            let txn = self.destination.call::<_, TxnResponse>(
-                "KV/Txn",
-                &txn,
-                None,
-                RetryPolicy::NonRepeatable,
-            );
-            txn.await.map_err(to_failure)?;
+            let response = retry::call(&self.destination, "KV/Txn", &txn).await;
+            let _: TxnResponse = response.map_err(to_failure)?;
             self.copied.update(|count| count + events.len());
         }
         Ok(())

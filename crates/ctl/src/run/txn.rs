@@ -1,10 +1,15 @@
 //! Command `txn`: runs a transaction that is read line by line.
+//!
+//! Differs from etcd: text that etcdctl drops is an error, and the end of a file ends the transaction.
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest, TxnResponse};
 
 use super::{Invocation, kv_requests};
 use crate::cli::command_tree::{Action, Command, choose};
@@ -13,8 +18,12 @@ use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::go::number::parse_int;
 use crate::go::quote::{quote, scan};
+use crate::input::{self, Line, Lines};
 use crate::shell_words::split_words;
-use crate::terminal::{print, read_line};
+use crate::terminal::{print, print_error};
+
+/// Time to wait for text after a complete transaction. The writer may keep the input open until it has the result.
+const SURPLUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Commands that are allowed in a transaction.
 static REQUESTS: Command = Command {
@@ -33,31 +42,22 @@ pub(super) async fn txn(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("txn command does not accept argument"));
     }
     let s = invocation.connect().await?;
-    let prompt = |text: &str| {
-        if s.flags.bool("interactive") {
-            print(format!("{text}\n").as_bytes());
-        }
-    };
-    prompt("compares:");
-    let mut compare = Vec::new();
-    while let Some(line) = next_line()? {
-        compare.push(parse_compare(&line)?);
-    }
-    prompt("success requests (get, put, del):");
-    let success = read_requests().await?;
-    prompt("failure requests (get, put, del):");
-    let failure = read_requests().await?;
-    let request = TxnRequest {
-        compare,
-        success,
-        failure,
-    };
+    let mut reader = Reader::new(input::lines(io::stdin()));
+    reader.has_prompts = s.flags.bool("interactive");
+    reader.is_typed = io::stdin().is_terminal();
+    let request = reader.transaction().await?;
     let retry = if is_read_only(&request) {
         RetryPolicy::Repeatable
     } else {
         RetryPolicy::NonRepeatable
     };
-    let answer = s.call("KV/Txn", request, None, retry).await?;
+    let has_only_failure = request.success.is_empty() && !request.failure.is_empty();
+    let answer: TxnResponse = s.call("KV/Txn", request, None, retry).await?;
+    if answer.succeeded && has_only_failure {
+        print_error(
+            "Warning: no request has run: after two empty lines, requests run only if a comparison fails",
+        );
+    }
     print(&s.printer.txn(&answer)?);
     Ok(())
 }
@@ -67,28 +67,102 @@ fn is_read_only(request: &TxnRequest) -> bool {
     ops.all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Returns the next line of standard input without surrounding blanks, or `None` if it is empty, which ends a section.
-/// Fails at the end of the input.
-fn next_line() -> Outcome<Option<Vec<u8>>> {
-    let line = read_line().map_err(Failure::invalid_input)?;
-    let line = line.trim_ascii();
-    Ok((!line.is_empty()).then(|| line.to_vec()))
+/// Reader of the three sections of a transaction, each of which ends with an empty line.
+struct Reader {
+    lines: Lines,
+    /// Number of the last line that was read.
+    number: usize,
+    has_prompts: bool,
+    /// True for a terminal. The end of its input cancels the transaction.
+    is_typed: bool,
 }
 
-/// Reads one `put`, `get` or `del` from each line of standard input, up to an empty line.
-async fn read_requests() -> Outcome<Vec<RequestOp>> {
-    let mut requests = Vec::new();
-    while let Some(line) = next_line()? {
-        requests.push(RequestOp {
-            request: Some(parse_request(&line).await?),
-        });
+impl Reader {
+    fn new(lines: Lines) -> Self {
+        Self {
+            lines,
+            number: 0,
+            has_prompts: false,
+            is_typed: false,
+        }
     }
-    Ok(requests)
+
+    async fn transaction(&mut self) -> Outcome<TxnRequest> {
+        let mut txn = TxnRequest::default();
+        self.prompt("compares:");
+        while let Some(line) = self.next_in_section().await? {
+            txn.compare.push(parse_compare(&line)?);
+        }
+        self.prompt("success requests (get, put, del):");
+        txn.success = self.requests().await?;
+        self.prompt("failure requests (get, put, del):");
+        let number = self.number + 1;
+        txn.failure = self.requests().await?;
+        if txn.compare.is_empty() && txn.success.is_empty() && !txn.failure.is_empty() {
+            return Err(Failure::invalid_input(format!(
+                "line {number}: the request can never run: after two empty lines, requests run only if a comparison fails, and there is none"
+            )));
+        }
+        if !self.is_typed
+            && let Ok(surplus) = tokio::time::timeout(SURPLUS_TIMEOUT, self.refuse_surplus()).await
+        {
+            surplus?;
+        }
+        Ok(txn)
+    }
+
+    fn prompt(&self, text: &str) {
+        if self.has_prompts {
+            print(format!("{text}\n").as_bytes());
+        }
+    }
+
+    /// Reads one `put`, `get` or `del` from each line of a section.
+    async fn requests(&mut self) -> Outcome<Vec<RequestOp>> {
+        let mut requests = Vec::new();
+        while let Some(line) = self.next_in_section().await? {
+            let request = Some(parse_request(&line).await?);
+            requests.push(RequestOp { request });
+        }
+        Ok(requests)
+    }
+
+    /// Fails unless the rest of the input is blank or comments.
+    async fn refuse_surplus(&mut self) -> Outcome {
+        while let Some(line) = self.next().await? {
+            if !line.text.is_empty() && !line.text.starts_with(b"#") {
+                return Err(line
+                    .invalid("the third empty line has ended the transaction, but more follows"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the next line, or `None` at the end of the section.
+    async fn next_in_section(&mut self) -> Outcome<Option<Line>> {
+        match self.next().await? {
+            None if self.is_typed || self.number == 0 => Err(Failure::invalid_input("EOF")),
+            line => Ok(line.filter(|line| !line.text.is_empty())),
+        }
+    }
+
+    /// Returns the next line without surrounding blanks, or `None` at the end of the input.
+    async fn next(&mut self) -> Outcome<Option<Line>> {
+        let line = self.lines.recv().await.transpose();
+        let line = line.map_err(|error| Failure::invalid_input(error.to_string()))?;
+        Ok(line.map(|Line { number, text }| {
+            self.number = number;
+            Line {
+                number,
+                text: text.trim_ascii().to_vec(),
+            }
+        }))
+    }
 }
 
-async fn parse_request(line: &[u8]) -> Outcome<Request> {
-    let shown = String::from_utf8_lossy(line);
-    let words = split_words(line)?;
+async fn parse_request(line: &Line) -> Outcome<Request> {
+    let shown = String::from_utf8_lossy(&line.text);
+    let words = split_words(&line.text).map_err(|failure| line.locate(failure))?;
     if words.len() < 2 {
         return Err(Failure::invalid_input(format!(
             "invalid txn compare request: {shown}"
@@ -97,7 +171,20 @@ async fn parse_request(line: &[u8]) -> Outcome<Request> {
     let invalid = || Failure::invalid_input(format!("invalid txn request: {shown}"));
     let chosen = choose(&REQUESTS, "", &words).map_err(|_| invalid())?;
     let mut flags = Flags::new(chosen.flags());
-    let args = flags.parse(&chosen.args).map_err(|_| invalid())?;
+    let mut args = flags.parse(&chosen.args).map_err(|_| invalid())?;
+    // etcdctl ignores all words after the second argument, so scripts may have a comment there.
+    if args.get(2).is_some_and(|word| word == b"#") {
+        args.truncate(2);
+    }
+    if args.len() > 2 {
+        return Err(line.invalid("too many arguments; put quotes around one that has blanks"));
+    }
+    if chosen.command().action == Some(Action::Put)
+        && args.len() == 1
+        && !flags.bool("ignore-value")
+    {
+        return Err(line.invalid("the value is missing"));
+    }
     Ok(match chosen.command().action {
         Some(Action::Put) => Request::RequestPut(kv_requests::put(&flags, &args)?),
         Some(Action::Get) => Request::RequestRange(kv_requests::range(&flags, &args)?),
@@ -107,21 +194,27 @@ async fn parse_request(line: &[u8]) -> Outcome<Request> {
 }
 
 /// Parses a comparison like `mod("key") > "5"`.
-fn parse_compare(line: &[u8]) -> Outcome<Compare> {
-    let shown = String::from_utf8_lossy(line);
-    let Some(paren) = line.iter().position(|byte| *byte == b'(') else {
+fn parse_compare(line: &Line) -> Outcome<Compare> {
+    let shown = String::from_utf8_lossy(&line.text);
+    let Some(paren) = line.text.iter().position(|byte| *byte == b'(') else {
         return Err(Failure::invalid_input(format!(
             "malformed comparison: {shown}"
         )));
     };
-    let (target, rest) = (String::from_utf8_lossy(&line[..paren]), &line[paren + 1..]);
+    let (target, rest) = (
+        String::from_utf8_lossy(&line.text[..paren]),
+        &line.text[paren + 1..],
+    );
     let parts = split_compare(rest).map_err(|(key, op)| {
         let (key, op) = (quote(&key), String::from_utf8_lossy(&op).into_owned());
         Failure::invalid_input(format!(
             "malformed comparison: {shown}; got {target}({key}) {op} \"\""
         ))
     })?;
-    let (key, op, value) = parts;
+    let (key, op, value, surplus) = parts;
+    if !surplus.is_empty() && !surplus.starts_with(b"#") {
+        return Err(line.invalid("text follows the comparison; write each one on its own line"));
+    }
     let result = match op.as_slice() {
         b"=" => CompareResult::Equal,
         b"!=" => CompareResult::NotEqual,
@@ -163,11 +256,11 @@ fn parse_compare(line: &[u8]) -> Outcome<Compare> {
     })
 }
 
-type CompareParts = (Vec<u8>, Vec<u8>, Vec<u8>);
+type CompareParts<'a> = (Vec<u8>, Vec<u8>, Vec<u8>, &'a [u8]);
 
-/// Splits `"key") op "value"`, the rest of a comparison after `target(`, into key, operator and value. If the text is
+/// Splits `"key") op "value"`, the rest of a comparison after `target(`, into key, operator, value and the text after it. If the text is
 /// malformed, the error has key and operator as far as they were parsed.
-fn split_compare(text: &[u8]) -> Result<CompareParts, (Vec<u8>, Vec<u8>)> {
+fn split_compare(text: &[u8]) -> Result<CompareParts<'_>, (Vec<u8>, Vec<u8>)> {
     let none = || (Vec::new(), Vec::new());
     let (key, rest) = scan(text).map_err(|_| none())?;
     let Some(rest) = rest.strip_prefix(b")") else {
@@ -183,7 +276,7 @@ fn split_compare(text: &[u8]) -> Result<CompareParts, (Vec<u8>, Vec<u8>)> {
         .count();
     let (op, rest) = rest.split_at(len);
     match scan(rest) {
-        Ok((value, _)) => Ok((key, op.to_vec(), value)),
+        Ok((value, surplus)) => Ok((key, op.to_vec(), value, surplus.trim_ascii())),
         Err(_) => Err((key, op.to_vec())),
     }
 }
@@ -191,6 +284,86 @@ fn split_compare(text: &[u8]) -> Result<CompareParts, (Vec<u8>, Vec<u8>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse_compare(text: &[u8]) -> Outcome<Compare> {
+        super::parse_compare(&Line {
+            number: 1,
+            text: text.to_vec(),
+        })
+    }
+
+    async fn parse_request(text: &[u8]) -> Outcome<Request> {
+        super::parse_request(&Line {
+            number: 1,
+            text: text.to_vec(),
+        })
+        .await
+    }
+
+    async fn read(text: impl Into<Vec<u8>>) -> Outcome<TxnRequest> {
+        Reader::new(input::lines(io::Cursor::new(text.into())))
+            .transaction()
+            .await
+    }
+
+    #[tokio::test]
+    async fn saved_forms_of_a_transaction_are_read_alike() {
+        let text = "mod(\"a\") > \"0\"\n\nput b \"é f\"";
+        let expected = read(format!("{text}\n\n\n")).await.unwrap();
+        assert_eq!((expected.compare.len(), expected.success.len()), (1, 1));
+        let windows = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let commented = text.replace("\"\n", "\" # x\n") + " # y z\n\n\n\n\n# end";
+        for form in [
+            text.into(),
+            format!("{text}\n").into(),
+            windows.into(),
+            utf16,
+            commented.into(),
+        ] {
+            assert_eq!(read(form).await.as_ref(), Ok(&expected));
+        }
+    }
+
+    #[tokio::test]
+    async fn text_that_would_be_dropped_is_refused_with_its_line() {
+        for (text, start) in [
+            (
+                "\nput b \"hello world\n\n\n",
+                "line 2: a quote is not closed",
+            ),
+            ("\nput b hello world\n\n\n", "line 2: too many arguments"),
+            ("\nget a b c\n\n\n", "line 2: too many arguments"),
+            (
+                "\nput a 1\nput b\nput c 1\n",
+                "line 3: the value is missing",
+            ),
+            (
+                "c(\"a\") = \"1\" && c(\"a\") = \"2\"\n\n\n\n",
+                "line 1: text follows",
+            ),
+            (
+                "\nput a 1\n\n\n\nput b 2\n\n\n",
+                "line 6: the third empty line",
+            ),
+            ("\n\nput a 1\n\n", "line 3: the request can never run"),
+            ("", "EOF"),
+        ] {
+            let message = read(text).await.unwrap_err().message.unwrap();
+            assert!(message.starts_with(start), "{text:?}: {message}");
+        }
+    }
+
+    #[tokio::test]
+    async fn complete_transaction_does_not_need_the_end_of_the_input() {
+        let (reader, mut writer) = io::pipe().unwrap();
+        io::Write::write_all(&mut writer, b"\nput a 1\n\n\n").unwrap();
+        let txn = Reader::new(input::lines(reader))
+            .transaction()
+            .await
+            .unwrap();
+        assert_eq!(txn.success.len(), 1);
+    }
 
     fn error_text(line: &str) -> String {
         let failure = parse_compare(line.as_bytes()).unwrap_err();

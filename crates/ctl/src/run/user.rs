@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::{
 
 use super::Invocation;
 use crate::failure::{Failure, Outcome};
-use crate::terminal::{ask_secret, escape_name_text, print, read_word};
+use crate::terminal::{ask_secret, escape_name_text, print, read_password_word};
 
 fn check_arg_count(invocation: &Invocation, count: usize, complaint: &str) -> Outcome {
     if invocation.args.len() == count {
@@ -62,7 +62,7 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
 /// `--interactive=false`, reads one word from standard input instead.
 fn new_password(invocation: &Invocation, name: &str) -> Outcome<String> {
     if !invocation.flags.bool("interactive") {
-        return Ok(read_word());
+        return read_password_word();
     }
     let ask = |prompt: String| {
         let secret = ask_secret(&prompt);

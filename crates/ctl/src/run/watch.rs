@@ -5,9 +5,8 @@ mod params;
 use std::collections::{BTreeMap, VecDeque};
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::Command;
-use std::time::Duration;
 
-use quorate_client::{STREAM_QUEUE_MAX, is_known, is_unreached, rpc_text};
+use quorate_client::{CallError, STREAM_QUEUE_MAX, is_known, rpc_text};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -16,18 +15,14 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use self::params::{Environment, WatchParams, arguments, interactive_arguments, parse_watch};
-use super::Invocation;
 use super::invocation::Connected;
+use super::{Invocation, retry};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::quote::{quote, quote_list};
+use crate::input;
 use crate::print::{WatchOutput, event_type};
 use crate::shell_words::split_words;
-use crate::terminal::{print, print_error, read_line};
-
-/// Pause before a broken stream is opened again.
-const REOPEN_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of lines read ahead from standard input.
-const LINES_MAX: usize = 16;
+use crate::terminal::{print_error, print_or_end};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
@@ -58,16 +53,7 @@ pub(super) async fn watch(invocation: Invocation) -> Outcome {
 
 /// Reads watches line by line, and runs all of them on one stream.
 async fn interactive(s: &Connected, environment: &Environment) -> Outcome {
-    let (sender, mut lines) = mpsc::channel(LINES_MAX);
-    std::thread::spawn(move || {
-        loop {
-            let line = read_line();
-            let is_last = line.is_err();
-            if sender.blocking_send(line).is_err() || is_last {
-                return;
-            }
-        }
-    });
+    let mut lines = input::lines(std::io::stdin());
     let mut watches = Watches::new(s);
     loop {
         let line = tokio::select! {
@@ -77,11 +63,11 @@ async fn interactive(s: &Connected, environment: &Environment) -> Outcome {
                 continue;
             }
         };
-        let line = line.unwrap_or_else(|| Err("EOF".to_owned()));
+        let line = line.unwrap_or_else(|| Err(std::io::Error::other("EOF")));
         let line = line.map_err(|e| {
             Failure::invalid_input(format!("error reading watch request line: {e}"))
         })?;
-        let line = line.strip_suffix(b"\n").unwrap_or(&line);
+        let line = &line.text;
         let shown = String::from_utf8_lossy(line);
         match split_words(line)?.split_first() {
             None => print_error(&format!(
@@ -180,10 +166,7 @@ impl<'a> Watches<'a> {
             }
             match self.s.client.stream("Watch/Watch", requests, true).await {
                 Ok(answers) => self.stream = Some((sender, answers)),
-                Err(quorate_client::CallError::Status(status)) => {
-                    self.handle_broken_stream(&status).await?
-                }
-                Err(error) => return Err(super::invocation::to_failure(error)),
+                Err(error) => self.handle_broken_stream(error).await?,
             }
         }
         Ok(())
@@ -199,28 +182,24 @@ impl<'a> Watches<'a> {
             return Ok(());
         };
         match answers.message().await {
-            Ok(Some(answer)) => self.handle_response(answer),
-            Ok(None) => {
-                self.stream = None;
-                Ok(())
+            Ok(Some(answer)) if self.s.client.is_stale_token(&answer.cancel_reason) => {
+                let status = Status::unauthenticated(answer.cancel_reason);
+                self.handle_broken_stream(CallError::Status(status)).await
             }
-            Err(status) => self.handle_broken_stream(&status).await,
+            Ok(Some(answer)) => self.handle_response(answer),
+            Ok(None) => self.handle_broken_stream(retry::stream_ended()).await,
+            Err(status) => self.handle_broken_stream(CallError::Status(status)).await,
         }
     }
 
-    /// Handles a broken stream. A temporary failure leads to a new stream, and any other one cancels all watches.
-    async fn handle_broken_stream(&mut self, status: &Status) -> Outcome {
+    /// Handles a broken stream. A temporary failure or a stale token leads to a new stream, and any other failure cancels all
+    /// watches.
+    async fn handle_broken_stream(&mut self, error: CallError) -> Outcome {
         self.stream = None;
-        if is_unreached(status) {
-            self.s.client.drop_channel();
-            tokio::time::sleep(REOPEN_PAUSE).await;
+        let Err(refusal) = retry::recover(&self.s.client, error).await else {
             return Ok(());
-        }
-        let text = if is_known(status.message()) {
-            status.message().to_owned()
-        } else {
-            rpc_text(status)
         };
+        let text = refusal.to_string();
         for plan in std::mem::take(&mut self.params).into_values() {
             let ended = WatchOutput {
                 canceled: true,
@@ -298,9 +277,9 @@ impl<'a> Watches<'a> {
             print_error(&format!("watch was canceled ({reason})"));
         }
         if events.is_empty() && !output.canceled && revision != 0 {
-            print(format!("progress notify: {revision}\n").as_bytes());
+            print_or_end(format!("progress notify: {revision}\n").as_bytes())?;
         }
-        print(&self.s.printer.watch(output)?);
+        print_or_end(&self.s.printer.watch(output)?)?;
         if exec.is_empty() {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! Runs the command line under one of its names.
 
 use std::env;
+use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -67,6 +68,11 @@ impl Program {
     }
 
     pub(super) fn spawn(&self, line: &str) -> Running {
+        self.spawn_into(line, Stdio::piped())
+    }
+
+    /// Starts a command with this standard output.
+    pub(super) fn spawn_into(&self, line: &str, output: impl Into<Stdio>) -> Running {
         let mut command = Command::new(&self.path);
         command
             .env_clear()
@@ -76,11 +82,29 @@ impl Program {
         Running(
             command
                 .stdin(Stdio::null())
-                .stdout(Stdio::piped())
+                .stdout(output)
                 .stderr(Stdio::piped())
                 .spawn()
                 .unwrap(),
         )
+    }
+
+    /// Starts a command whose output goes to a file in the working directory.
+    pub(super) fn spawn_to_file(&self, line: &str, name: &str) -> Running {
+        self.spawn_into(line, File::create(self.dir.path().join(name)).unwrap())
+    }
+
+    /// Waits until a file in the working directory contains a text, and returns all of it.
+    #[track_caller]
+    pub(super) fn wait_for(&self, name: &str, text: &str) -> String {
+        let begun = Instant::now();
+        loop {
+            match fs::read_to_string(self.dir.path().join(name)) {
+                Ok(found) if found.contains(text) => return found,
+                other => assert!(begun.elapsed() < LIMIT, "{name} lacks {text:?}: {other:?}"),
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
     }
 
     /// Returns standard output, standard error and the exit status, in this order.
@@ -129,7 +153,9 @@ impl Running {
 
     pub(super) fn finish(mut self) -> String {
         let status = wait(&mut self.0, LIMIT);
-        read(self.0.stdout.take().unwrap()) + &read(self.0.stderr.take().unwrap()) + &status
+        self.0.stdout.take().map(read).unwrap_or_default()
+            + &read(self.0.stderr.take().unwrap())
+            + &status
     }
 }
 

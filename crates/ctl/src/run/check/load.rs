@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::deadline;
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::run::concurrency::Interrupt;
+use crate::run::interrupt::Interrupt;
 use crate::run::invocation::Connected;
 use crate::terminal::show_progress;
 

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use self::load::{Limit, Load, Report};
 use super::Invocation;
-use super::concurrency::Interrupt;
 use super::endpoint::client_for_endpoint;
+use super::interrupt::Interrupt;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::Metrics;

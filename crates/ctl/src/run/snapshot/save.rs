@@ -3,15 +3,17 @@
 //! Source: etcd v3.7.1 `client/v3/snapshot/v3_snapshot.go` `SaveWithVersion`.
 //!
 //! Differs from etcd: the hash after the image is verified. `-` means standard output. A target that is not a regular
-//! file is written to instead of being replaced.
+//! file is written to instead of being replaced. Of several endpoints one is chosen, and `--dial-timeout` limits the wait for it.
 
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_client::{Deadline, with_deadline};
+use quorate_client::{CallError, Deadline, RetryPolicy, with_deadline};
 use quorate_core::humanized;
-use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use quorate_proto::etcdserverpb::{
+    MemberListRequest, MemberListResponse, SnapshotRequest, SnapshotResponse,
+};
 use quorate_snap::{IMAGE_HASH_BYTES, ImageHash};
 use tokio::time::Instant;
 
@@ -19,12 +21,15 @@ use super::target::{StdStreams, Target};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::log;
-use crate::run::Invocation;
+use crate::run::interrupt::Interrupt;
 use crate::run::invocation::Connected;
+use crate::run::{Invocation, retry};
 use crate::terminal::{print, print_error, show_progress};
 
 /// Size of a disk sector. The image is a multiple of it, and the hash follows.
 const SECTOR_BYTES: u64 = 512;
+/// Maximum number of times that the backup is requested.
+const REQUESTS_MAX: usize = 5;
 /// Interval at which the progress line is updated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -37,15 +42,9 @@ pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     let path = PathBuf::from(std::ffi::OsString::from_vec(s.args[0].clone()));
     let failed = |text: String| Failure::new(exit_status::INTERRUPTED, text);
-    let [endpoint] = s.settings.endpoints.as_slice() else {
-        return Err(failed(format!(
-            "snapshot must be requested to one selected node, not multiple [{}]",
-            s.settings.endpoints.join(" ")
-        )));
-    };
     let target = Target::open(&path).map_err(failed)?;
     let used_streams = target.used_std_streams();
-    let version = fetch(&s, endpoint, target, &path).await.map_err(failed)?;
+    let version = fetch(&s, target, &path).await.map_err(failed)?;
     let mut text = format!("Snapshot saved at {}", path.display());
     if !version.is_empty() {
         text += &format!("\nServer version {version}");
@@ -58,14 +57,9 @@ pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Downloads the backup to its target and verifies its hash; on failure, removes the temporary file. Returns the
+/// Downloads the backup to its target and verifies its hash; on failure or a signal, removes the temporary file. Returns the
 /// version that the server reports.
-async fn fetch(
-    s: &Connected,
-    endpoint: &str,
-    target: Target,
-    path: &Path,
-) -> Result<String, String> {
+async fn fetch(s: &Connected, target: Target, path: &Path) -> Result<String, String> {
     let is_silent = target.used_std_streams().stderr;
     let log_info = |message: &str, fields: &[(&str, &str)]| {
         if !is_silent {
@@ -83,13 +77,26 @@ async fn fetch(
     } else {
         None
     };
-    log_info("fetching snapshot", &[("endpoint", endpoint)]);
     let mut download = Download::new(target);
-    let received = download.receive(s, deadline).await;
+    let has_temp_file = download.target.temp_path().is_some();
+    let interrupted = async {
+        match has_temp_file.then(Interrupt::unless_ignored) {
+            Some(Ok(mut interrupt)) => interrupt.wait().await,
+            _ => std::future::pending().await,
+        }
+    };
+    let fetching = |endpoint: &str| log_info("fetching snapshot", &[("endpoint", endpoint)]);
+    let received = tokio::select! {
+        biased;
+        () = interrupted => Err("context canceled".to_owned()),
+        received = download.receive_from_any(s, deadline, fetching) => received,
+    };
     download.end_progress();
-    let checked = received.and_then(|()| download.check());
-    let saved = checked.and_then(|()| download.target.finish());
-    saved.inspect_err(|_| download.target.abandon())?;
+    let saved = received.and_then(|endpoint| {
+        download.check()?;
+        download.target.finish().map(|()| endpoint)
+    });
+    let endpoint = saved.inspect_err(|_| download.target.abandon())?;
     log_info(
         "fetched snapshot",
         &[
@@ -101,6 +108,46 @@ async fn fetch(
     );
     log_info("saved", &[("path", &path.display().to_string())]);
     Ok(download.version)
+}
+
+/// Connects, and returns the endpoint. Of several, prefers a voter that reaches a majority, since another member may have old
+/// data.
+async fn choose_endpoint(s: &Connected, deadline: Deadline) -> Result<&str, String> {
+    if let count @ 2.. = s.settings.endpoints.len() {
+        for _ in 0..count {
+            connect(s, deadline).await?;
+            let request = MemberListRequest { linearizable: true };
+            let read = s.client.call(
+                "Cluster/MemberList",
+                &request,
+                s.deadline(),
+                RetryPolicy::NonRepeatable,
+            );
+            if let Ok(MemberListResponse { .. }) = read.await {
+                return connect(s, deadline).await;
+            }
+            s.client.drop_channel();
+        }
+        log::write(
+            "warn",
+            "no endpoint reaches a majority; the snapshot may lack the latest writes",
+            &[],
+        );
+    }
+    connect(s, deadline).await
+}
+
+/// Connects within `--dial-timeout` and before `deadline`, and returns the endpoint.
+async fn connect(s: &Connected, deadline: Deadline) -> Result<&str, String> {
+    let timeout = Some(s.settings.dial_timeout).filter(|timeout| !timeout.is_zero());
+    let dial_deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let connected = s
+        .client
+        .endpoint(dial_deadline.into_iter().chain(deadline).min());
+    connected.await.map_err(|error| match error {
+        CallError::NotConnected(cause) => format!("context deadline exceeded: {cause}"),
+        error => format!("{error}: no endpoint responds"),
+    })
 }
 
 const HASH_BYTES: u64 = IMAGE_HASH_BYTES as u64;
@@ -128,24 +175,52 @@ impl Download {
         }
     }
 
-    /// Requests the backup from the server, and writes it to the target while hashing it.
-    async fn receive(&mut self, s: &Connected, deadline: Deadline) -> Result<(), String> {
+    /// Receives the backup, and returns the endpoint that sent it. Until the first byte, it asks again after a stale token or a
+    /// broken connection. Calls `announce` with the endpoint of each request.
+    async fn receive_from_any<'a>(
+        &mut self,
+        s: &'a Connected,
+        deadline: Deadline,
+        announce: impl Fn(&str),
+    ) -> Result<&'a str, String> {
+        let mut requests = 0;
+        loop {
+            let endpoint = choose_endpoint(s, deadline).await?;
+            announce(endpoint);
+            requests += 1;
+            let error = match self.receive(s, deadline).await {
+                Ok(written) => return written.map(|()| endpoint),
+                Err(error) if self.size > 0 => {
+                    return Err(format!("could not write snapshot: {error}"));
+                }
+                Err(error) if requests == REQUESTS_MAX => return Err(error.to_string()),
+                Err(error) => error,
+            };
+            let recovered = async { Ok(retry::recover(&s.client, error).await) };
+            let recovered = with_deadline(s.deadline(), recovered).await.flatten();
+            recovered.map_err(|error| error.to_string())?;
+        }
+    }
+
+    /// Requests the backup from the server, and writes it to the target while hashing it. The inner error is that of the target.
+    async fn receive(
+        &mut self,
+        s: &Connected,
+        deadline: Deadline,
+    ) -> Result<Result<(), String>, CallError> {
         let stream = s
             .client
-            .server_stream("Maintenance/Snapshot", SnapshotRequest {}, deadline)
-            .await;
-        let mut stream = stream.map_err(|e| e.to_string())?;
+            .server_stream("Maintenance/Snapshot", SnapshotRequest {}, deadline);
+        let mut stream = stream.await?;
         loop {
-            let message = with_deadline(deadline, stream.message()).await;
-            let message: Option<SnapshotResponse> = message.map_err(|e| match self.size {
-                0 => e.to_string(),
-                _ => format!("could not write snapshot: {e}"),
-            })?;
+            let message: Option<SnapshotResponse> =
+                with_deadline(deadline, stream.message()).await?;
             let Some(message) = message else {
-                return Ok(());
+                return Ok(Ok(()));
             };
-            let written = self.target.write(message.blob.clone()).await;
-            written.map_err(|e| format!("could not write snapshot: {e}"))?;
+            if let Err(error) = self.target.write(message.blob.clone()).await {
+                return Ok(Err(format!("could not write snapshot: {error}")));
+            }
             self.size += u64::try_from(message.blob.len()).unwrap_or(u64::MAX);
             self.tail.extend_from_slice(&message.blob);
             let hashed_len = self.tail.len().saturating_sub(IMAGE_HASH_BYTES);

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::metrics::Metrics;
 use crate::print::render_table;
+use crate::terminal::escape_name_text;
 
 const HEADS: [&str; 13] = [
     "NAME", "ROLE", "LAG", "PUT/S", "DEL/S", "READ/S", "REQ P99", "SYNC P99", "KEYS", "WATCHERS",
@@ -30,8 +31,9 @@ pub(super) struct Sample {
     pub(super) metrics: Result<Metrics, String>,
 }
 
-/// Returns a line about the cluster, a table of the members, and a line for each alarm or error.
-pub(super) fn render(members: &[Member], rows: &[&Row]) -> Vec<u8> {
+/// Returns a line about the cluster, a table of the members, and a line for each alarm or error. `columns` is the width
+/// of the terminal.
+pub(super) fn render(members: &[Member], rows: &[&Row], columns: Option<usize>) -> Vec<u8> {
     let statuses = rows
         .iter()
         .filter_map(|row| Some(&row.now.as_ref().ok()?.status));
@@ -72,7 +74,7 @@ pub(super) fn render(members: &[Member], rows: &[&Row]) -> Vec<u8> {
         table.push(cells);
     }
     table.sort();
-    out.extend(render_table(&HEADS, &table));
+    out.extend(render_to_fit(&table, columns.unwrap_or(usize::MAX)));
     let unstarted = members
         .iter()
         .filter(|member| member.client_ur_ls.is_empty());
@@ -80,8 +82,32 @@ pub(super) fn render(members: &[Member], rows: &[&Row]) -> Vec<u8> {
     out.extend(
         notes
             .into_iter()
-            .flat_map(|note| (note + "\n").into_bytes()),
+            .flat_map(|note| format!("{}\n", escape_name_text(&note)).into_bytes()),
     );
+    out
+}
+
+/// Renders the rows in as many tables as it takes to stay within `columns`. Each table begins with the names.
+fn render_to_fit(rows: &[Vec<String>], columns: usize) -> Vec<u8> {
+    let part = |start: usize, end: usize| {
+        let heads = [&HEADS[..1], &HEADS[start..end]].concat();
+        let cells = rows
+            .iter()
+            .map(|row| [&row[..1], &row[start..end]].concat());
+        render_table(&heads, &cells.collect::<Vec<_>>())
+    };
+    let fits = |table: Vec<u8>| {
+        String::from_utf8_lossy(&table)
+            .lines()
+            .all(|line| line.chars().count() <= columns)
+    };
+    let (mut out, mut start) = (Vec::new(), 1);
+    while start < HEADS.len() {
+        let end = (start + 1..=HEADS.len()).rfind(|end| fits(part(start, *end)));
+        let end = end.unwrap_or(HEADS.len());
+        out.extend(part(start, end));
+        start = end;
+    }
     out
 }
 
@@ -93,10 +119,10 @@ fn summary(members: &[Member], newest: Option<&StatusResponse>) -> String {
     let header = status.header.unwrap_or_default();
     let leader = match status.leader {
         0 => "none".to_owned(),
-        id => members
-            .iter()
-            .find(|member| member.id == id)
-            .map_or_else(|| format!("{id:x}"), |member| member.name.clone()),
+        id => members.iter().find(|member| member.id == id).map_or_else(
+            || format!("{id:x}"),
+            |member| escape_name_text(&member.name).into_owned(),
+        ),
     };
     format!(
         "cluster {:x}, members {}, leader {leader}, term {}, revision {}\n",
@@ -231,6 +257,7 @@ mod tests {
         let frame = String::from_utf8(render(
             &[member(1, "a"), member(2, "b"), member(3, "c")],
             &rows.each_ref(),
+            None,
         ))
         .unwrap();
         let words = |line: &str| {
@@ -256,5 +283,17 @@ mod tests {
             "memberID:1 alarm:NOSPACE",
         ];
         assert_eq!(lines[2..], expected);
+    }
+
+    #[test]
+    fn table_is_split_for_a_narrow_terminal() {
+        let row: Vec<String> = (0..HEADS.len()).map(|at| format!("cell{at:02}")).collect();
+        let text = String::from_utf8(render_to_fit(std::slice::from_ref(&row), 80)).unwrap();
+        assert!(
+            text.lines().all(|line| line.chars().count() <= 80),
+            "{text}"
+        );
+        assert_eq!(text.matches("cell00").count(), 2);
+        assert!(row[1..].iter().all(|cell| text.matches(cell).count() == 1));
     }
 }

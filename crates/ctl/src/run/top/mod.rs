@@ -1,6 +1,7 @@
 //! Command `top`: shows the members live, from their status and their metrics. It works with etcd too.
 
 mod frame;
+mod keyboard;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,12 +14,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::frame::{Row, Sample};
+use self::keyboard::Keyboard;
 use super::Invocation;
 use super::endpoint::client_for_endpoint;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 use crate::metrics::Metrics;
-use crate::terminal::print_frame;
+use crate::terminal::{columns, print_frame};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Shortest time that a member has for a response. Above it, the time is one interval, so that a dead member hardly delays the frames.
@@ -32,6 +34,21 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
         ));
     }
     let s = invocation.connect().await?;
+    let keyboard = Keyboard::open()?;
+    let quit = async {
+        match keyboard {
+            Some(mut keyboard) => keyboard.quit().await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        ended = show(&s, interval) => ended,
+        () = quit => Ok(()),
+    }
+}
+
+/// Prints a frame after each `interval`, until `--iterations` is reached or the output is closed.
+async fn show(s: &Connected, interval: Duration) -> Outcome {
     let mut members = member_list(&s.client, s.flags.duration("command-timeout"))
         .await
         .map_err(to_failure)?;
@@ -45,7 +62,8 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
     // Rates need two samples, so the first round prints nothing.
     for round in 0.. {
         ticks.tick().await;
-        probes = sample_all(endpoints(&s, &members), probes, &settings, timeout).await;
+        let endpoints = endpoints(s, &members, &probes);
+        probes = sample_all(endpoints, probes, &settings, timeout).await;
         let responding = probes
             .iter()
             .filter(|probe| probe.row.now.is_ok())
@@ -55,7 +73,8 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
         }
         let rows: Vec<&Row> = probes.iter().map(|probe| &probe.row).collect();
         if round > 0
-            && (!print_frame(&frame::render(&members, &rows)) || round == s.flags.int("iterations"))
+            && (!print_frame(&frame::render(&members, &rows, columns()))?
+                || round == s.flags.int("iterations"))
         {
             break;
         }
@@ -82,17 +101,32 @@ async fn member_list(client: &Client, timeout: Duration) -> Result<Vec<Member>, 
     Ok(list.members)
 }
 
-/// Returns the endpoints to sample: with `--cluster` the first client URL of each member, otherwise the given ones.
-fn endpoints(s: &Connected, members: &[Member]) -> Vec<String> {
-    let advertised: Vec<String> = members
+/// Returns the endpoints to sample: with `--cluster` the first client URL of each member, otherwise the given ones. The given
+/// ones are added if no member has responded at its URL in the last `probes`, as behind a tunnel.
+fn endpoints(s: &Connected, members: &[Member], probes: &[Probe]) -> Vec<String> {
+    // A gRPC proxy lists itself without an id, and often with a default URL at which it does not listen.
+    let mut endpoints: Vec<String> = members
         .iter()
+        .filter(|member| member.id != 0 && s.flags.bool("cluster"))
         .filter_map(|member| member.client_ur_ls.first().cloned())
         .collect();
-    if s.flags.bool("cluster") && !advertised.is_empty() {
-        advertised
-    } else {
-        s.settings.endpoints.clone()
+    let responds = |probe: &Probe| probe.row.now.is_ok() && endpoints.contains(&probe.row.endpoint);
+    if endpoints.is_empty() || !(probes.is_empty() || probes.iter().any(responds)) {
+        let is_new = |given: &&String| {
+            !endpoints
+                .iter()
+                .any(|url| url == *given || url.ends_with(&format!("//{given}")))
+        };
+        let given: Vec<String> = s
+            .settings
+            .endpoints
+            .iter()
+            .filter(is_new)
+            .cloned()
+            .collect();
+        endpoints.extend(given);
     }
+    endpoints
 }
 
 /// Samples all endpoints in parallel. Endpoints in `known` keep their connection and their last sample.

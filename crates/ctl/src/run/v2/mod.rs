@@ -4,7 +4,8 @@ mod old_cluster;
 mod old_store;
 
 use std::ffi::OsStr;
-use std::fs;
+use std::fs::File;
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,13 +17,14 @@ use quorate_v2::{Dump, Import, Layout};
 use super::Invocation;
 use super::invocation::Connected;
 use crate::failure::{Failure, Outcome};
+use crate::input::read_text;
 use crate::terminal::print;
 
 /// Number of keys that an export reads at once.
 const PAGE_KEYS: i64 = 500;
 
-/// Runs `v2 import`: reads a v2 tree from a URL, a data directory or an exported file, and writes it to the cluster.
-/// Fails if the cluster already has v2 keys, users or roles.
+/// Runs `v2 import`: reads a v2 tree from a URL, a data directory or an exported file (`-` for standard input), and writes it
+/// to the cluster. Fails if the cluster already has v2 keys, users or roles.
 pub(super) async fn import(invocation: Invocation) -> Outcome {
     let [source] = &invocation.args[..] else {
         return Err(Failure::bad_args(
@@ -32,11 +34,14 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let path = Path::new(OsStr::from_bytes(source));
     let dump = if source.starts_with(b"http://") || source.starts_with(b"https://") {
         old_cluster::read(&String::from_utf8_lossy(source), &invocation.flags).await
-    } else if path.is_dir() {
+    } else if source != b"-" && path.is_dir() {
         old_store::read(path)
     } else {
-        let json =
-            fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()));
+        let json = match &source[..] {
+            b"-" => read_text(io::stdin()),
+            _ => File::open(path).and_then(read_text),
+        };
+        let json = json.map_err(|error| format!("cannot read {}: {error}", path.display()));
         json.and_then(|json| Dump::from_json(&json).map_err(|error| error.to_string()))
     };
     let dump = dump.map_err(Failure::error)?;

@@ -37,6 +37,7 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
         let Some(dump) = source.read_at_one_index(&paths).await? else {
             continue;
         };
+        warn_of_replaced_bytes(&dump);
         if paths.len() == 1 {
             print_error(
                 "Warning: nodes whose names begin with _ cannot be listed; name them with --hidden, or import the data directory",
@@ -54,6 +55,21 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
         return Ok(dump);
     }
     Err("the old cluster changes while it is read; stop its writers".to_owned())
+}
+
+/// Warns if a node has the character that the old cluster sends in place of bytes that are not UTF-8.
+fn warn_of_replaced_bytes(dump: &Dump) {
+    let is_marked =
+        |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(char::REPLACEMENT_CHARACTER);
+    let mut nodes = dump.nodes.values();
+    if let Some(node) = nodes.find(|node| {
+        is_marked(node.path.as_bytes()) || node.value.as_deref().is_some_and(is_marked)
+    }) {
+        print_error(&format!(
+            "Warning: the old cluster may have replaced bytes that are not UTF-8, first in {:?}; only a data directory has them",
+            node.path
+        ));
+    }
 }
 
 impl<'a> Source<'a> {

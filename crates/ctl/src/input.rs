@@ -1,0 +1,115 @@
+//! Text that users type or have saved, perhaps on Windows.
+
+use std::io::{self, BufRead, Read as _};
+
+use tokio::sync::mpsc;
+
+use crate::failure::Failure;
+
+/// Maximum number of lines read ahead from standard input.
+const LINES_MAX: usize = 16;
+/// Byte order mark in UTF-8.
+const MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Line of a text, without a byte order mark and its line feed.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Line {
+    /// Position in the text, from 1.
+    pub(crate) number: usize,
+    pub(crate) text: Vec<u8>,
+}
+
+impl Line {
+    /// Returns a failure with the number of the line, the cause, and its text.
+    pub(crate) fn invalid(&self, cause: &str) -> Failure {
+        let text = String::from_utf8_lossy(&self.text);
+        self.locate(Failure::invalid_input(format!("{cause}: {text}")))
+    }
+
+    /// Puts the number of the line before the message of a failure.
+    pub(crate) fn locate(&self, failure: Failure) -> Failure {
+        let message = failure.message.unwrap_or_default();
+        Failure::new(failure.status, format!("line {}: {message}", self.number))
+    }
+}
+
+/// Lines of a text. An error is the last item.
+pub(crate) type Lines = mpsc::Receiver<io::Result<Line>>;
+
+/// Reads lines on another thread, so that connections are served meanwhile. The end of the input ends the last line.
+pub(crate) fn lines(input: impl io::Read + Send + 'static) -> Lines {
+    let (sender, lines) = mpsc::channel(LINES_MAX);
+    std::thread::spawn(move || {
+        let send_all = || {
+            for (text, number) in as_utf8(input)?.split(b'\n').zip(1..) {
+                let text = without_mark(text?);
+                if sender.blocking_send(Ok(Line { number, text })).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        if let Err(error) = send_all() {
+            // The command may have ended.
+            let _ = sender.blocking_send(Err(error));
+        }
+    });
+    lines
+}
+
+/// Returns a whole text, without a byte order mark.
+pub(crate) fn read_text(input: impl io::Read + 'static) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    as_utf8(input)?.read_to_end(&mut text)?;
+    Ok(without_mark(text))
+}
+
+fn without_mark(mut text: Vec<u8>) -> Vec<u8> {
+    if text.starts_with(MARK) {
+        text.drain(..MARK.len());
+    }
+    text
+}
+
+/// Converts an input that begins with a byte order mark of UTF-16, as PowerShell writes it. Passes on any other input.
+fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
+    let mut input = io::BufReader::new(input);
+    // No text in UTF-8 begins with one of these bytes.
+    let (mark, unit): (_, fn([u8; 2]) -> u16) = match input.fill_buf()?.first() {
+        None => return Ok(Box::new(io::empty())),
+        Some(0xff) => ([0xff, 0xfe], u16::from_le_bytes),
+        Some(0xfe) => ([0xfe, 0xff], u16::from_be_bytes),
+        Some(_) => return Ok(Box::new(input)),
+    };
+    let mut bytes = Vec::new();
+    input.read_to_end(&mut bytes)?;
+    let (pairs, rest) = bytes.as_chunks();
+    let units: Vec<u16> = pairs.iter().map(|&pair| unit(pair)).collect();
+    match String::from_utf16(&units) {
+        Ok(text) if bytes.starts_with(&mark) && rest.is_empty() && !text.contains('\0') => {
+            Ok(Box::new(io::Cursor::new(text)))
+        }
+        _ => Err(io::Error::other("the text is neither UTF-8 nor UTF-16")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_order_marks_decide_the_encoding() {
+        let read = |bytes: &'static [u8]| read_text(bytes).ok();
+        for bytes in [
+            &b"\xc3\xa9"[..],
+            b"\xef\xbb\xbf\xc3\xa9",
+            b"\xff\xfe\xe9\0",
+            b"\xfe\xff\0\xe9",
+        ] {
+            assert_eq!(read(bytes), Some("é".into()), "{bytes:?}");
+        }
+        for bytes in [&b"\xff\xfe\xe9"[..], b"\xff\xfe\0\0a\0\0\0", b"\xffa"] {
+            assert_eq!(read(bytes), None, "{bytes:?}");
+        }
+    }
+}

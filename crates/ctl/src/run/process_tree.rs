@@ -1,0 +1,105 @@
+//! The command of `lock` and the processes that it starts.
+//!
+//! They stay in the process group of this program, so that a terminal and its Ctrl-C still reach them. To stop them, they are
+//! looked up in `/proc`.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command};
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use tokio::time::Instant;
+
+/// Time between two checks whether the processes have ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Maximum number of searches for processes that were started during the previous search.
+const SEARCHES_MAX: usize = 16;
+
+/// Starts a command that gets SIGTERM when the calling thread ends, and so if this program is killed.
+pub(super) fn spawn(mut command: Command) -> io::Result<Child> {
+    let follow_parent = || {
+        // If the system refuses, the command is still of use.
+        let _ = set_parent_process_death_signal(Some(Signal::TERM));
+        Ok(())
+    };
+    #[expect(
+        unsafe_code,
+        reason = "the standard library cannot set this attribute of a child"
+    )]
+    // SAFETY: The closure makes one system call, and neither allocates nor locks.
+    unsafe {
+        command.pre_exec(follow_parent);
+    }
+    command.spawn()
+}
+
+/// Sends SIGTERM to a process and its descendants, and SIGKILL to those that are left at `kill_at`. Returns false if one of them
+/// belongs to another user and is left.
+pub(super) async fn stop(root: Pid, kill_at: Instant) -> bool {
+    let mut tree = vec![root];
+    freeze(&mut tree);
+    send(&tree, Signal::TERM);
+    send(&tree, Signal::CONT);
+    while !tree.is_empty() && Instant::now() < kill_at {
+        tokio::time::sleep_until(kill_at.min(Instant::now() + POLL_INTERVAL)).await;
+        add_children(&mut tree);
+        tree.retain(|pid| is_running(*pid));
+    }
+    freeze(&mut tree);
+    send(&tree, Signal::KILL)
+}
+
+/// Suspends the processes and adds their descendants. A process that runs could start one that the next signal misses.
+fn freeze(tree: &mut Vec<Pid>) {
+    for _ in 0..SEARCHES_MAX {
+        send(tree, Signal::STOP);
+        if !add_children(tree) {
+            return;
+        }
+    }
+}
+
+/// Sends a signal to each process. Returns false if that is not permitted for one of them.
+fn send(tree: &[Pid], signal: Signal) -> bool {
+    let refusals = tree
+        .iter()
+        .filter(|pid| kill_process(**pid, signal) == Err(Errno::PERM));
+    refusals.count() == 0
+}
+
+/// Adds the children of the processes. Returns true if there were new ones.
+fn add_children(tree: &mut Vec<Pid>) -> bool {
+    let known = tree.len();
+    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        let number = entry
+            .file_name()
+            .to_str()
+            .and_then(|name| name.parse().ok());
+        if let Some(pid) = number.and_then(Pid::from_raw)
+            && !tree.contains(&pid)
+            && state_and_parent(pid).is_some_and(|(_, parent)| tree.contains(&parent))
+        {
+            tree.push(pid);
+        }
+    }
+    tree.len() > known
+}
+
+fn is_running(pid: Pid) -> bool {
+    match state_and_parent(pid) {
+        Some((state, _)) => state != 'Z',
+        None => rustix::process::test_kill_process(pid) != Err(Errno::SRCH),
+    }
+}
+
+/// Source: proc_pid_stat(5).
+fn state_and_parent(pid: Pid) -> Option<(char, Pid)> {
+    let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    // The name of the program comes first, in parentheses, and may contain any character.
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    let state = fields.next()?.chars().next()?;
+    Some((state, Pid::from_raw(fields.next()?.parse().ok()?)?))
+}

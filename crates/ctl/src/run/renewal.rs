@@ -1,0 +1,213 @@
+//! Renewal of a lease, across restarts of members and stale tokens.
+
+use std::cell::{Cell, RefCell};
+use std::fmt;
+use std::time::Duration;
+
+use quorate_client::{CallError, Client};
+use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
+use tonic::Streaming;
+
+use super::retry;
+
+/// Longest time without a response before a renewal is also sent to the next endpoint.
+const HEDGE_DELAY_MAX: Duration = Duration::from_secs(2);
+/// Pause after a server has refused a renewal.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
+/// Longest time for which a renewal is trusted. It keeps times from overflowing.
+const TTL_MAX: Duration = Duration::from_hours(24 * 365);
+
+/// Lease that this program renews.
+pub(super) struct Lease<'a> {
+    client: &'a Client,
+    id: i64,
+    /// Last confirmed renewal.
+    validity: Cell<Option<Validity>>,
+    /// Last refusal since then.
+    refusal: RefCell<Option<CallError>>,
+    /// Notified when a new stream has confirmed a renewal. Streams that were opened earlier may lead to a member that hangs.
+    pub(super) reopened: Notify,
+}
+
+/// Time for which a lease cannot expire.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Validity {
+    /// Time at which the renewal was sent. The server has begun to count the TTL later.
+    sent: Instant,
+    ttl: Duration,
+}
+
+impl Validity {
+    /// Returns the time from which the lease may have expired.
+    pub(super) fn end(self) -> Instant {
+        self.sent + self.ttl
+    }
+
+    /// Returns the time that a holder reserves for giving up before [`Validity::end`].
+    pub(super) fn margin(self) -> Duration {
+        (self.ttl / 10).min(Duration::from_secs(5))
+    }
+}
+
+/// Reason why a lease is not renewed any more.
+#[derive(Debug)]
+pub(super) enum LeaseEnd {
+    /// The server does not know the lease.
+    NotFound,
+    /// No server has responded in time.
+    Unconfirmed,
+    /// The server refuses the renewals.
+    Refused(CallError),
+}
+
+impl fmt::Display for LeaseEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotFound => f.write_str("its lease has expired or was revoked"),
+            Self::Unconfirmed => f.write_str("no member has renewed its lease in time"),
+            Self::Refused(error) => write!(f, "its lease cannot be renewed: {error}"),
+        }
+    }
+}
+
+type Stream = (
+    mpsc::Sender<LeaseKeepAliveRequest>,
+    Streaming<LeaseKeepAliveResponse>,
+);
+
+/// Response to a renewal.
+pub(super) struct Renewal {
+    pub(super) response: LeaseKeepAliveResponse,
+    sent: Instant,
+    stream: Stream,
+    is_stream_new: bool,
+}
+
+impl<'a> Lease<'a> {
+    pub(super) fn new(client: &'a Client, id: i64) -> Self {
+        Self {
+            client,
+            id,
+            validity: Cell::new(None),
+            refusal: RefCell::new(None),
+            reopened: Notify::new(),
+        }
+    }
+
+    /// Returns the time that the last confirmed renewal covers.
+    pub(super) fn validity(&self) -> Option<Validity> {
+        self.validity.get()
+    }
+
+    /// Renews the lease for the first time. Waits for a server without a time limit.
+    pub(super) async fn begin(&self) -> Result<Renewal, LeaseEnd> {
+        self.renew(None).await
+    }
+
+    /// Renews the lease after each third of its TTL, and calls `show` with each response. Gives up at the time that `limit`
+    /// returns for the last confirmed renewal.
+    pub(super) async fn keep_alive(
+        &self,
+        mut last: Renewal,
+        limit: fn(Validity) -> Instant,
+        show: impl Fn(LeaseKeepAliveResponse),
+    ) -> LeaseEnd {
+        while let Some(validity) = self.validity() {
+            show(last.response);
+            tokio::time::sleep_until(validity.sent + validity.ttl / 3).await;
+            last = match tokio::time::timeout_at(limit(validity), self.renew(Some(last.stream)))
+                .await
+            {
+                Ok(Ok(renewal)) => renewal,
+                Ok(Err(end)) => return end,
+                Err(_) => break,
+            };
+        }
+        self.refusal
+            .take()
+            .map_or(LeaseEnd::Unconfirmed, LeaseEnd::Refused)
+    }
+
+    /// Renews the lease, on `stream` if that still works.
+    async fn renew(&self, mut stream: Option<Stream>) -> Result<Renewal, LeaseEnd> {
+        let delay = self
+            .validity()
+            .map_or(HEDGE_DELAY_MAX, |last| HEDGE_DELAY_MAX.min(last.ttl / 6));
+        loop {
+            let renewal = retry::hedge(self.client, delay, || {
+                self.send_until_answered(stream.take())
+            });
+            let renewal = renewal.await.map_err(LeaseEnd::Refused)?;
+            let Ok(ttl_s @ 1..) = u64::try_from(renewal.response.ttl) else {
+                return Err(LeaseEnd::NotFound);
+            };
+            let validity = Validity {
+                sent: renewal.sent,
+                ttl: Duration::from_secs(ttl_s).min(TTL_MAX),
+            };
+            // A response that was held up for the whole TTL confirms nothing.
+            if Instant::now() + validity.margin() >= validity.end() {
+                stream = Some(renewal.stream);
+                continue;
+            }
+            self.validity.set(Some(validity));
+            self.refusal.take();
+            if renewal.is_stream_new {
+                self.reopened.notify_waiters();
+            }
+            return Ok(renewal);
+        }
+    }
+
+    /// Sends renewals until one gets a response. Fails only if the first renewal of the lease is refused: later ones have
+    /// time until it expires, and the cause may pass.
+    async fn send_until_answered(&self, mut stream: Option<Stream>) -> Result<Renewal, CallError> {
+        loop {
+            let error = match self.send(stream.take()).await {
+                Ok(renewal) => return Ok(renewal),
+                Err(error) => error,
+            };
+            match retry::recover(self.client, error).await {
+                Ok(()) => {}
+                Err(refusal) if self.validity().is_none() => return Err(refusal),
+                Err(refusal) => {
+                    self.refusal.replace(Some(refusal));
+                    self.client.drop_channel();
+                    tokio::time::sleep(REFUSAL_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Sends one renewal on `stream` or on a new one, and waits for its response.
+    async fn send(&self, stream: Option<Stream>) -> Result<Renewal, CallError> {
+        let (request, is_stream_new) = (LeaseKeepAliveRequest { id: self.id }, stream.is_none());
+        if is_stream_new {
+            // The wait for a connection must not count against the TTL.
+            self.client.endpoint(None).await?;
+        }
+        let sent = Instant::now();
+        let (sender, mut responses) = match stream {
+            Some((sender, responses)) => {
+                // If the stream has ended, its responses have the reason.
+                let _ = sender.send(request).await;
+                (sender, responses)
+            }
+            None => {
+                let (sender, requests) = mpsc::channel(1);
+                sender.try_send(request).expect("a new queue has room");
+                let responses = self.client.stream("Lease/LeaseKeepAlive", requests, false);
+                (sender, responses.await?)
+            }
+        };
+        let response = responses.message().await.map_err(CallError::Status)?;
+        Ok(Renewal {
+            response: response.ok_or_else(retry::stream_ended)?,
+            sent,
+            stream: (sender, responses),
+            is_stream_new,
+        })
+    }
+}

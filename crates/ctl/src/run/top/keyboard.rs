@@ -1,0 +1,60 @@
+//! The key that ends `top`.
+
+use std::io::{self, IsTerminal as _, Read as _};
+
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcsetattr,
+};
+use tokio::sync::oneshot;
+
+use crate::failure::{Failure, Outcome};
+use crate::run::interrupt::Interrupt;
+
+/// Terminal that passes on each key at once, without an echo. It gets its former mode back when this value is dropped.
+pub(super) struct Keyboard {
+    former_mode: Termios,
+    /// Keeps a signal from ending the program before the mode is restored.
+    interrupt: Interrupt,
+}
+
+impl Keyboard {
+    /// Returns `None` unless the program runs in the foreground of a terminal, and prints there.
+    pub(super) fn open() -> Outcome<Option<Self>> {
+        let is_shown =
+            io::stdout().is_terminal() && tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp());
+        let Some(former_mode) = tcgetattr(io::stdin()).ok().filter(|_| is_shown) else {
+            return Ok(None);
+        };
+        let interrupt = Interrupt::unless_ignored()?;
+        let mut mode = former_mode.clone();
+        mode.local_modes
+            .remove(LocalModes::ICANON | LocalModes::ECHO);
+        mode.special_codes[SpecialCodeIndex::VMIN] = 1;
+        tcsetattr(io::stdin(), OptionalActions::Now, &mode)
+            .map_err(|e| Failure::error(e.to_string()))?;
+        Ok(Some(Self {
+            former_mode,
+            interrupt,
+        }))
+    }
+
+    /// Waits for `q`, the end of the input, or a signal.
+    pub(super) async fn quit(&mut self) {
+        let (pressed, key) = oneshot::channel();
+        std::thread::spawn(move || {
+            let mut keys = io::stdin().lock().bytes().map_while(Result::ok);
+            pressed.send(keys.find(|key| key.eq_ignore_ascii_case(&b'q')))
+        });
+        tokio::select! {
+            _ = key => {}
+            () = self.interrupt.wait() => {}
+        }
+    }
+}
+
+impl Drop for Keyboard {
+    fn drop(&mut self) {
+        // The terminal may be gone.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.former_mode);
+    }
+}

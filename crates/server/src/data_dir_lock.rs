@@ -10,7 +10,7 @@ use quorate_core::BACKEND_FILE;
 use quorate_disk::Disk;
 
 use crate::bootstrap::{self, Error, Opened, Options, etcd_files};
-use crate::config::{GoDuration, MigrationOptions};
+use crate::config::{Config, GoDuration};
 
 /// Time between two checks of the directory's lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,14 +28,14 @@ const LONG_WAIT: Duration = Duration::from_secs(10);
 pub(crate) fn open_when_unlocked(
     disk: &Arc<dyn Disk>,
     options: &Options,
-    migration: MigrationOptions,
+    config: &Config,
 ) -> Result<Opened, Error> {
     let path = options.data_dir.join("member/snap").join(BACKEND_FILE);
     let started = Instant::now();
     let (mut is_logged, mut is_long_wait_logged) = (false, false);
     let mut retries_left = FILE_IN_USE_RETRIES;
     let opened = loop {
-        let converted = etcd_files::take_over(options, migration.drops_v2_keys);
+        let converted = etcd_files::take_over(options, config);
         let error = match converted.and_then(|()| bootstrap::open(disk, options)) {
             Err(error @ Error::InUse(_)) => error,
             Err(error) if error.is_file_in_use() && retries_left > 0 => {
@@ -68,6 +68,6 @@ pub(crate) fn open_when_unlocked(
         }
     };
     tracing::info!(path = %path.display(), took = %GoDuration::from(started.elapsed()), "opened backend db");
-    etcd_files::handle_kept_files(options, migration.drops_etcd_files);
+    etcd_files::handle_kept_files(options, config.migration.drops_etcd_files);
     Ok(opened)
 }

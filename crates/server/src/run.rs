@@ -333,8 +333,8 @@ fn open_data_dir(
         Err(e) => return Err(StartError::of_discovery(e.to_string())),
     };
     let options = crate_options::bootstrap_options(config, budgets, start);
-    let opened = data_dir_lock::open_when_unlocked(disk, &options, config.migration)
-        .map_err(|e| e.to_string())?;
+    let opened =
+        data_dir_lock::open_when_unlocked(disk, &options, config).map_err(|e| e.to_string())?;
     if !config.unsafe_no_fsync {
         data_dir::warn_if_dirs_cannot_sync([&opened.wal_dir, &opened.place.snap_dir]);
     }

@@ -36,7 +36,7 @@ fn follower_stats(peer: PeerMetrics) -> FollowerStats {
     }
 }
 
-fn unix_time_ns() -> i64 {
+pub(crate) fn unix_time_ns() -> i64 {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();

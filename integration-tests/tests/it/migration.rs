@@ -3,6 +3,8 @@
 //! The recorded directories of etcd 3.4 to 3.7 need no etcd. The other tests use `QUORATE_REFERENCE_ETCD`, and the older
 //! releases in `QUORATE_REFERENCE_ETCD_3_6` and `QUORATE_REFERENCE_ETCD_3_5`.
 
+mod peer_certificates;
+
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -212,6 +214,29 @@ fn server_drops_keys_of_the_v2_api_only_with_its_flag() {
     );
     assert!(!dir.path().join("member/lock").exists());
     assert_answers(&setup.with_args(&["--drop-v2-keys"]), &expected);
+}
+
+#[test]
+fn sole_member_keeps_keys_of_the_v2_api_if_it_serves_that_api() {
+    let (dir, _) = recorded("v2-keys-3.5");
+    let setup = setup_on(&quorate(), dir.path()).with_args(&["--enable-v2"]);
+    setup.start().unwrap().kill().unwrap();
+    let _server = setup.start().unwrap();
+    let tree = ctl_at(&setup, "v2 export");
+    for number in 1..=5 {
+        assert!(tree.contains(&format!("\"/dir/key{number}\"")), "{tree}");
+    }
+    assert_eq!(ctl_at(&setup, "get v3"), "v3\nkey\n");
+}
+
+#[test]
+fn v2_discovery_is_needed_only_by_a_member_without_data() {
+    let args = ["--initial-cluster=", "--discovery=http://127.0.0.1:1/token"];
+    let setup = ServerSetup::new(&quorate()).unwrap().with_args(&args);
+    let (_, log) = setup.start_refused().unwrap();
+    assert!(log.contains("asks for the v2 discovery"), "{log}");
+    let (dir, expected) = recorded("killed-3.5");
+    assert_answers(&setup.with_data_dir(dir.path()), &expected);
 }
 
 #[test]

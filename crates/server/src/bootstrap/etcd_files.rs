@@ -1,16 +1,20 @@
 //! Takes over a data directory of etcd before it is opened, and logs the steps.
+mod peer_check;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::humanized;
+use quorate_core::{ClusterMember, humanized};
 use quorate_disk::{Disk, RealDisk};
 use quorate_etcd_data::{
     Directories, Format, MemberState, NewCluster, Progress, TakeOver, drop_etcd_files, kept_files,
+    take_over_if,
 };
 use quorate_proto::{ClusterId, MemberId};
 
 use super::{Error, Options, Start};
-use crate::config::GoDuration;
+use crate::config::{Config, GoDuration};
+use crate::v2_options::unix_time_ns;
 
 /// Shortest time between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,11 +23,14 @@ fn directories(options: &Options) -> Directories {
     Directories::new(&options.data_dir, options.wal_dir.as_deref())
 }
 
-/// Converts the data directory if it is one of etcd. Syncs the new files even with `--unsafe-no-fsync`.
-pub(crate) fn take_over(options: &Options, drop_v2_keys: bool) -> Result<(), Error> {
+/// Converts the data directory if it is one of etcd, unless the member could not use TLS with the others. Syncs the
+/// new files even with `--unsafe-no-fsync`.
+pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error> {
     let mut conversion = quorate_etcd_data::Options::default();
     conversion.wal = options.wal.clone();
-    conversion.drop_v2_keys = drop_v2_keys;
+    conversion.drop_v2_keys = config.migration.drops_v2_keys;
+    conversion.v2_prefix.clone_from(&config.v2_prefix);
+    conversion.now_ns = Some(unix_time_ns());
     conversion.new_cluster = new_cluster(options);
     let data_dir = options.data_dir.display();
     let started = Instant::now();
@@ -51,7 +58,8 @@ pub(crate) fn take_over(options: &Options, drop_v2_keys: bool) -> Result<(), Err
     };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let dirs = directories(options);
-    let result = quorate_etcd_data::take_over(&disk, &dirs, &conversion, &mut log_progress);
+    let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
+    let result = take_over_if(&disk, &dirs, &conversion, &mut log_progress, &check);
     if let Some(taken) = result.map_err(Error::TakeOver)? {
         log_warnings(&taken);
         tracing::info!(
@@ -111,6 +119,11 @@ fn log_warnings(taken: &TakeOver) {
     }
     if taken.v2_keys > 0 {
         tracing::warn!(count = taken.v2_keys, "dropped the keys of the v2 store");
+    }
+    if taken.imports_v2_keys {
+        tracing::warn!(
+            "moved the keys of the v2 store into the v3 store, where the v2 API of etcd does not see them"
+        );
     }
     if taken.is_new_cluster {
         tracing::warn!("the database had no log; it is now the data of a new cluster");

@@ -1,0 +1,113 @@
+//! Checks, before a directory of etcd is converted, that the member will be able to use TLS with the others.
+//!
+//! etcd 3.4 accepts certificates that later versions and Quorate reject, and there is no way back to 3.4.
+use std::error::Error as _;
+use std::io;
+use std::time::Duration;
+
+use quorate_core::ClusterMember;
+use quorate_tls::{ClientTls, check_own_certificate, go_error_text};
+use quorate_transport::PeerClient;
+use tokio::task::JoinSet;
+
+use crate::config::{Config, Scheme, Url};
+
+/// Time in which another member must respond. One that does not counts as stopped.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Checks the certificate of the member `own_id`, and the connections to those of the other `members` that run.
+///
+/// # Errors
+/// Returns the reason if the others must reject its certificate, or if TLS fails with all that respond.
+pub(super) fn check(config: &Config, own_id: u64, members: &[ClusterMember]) -> Result<(), String> {
+    let (own, others): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.id == own_id);
+    if others.is_empty() || config.force_new_cluster {
+        return Ok(());
+    }
+    if let Some(own) = own.first() {
+        check_certificate(config, &own.peer_urls)?;
+    }
+    let urls = others.iter().flat_map(|member| &member.peer_urls);
+    let urls: Vec<String> = urls.cloned().collect();
+    if urls.iter().all(|url| https_host(url).is_some()) {
+        check_connections(config, urls)?;
+    }
+    Ok(())
+}
+
+fn https_host(url: &str) -> Option<String> {
+    let url = Url::parse(url).ok()?;
+    (url.scheme() == Scheme::Https).then(|| url.host().to_owned())
+}
+
+/// Checks that this member's certificate is valid for one of `urls`, at which the others connect to it.
+fn check_certificate(config: &Config, urls: &[String]) -> Result<(), String> {
+    // Without such a listener, a proxy shows its own certificate.
+    if !config.listen_peer_urls.iter().any(Url::is_tls) {
+        return Ok(());
+    }
+    let mut options = config.peer_tls.options.clone();
+    // These rules are about the other members, which have rules of their own.
+    options.allowed_cns.clear();
+    options.allowed_hostnames.clear();
+    options.crl_file = None;
+    let mut failure = Ok(());
+    for url in urls {
+        match https_host(url).map_or(Ok(()), |host| check_own_certificate(&options, &host)) {
+            Ok(()) => return Ok(()),
+            Err(error) if error.is_unknown_authority() => {
+                tracing::warn!(
+                    error = %error,
+                    "this member does not trust its own peer certificate; the other members must trust its issuer"
+                );
+                return Ok(());
+            }
+            Err(error) => {
+                failure = Err(format!(
+                    "the other members would reject the peer certificate of this member at {url}: {error}; replace \
+                     the certificate first"
+                ));
+            }
+        }
+    }
+    failure
+}
+
+/// Asks for the version at all `urls`. Fails if none responds, and TLS has failed with one.
+fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
+    let tls = ClientTls::new(&config.peer_tls.options, &[]).map_err(|e| e.to_string())?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| format!("cannot ask other members: {e}"))?;
+    let result = runtime.block_on(async {
+        let client = PeerClient::with_tls(PROBE_TIMEOUT, config.links.local_address, Some(tls));
+        let mut probes = JoinSet::new();
+        for url in urls {
+            let (client, url) = (client.clone(), [url]);
+            probes.spawn(async move { (client.versions(&url, PROBE_TIMEOUT).await, url) });
+        }
+        let mut failure = Ok(());
+        while let Some(Ok((response, [url]))) = probes.join_next().await {
+            let Err(error) = response else { return Ok(()) };
+            if let Some(reason) = tls_failure(&error) {
+                failure = Err(format!(
+                    "this member could reach no other, and TLS fails with {url}: {reason}; correct the peer \
+                     certificates or --peer-trusted-ca-file first"
+                ));
+            }
+        }
+        failure
+    });
+    // Resolving a host name may take long, and nothing waits for the result.
+    runtime.shutdown_background();
+    result
+}
+
+/// Returns the reason if one side has rejected the TLS of the other; `None` for any other error.
+fn tls_failure(error: &quorate_transport::Error) -> Option<String> {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    let mut io_errors = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    let rejection = io_errors.find(|error| error.kind() == io::ErrorKind::InvalidData);
+    rejection.map(go_error_text)
+}

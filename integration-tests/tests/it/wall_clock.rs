@@ -1,5 +1,4 @@
 //! T1: tests in which the wall clocks of the members jump, each in a different way.
-#![expect(clippy::print_stdout, reason = "figures are shown")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

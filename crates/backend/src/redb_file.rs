@@ -29,6 +29,8 @@ pub(crate) use snapshot::{Snapshot, owned_row};
 const STATE_TABLE: &str = "quorate";
 /// The only key of that table.
 const STATE_KEY: &[u8] = b"state";
+/// Key of the row of the digest, in the same table.
+const DIGEST_KEY: &[u8] = b"digest";
 /// Smallest value that is stored apart from its key, in bytes. Smaller rows fill their pages well, and need one read less.
 const LARGE_VALUE_BYTES: usize = 512;
 /// Suffix of the file name while the file is being created.
@@ -187,7 +189,10 @@ impl RedbFile {
             let txn = self.database.begin_read()?;
             let table = txn.open_table(definition(STATE_TABLE))?;
             let row = table.get(STATE_KEY)?;
-            Ok(row.and_then(|row| StateRow::decode(row.value())))
+            let state = row.and_then(|row| StateRow::decode(row.value()));
+            let digest = table.get(DIGEST_KEY)?;
+            let digest = digest.as_ref().map_or(&[][..], |row| row.value());
+            Ok(state.map(|state| state.with_digest(digest)))
         };
         read()
             .map_err(|error| self.pages.convert_error(error))?
@@ -368,5 +373,6 @@ fn write_state(txn: &WriteTransaction, state: &mut StateRow) -> Result<(), redb:
     state.high_water_bytes = state.high_water_bytes.max(in_use);
     let mut rows = txn.open_table(definition(STATE_TABLE))?;
     rows.insert(STATE_KEY, state.encode().as_slice())?;
+    rows.insert(DIGEST_KEY, state.encode_digest().as_slice())?;
     Ok(())
 }

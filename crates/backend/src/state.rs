@@ -19,10 +19,13 @@ pub struct Applied {
 /// |---|---|---|
 /// | 0 | 8 | index of the newest applied entry, as in table `meta` |
 /// | 8 | 8 | term of that entry, as in table `meta` |
-/// | 16 | 8 | digest |
+/// | 16 | 8 | zero; in files of earlier releases the digest |
 /// | 24 | 8 | size of all rows, in bytes |
 /// | 32 | 8 | largest size in use since the last defragmentation, in bytes |
 /// | 40 | 8 | zero |
+///
+/// The digest has a row of its own: the index and the digest, 8 bytes each, little endian. Earlier releases compute their digest
+/// differently, and must take this one as unknown. They leave that row as it is, so it counts only if it has the current index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct StateRow {
     pub(crate) applied: Applied,
@@ -39,7 +42,7 @@ impl StateRow {
         let numbers = [
             self.applied.index,
             self.applied.term,
-            self.applied.digest,
+            0,
             self.rows_bytes,
             self.high_water_bytes,
             0,
@@ -49,6 +52,24 @@ impl StateRow {
             *bytes = number.to_le_bytes();
         }
         out
+    }
+
+    /// Returns the row of the digest.
+    pub(crate) fn encode_digest(&self) -> Vec<u8> {
+        [self.applied.index, self.applied.digest]
+            .map(u64::to_le_bytes)
+            .concat()
+    }
+
+    /// Takes the digest from its row, if that belongs to this state.
+    pub(crate) fn with_digest(mut self, row: &[u8]) -> StateRow {
+        if let ([index, digest], []) = row.as_chunks::<8>()
+            && u64::from_le_bytes(*index) == self.applied.index
+            && self.applied.digest == 0
+        {
+            self.applied.digest = u64::from_le_bytes(*digest);
+        }
+        self
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<StateRow> {
@@ -86,9 +107,14 @@ mod tests {
         let bytes = state.encode();
         assert_eq!(
             &bytes[..],
-            b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
+            b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
         );
-        assert_eq!(StateRow::decode(&bytes), Some(state));
+        let (mut decoded, digest) = (StateRow::decode(&bytes).unwrap(), state.encode_digest());
+        assert_eq!(digest, b"\x01\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0");
+        assert_eq!(decoded.with_digest(&digest), state);
+        // An earlier release has applied another entry.
+        decoded.applied.index += 1;
+        assert_eq!(decoded.with_digest(&digest).applied.digest, 0);
         assert_eq!(StateRow::decode(&bytes[1..]), None);
         assert_eq!(StateRow::decode(&[1; STATE_BYTES]), None);
     }

@@ -1,24 +1,25 @@
 //! The running digest of all applied entries, and recent digests for comparison with other members.
 use bytes::{Buf as _, Bytes};
-use raft::eraftpb::Entry;
+use raft::eraftpb::{Entry, EntryType};
 
 /// Key in the `meta` table of an image that holds the running digest at its applied index. etcd keeps this row and ignores it.
 ///
-/// **Shape** of the row: index and digest, 8 bytes each, big-endian. The row is valid only if its index is that of the image.
+/// **Shape** of the row: index and digest, 8 bytes each, big-endian, then the byte 1. The row is valid only if its index is that
+/// of the image. Releases whose digest covers the names of the initial members write no last byte, and ignore a row that has it.
 pub const DIGEST_KEY: &[u8] = b"quorateDigest";
 
 /// Returns the digest row for an image at an index.
 pub fn digest_row(index: u64, digest: u64) -> Bytes {
-    let mut row = [0; 16];
+    let mut row = [1; 17];
     row[..8].copy_from_slice(&index.to_be_bytes());
-    row[8..].copy_from_slice(&digest.to_be_bytes());
+    row[8..16].copy_from_slice(&digest.to_be_bytes());
     Bytes::copy_from_slice(&row)
 }
 
 /// Returns the digest from the row of an image at an index. Returns 0, unknown, if there is no row or it is for another index.
 pub fn digest_of_row(row: Option<&[u8]>, index: u64) -> u64 {
     match row {
-        Some(mut row) if row.len() == 16 => {
+        Some(mut row) if matches!(row.len(), 16 | 17) => {
             if row.get_u64() == index {
                 row.get_u64()
             } else {
@@ -38,6 +39,14 @@ const UNKNOWN: u64 = 0;
 /// Largest known digest. A larger value is unknown too, and stays so for as many further epochs as it is larger.
 const KNOWN_MAX: u64 = u64::MAX - 0xffff;
 
+/// Term of the entries that create a cluster. A member that has led, or has received any message of a leader, has a higher term.
+pub(crate) const INITIAL_TERM: u64 = 1;
+
+/// Returns the index of the last entry in the epoch of `index`. A difference between two digests lasts until then.
+pub(crate) fn epoch_end(index: u64) -> u64 {
+    index.div_ceil(EPOCH_ENTRIES).saturating_mul(EPOCH_ENTRIES)
+}
+
 /// Returns an unknown digest for the applied index that stays unknown until an epoch begins after `last_index`.
 ///
 /// A database of etcd 3.4 may contain the effects of some entries after its consistent index. Applying them again
@@ -52,7 +61,8 @@ pub fn unknown_digest_until(applied_index: u64, last_index: u64) -> u64 {
 
 /// Adds an entry and its effect to the digest. An unknown digest stays unknown until the next epoch begins.
 ///
-/// Members that applied the same entries to the same state have equal digests. A difference means that they diverged.
+/// Members that applied the same entries to the same state have equal digests. A difference is a reason to compare their
+/// states, and no proof that these differ.
 ///
 /// # Panics
 /// Panics if the index of the entry is 0.
@@ -75,7 +85,11 @@ pub fn fold_digest(digest: u64, entry: &Entry, effect: u64) -> u64 {
 
 /// Mixes the entry's index, term, data and effect into the digest.
 fn mix(digest: u64, entry: &Entry, effect: u64) -> u64 {
-    let data = u64::from(crc32fast::hash(&entry.data));
+    // Each initial member writes the first entries itself, with its own names for the others.
+    let is_initial =
+        entry.term == INITIAL_TERM && entry.get_entry_type() == EntryType::EntryConfChange;
+    let data = if is_initial { &[][..] } else { &entry.data };
+    let data = u64::from(crc32fast::hash(data));
     [entry.index, entry.term, data, effect]
         .iter()
         .fold(digest, |digest, value| {
@@ -175,6 +189,21 @@ mod tests {
     }
 
     #[test]
+    fn only_entries_that_create_the_cluster_may_differ() {
+        let digest = |term, name: &'static str| {
+            let mut change = Entry {
+                term,
+                data: name.into(),
+                ..entry(1)
+            };
+            change.set_entry_type(EntryType::EntryConfChange);
+            fold_digest(UNKNOWN, &change, 0)
+        };
+        assert_eq!(digest(1, "m3"), digest(1, "third"));
+        assert_ne!(digest(2, "m3"), digest(2, "third"));
+    }
+
+    #[test]
     fn only_recent_and_known_digests_are_returned() {
         let mut recent = RecentDigests::new(10, 7);
         assert_eq!(
@@ -194,6 +223,7 @@ mod tests {
     fn stored_digest_is_valid_only_at_its_index() {
         let row = digest_row(5, 9);
         assert_eq!(digest_of_row(Some(&row), 5), 9);
+        assert_eq!(digest_of_row(Some(&row[..16]), 5), 9);
         assert_eq!(digest_of_row(Some(&row), 6), 0);
         assert_eq!(digest_of_row(Some(&row[1..]), 5), 0);
         assert_eq!(digest_of_row(None, 5), 0);

@@ -9,7 +9,8 @@
 //! | event | meaning | reaction |
 //! |---|---|---|
 //! | a member lists this one with client URLs, but this one has not published any with its current data | only a running member publishes them, so this one has run before | this member stops |
-//! | a member lists one that is unknown here, or that has published itself there and not here; and a linearizable read succeeded here after that, or this member leads and has applied all committed entries | that member has applied committed entries that the majority here does not have | this member stops |
+//! | a member lists one that is unknown here, or that has published itself there and not here; and a linearizable read succeeded here after that, or this member is the only voter | that member has applied committed entries that the majority here does not have | this member stops |
+//! | the same without a read, while this member leads and has applied all committed entries | as above, or this member was replaced as leader and does not know it yet | this member stops if a later read shows that it still leads, even if the other one has published itself here meanwhile |
 //! | the same, but the list also contains a member that was removed here | the other member is behind | none |
 //! | the same, but this history was restarted on purpose, from a backup or by `--force-new-cluster` | the other member belongs to the previous history | it is ignored until its list fits |
 //! | the leader refers to entries that this member acknowledged, but does not have in its log, [`EVIDENCE_MIN`] times | this member has lost them | it stops |
@@ -34,6 +35,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 use super::Member;
 use super::publish_attributes::PublishState;
 use crate::actions::LogEvent;
+use crate::digest::INITIAL_TERM;
 use crate::message_validation::RejectReason;
 
 /// Number of ticks with a message that shows a loss after which the loss is certain. A contradicting message resets the count.
@@ -53,8 +55,6 @@ const LIST_WAIT_MS: u64 = 5_000;
 const SILENT_ELECTIONS_MAX: u64 = 3;
 /// Advice for the operator.
 const ADVICE: &str = "data was lost; remove this member and add it anew";
-/// Term of the entries that create a cluster. A member that has led, or has received any message of a leader, has a higher term.
-const INITIAL_TERM: u64 = 1;
 
 /// Evidence for lost data, and the members that are ignored because of another history.
 #[derive(Debug)]
@@ -73,10 +73,20 @@ pub(super) struct DataLossDetector {
     confirmed_only_until_ms: u64,
     /// Senders of messages, by id, if this is an initial member that waits for their lists.
     senders: Option<BTreeMap<u64, Sender>>,
+    /// Lists that show a loss if this member really led when it got them, by the id of their sender.
+    suspicions: BTreeMap<u64, Suspicion>,
     /// Rejected messages that show a loss of data, with the reason of their rejection.
     evidence: Option<(RejectReason, MessageSeries)>,
     /// Time at which this member stops, with the reason.
     scheduled_failure: Option<(u64, String)>,
+}
+
+/// Evidence of a loss that only holds if this member was still the leader of its term.
+#[derive(Debug)]
+struct Suspicion {
+    term: u64,
+    members: Vec<pb::Member>,
+    description: String,
 }
 
 /// Member that has contacted an initial member without history.
@@ -134,9 +144,15 @@ impl DataLossDetector {
             confirmed_members: BTreeSet::new(),
             confirmed_only_until_ms: 0,
             senders: None,
+            suspicions: BTreeMap::new(),
             evidence: None,
             scheduled_failure: None,
         }
+    }
+
+    /// Returns true if this history was restarted on purpose.
+    pub(super) fn is_new_history(&self) -> bool {
+        self.is_new_history
     }
 
     /// Records that this member is about to publish itself.
@@ -295,8 +311,11 @@ impl Member {
         if self.has_failed {
             return;
         }
-        let is_read_since = is_read_since || self.has_applied_all();
-        let verdict = self.check_member_list(members, is_read_since);
+        let is_read_since = is_read_since || self.has_applied_all() && self.is_sole_voter();
+        let verdict = match self.track_suspicion(from, members, is_read_since) {
+            Some(description) => MemberListVerdict::DataLost(description),
+            None => self.check_member_list(members, is_read_since),
+        };
         // A list without its sender is incomplete: that member has only begun to apply the log.
         if verdict == MemberListVerdict::Consistent && members.iter().any(|m| m.id == from.0) {
             self.record_sender(from.0, Sender::Accepted);
@@ -328,12 +347,38 @@ impl Member {
         }
     }
 
-    /// Returns true if this member leads and has applied all committed entries, which proves as much as a linearizable
-    /// read. So it detects a member with lost data before that member publishes itself here.
+    /// Returns true if this member takes itself for the leader, and has applied all entries that it knows as committed.
     fn has_applied_all(&self) -> bool {
-        self.is_caught_up_leader()
-            && self.has_recent_quorum()
-            && self.applied.index >= self.node.raft.raft_log.committed
+        self.is_caught_up_leader() && self.applied.index >= self.node.raft.raft_log.committed
+    }
+
+    /// Lets a leader judge a list by its state at the list's arrival, before the sender can publish itself here. Returns
+    /// the description of a loss once a later read has shown that this member still led at that time.
+    fn track_suspicion(
+        &mut self,
+        from: MemberId,
+        members: &[pb::Member],
+        is_read_since: bool,
+    ) -> Option<String> {
+        let term = self.node.raft.term;
+        let earlier = self.data_loss.suspicions.remove(&from.0);
+        if is_read_since {
+            let is_proven = |s: &Suspicion| s.term == term && s.members == members;
+            let proven = earlier.filter(|s| self.is_leader() && is_proven(s));
+            return proven.map(|suspicion| suspicion.description);
+        }
+        if self.has_applied_all()
+            && self.data_loss.suspicions.len() < IGNORED_MEMBERS_MAX
+            && let MemberListVerdict::DataLost(description) = self.check_member_list(members, true)
+        {
+            let suspicion = Suspicion {
+                term,
+                members: members.to_vec(),
+                description,
+            };
+            self.data_loss.suspicions.insert(from.0, suspicion);
+        }
+        None
     }
 
     /// Decides whether another member's list shows that this one has lost data: it says that this member has run

@@ -145,6 +145,27 @@ fn voter_with_lost_data_stops_later_and_ignores_reporting_member() {
     assert_lost(&mut leading.member);
 }
 
+/// The others may have elected another leader, and added members since.
+#[test]
+fn leader_believes_a_list_only_after_a_read() {
+    let mut leading = LeaderHarness::elected();
+    for _ in 0..30 {
+        leading.tick();
+        leading.deliver(MessageType::MsgHeartbeatResp, Message::default());
+    }
+    leading.commit();
+    let members = [listed_member(OTHER, false), listed_member(0x99, true)];
+    let rejected_after = |leading: &mut LeaderHarness, is_read_since| {
+        deliver_member_list(&mut leading.member, &members, is_read_since);
+        leading.deliver(MessageType::MsgHeartbeatResp, Message::default());
+        leading.member.status().messages_rejected()
+    };
+    assert_eq!(rejected_after(&mut leading, false), 0);
+    assert_eq!(rejected_after(&mut leading, true), 1);
+    leading.member.handle_tick(60_000);
+    assert_lost(&mut leading.member);
+}
+
 fn heartbeat(from: u64, term: u64, commit: u64) -> Message {
     Message {
         r#type: Some(MessageType::MsgHeartbeat.into()),

@@ -70,6 +70,13 @@ struct ChangeContext {
         skip_serializing_if = "std::ops::Not::not"
     )]
     is_promote: bool,
+    /// Limit of learners of the member that proposed to add this one. etcd ignores the field.
+    #[serde(
+        rename = "maxLearners",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    max_learners: Option<usize>,
 }
 
 fn null_as_empty<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<String>, D::Error> {
@@ -89,6 +96,7 @@ pub struct Cluster {
     storage_version: String,
     /// Target version of the current downgrade.
     downgrade: Option<Version>,
+    /// This member's own limit of learners.
     max_learners: usize,
 }
 
@@ -211,6 +219,17 @@ impl Cluster {
         go_json(member).into()
     }
 
+    /// Returns the context of the configuration change that adds a learner. It carries this member's limit of learners,
+    /// so that all members apply the same one.
+    pub(crate) fn learner_context(&self, member: Member) -> Bytes {
+        let context = ChangeContext {
+            member,
+            is_promote: false,
+            max_learners: Some(self.max_learners),
+        };
+        go_json(&context).into()
+    }
+
     /// Checks a configuration change against the current members.
     ///
     /// # Errors
@@ -240,7 +259,9 @@ impl Cluster {
                 let is_learner =
                     context.member.is_learner && kind == ConfChangeType::ConfChangeAddLearnerNode;
                 let learners = || self.members.values().filter(|m| m.is_learner).count();
-                if is_learner && learners() >= self.max_learners {
+                // A change without a limit comes from etcd or an earlier release. Those check nothing before they propose,
+                // and apply it with their own flag. Only this member's flag can then lead to the same result as theirs.
+                if is_learner && learners() >= context.max_learners.unwrap_or(self.max_learners) {
                     return Err(ChangeError::TooManyLearners);
                 }
                 Ok(())
@@ -579,6 +600,31 @@ mod tests {
             ),
             Ok(())
         );
+    }
+
+    #[test]
+    fn learner_is_checked_against_limit_of_its_proposer() {
+        let learner = |id| Member {
+            id,
+            is_learner: true,
+            ..Member::default()
+        };
+        let with_limit = |max_learners| {
+            let mut cluster = Cluster {
+                max_learners,
+                ..Cluster::default()
+            };
+            cluster.insert(learner(2));
+            cluster
+        };
+        for (proposer, expected) in [(1, Err(ChangeError::TooManyLearners)), (2, Ok(()))] {
+            let context = with_limit(proposer).learner_context(learner(3));
+            let context = str::from_utf8(&context).unwrap();
+            let add = change(ConfChangeType::ConfChangeAddLearnerNode, 3, context);
+            for own in 0..4 {
+                assert_eq!(with_limit(own).validate(&add), expected);
+            }
+        }
     }
 
     #[test]

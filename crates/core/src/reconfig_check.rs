@@ -174,6 +174,7 @@ fn check_enough_started(voters: usize, started: usize) -> Result<(), Error> {
 ///
 /// Source: etcd v3.7.1 server/etcdserver/server.go AddMember and the functions after it.
 pub(crate) fn to_conf_change(
+    cluster: &Cluster,
     change: MemberChange,
     request_id: u64,
     unix_s: u64,
@@ -186,18 +187,18 @@ pub(crate) fn to_conf_change(
         } => {
             peer_urls.sort();
             let id = member_id(&peer_urls, "", Some(unix_s));
-            let kind = if is_learner {
-                ConfChangeType::ConfChangeAddLearnerNode
-            } else {
-                ConfChangeType::ConfChangeAddNode
-            };
             let member = Member {
                 id: id.0,
                 peer_urls,
                 is_learner,
                 ..Member::default()
             };
-            (kind, id, context(member))
+            if is_learner {
+                let context = Some(cluster.learner_context(member));
+                (ConfChangeType::ConfChangeAddLearnerNode, id, context)
+            } else {
+                (ConfChangeType::ConfChangeAddNode, id, context(member))
+            }
         }
         MemberChange::Remove { id } => (ConfChangeType::ConfChangeRemoveNode, id, None),
         MemberChange::Update { id, peer_urls } => {

@@ -12,7 +12,8 @@ use crate::{ChangeError, ClusterMember, Error, SubmitResult};
 
 impl Member {
     /// Applies a configuration change to the cluster and to raft, and adds the result for its caller to the batch.
-    /// Returns true if it was rejected. An error is fatal.
+    /// Returns true if it was rejected and would have added a voter. Members may rightly decide differently about learners,
+    /// if a member of etcd has proposed one. An error is fatal.
     ///
     /// The log keeps etcd's bytes. Only this function translates them for raft.
     pub(super) fn apply_conf_change(
@@ -78,7 +79,7 @@ impl Member {
             };
             batch.changes.push((token, outcome));
         }
-        Ok(rejection.is_some())
+        Ok(rejection.is_some() && change.r#type() == raftpb::ConfChangeType::ConfChangeAddNode)
     }
 
     /// Returns true if this member does not lead and the change adds a voter that raft already has, so raft need not

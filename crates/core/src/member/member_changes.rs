@@ -2,6 +2,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::MemberId;
+use quorate_proto::raftpb::ConfChange;
+use raft::GetEntriesContext;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
@@ -10,7 +12,7 @@ use crate::actions::LogEvent;
 use crate::raft_conversion::conf_change_entry;
 use crate::reconfig_check::{self, ReconfigState};
 use crate::waiters::Waiter;
-use crate::{Error, MemberChange, SubmitResult, Token};
+use crate::{ChangeError, Error, MemberChange, SubmitResult, Token};
 
 impl Member {
     /// Adds the entry for a member change to `entries` if the change passes etcd's checks. Otherwise replies with the
@@ -40,7 +42,12 @@ impl Member {
         }
         let request_id = self.ids.next();
         let is_update = matches!(change, MemberChange::Update { .. });
-        let (change, id) = reconfig_check::to_conf_change(change, request_id, unix_s);
+        let (change, id) =
+            reconfig_check::to_conf_change(&self.stores.cluster, change, request_id, unix_s);
+        if self.exceeds_learner_limit(&change) {
+            let error = Error::Membership(ChangeError::TooManyLearners);
+            return self.reply(token, SubmitResult::Failed(error));
+        }
         let data: Bytes = change.encode_to_vec().into();
         let waiter = Waiter::Change {
             token,
@@ -49,6 +56,19 @@ impl Member {
         };
         self.waiters.register_without_deadline(request_id, waiter);
         entries.push(conf_change_entry(data));
+    }
+
+    /// Returns true if a change adds one learner too many. It must then stay out of the log, because members of etcd with
+    /// a higher limit would accept it. Returns false while an unapplied change may make room: applying decides then.
+    fn exceeds_learner_limit(&self, change: &ConfChange) -> bool {
+        let may_change = || {
+            let log = &self.node.raft.raft_log;
+            let context = GetEntriesContext::empty(false);
+            let unapplied = log.entries(self.applied.index + 1, None, context);
+            let is_change = |entry: &Entry| entry.get_entry_type() != EntryType::EntryNormal;
+            unapplied.map_or(true, |entries| entries.iter().any(is_change))
+        };
+        self.stores.cluster.validate(change) == Err(ChangeError::TooManyLearners) && !may_change()
     }
 
     /// Runs the strict reconfiguration check if it is enabled, and logs a rejection. `unix_s` is the time from which
@@ -75,7 +95,7 @@ impl Member {
     fn check_learner_ready(&mut self, id: MemberId) -> Result<(), Error> {
         let prs = self.node.raft.prs();
         let matched = |id: MemberId| prs.get(id.0).map(|p| p.matched);
-        let learner = matched(id).ok_or(Error::Membership(crate::ChangeError::IdNotFound))?;
+        let learner = matched(id).ok_or(Error::Membership(ChangeError::IdNotFound))?;
         let leader = matched(self.config.member_id).unwrap_or(0);
         if learner.saturating_mul(10) < leader.saturating_mul(9) {
             let matched = learner;

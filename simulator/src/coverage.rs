@@ -48,7 +48,7 @@ pub const NAMES: &[&str] = &[
     // Members whose state differs.
     "leader found that its state differs", "member whose state differs was told to stop", "member whose state differs stopped",
     "member whose state differs was taken away",
-    "nobody could say whose state differs",
+    "nobody could say whose state differs", "states were equal although digests differed",
     // Time.
     "clock ran fast", "clock ran slow", "clock jumped", "wall clock jumped", "member paused", "leader paused",
     "clock stood still", "machine and its clock stood still", "late ticks were made up for",

@@ -1,7 +1,5 @@
-//! Detection of members whose state diverged from the others. It compares the running digests of members at one log index.
-//!
-//! The leader requests the digests of the others regularly. The server decides when, since it has a clock. This module
-//! evaluates the responses.
+//! Majority votes on which members have diverged, given one number for the state of each. `state_check.rs` decides when a vote
+//! is needed, and who takes part.
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
@@ -109,7 +107,11 @@ impl CorruptionMonitor {
 
 /// Evaluates the digests of members at one index. A majority of the cluster with equal digests is right. Without one,
 /// it is unknown which members are right. `members` is the size of the cluster.
-fn majority_verdict(own: MemberId, digests: &[(MemberId, u64)], members: usize) -> Verdict {
+pub(crate) fn majority_verdict(
+    own: MemberId,
+    digests: &[(MemberId, u64)],
+    members: usize,
+) -> Verdict {
     let mut by_digest: BTreeMap<u64, Vec<MemberId>> = BTreeMap::new();
     for (id, digest) in digests {
         by_digest.entry(*digest).or_default().push(*id);

@@ -164,6 +164,8 @@ mod redact;
 mod renamed;
 mod rng;
 mod size_text;
+mod state_check;
+mod state_summary;
 mod status;
 mod stores;
 mod url_similarity;
@@ -220,6 +222,12 @@ pub use raft_conversion::CONF_STATE_KEY;
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use renamed::*;
 pub use size_text::humanized;
+#[doc(hidden)]
+pub use state_check::{
+    CapturedStates, Conclusion, DigestResponse, StateCheck, has_unattributed_alarm,
+};
+#[doc(hidden)]
+pub use state_summary::{StateCapture, StateSummary};
 pub use status::MemberStatus;
 pub use stores::{Stores, response_limit};
 pub use v2_request::V2Request;

@@ -11,6 +11,7 @@ use crate::Cluster;
 use crate::metrics::MemberMetrics;
 use crate::promotion_metrics::PromotionMetrics;
 use crate::quota::QuotaUsage;
+use crate::state_summary::StateCapture;
 
 /// Status of a member for the API server. Only the member writes it. Any thread can read it cheaply.
 #[derive(Debug)]
@@ -46,6 +47,7 @@ struct StatusDetails {
     cluster_version: Arc<str>,
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,
+    state_capture: Option<StateCapture>,
 }
 
 impl MemberStatus {
@@ -108,6 +110,16 @@ impl MemberStatus {
     /// Returns the index of the last applied entry that is visible to readers.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
+    }
+
+    /// Returns the state that this member has captured last.
+    #[doc(hidden)]
+    pub fn state_capture(&self) -> Option<StateCapture> {
+        self.details.read().state_capture
+    }
+
+    pub(crate) fn set_state_capture(&self, capture: StateCapture) {
+        self.details.write().state_capture = Some(capture);
     }
 
     /// Returns how often a new leader became known.

@@ -297,6 +297,7 @@ fn diverged_follower_stops_and_others_continue() {
         begun.elapsed()
     );
     assert!(log(&cluster, damaged).contains(DIVERGED));
+    assert!(log(&cluster, damaged).contains("differs in keys (22 on both, but not the same)"));
     fill(&cluster, leader, 50);
     assert!(cluster.running().len() == 2 && alarms(&cluster, leader).unwrap().is_empty());
     // It stops again after a restart.
@@ -308,6 +309,34 @@ fn diverged_follower_stops_and_others_continue() {
     cluster.remove(damaged).unwrap();
     let leader = cluster.wait_leader().unwrap();
     assert_replaced(&mut cluster, leader, damaged);
+}
+
+/// A digest is only a reason to compare the states.
+#[test]
+fn member_with_another_digest_and_the_same_state_continues() {
+    let _machine_lock = lock_machine();
+    let mut cluster = start_three_members(&[]);
+    let (leader, other) = leader_and_follower(&cluster);
+    fill(&cluster, leader, 20);
+    cluster.begin_stop(other).unwrap();
+    cluster.end_stop(other).unwrap();
+    let snap = cluster.member(other).data_dir().join("member/snap");
+    let backend = open_backend(&snap.join(BACKEND_FILE));
+    let applied = backend.applied();
+    backend
+        .begin_apply(applied.index, applied.term)
+        .commit(applied.digest ^ 2);
+    backend.freeze().unwrap().run().unwrap();
+    drop(backend);
+    cluster.start_with(other, &[]).unwrap();
+    eventually("a comparison", || {
+        fill(&cluster, leader, 5);
+        let has_compared = |place| log(&cluster, place).contains("compared states; they are equal");
+        let is_done = cluster.places().into_iter().any(has_compared);
+        is_done.then_some(()).ok_or(Failure::new("not yet"))
+    });
+    fill(&cluster, other, 20);
+    assert!(!cluster.has_ended(other).unwrap() && alarms(&cluster, other).unwrap().is_empty());
 }
 
 /// Anybody who can reach the peer port can send this notification, so a member must check its own state before it stops.

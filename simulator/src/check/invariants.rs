@@ -11,6 +11,8 @@ pub(crate) struct Invariants {
     leaders: BTreeMap<u64, u64>,
     /// Digest after each entry, starting with entry 1. 0 means unknown.
     digests: Vec<u64>,
+    /// True once a wrong digest may have spread with snapshots.
+    may_digests_differ: bool,
 }
 
 impl Invariants {
@@ -44,6 +46,7 @@ impl Invariants {
             let text = format!("m{number} has applied {applied} of {committed}");
             return Some(Violation::new("only what is committed is applied", text));
         }
+        let differs = differs || self.may_digests_differ;
         let compared = running.compared_index..=applied;
         for index in compared.filter(|_| !differs) {
             let Some(digest) = member.digest_at(index) else {
@@ -55,6 +58,11 @@ impl Invariants {
         }
         running.compared_index = applied;
         None
+    }
+
+    /// Ends the comparison of digests for the rest of the run.
+    pub(crate) fn allow_different_digests(&mut self) {
+        self.may_digests_differ = true;
     }
 
     /// Returns true if no leader of a later term is known.

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{AlarmType, RangeRequest};
 
 use super::Violation;
 use super::replies::{range_answer, refusal};
-use crate::model::{Model, Peer};
+use crate::model::{Model, Peer, published_name};
 
 /// Number of old revisions that are compared.
 const OLD_REVISIONS: i64 = 4;
@@ -242,7 +242,7 @@ fn check_alarms(model: &Model, applied_index: u64, stores: &Stores) -> Result<()
 fn peer(member: &ClusterMember) -> Peer {
     Peer {
         id: member.id,
-        name: member.name.clone(),
+        name: published_name(&member.name, &member.client_urls),
         peer_urls: member.peer_urls.clone(),
         client_urls: member.client_urls.clone(),
         is_learner: member.is_learner,

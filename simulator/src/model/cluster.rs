@@ -27,11 +27,19 @@ impl From<&Member> for Peer {
     fn from(member: &Member) -> Self {
         Self {
             id: member.id,
-            name: member.name.clone(),
+            name: published_name(&member.name, &member.client_ur_ls),
             peer_urls: member.peer_ur_ls.clone(),
             client_urls: member.client_ur_ls.clone(),
             is_learner: member.is_learner,
         }
+    }
+}
+
+/// Returns a member's name if it has published itself. Until then, other members may know it by different names.
+pub(crate) fn published_name(name: &str, client_urls: &[String]) -> String {
+    match client_urls {
+        [] => String::new(),
+        _ => name.to_owned(),
     }
 }
 
@@ -87,7 +95,7 @@ impl Cluster {
         }
     }
 
-    /// Applies a membership change.
+    /// Applies a membership change. `learners_max` counts only for a change without a limit of its own.
     pub(super) fn apply(
         &mut self,
         change: &ConfChange,
@@ -133,7 +141,10 @@ impl Cluster {
                 self.check_urls(id, &peer.peer_urls)?;
                 let learners = self.members.values().filter(|m| m.is_learner).count();
                 let adds_learner = kind == Ok(ConfChangeType::ConfChangeAddLearnerNode);
-                if adds_learner && peer.is_learner && learners >= learners_max {
+                let limit = context.0["maxLearners"]
+                    .as_u64()
+                    .unwrap_or(learners_max as u64);
+                if adds_learner && peer.is_learner && learners as u64 >= limit {
                     return Err(Refusal::TooManyLearners);
                 }
                 self.members.insert(id, peer);

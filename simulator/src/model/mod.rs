@@ -32,6 +32,7 @@ mod txn;
 
 pub use answer::{Answer, AuthReply, OpAnswer, Outcome, RangeAnswer, Refusal, TxnAnswer};
 pub use auth::{AccessKind, Auth, Caller};
+pub(crate) use cluster::published_name;
 pub use cluster::{Cluster, Peer};
 pub use entry::{Entry, EntryKind, Proposer, TAG_FIELD, tag_of, tagged};
 pub use key_range::KeyRange;

@@ -96,6 +96,8 @@ pub struct Machine {
     pub(crate) has_met_fault: bool,
     /// Damage to its stored data. A damaged member may refuse to start.
     pub(crate) damage: Option<&'static str>,
+    /// True if the stored digest becomes wrong at the next start, and the state stays right.
+    pub(crate) gets_wrong_digest: bool,
     /// Number of durable log appends until damage at the end of the log can be detected. A crash before that would hide the
     /// damage.
     pub(crate) appends_until_damage_shows: u8,
@@ -155,6 +157,7 @@ impl Machine {
             is_faulty: false,
             has_met_fault: false,
             damage: None,
+            gets_wrong_digest: false,
             appends_until_damage_shows: 0,
             log: BTreeMap::new(),
             durable: DurableLog::default(),

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_backend::{DefragmentJob, FlushJob};
 use quorate_core::{
-    CorruptionMonitor, CurrentStores, Member, PeerChange, SnapshotInstall, SnapshotToSave, Stores,
+    CurrentStores, Member, PeerChange, SnapshotInstall, SnapshotToSave, StateCheck, Stores,
     Submission,
 };
 use quorate_disk::File;
@@ -75,7 +75,7 @@ pub(crate) struct RunningMember {
     pub(crate) removed_ms: Option<u64>,
     pub(crate) was_leader: bool,
     /// Results of its digest comparisons.
-    pub(crate) corruption_check: CorruptionMonitor,
+    pub(crate) state_check: StateCheck,
     /// Applied index after the last step.
     pub(crate) last_applied: u64,
 }

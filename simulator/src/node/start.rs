@@ -3,7 +3,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_core::{
-    Config, Member, RECEIVED_SUFFIX, RecoveredLog, Stores, has_new_history, received_file,
+    Config, Member, RECEIVED_SUFFIX, RecoveredLog, StateCheck, Stores, has_new_history,
+    received_file,
 };
 use quorate_disk::Disk;
 use quorate_mvcc::WatchHub;
@@ -61,6 +62,9 @@ impl Machine {
         let received = find_leftover_snapshots(&names, &opened);
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {
             self.damage = None;
+        }
+        if std::mem::take(&mut self.gets_wrong_digest) {
+            corrupt_digest(&opened.stores);
         }
         let remotes = match options.start {
             Start::Join { members, .. } => members,
@@ -157,6 +161,7 @@ impl Machine {
             large_value_bytes: self.limits.large_value_bytes,
             keep_snapshots: self.limits.snapshots_kept,
             has_released: false,
+            state_check: StateCheck::new(&member.status().alarms()),
             member,
             wal,
             snapshotter,
@@ -183,7 +188,6 @@ impl Machine {
             is_watch_due: false,
             removed_ms: None,
             was_leader: false,
-            corruption_check: Default::default(),
             last_applied: 0,
         });
         Ok(report)

@@ -16,7 +16,7 @@ pub struct Limits {
     pub pre_vote: bool,
     /// True if the first election may be brought forward.
     pub advance: bool,
-    /// Maximum size of a request, in bytes. The same on all members.
+    /// Maximum size of a request, in bytes.
     pub max_request_bytes: usize,
     /// Number of entries between two snapshots of the log.
     pub snapshot_count: u64,
@@ -74,9 +74,9 @@ pub struct Limits {
     pub checkpoint_ms: Option<u64>,
     /// Maximum duration of a disk sync, in milliseconds.
     pub sync_ms: u64,
-    /// True if membership changes that endanger the quorum are rejected. The same on all members.
+    /// True if membership changes that endanger the quorum are rejected.
     pub strict: bool,
-    /// Maximum number of learners in the cluster. The same on all members.
+    /// Maximum number of learners in the cluster, for additions that this member proposes.
     pub max_learners: usize,
     /// Bcrypt cost of password hashes.
     pub bcrypt_cost: u32,
@@ -200,6 +200,14 @@ impl Limits {
             self.quota_bytes = i64::try_from(random.choose(&QUOTAS_BYTES)).unwrap_or(0);
             self.has_quota = true;
         }
+    }
+
+    /// Draws the flags that concern the whole cluster, but differ between members while an operator changes them.
+    pub(crate) fn draw_flags(&mut self, random: &mut Random) {
+        self.strict = random.one_in(2);
+        self.max_learners = choose_size(random, &[1, 1, 2, 3]);
+        self.max_request_bytes = choose_size(random, &[4 << 10, 64 << 10, 1 << 20]);
+        self.bcrypt_cost = 4 + u32::from(random.one_in(8));
     }
 
     /// Draws the limits that may differ between members, and between two starts of a member.

@@ -54,6 +54,8 @@ pub struct Plan {
     /// True if images contain the voters of an older cluster. Members of etcd send such images if their data was restored from a
     /// backup.
     pub is_restored: bool,
+    /// True if each member has its own flags, and each initial one its own names for the others.
+    pub has_mixed_flags: bool,
 }
 
 impl Plan {
@@ -93,6 +95,7 @@ impl Plan {
             operations: options.operations.unwrap_or(u64::MAX),
             is_beyond,
             is_restored: Random::for_purpose(seed, "restored").one_in(4),
+            has_mixed_flags: Random::for_purpose(seed, "mixed flags").one_in(2),
         }
     }
 
@@ -111,6 +114,7 @@ impl Plan {
             operations: u64::MAX,
             is_beyond: false,
             is_restored: false,
+            has_mixed_flags: false,
         }
     }
 

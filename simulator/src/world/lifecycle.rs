@@ -70,6 +70,9 @@ impl World {
         let draws = machine.epoch > 0 && machine.random.one_in(one_in);
         if draws {
             machine.limits.draw_member_limits(&mut machine.random);
+            if self.plan.has_mixed_flags {
+                machine.limits.draw_flags(&mut machine.random);
+            }
         }
         draws
     }

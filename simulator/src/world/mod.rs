@@ -2,10 +2,11 @@
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::{AdmissionLimits, ClusterMember, MemberChange, SubmitResult, Token};
+use prost::Message as _;
+use quorate_core::{AdmissionLimits, Cluster, ClusterMember, MemberChange, SubmitResult, Token};
 use quorate_mvcc::StreamId;
 use quorate_proto::MemberId;
-use quorate_proto::raftpb::Message;
+use quorate_proto::raftpb::{ConfChange, Message};
 use quorate_server::bootstrap::Start;
 use quorate_wal::Entry;
 
@@ -69,10 +70,23 @@ impl CommittedEntry {
             index: entry.index,
             term: entry.term,
             kind: entry.kind,
-            data: entry.data.clone(),
+            data: without_name(entry).unwrap_or_else(|| entry.data.clone()),
         };
         (entry.index, committed)
     }
+}
+
+/// Returns the data of an entry that creates the cluster without the name in it, which differs between the initial members.
+/// Returns `None` for any other entry.
+fn without_name(entry: &Entry) -> Option<Bytes> {
+    if entry.term != 1 {
+        return None;
+    }
+    let mut change = ConfChange::decode(entry.data.clone()).ok()?;
+    let mut member: ClusterMember = serde_json::from_slice(change.context.as_ref()?).ok()?;
+    member.name.clear();
+    change.context = Some(Cluster::member_context(&member));
+    Some(change.encode_to_vec().into())
 }
 
 /// Origin of an entry.
@@ -299,17 +313,21 @@ impl World {
 
     fn bootstrap(&mut self) {
         let numbers = 1..=self.plan.members;
-        let founder = |number: u64| ClusterMember {
-            id: number,
-            name: format!("m{number}"),
-            peer_urls: vec![peer_url(number)],
-            ..ClusterMember::default()
-        };
-        let members: Vec<_> = numbers.clone().map(founder).collect();
-        for number in numbers {
+        let has_own_names = self.plan.has_mixed_flags;
+        for number in numbers.clone() {
+            // Discovery by DNS makes each member call the others by names of its own.
+            let founder = |id: u64| ClusterMember {
+                id,
+                name: match has_own_names && id != number {
+                    true => format!("{id} of m{number}"),
+                    false => format!("m{id}"),
+                },
+                peer_urls: vec![peer_url(id)],
+                ..ClusterMember::default()
+            };
             let start = Start::Found {
                 member_id: MemberId(number),
-                members: members.clone(),
+                members: numbers.clone().map(founder).collect(),
             };
             let limits = self.limits_of(number);
             self.add_machine(number, start, limits);
@@ -330,6 +348,10 @@ impl World {
         {
             let purpose = format!("limits of {number}");
             limits.draw_member_limits(&mut Random::for_purpose(self.plan.seed, &purpose));
+        }
+        if self.plan.has_mixed_flags {
+            let purpose = format!("flags of {number}");
+            limits.draw_flags(&mut Random::for_purpose(self.plan.seed, &purpose));
         }
         limits
     }

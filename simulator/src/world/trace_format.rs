@@ -94,9 +94,9 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::Unreachable(id) => return format!("hears that member {id} cannot be reached"),
         Event::Fatal(why) => return format!("is to end: {why}"),
         Event::MemberList(list) => return format!("hears who the members are from {}", list.from),
-        Event::Compare(ComparisonStep::Compare(_, points)) => {
+        Event::Compare(ComparisonStep::Compare(points)) => {
             let points = points.iter();
-            let points = points.map(|(index, digest)| format!("{digest:x} at entry {index}"));
+            let points = points.map(|(_, index, digest)| format!("{digest:x} at entry {index}"));
             let points: Vec<_> = points.collect();
             return format!("hears digests of others: {}", or_none(&points.join(", ")));
         }
@@ -119,6 +119,7 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::ReplaceWithOlder => "is to give way to an older version",
         Event::Kill => "is to be killed",
         Event::Operator => "hears from the operator",
+        Event::Compare(ComparisonStep::Capture { .. }) => "asks for the states of others",
     };
     text.to_owned()
 }

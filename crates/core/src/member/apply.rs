@@ -20,7 +20,7 @@ use crate::memory_log::EntryId;
 use crate::quota::{self, Quota};
 use crate::stores::{Stores, response_limit};
 use crate::waiters::Waiter;
-use crate::{ApplyResult, Error, Request, SubmitResult, Token, digest};
+use crate::{ApplyResult, Error, Request, StateCapture, SubmitResult, Token, digest};
 
 /// A batch of entries that is being applied.
 pub(super) struct ApplyBatch {
@@ -56,7 +56,9 @@ pub(super) struct Effects {
     /// True if a client deleted keys without a lease during a NOSPACE alarm.
     pub(super) deleted_while_full: bool,
     pub(super) cluster_changed: bool,
-    pub(super) alarms_changed: bool,
+    /// Index of the first entry that concerned alarms.
+    pub(super) alarms_index: Option<u64>,
+    state_capture: Option<StateCapture>,
 }
 
 impl Member {
@@ -100,6 +102,9 @@ impl Member {
         self.stores.auth.publish();
         self.stores.kv.publish();
         self.actions.published = true;
+        if let Some(capture) = effects.state_capture {
+            self.shared_status.set_state_capture(capture);
+        }
         self.shared_status.set_applied(last.index);
         self.node.mut_store().set_snapshot_at(Some(EntryId {
             index: last.index,
@@ -271,7 +276,7 @@ impl Member {
             }
             self.poll_versions_now();
         }
-        if effects.alarms_changed {
+        if effects.alarms_index.is_some() {
             self.shared_status.set_alarms(self.stores.alarm_list());
         }
         for token in self.lease_renewals.take_revoked(&effects.revoked) {
@@ -434,7 +439,9 @@ impl Stores {
                 ApplyResult::Done
             }
             Request::Alarm(r) => {
-                effects.alarms_changed = true;
+                effects.alarms_index.get_or_insert(ctx.index);
+                let capture = StateCapture::if_requested(request, ctx.index, self);
+                effects.state_capture = capture.or(effects.state_capture);
                 ApplyResult::Alarm(self.alarms.apply(txn, r))
             }
             _ => ApplyResult::Auth {

@@ -1,33 +1,27 @@
-//! Compares the running digests of Quorate members all the time. A member whose state differs is found within seconds,
-//! and stops.
+//! Compares the running digests of Quorate members all the time. A difference leads to a comparison of their states
+//! (`states.rs`).
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use quorate_core::{CorruptionMonitor, DigestComparison, Submission, SubmitResult, Verdict};
+use quorate_core::{DigestResponse, StateCheck, Submission, SubmitResult};
 use quorate_proto::MemberId;
-use quorate_transport::Transport;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Monitor;
+use crate::crate_options::ms;
 use crate::local_client::LocalClient;
-use crate::queue::{Event, Queue};
 
-/// Topic of a digest request. The body is the index, 8 bytes, big endian. An empty body requests the newest digest.
-pub(super) const DIGEST_TOPIC: &str = "digest";
-/// Topic of the message that tells a member that its state differs from that of a majority.
-pub(super) const DIVERGED_TOPIC: &str = "diverged";
+/// Topic of a request for the newest digest. It has no body.
+pub(super) const DIGEST_TOPIC: &str = "running-digest";
+/// Topics of earlier releases, which stop members and raise alarms on different digests alone. The response is empty: for them,
+/// this member's digest is unknown.
+pub(super) const EARLIER_TOPICS: [&str; 2] = ["digest", "diverged"];
 
 /// Time between two comparisons.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of times that a member checks itself after it was told that it differs, and pause between them. The other
-/// members may not have applied the same index yet.
-const SELF_CHECK_ATTEMPTS: u32 = 4;
-const SELF_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Longest time that the leader waits until the other member has checked itself.
-const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A log index and the digest at this index.
 ///
@@ -66,188 +60,73 @@ async fn own_digest_at(client: &LocalClient, index: u64) -> Option<DigestAt> {
     }
 }
 
-/// Returns this member's encoded digest at the index in `body`, or its newest one if `body` has no index. The response
-/// is empty if the digest is not known.
-pub(super) async fn handle_digest_request(client: &LocalClient, body: &[u8]) -> Bytes {
-    let index = body.try_into().map_or(0, u64::from_be_bytes);
-    let digest = own_digest_at(client, index).await;
+/// Returns this member's newest digest, encoded. The response is empty if the digest is not known.
+pub(super) async fn handle_digest_request(client: &LocalClient) -> Bytes {
+    let digest = own_digest_at(client, 0).await;
     digest.map_or_else(Bytes::new, DigestAt::encode)
 }
 
-/// Stops this member, because its state differs from that of a majority.
-pub(super) fn stop_diverged(queue: &Queue) {
-    queue.push(Event::Fatal(quorate_core::DIVERGED_MESSAGE.to_owned()));
-}
-
-/// Requests the digests of `others`, and returns true if this member's differs from that of a majority, or, without a
-/// majority, from that of the leader, which reaches more members. The member checks this itself, because anyone who
-/// reaches its port can claim that it has diverged.
-pub(super) async fn has_diverged(
-    client: &LocalClient,
-    transport: &Transport,
-    own: MemberId,
-    leader: MemberId,
-    others: &[MemberId],
-) -> bool {
-    let Some(own_digest) = own_digest_at(client, 0).await else {
-        return false;
-    };
-    for _ in 0..SELF_CHECK_ATTEMPTS {
-        let other_digests = digests_of(transport, others, own_digest.index, TIMEOUT).await;
-        let comparison = DigestComparison::new(own, others.len() + 1);
-        match comparison.verdict(
-            own_digest.digest,
-            digests_at_index(other_digests, own_digest.index),
-        ) {
-            Verdict::Own => return true,
-            Verdict::Unknown(different) if different.contains(&leader) => return true,
-            _ => {}
-        }
-        tokio::time::sleep(SELF_CHECK_INTERVAL).await;
-    }
-    false
-}
-
-/// Requests the digests of several members in parallel, at an index; 0 means the newest. Leaves out members of etcd,
-/// and members that do not respond or have no such digest.
-async fn digests_of(
-    transport: &Transport,
-    ids: &[MemberId],
-    index: u64,
-    timeout: Duration,
-) -> Vec<(MemberId, DigestAt)> {
-    let mut requests = JoinSet::new();
-    for id in ids.iter().copied() {
-        let transport = transport.clone();
-        requests.spawn(async move { Some((id, digest_of(&transport, id, index, timeout).await?)) });
-    }
-    let mut digests: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
-    digests.sort_by_key(|(id, _)| *id);
-    digests
-}
-
-/// Requests the digest of a Quorate member at an index; 0 means the newest. Returns `None` if it is not a connected
-/// Quorate member, does not respond, or has no such digest.
-async fn digest_of(
-    transport: &Transport,
-    id: MemberId,
-    index: u64,
-    timeout: Duration,
-) -> Option<DigestAt> {
-    // A request to an unreachable member would delay the comparison of the others.
-    if !transport.is_quorate(id) || transport.active_since(id).is_none() {
-        return None;
-    }
-    let body = if index == 0 {
-        Bytes::new()
-    } else {
-        Bytes::copy_from_slice(&index.to_be_bytes())
-    };
-    let response = transport.exchange(id, DIGEST_TOPIC, body, timeout);
-    DigestAt::decode(&response.await.ok()?)
-}
-
-/// Returns the digests that are at this index, and leaves out the others.
-fn digests_at_index(
-    digests: Vec<(MemberId, DigestAt)>,
-    index: u64,
-) -> impl Iterator<Item = (MemberId, u64)> {
-    let matching = digests
-        .into_iter()
-        .filter(move |(_, point)| point.index == index);
-    matching.map(|(id, point)| (id, point.digest))
-}
-
 impl Monitor {
-    /// Starts a task that compares the members' digests every `COMPARE_INTERVAL` while this member leads, and acts on a
-    /// confirmed difference.
+    /// Starts a task that compares the members' digests every `COMPARE_INTERVAL` while this member leads, and their states
+    /// when [`StateCheck`] asks for that.
     pub(super) fn compare_digests(&self) {
         let this = self.clone();
+        let mut check = StateCheck::new(&self.view.alarms());
         self.runtime.spawn(async move {
-            let mut corruption_monitor = CorruptionMonitor::default();
+            let zero = Instant::now();
             let mut interval = tokio::time::interval(COMPARE_INTERVAL);
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 interval.tick().await;
-                let verdict = this.compare_if_leading().await;
-                // Only a verdict of a majority is confirmed at once. Without a majority, a member that lags may still
-                // decide which state is right, so the next round confirms it.
-                let is_proven = matches!(verdict, Verdict::Own | Verdict::Others(_));
-                let mut confirmed = corruption_monitor.confirm(verdict);
-                if is_proven && confirmed.is_none() {
-                    confirmed = corruption_monitor.confirm(this.compare_if_leading().await);
-                }
-                if let Some(verdict) = confirmed {
-                    this.handle_verdict(&verdict).await;
+                let responses = this.digest_responses().await;
+                if check.handle_digests(ms(zero.elapsed()), &responses, &this.view.alarms()) {
+                    this.compare_states(&mut check, zero).await;
                 }
             }
         });
     }
 
-    /// Compares this member's digests with those of the others if it leads. Otherwise returns `Verdict::Agreed`.
-    async fn compare_if_leading(&self) -> Verdict {
-        if self.leads() {
-            self.compare_now().await
-        } else {
-            Verdict::Agreed
+    /// Requests the digests of the other members in parallel if this one leads, and compares each with its own at the same
+    /// index. Leaves out members that do not respond.
+    async fn digest_responses(&self) -> Vec<DigestResponse> {
+        if !self.leads() {
+            return Vec::new();
         }
+        let mut requests = JoinSet::new();
+        for id in self.comparable_members() {
+            let this = self.clone();
+            requests.spawn(async move { this.digest_response(id).await });
+        }
+        let mut responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+        responses.sort_by_key(|response| response.id);
+        responses
     }
 
-    /// Compares this member's digests with those of the other members, and returns which have diverged.
-    /// [`DigestComparison`] has the rules.
-    async fn compare_now(&self) -> Verdict {
-        let (own, members) = (self.view.member_id(), self.view.members());
-        // Members without client URLs in this member's list are not compared. They may hold entries that a majority has
-        // lost, and must not be stopped for that.
+    async fn digest_response(&self, id: MemberId) -> Option<DigestResponse> {
+        let response = self
+            .transport
+            .exchange(id, DIGEST_TOPIC, Bytes::new(), TIMEOUT);
+        let differs_at = match DigestAt::decode(&response.await.ok()?) {
+            Some(theirs) => own_digest_at(&self.local_client, theirs.index)
+                .await
+                .and_then(|own| (own != theirs).then_some(theirs.index)),
+            None => None,
+        };
+        Some(DigestResponse { id, differs_at })
+    }
+
+    /// Returns the other Quorate members that are connected. Leaves out those without client URLs in this member's list:
+    /// they may hold entries that a majority has lost, and must not be stopped for that.
+    pub(super) fn comparable_members(&self) -> Vec<MemberId> {
+        let members = self.view.members();
         let published = members.iter().filter(|m| !m.client_ur_ls.is_empty());
-        let others = published.map(|m| MemberId(m.id)).filter(|id| *id != own);
-        let others: Vec<MemberId> = others.collect();
-        let mut comparison = DigestComparison::new(own, members.len());
-        // A member that does not respond, or has no digest at the index, is compared at another time.
-        for (_, theirs) in digests_of(&self.transport, &others, 0, TIMEOUT).await {
-            if let Some(own) = own_digest_at(&self.local_client, theirs.index).await {
-                comparison.add_digest(theirs.index, own.digest, theirs.digest);
-            }
-        }
-        let Some(compare_index) = comparison.compare_index() else {
-            return Verdict::Agreed;
+        let is_connected = |id: &MemberId| {
+            self.transport.is_quorate(*id) && self.transport.active_since(*id).is_some()
         };
-        // A snapshot that was installed meanwhile may have removed this digest.
-        let Some(own_digest) = own_digest_at(&self.local_client, compare_index).await else {
-            return Verdict::Agreed;
-        };
-        let theirs = digests_of(&self.transport, &others, compare_index, TIMEOUT).await;
-        comparison.verdict(own_digest.digest, digests_at_index(theirs, compare_index))
-    }
-
-    /// Acts on a confirmed comparison: stops this member or tells others to stop if they diverged, or raises a CORRUPT
-    /// alarm if no majority agrees.
-    async fn handle_verdict(&self, verdict: &Verdict) {
-        match verdict {
-            Verdict::Agreed => {}
-            Verdict::Own => {
-                tracing::error!("this member's state differs from that of a majority");
-                stop_diverged(&self.queue);
-            }
-            Verdict::Others(ids) => {
-                for id in ids {
-                    tracing::error!("member-id" = %id, "a member's state differs from that of a majority; it is told to stop");
-                    let response =
-                        self.transport
-                            .exchange(*id, DIVERGED_TOPIC, Bytes::new(), NOTIFY_TIMEOUT);
-                    if let Err(e) = response.await {
-                        tracing::error!("member-id" = %id, error = %e, "cannot tell it");
-                    }
-                }
-            }
-            Verdict::Unknown(ids) => {
-                tracing::error!(
-                    ?ids,
-                    "members hold different states, and no majority says which is right"
-                );
-                self.raise_corrupt_alarm(MemberId(0)).await;
-            }
-        }
+        published
+            .map(|m| MemberId(m.id))
+            .filter(is_connected)
+            .collect()
     }
 }
 

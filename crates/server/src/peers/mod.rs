@@ -7,6 +7,7 @@ mod metrics;
 mod quotas;
 mod service;
 mod start;
+mod states;
 mod version_and_hash_checks;
 
 use std::collections::BTreeMap;

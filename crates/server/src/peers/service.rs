@@ -8,14 +8,11 @@ use quorate_core::{CurrentStores, Error, MemberChange, MemberStatus, Submission,
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{LeaseId, MemberId};
 use quorate_rpc::Clock;
-use quorate_transport::{
-    BoxFuture, HashKv, RejectReason, Service, TimeToLive, Transport, Versions,
-};
+use quorate_transport::{BoxFuture, HashKv, RejectReason, Service, TimeToLive, Versions};
 use tokio::time::Instant;
 
-use super::{digests, quotas};
+use super::{Monitor, digests, quotas, states};
 use crate::local_client::LocalClient;
-use crate::queue::Queue;
 use crate::version;
 
 /// Longest time that a request waits until all committed entries are applied. Source: etcd v3.7.1
@@ -30,13 +27,12 @@ const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) local_client: LocalClient,
-    pub(crate) queue: Queue,
     pub(crate) view: Arc<MemberStatus>,
     pub(crate) live: CurrentStores,
     pub(crate) auth: AuthReader,
     pub(crate) clock: Clock,
-    /// Connections to other members, for requests to the leader. Set once they exist.
-    pub(crate) transport: Arc<OnceLock<Transport>>,
+    /// Sender of requests to other members. Set once the connections exist.
+    pub(crate) monitor: Arc<OnceLock<Monitor>>,
     /// Longest time for a request.
     pub(crate) timeout: Duration,
     /// Member list that this member received when it joined.
@@ -81,7 +77,7 @@ impl PeerService {
             if remaining.is_zero() {
                 return Err(reject_reason(SubmitResult::Failed(Error::Timeout)));
             }
-            if let Some(transport) = self.transport.get()
+            if let Some(Monitor { transport, .. }) = self.monitor.get()
                 && leader.0 != 0
                 && leader != self.view.member_id()
             {
@@ -107,25 +103,6 @@ impl PeerService {
             }
             tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
         }
-    }
-
-    /// Returns true if this member's state differs from that of a majority.
-    async fn has_diverged(&self) -> bool {
-        let Some(transport) = self.transport.get() else {
-            return false;
-        };
-        let own = self.view.member_id();
-        let members = self.view.members();
-        let ids = members.iter().map(|member| MemberId(member.id));
-        let others: Vec<_> = ids.filter(|id| *id != own).collect();
-        digests::has_diverged(
-            &self.local_client,
-            transport,
-            own,
-            self.view.leader(),
-            &others,
-        )
-        .await
     }
 
     /// Returns the TTL of a lease, and its keys if `keys` is true, after waiting for the committed entries to be
@@ -295,17 +272,19 @@ impl Service for PeerService {
     fn exchange(&self, topic: String, body: Bytes) -> BoxFuture<Result<Bytes, RejectReason>> {
         let this = self.clone();
         Box::pin(async move {
-            match &topic[..] {
-                digests::DIGEST_TOPIC => {
-                    Ok(digests::handle_digest_request(&this.local_client, &body).await)
+            match (&topic[..], this.monitor.get()) {
+                (digests::DIGEST_TOPIC, _) => {
+                    Ok(digests::handle_digest_request(&this.local_client).await)
                 }
-                digests::DIVERGED_TOPIC => {
-                    if this.has_diverged().await {
-                        digests::stop_diverged(&this.queue);
-                    }
+                (states::STATE_TOPIC, Some(monitor)) => {
+                    Ok(monitor.handle_state_request(&body).await)
+                }
+                (states::DIVERGED_TOPIC, Some(monitor)) => {
+                    monitor.handle_diverged(&body).await;
                     Ok(Bytes::new())
                 }
-                quotas::QUOTA_TOPIC => Ok(quotas::handle_quota_request(&this.view)),
+                (topic, _) if digests::EARLIER_TOPICS.contains(&topic) => Ok(Bytes::new()),
+                (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),
             }
         })

@@ -12,6 +12,7 @@ use quorate_transport::{Parts, Transport};
 use super::member_list_probe::MemberListProbe;
 use super::message_handler::PeerMessageHandler;
 use super::service::PeerService;
+use super::states::LastSummary;
 use super::version_and_hash_checks::UnansweredRequests;
 use super::{Monitor, PeerConnections, version_and_hash_checks};
 use crate::config::{Config, Gate, Url};
@@ -50,7 +51,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
     let pending_snapshots = PendingSnapshots::new(view.clone(), args.queue.clone());
     let election_ms = ms(args.config.election_timeout());
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
-    let shared_transport = Arc::new(OnceLock::new());
+    let shared_monitor = Arc::new(OnceLock::new());
     let parts = Parts {
         receiver: Arc::new(PeerMessageHandler {
             queue: args.queue.clone(),
@@ -65,12 +66,11 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
         }),
         service: Arc::new(PeerService {
             local_client: args.local_client.clone(),
-            queue: args.queue.clone(),
             view: view.clone(),
             live: args.handles.live.clone(),
             auth: args.handles.auth.clone(),
             clock: args.clock,
-            transport: Arc::clone(&shared_transport),
+            monitor: Arc::clone(&shared_monitor),
             timeout,
             members_at_join: args.remotes.into(),
         }),
@@ -85,8 +85,20 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
     )
     .map_err(|e| format!("cannot start the links to other members: {e}"))?;
     transport.set_connections_max(ConnectionLimits::raise_and_divide().peers);
+    let monitor = Monitor {
+        transport: transport.clone(),
+        runtime: runtime.clone(),
+        view: view.clone(),
+        live: args.handles.live.clone(),
+        auth: args.handles.auth.clone(),
+        local_client: args.local_client.clone(),
+        queue: args.queue.clone(),
+        timeout,
+        unanswered: UnansweredRequests::default(),
+        last_summary: LastSummary::default(),
+    };
     // This cannot fail, because nothing else sets the cell.
-    let _ = shared_transport.set(transport.clone());
+    let _ = shared_monitor.set(monitor.clone());
     serve(&transport, args.listeners)?;
     // If this member was removed before it received anything, one of these connections reports the removal.
     for member in args.remotes {
@@ -95,17 +107,6 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, String> {
             tracing::warn!("remote-peer-id" = %id, urls = ?member.peer_ur_ls, "cannot reach a member of the cluster");
         }
     }
-    let monitor = Monitor {
-        transport: transport.clone(),
-        runtime: runtime.clone(),
-        view,
-        live: args.handles.live.clone(),
-        auth: args.handles.auth.clone(),
-        local_client: args.local_client.clone(),
-        queue: args.queue.clone(),
-        timeout,
-        unanswered: UnansweredRequests::default(),
-    };
     start_checks(args.config, &monitor, args.is_new)?;
     Ok(PeerConnections {
         transport,

@@ -8,10 +8,11 @@ use quorate_auth::{AuthReader, Identity};
 use quorate_core::{CurrentStores, MemberStatus, Proposal, Request, Submission, SubmitResult};
 use quorate_mvcc::CompactionHash;
 use quorate_proto::MemberId;
-use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_transport::{Error, HashKv, Transport};
 use tokio::runtime::Handle;
 
+use super::states::LastSummary;
 use crate::config::GoDuration;
 use crate::local_client::LocalClient;
 use crate::queue::{Event, Queue};
@@ -32,6 +33,7 @@ pub(crate) struct Monitor {
     /// Longest time for the response to a hash request.
     pub(crate) timeout: Duration,
     pub(crate) unanswered: UnansweredRequests,
+    pub(crate) last_summary: LastSummary,
 }
 
 /// Time between two warnings about a member that does not respond.
@@ -264,11 +266,26 @@ impl Monitor {
     /// Proposes a CORRUPT alarm for the member `id`; 0 means that the corrupt member is unknown. A failure is only
     /// logged.
     pub(super) async fn raise_corrupt_alarm(&self, id: MemberId) {
+        self.change_corrupt_alarm(AlarmAction::Activate, id).await;
+    }
+
+    /// Proposes to raise or to end a CORRUPT alarm. A failure is only logged.
+    pub(super) async fn change_corrupt_alarm(&self, action: AlarmAction, id: MemberId) {
         let request = Request::Alarm(pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Activate.into(),
+            action: action.into(),
             member_id: id.0,
             alarm: pb::AlarmType::Corrupt.into(),
         });
+        if let Err(error) = self.propose_as_root(request).await {
+            tracing::error!(error = %error, "cannot change the alarm of corrupt data");
+        }
+    }
+
+    /// Proposes a request of this member itself, and waits until it is applied.
+    pub(super) async fn propose_as_root(
+        &self,
+        request: Request,
+    ) -> Result<(), quorate_core::Error> {
         let identity = if self.auth.is_enabled() {
             Identity {
                 username: "root".to_owned(),
@@ -285,8 +302,9 @@ impl Monitor {
                 identity,
             })
         };
-        if let SubmitResult::Failed(error) = self.local_client.request(propose).await {
-            tracing::error!(error = %error, "cannot raise the alarm of corrupt data");
+        match self.local_client.request(propose).await {
+            SubmitResult::Failed(error) => Err(error),
+            _ => Ok(()),
         }
     }
 }

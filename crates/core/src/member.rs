@@ -197,11 +197,11 @@ impl Member {
             ids: RequestIds::new(config.member_id, config.start_unix_ms),
             version_monitor: VersionMonitor::new(now_ms + config.downgrade_check_ms),
             auto_compactor: AutoCompactor::new(config.auto_compaction, now_ms),
+            quota_monitor: QuotaMonitor::new(&stores.alarms, node.raft.raft_log.last_index()),
             config,
             node,
             stores,
             quota,
-            quota_monitor: QuotaMonitor::default(),
             shared_stores: stores_handle,
             shared_status: status,
             rng,
@@ -271,7 +271,7 @@ impl Member {
         self.shared_stores.clone()
     }
 
-    /// Returns the running digest after an entry. Members with different digests at one index have diverged.
+    /// Returns the running digest after an entry. Members with different digests at one index may have diverged.
     ///
     /// Returns `None` if the entry is too old or not applied yet, or if the digest is unknown. It is unknown for some
     /// time after this member installed an image without a digest.

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | a member may run etcd | none, as in etcd |
 //! | no member was full, because the alarm was raised by hand | none |
+//! | a member has restarted since the alarm, and cannot know whether it was full | the member counts as one that was |
 //! | a member is full, and no keys were deleted since the alarm | none: the history stays |
 //! | a member is full, keys were deleted, and a retention is configured | none: the history stays as long as the retention says |
 //! | a member is full, and keys were deleted | compacts the older half of the history, then all up to the deletion |
@@ -22,7 +23,7 @@ use super::apply::Effects;
 use crate::actions::LogEvent;
 use crate::quota::{QuotaUsage, Space};
 use crate::waiters::Waiter;
-use crate::{AutoCompaction, Request};
+use crate::{Alarms, AutoCompaction, Request};
 
 /// Milliseconds between two warnings that the database is nearly full.
 const WARNING_INTERVAL_MS: u64 = 600_000;
@@ -39,6 +40,8 @@ const REVOKED_KEYS_PERCENT_MIN: u64 = 10;
 /// State of the quota's supervision.
 #[derive(Debug, Default)]
 pub(super) struct QuotaMonitor {
+    /// Last index of the log at this member's start.
+    start_index: u64,
     next_warning_ms: u64,
     /// Last reports of the other Quorate members; `None` for one that did not respond.
     reports: BTreeMap<MemberId, Option<QuotaUsage>>,
@@ -53,6 +56,8 @@ pub(super) struct QuotaMonitor {
 #[derive(Debug, Default)]
 struct AlarmState {
     is_active: bool,
+    /// True if the alarm was raised before this member's start.
+    is_from_before_start: bool,
     /// Largest size in use at which this member was full, in bytes; 0 if it was not.
     full_bytes: u64,
     /// Number of keys that ended with their leases.
@@ -66,11 +71,27 @@ struct AlarmState {
     freed_ms: Option<u64>,
 }
 
+impl QuotaMonitor {
+    /// Creates the monitor of a member that starts with these alarms, and a log that ends at `start_index`.
+    pub(super) fn new(alarms: &Alarms, start_index: u64) -> Self {
+        let is_active = alarms.is_active(AlarmType::Nospace);
+        Self {
+            start_index,
+            alarm: AlarmState {
+                is_active,
+                is_from_before_start: is_active,
+                ..AlarmState::default()
+            },
+            ..Self::default()
+        }
+    }
+}
+
 impl Member {
     /// Stores the [`QuotaUsage`] of other members, which a leader needs about once a second. Logs quotas that differ
     /// from this member's.
     ///
-    /// `reports` has every other member that is known to be a Quorate member, with `None` if it did not respond. As long as a
+    /// `reports` has every other member that is known to be a Quorate member or never started, with `None` if it did not respond. As long as a
     /// member is missing, NOSPACE alarms stay until they are disarmed.
     pub fn handle_member_quotas(&mut self, reports: &[(MemberId, Option<QuotaUsage>)]) {
         let monitor = &mut self.quota_monitor;
@@ -97,7 +118,12 @@ impl Member {
         if !self.track_alarm() {
             return;
         }
-        let alarm = &mut self.quota_monitor.alarm;
+        let QuotaMonitor {
+            alarm, start_index, ..
+        } = &mut self.quota_monitor;
+        alarm.is_from_before_start |= effects
+            .alarms_index
+            .is_some_and(|index| index <= *start_index);
         alarm.revoked_keys += effects.revoked_keys;
         let keys = || self.stores.kv.reader().keys_total() as u64 + alarm.revoked_keys;
         let are_many_revoked = effects.revoked_keys > 0
@@ -187,6 +213,7 @@ impl Member {
             alarm.full_bytes = (alarm.full_bytes.max(seen_bytes)).max(self.quota.take_full_bytes());
         }
         let space = match monitor.alarm.full_bytes {
+            0 if monitor.alarm.is_from_before_start => Space::Freed,
             0 => Space::Sufficient,
             full_bytes if is_nearly_full || in_use_bytes >= full_bytes => Space::Full,
             _ => Space::Freed,
@@ -211,13 +238,15 @@ impl Member {
     }
 
     /// Returns the requests that end the NOSPACE alarms of present and former members, and logs them. An alarm with any
-    /// other member id was raised by hand, and stays.
+    /// other member id was raised by hand and stays, unless it came with a restored backup.
     fn end_alarms(&mut self) -> Vec<Request> {
         let cluster = &self.stores.cluster;
+        let is_restored =
+            self.quota_monitor.alarm.is_from_before_start && self.data_loss.is_new_history();
         let mut requests = Vec::new();
         for alarm in self.stores.alarms.list(AlarmType::Nospace.into()) {
             let id = alarm.member_id;
-            if cluster.member(id).is_some() || cluster.is_removed(id) {
+            if cluster.member(id).is_some() || cluster.is_removed(id) || is_restored {
                 self.actions.notices.push(LogEvent::SpaceFreed { id });
                 requests.push(Request::Alarm(pb::AlarmRequest {
                     action: AlarmAction::Deactivate.into(),

@@ -197,6 +197,35 @@ fn alarm_ends_after_a_restart_of_a_full_member() {
 }
 
 #[test]
+fn alarm_ends_after_a_restart_with_a_larger_quota() {
+    let larger = || Config {
+        quota_bytes: 10 * QUOTA_BYTES,
+        ..small_quota()
+    };
+    // The alarm is only in the log, or also in the database.
+    for wait_ms in [0, SETTLE_MS] {
+        let mut harness = full(small_quota());
+        harness.run_ms(wait_ms);
+        let mut harness = harness.crash(&CrashPolicy::KeepNone, larger());
+        assert_eq!(settle(&mut harness), (false, false));
+        harness.put("again", "1");
+    }
+}
+
+#[test]
+fn alarm_of_an_unknown_member_ends_only_in_a_restored_cluster() {
+    for is_restored in [false, true] {
+        let mut harness = started(small_quota());
+        set_alarm(&mut harness, AlarmAction::Activate, 5);
+        let mut harness = harness.crash(&CrashPolicy::KeepNone, small_quota());
+        if is_restored {
+            harness.member.set_new_history();
+        }
+        assert_eq!(settle(&mut harness), (!is_restored, false));
+    }
+}
+
+#[test]
 fn alarm_that_was_raised_by_hand_stays() {
     let mut harness = started(small_quota());
     harness.put("k000", &"x".repeat(100_000));

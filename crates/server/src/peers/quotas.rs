@@ -47,8 +47,15 @@ impl Monitor {
     /// connected or gives no valid response.
     async fn quotas_of_others(&self) -> Vec<(MemberId, Option<QuotaUsage>)> {
         let mut requests = JoinSet::new();
-        let ids = self.other_members().into_iter().map(|(id, _)| id);
-        for id in ids.filter(|id| self.transport.is_quorate(*id)) {
+        let members = self.view.members();
+        // A member that never started cannot be full, whatever program it will run.
+        let known = members
+            .iter()
+            .filter(|m| m.client_ur_ls.is_empty() || self.transport.is_quorate(MemberId(m.id)));
+        for id in known
+            .map(|m| MemberId(m.id))
+            .filter(|id| *id != self.view.member_id())
+        {
             let transport = self.transport.clone();
             requests.spawn(async move {
                 // A request to an unreachable member would delay the reports of the others.

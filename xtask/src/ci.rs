@@ -5,7 +5,7 @@ use std::{env, thread};
 
 use crate::reference::Reference;
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, dependencies, fuzz, layers, sim, tidy};
+use crate::{Outcome, dependencies, fuzz, layers, sim, tidy, upgrade};
 
 /// Crates that can be used outside of this repository, and the crates that they depend on.
 const PACKAGES: &[&str] = &[
@@ -35,8 +35,9 @@ const TEST_THREADS: &str = "RUST_TEST_THREADS";
 /// Smallest number of tests that run at once. Those with processes mostly wait for timers.
 const TEST_THREADS_MIN: usize = 4;
 
-/// Ignored tests that do not need etcd. The fuzzing commands run them.
-const FUZZING_TESTS: [&str; 2] = [
+/// Ignored tests that do not need etcd. Other commands run them.
+const TESTS_OF_OTHER_COMMANDS: [&str; 3] = [
+    upgrade::TESTS,
     "all_bit_flips_in_fixed_log_are_detected_or_harmless",
     "short_run_of_all_targets",
 ];
@@ -189,7 +190,11 @@ fn test(reference: Option<&Reference>) -> Outcome {
     if let Some(reference) = reference {
         reference.pass_to(&mut command);
         command.args(["--", "--include-ignored"]);
-        command.args(FUZZING_TESTS.iter().flat_map(|name| ["--skip", name]));
+        command.args(
+            TESTS_OF_OTHER_COMMANDS
+                .iter()
+                .flat_map(|name| ["--skip", name]),
+        );
     }
     run_command(&mut command)
 }

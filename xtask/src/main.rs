@@ -13,6 +13,7 @@ mod mutants;
 mod reference;
 mod sim;
 mod tidy;
+mod upgrade;
 mod workspace;
 
 use std::error::Error;
@@ -64,6 +65,11 @@ const COMMANDS: &[Command] = &[
         name: "chaos",
         usage: "chaos [--minutes N] [--seed S] [--members N] [--binaries PATH,..] [--scenario NAME]   clusters under load and fault",
         run: |args| run_release_program("quorate-integration-tests", "chaos", args),
+    },
+    Command {
+        name: "upgrade",
+        usage: "upgrade              rolling upgrades from the last release under load, and the way back",
+        run: upgrade::run,
     },
     Command {
         name: "cluster",

@@ -31,5 +31,13 @@ pub(crate) fn run_command(command: &mut Command) -> Outcome {
         .get_args()
         .map(|arg| arg.to_string_lossy())
         .collect();
-    Err(format!("cargo {} ended with {status}", args.join(" ")).into())
+    let program = Path::new(command.get_program())
+        .file_name()
+        .unwrap_or_default();
+    Err(format!(
+        "{} {} ended with {status}",
+        program.display(),
+        args.join(" ")
+    )
+    .into())
 }

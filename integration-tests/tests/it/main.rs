@@ -34,5 +34,7 @@ mod server_log;
 mod snapshots;
 mod tls;
 mod traces;
+mod unusual_clusters;
+mod upgrade;
 mod v2;
 mod wall_clock;

@@ -1,0 +1,176 @@
+//! Healthy clusters whose members differ in names or flags. No safety check may stop them.
+
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fs, thread};
+
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port};
+use tempfile::TempDir;
+
+use crate::cluster::lock_machine;
+use crate::membership::eventually;
+use crate::tls::{ctl, start_all, with_args};
+
+/// Time in which the leader compares the digests several times, and acts on a difference.
+const COMPARISONS_TIME: Duration = Duration::from_secs(5);
+
+/// Three members, whose programs can be replaced.
+pub(crate) struct Members {
+    pub(crate) servers: Vec<Server>,
+    pub(crate) setups: Vec<ServerSetup>,
+    /// Links to the program of each member.
+    links: TempDir,
+}
+
+/// Difference between the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Difference {
+    None,
+    /// Each member has its own names for the others, as after a discovery by DNS.
+    Names,
+    /// The last member has a lower `--max-learners`.
+    MaxLearners,
+}
+
+impl Members {
+    pub(crate) fn start(programs: [&Binary; 3], difference: Difference) -> Self {
+        let links = tempfile::tempdir().unwrap();
+        let setups = [0, 1, 2].map(|n| ServerSetup::new(&link(&links, n, programs[n])).unwrap());
+        let urls = setups
+            .each_ref()
+            .map(|setup| format!("http://{}", setup.peer_endpoint()));
+        let with_flags = |(own, setup)| {
+            let member = |n| match difference == Difference::Names && n != own {
+                true => format!("{n}-of-{own}={}", urls[n]),
+                false => format!("m{n}={}", urls[n]),
+            };
+            let max_learners = 1 + usize::from(difference == Difference::MaxLearners && own < 2);
+            let args = [
+                format!("--name=m{own}"),
+                format!("--initial-cluster={}", [0, 1, 2].map(member).join(",")),
+                format!("--max-learners={max_learners}"),
+            ];
+            with_args(setup, &args)
+        };
+        let setups: Vec<_> = setups.into_iter().enumerate().map(with_flags).collect();
+        Self {
+            servers: start_all(&setups),
+            setups,
+            links,
+        }
+    }
+
+    /// Runs `quoratectl` against member `n` until it succeeds, and returns its output.
+    pub(crate) fn ctl(&self, n: usize, line: &str) -> String {
+        eventually(line, || {
+            ctl(&self.setups[n].endpoint(), None, line).map_err(Failure::new)
+        })
+    }
+
+    /// Adds two learners that never start.
+    pub(crate) fn add_learners(&self) {
+        for name in ["a", "b"] {
+            let url = format!("http://127.0.0.1:{}", free_port());
+            self.ctl(0, &format!("member add {name} --learner --peer-urls {url}"));
+        }
+    }
+
+    /// Stops member `n`, and starts it with another program.
+    pub(crate) fn restart(&mut self, n: usize, program: &Binary) {
+        self.servers[n].terminate().unwrap();
+        link(&self.links, n, program);
+        self.servers[n] = self.setups[n].start().unwrap();
+    }
+
+    /// Checks that all members run and take writes, also after several comparisons.
+    pub(crate) fn assert_healthy(&mut self) {
+        thread::sleep(COMPARISONS_TIME);
+        for n in 0..self.servers.len() {
+            assert_eq!(
+                self.servers[n].poll().unwrap(),
+                None,
+                "{}",
+                self.setups[n].log()
+            );
+            assert_eq!(self.ctl(n, "alarm list"), "");
+            self.ctl(n, "put healthy yes");
+        }
+    }
+
+    /// Returns the number of times that the members have logged a text.
+    pub(crate) fn count_logged(&self, text: &str) -> usize {
+        self.setups
+            .iter()
+            .map(|setup| setup.log().matches(text).count())
+            .sum()
+    }
+}
+
+/// Points the link of member `n` to a program, and returns the link.
+fn link(links: &TempDir, n: usize, program: &Binary) -> Binary {
+    let path: PathBuf = links.path().join(n.to_string());
+    let _ = fs::remove_file(&path);
+    symlink(fs::canonicalize(program.path()).unwrap(), &path).unwrap();
+    Binary::at(&path).unwrap()
+}
+
+#[test]
+fn initial_members_may_call_each_other_by_different_names() {
+    let _machine_lock = lock_machine();
+    let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::Names);
+    members.assert_healthy();
+    assert_eq!(
+        members.count_logged("compared states"),
+        0,
+        "the digests are equal"
+    );
+}
+
+#[test]
+fn members_with_different_limits_of_learners_have_one_list() {
+    let _machine_lock = lock_machine();
+    let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::MaxLearners);
+    members.add_learners();
+    members.assert_healthy();
+    let list = members.ctl(0, "member list");
+    assert_eq!(list.lines().count(), 5);
+    assert_eq!(members.ctl(2, "member list"), list);
+    assert_eq!(
+        members.count_logged("compared states"),
+        0,
+        "the digests are equal"
+    );
+}
+
+/// etcd checks its limit only when it applies the change, whichever kind of member has proposed it.
+#[test]
+#[ignore = "needs a real etcd"]
+fn members_of_etcd_refuse_the_same_learners() {
+    let _machine_lock = lock_machine();
+    let (etcd, quorate) = (Binary::etcd().unwrap(), Binary::quorate().unwrap());
+    let mut members = Members::start([&quorate, &etcd, &quorate], Difference::None);
+    let add = |name| {
+        format!(
+            "member add {name} --learner --peer-urls http://127.0.0.1:{}",
+            free_port()
+        )
+    };
+    members.ctl(0, &add("first"));
+    for setup in &members.setups {
+        eventually("a refusal", || {
+            match ctl(&setup.endpoint(), None, &add("second")) {
+                Err(error) if error.contains("too many learner") => Ok(()),
+                other => Err(Failure::new(format!("{other:?}"))),
+            }
+        });
+    }
+    members.assert_healthy();
+    let lists = [0, 1, 2].map(|n| members.ctl(n, "member list"));
+    assert!(
+        lists
+            .iter()
+            .all(|list| list.lines().count() == 4 && *list == lists[0]),
+        "{lists:?}"
+    );
+}

@@ -28,6 +28,7 @@ mod channel;
 mod client;
 mod deadline;
 mod endpoint;
+mod gated_channel;
 mod http_get;
 mod raw_channel;
 mod settings;

@@ -1,6 +1,7 @@
 //! Calls with encoded messages on one endpoint, for proxies.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::{fmt, iter};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -14,6 +15,7 @@ use tonic::{Request, Status, Streaming};
 use crate::channel::{self, ConnectError, Reconnect};
 use crate::client::ReceiverStream;
 use crate::endpoint::Endpoint;
+use crate::gated_channel::{Gate, GatedChannel};
 use crate::settings::Settings;
 
 /// Initial size of the two buffers of a call. A proxy has many idle calls.
@@ -22,9 +24,10 @@ const BUFFER_BYTES: usize = 512;
 const FLUSH_BYTES: usize = 32 * 1024;
 
 /// Channel to one endpoint that neither decodes messages, nor logs in, nor retries.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct RawChannel {
     channel: Channel,
+    gate: Option<Gate>,
     max_response_bytes: usize,
 }
 
@@ -60,8 +63,23 @@ impl RawChannel {
         let timeout = timeout.unwrap_or(std::time::Duration::MAX);
         Ok(Self {
             channel: channel::open(endpoint, settings, timeout, Reconnect::SameEndpoint).await?,
+            gate: None,
             max_response_bytes: settings.max_response_bytes,
         })
+    }
+
+    /// Returns a channel whose calls pass the length of their first response to `gate`. If that returns a future, the response is
+    /// read only after it, and flow control holds the server back meanwhile.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_gate<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        gate: impl Fn(usize) -> Option<F> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            gate: Some(Arc::new(move |len| Some(Box::pin(gate(len)?)))),
+            ..self.clone()
+        }
     }
 
     /// Starts a call of any kind, and waits for the header of its response. `path` has the form `/package.Service/Method`.
@@ -89,7 +107,8 @@ impl RawChannel {
             value.set_sensitive(name == "token");
             request.metadata_mut().insert(name, value);
         }
-        let mut grpc = tonic::client::Grpc::new(self.channel.clone())
+        let (channel, gate) = (self.channel.clone(), self.gate.clone());
+        let mut grpc = tonic::client::Grpc::new(GatedChannel { channel, gate })
             .max_decoding_message_size(self.max_response_bytes);
         if let Err(error) = grpc.ready().await {
             return Err(RawError::NotSent(error.to_string()));
@@ -109,6 +128,12 @@ impl RawResponses {
     /// Safe: no message is lost.
     pub async fn message(&mut self) -> Result<Option<Bytes>, RawError> {
         self.0.message().await.map_err(convert)
+    }
+}
+
+impl fmt::Debug for RawChannel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RawChannel").finish_non_exhaustive()
     }
 }
 

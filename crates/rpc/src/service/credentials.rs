@@ -8,14 +8,41 @@ use crate::client_certificate::ClientCertificate;
 pub(crate) struct Credentials {
     pub(super) token: Option<Box<str>>,
     /// `None` without `client-cert-auth`.
-    pub(super) certificate: Option<ClientCertificate>,
+    certificate: Option<ClientCertificate>,
+    /// User that needs no further proof.
+    verified_user: Option<Box<str>>,
 }
 
 impl Credentials {
+    pub(super) fn new(token: Option<Box<str>>, certificate: Option<ClientCertificate>) -> Self {
+        Self {
+            token,
+            certificate,
+            verified_user: None,
+        }
+    }
+
+    /// Returns credentials that never expire, for a user whose proof was checked before. Each request with them is
+    /// checked against the permissions that the user has at that time.
+    pub(super) fn of_verified_user(name: &str) -> Self {
+        Self {
+            verified_user: Some(name.into()),
+            ..Self::new(None, None)
+        }
+    }
+
+    /// Returns true if these credentials come from [`Credentials::of_verified_user`].
+    pub(super) fn is_verified(&self) -> bool {
+        self.verified_user.is_some()
+    }
+
     /// Returns the identity of the caller. A token takes precedence over the certificate, even an invalid token.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `AuthInfoFromCtx`.
     pub(super) fn identify(&self, auth: &AuthReader, now_ms: u64) -> Result<Identity, Error> {
+        if let Some(name) = &self.verified_user {
+            return Ok(auth.identity_of_common_name(name));
+        }
         match (&self.token, &self.certificate) {
             (Some(token), _) => auth
                 .identity_of_token(Some(token), now_ms)

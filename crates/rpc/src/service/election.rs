@@ -12,6 +12,7 @@ use quorate_proto::v3electionpb::{
 
 use super::context::decode;
 use super::key_watch::KeyWatch;
+use super::kv;
 use super::lock_queue::Caller;
 use crate::message::Message;
 use crate::service_api::{RequestStream, ResponseSink};
@@ -21,7 +22,7 @@ use crate::status::Status;
 ///
 /// Differs from etcd: if the lease ends before it leads, the call fails. In etcd it continues to wait, and then
 /// succeeds.
-pub(super) async fn campaign(caller: Caller, body: Bytes) -> Result<Message, Status> {
+pub(super) async fn campaign(mut caller: Caller, body: Bytes) -> Result<Message, Status> {
     let request: CampaignRequest = decode(body)?;
     let lease = caller.lease(request.lease).await?;
     let queue = KeyQueue::new(&request.name);
@@ -30,8 +31,7 @@ pub(super) async fn campaign(caller: Caller, body: Bytes) -> Result<Message, Sta
     if added.old_value.is_some_and(|old| old != request.value)
         && let Err(status) = change_value(&caller, &entry, lease, request.value).await
     {
-        // If this fails too, the key is deleted with its lease.
-        let _ = caller.txn(&entry.delete()).await;
+        caller.leave_queue(&entry).await;
         return Err(status);
     }
     if !added.is_first {
@@ -104,43 +104,56 @@ pub(super) async fn leader(caller: Caller, body: Bytes) -> Result<Message, Statu
 }
 
 /// Sends the key-value of each leader, and again whenever the leader changes it. Leaders that follow each other quickly
-/// may be left out.
+/// may be left out. Ends without an error if the first leader cannot be read, as in etcd.
+///
+/// Differs from etcd: the stream outlasts its token, and fails when its user may no longer read the candidates.
 pub(super) async fn observe(
-    caller: Caller,
+    mut caller: Caller,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
     let request: LeaderRequest = decode(inbound.only().await?)?;
     let queue = KeyQueue::new(&request.name);
+    let context = caller.context.clone();
     tokio::select! {
-        ended = send_leaders(&caller, &queue, &outbound) => ended,
-        () = caller.context.stopping() => Err(Status::STOPPED),
+        ended = send_leaders(&mut caller, &queue, &outbound) => ended,
+        () = context.stopping() => Err(Status::STOPPED),
     }
 }
 
-/// Sends the key-value of each leader of the election, and its changes. Ends without an error if the leader cannot be
-/// read, as in etcd.
+/// Sends the key-value of each leader of the election, and its changes.
 async fn send_leaders(
-    caller: &Caller,
+    caller: &mut Caller,
     queue: &KeyQueue,
     outbound: &ResponseSink,
 ) -> Result<(), Status> {
-    while let Ok(oldest) = caller.range(&queue.oldest()).await {
+    let range = queue.oldest();
+    let Ok(mut oldest) = caller
+        .verify_with(async |own| own.range(&range).await)
+        .await
+    else {
+        return Ok(());
+    };
+    let caller = &*caller;
+    let send = async |header, leader| {
+        caller.authorize(&range).await?;
+        send_leader(outbound, header, leader).await
+    };
+    loop {
         let mut header = oldest.header.unwrap_or_default();
-        let leader = match oldest.kvs.into_iter().next() {
-            Some(leader) => leader,
-            None => match first_put(caller, queue, header.revision).await {
-                Some(leader) => leader,
-                None => continue,
-            },
+        let leader = match oldest.kvs.pop() {
+            Some(leader) => Some(leader),
+            None => first_put(caller, queue, header.revision).await,
         };
-        // The first put may be newer than the header.
-        header.revision = header.revision.max(leader.mod_revision);
-        let (key, revision) = (leader.key.clone(), header.revision);
-        send_leader(outbound, header, leader).await?;
-        send_changes(caller, key, revision, outbound).await?;
+        if let Some(leader) = leader {
+            // The first put may be newer than the header.
+            header.revision = header.revision.max(leader.mod_revision);
+            let (key, revision) = (leader.key.clone(), header.revision);
+            send(header, leader).await?;
+            send_changes(caller, key, revision, &send).await?;
+        }
+        oldest = caller.read_until_served(kv::range, &range).await?;
     }
-    Ok(())
 }
 
 async fn send_leader(
@@ -176,7 +189,7 @@ async fn send_changes(
     caller: &Caller,
     key: Bytes,
     revision: i64,
-    outbound: &ResponseSink,
+    send: impl AsyncFn(pb::ResponseHeader, KeyValue) -> Result<(), Status>,
 ) -> Result<(), Status> {
     let watch = KeyWatch::open(&caller.context);
     watch.add(WatchCreate {
@@ -190,7 +203,7 @@ async fn send_changes(
             for event in events(&response) {
                 match event.kv {
                     Some(leader) if event.r#type == i32::from(EventType::Put) => {
-                        send_leader(outbound, header, leader).await?;
+                        send(header, leader).await?;
                     }
                     _ => return Ok(()),
                 }

@@ -60,10 +60,8 @@ impl LoadShedder {
         metadata: Metadata,
         certificate: Option<ClientCertificate>,
     ) -> Option<String> {
-        let credentials = Credentials {
-            token: metadata.token,
-            certificate: certificate.filter(|_| self.has_client_cert_auth),
-        };
+        let certificate = certificate.filter(|_| self.has_client_cert_auth);
+        let credentials = Credentials::new(metadata.token, certificate);
         Some(self.context.try_identity(&credentials)?.ok()?.username)
     }
 

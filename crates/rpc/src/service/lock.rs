@@ -10,7 +10,7 @@ use crate::status::Status;
 
 /// Handles `Lock`: waits until the request's lease holds the lock, and responds with its key. Grants a lease if the
 /// request has none. Fails if the key is deleted during the wait, for example with its lease.
-pub(super) async fn lock(caller: Caller, body: Bytes) -> Result<Message, Status> {
+pub(super) async fn lock(mut caller: Caller, body: Bytes) -> Result<Message, Status> {
     let request: LockRequest = decode(body)?;
     let lease = caller.lease(request.lease).await?;
     let queue = KeyQueue::new(&request.name);

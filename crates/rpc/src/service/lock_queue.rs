@@ -1,11 +1,14 @@
 //! Waits and requests that the services `Lock` and `Election` share.
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_auth::Operation;
 use quorate_mvcc::WatchCreate;
 use quorate_proto::Decodable;
 use quorate_proto::concurrency::{Added, KeyQueue, Position, QueuedKey};
 use quorate_proto::etcdserverpb as pb;
+use tokio::task::JoinHandle;
 
 use super::context::{Context, decode};
 use super::credentials::Credentials;
@@ -20,11 +23,19 @@ use crate::status::{Code, Status};
 /// Source: etcd v3.7.1 client/v3/concurrency/session.go `defaultSessionTTL`.
 const LEASE_TTL_S: i64 = 60;
 
+/// User that deletes the key of a failed call. It exists whenever authentication is on.
+const ROOT: &str = "root";
+
+/// Time after which a request is repeated that failed because of an overload or an election.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Time for which the error of a call waits for the deletion of its key.
+const DELETE_WAIT: Duration = Duration::from_secs(2);
+
 /// Handler of a unary method.
 type Handler = fn(&Rc<Context>, &Credentials, Bytes) -> UnaryResponse;
 
 /// Caller of a lock or election method. The requests that the method needs are handled as if the caller had sent them.
-#[derive(Clone)]
 pub(super) struct Caller {
     pub(super) context: Rc<Context>,
     credentials: Credentials,
@@ -38,16 +49,87 @@ impl Caller {
         }
     }
 
+    /// Runs the first request of a call that may wait, with the caller's token. If it succeeds, later requests need
+    /// only the permissions of the token's user, so that the wait can outlast the token.
+    ///
+    /// Differs from etcd: there, each request needs the token, so a call that has waited long fails when it wins.
+    pub(super) async fn verify_with<R>(
+        &mut self,
+        request: impl AsyncFnOnce(&Self) -> Result<R, Status>,
+    ) -> Result<R, Status> {
+        let identity = self.context.identity(&self.credentials).await;
+        let identity = identity.map_err(without_code)?;
+        let response = request(self).await?;
+        if !identity.is_none() {
+            self.credentials = Credentials::of_verified_user(&identity.username);
+        }
+        Ok(response)
+    }
+
+    /// Runs `attempt`. For a verified user, repeats it if the auth store has changed while it ran.
+    async fn with_current_permissions<R>(
+        &self,
+        attempt: impl AsyncFn() -> Result<R, Status>,
+    ) -> Result<R, Status> {
+        loop {
+            match attempt().await {
+                Err(status)
+                    if status == Status::AUTH_OLD_REVISION && self.credentials.is_verified() =>
+                {
+                    tokio::task::yield_now().await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Checks that the caller may still read a range.
+    pub(super) async fn authorize(&self, range: &pb::RangeRequest) -> Result<(), Status> {
+        let check = async || {
+            let identity = self.context.identity(&self.credentials).await?;
+            self.context.authorize(&identity, &Operation::Range(range))
+        };
+        let checked = self.with_current_permissions(check).await;
+        checked.map_err(without_code)
+    }
+
     /// Runs the `handler` of a unary method with the caller's credentials, and decodes its response.
-    async fn call<R: Decodable>(
+    async fn try_call<R: Decodable>(
         &self,
         handler: Handler,
         request: &impl prost::Message,
     ) -> Result<R, Status> {
         let body = Bytes::from(request.encode_to_vec());
-        let response = handler(&self.context, &self.credentials, body).wait().await;
-        let response = response.map_err(without_code)?;
+        let attempt = async || {
+            let response = handler(&self.context, &self.credentials, body.clone());
+            response.wait().await
+        };
+        let response = self.with_current_permissions(attempt).await?;
         decode(response.to_wire().slice(PREFIX_BYTES..))
+    }
+
+    /// Runs a request as [`Caller::try_call`] does, with the error codes of the services `Lock` and `Election`.
+    async fn call<R: Decodable>(
+        &self,
+        handler: Handler,
+        request: &impl prost::Message,
+    ) -> Result<R, Status> {
+        self.try_call(handler, request).await.map_err(without_code)
+    }
+
+    /// Runs a read for a call that waits anyway, and repeats it while the cluster is overloaded or has no leader. The
+    /// key of a call that failed then could not be deleted.
+    pub(super) async fn read_until_served<R: Decodable>(
+        &self,
+        handler: Handler,
+        request: &impl prost::Message,
+    ) -> Result<R, Status> {
+        loop {
+            match self.try_call(handler, request).await {
+                Err(status) if is_temporary(&status) => tokio::time::sleep(RETRY_DELAY).await,
+                result => return result.map_err(without_code),
+            }
+        }
     }
 
     pub(super) async fn txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
@@ -83,14 +165,15 @@ impl Caller {
     }
 
     /// Adds the key of a lease to the waiters of a lock or election, unless it exists. The result has the key, whether
-    /// it is the oldest one, and its value if it existed.
+    /// it is the oldest one, and its value if it existed. Verifies the caller as [`Caller::verify_with`] does.
     pub(super) async fn add_key(
-        &self,
+        &mut self,
         queue: &KeyQueue,
         lease: i64,
         value: Bytes,
     ) -> Result<Added, Status> {
-        let response = self.txn(&queue.add(lease, value)).await?;
+        let add = queue.add(lease, value);
+        let response = self.verify_with(async |own| own.txn(&add).await).await?;
         Ok(queue.added(lease, &response))
     }
 
@@ -110,10 +193,33 @@ impl Caller {
             result = self.wait_for_position(queue, entry) => result,
             () = self.context.stopping() => Err(Status::STOPPED),
         };
-        if result.is_ok() {
-            delete_on_drop.0 = None;
+        delete_on_drop.0 = None;
+        if result.is_err() {
+            self.leave_queue(entry).await;
         }
         result
+    }
+
+    /// Deletes the key of a call that fails. The error must be sent afterwards: a caller that tries again with the same
+    /// lease would otherwise find the old key, and lose it.
+    pub(super) async fn leave_queue(&self, entry: &QueuedKey) {
+        let _ = tokio::time::timeout(DELETE_WAIT, self.spawn_deletion(entry)).await;
+    }
+
+    /// Starts a task that deletes the caller's key. It acts as root, since the caller may have lost the permission that
+    /// it had when it added the key.
+    fn spawn_deletion(&self, entry: &QueuedKey) -> JoinHandle<()> {
+        let root = Self::new(&self.context, &Credentials::of_verified_user(ROOT));
+        let delete = entry.delete();
+        tokio::task::spawn_local(async move {
+            // The caller may keep its lease, so the key must not stay because of an overload. After any other failure
+            // it is deleted with its lease.
+            let refusal = Status::REQUEST_TOO_MANY_REQUESTS;
+            let is_refused = |status: Status| status.message() == refusal.message();
+            while root.txn(&delete).await.is_err_and(is_refused) && root.context.is_serving() {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        })
     }
 
     /// Waits until `entry` is the oldest key of its queue. Returns the header of the last read, or `None` if the key
@@ -125,7 +231,8 @@ impl Caller {
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         let find = queue.find(entry);
         loop {
-            let (older, revision) = match entry.position(&self.txn(&find).await?) {
+            let found = self.read_until_served(kv::txn, &find).await?;
+            let (older, revision) = match entry.position(&found) {
                 Position::First(header) => return Ok(Some(header)),
                 Position::Deleted => return Ok(None),
                 Position::Behind { key, revision } => (key, revision),
@@ -154,8 +261,11 @@ fn without_code(status: Status) -> Status {
     Status::new(Code::Unknown, status.message().to_owned())
 }
 
-/// Time after which a deletion is repeated that was refused because of an overload.
-const DELETE_RETRY: std::time::Duration = std::time::Duration::from_millis(100);
+/// Returns true if a read may succeed when it is repeated on this member.
+fn is_temporary(status: &Status) -> bool {
+    let is_unavailable = status.code() == Code::Unavailable && *status != Status::STOPPED;
+    is_unavailable || *status == Status::REQUEST_TOO_MANY_REQUESTS
+}
 
 /// Deletes a key for its caller when dropped.
 struct DeleteOnDrop<'a>(Option<(&'a Caller, &'a QueuedKey)>);
@@ -163,18 +273,7 @@ struct DeleteOnDrop<'a>(Option<(&'a Caller, &'a QueuedKey)>);
 impl Drop for DeleteOnDrop<'_> {
     fn drop(&mut self) {
         if let Some((caller, entry)) = self.0 {
-            let (caller, delete) = (caller.clone(), entry.delete());
-            tokio::task::spawn_local(async move {
-                // The caller may keep its lease, so the key must not stay because of an overload. After any other
-                // failure it is deleted with its lease.
-                let refusal = Status::REQUEST_TOO_MANY_REQUESTS;
-                let is_refused = |status: Status| status.message() == refusal.message();
-                while caller.txn(&delete).await.is_err_and(is_refused)
-                    && caller.context.is_serving()
-                {
-                    tokio::time::sleep(DELETE_RETRY).await;
-                }
-            });
+            caller.spawn_deletion(entry);
         }
     }
 }

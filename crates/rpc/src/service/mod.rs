@@ -37,6 +37,7 @@ use quorate_core::Handles;
 use self::context::Context;
 use self::credentials::Credentials;
 use self::lock_queue::Caller;
+use crate::blocking::use_processors;
 use crate::client_certificate::ClientCertificate;
 use crate::clock::Clock;
 use crate::metadata::{ClientApiVersion, Metadata};
@@ -109,13 +110,10 @@ impl Services {
 
     /// Returns the credentials of the call that is being started.
     fn credentials(&self, metadata: Metadata) -> Credentials {
-        Credentials {
-            token: metadata.token,
-            certificate: self
-                .has_client_cert_auth
-                .then(ClientCertificate::take_current)
-                .flatten(),
-        }
+        let certificate = self
+            .has_client_cert_auth
+            .then(ClientCertificate::take_current);
+        Credentials::new(metadata.token, certificate.flatten())
     }
 
     /// Rejects a call if this member is a learner that may not answer it, if its API version is invalid, or if it

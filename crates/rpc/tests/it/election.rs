@@ -10,7 +10,11 @@ use crate::lock::{grant, revoke, wait_for_key};
 use crate::member::{CallError, Client, Stream, TestMember, call_error};
 
 /// Returns the revision in the header, and the key of the leader.
-async fn campaign(client: &Client, lease: i64, value: &str) -> Result<(i64, LeaderKey), CallError> {
+pub(crate) async fn campaign(
+    client: &Client,
+    lease: i64,
+    value: &str,
+) -> Result<(i64, LeaderKey), CallError> {
     let request = CampaignRequest {
         name: "e".into(),
         lease,
@@ -21,7 +25,10 @@ async fn campaign(client: &Client, lease: i64, value: &str) -> Result<(i64, Lead
     Ok((elected.header.unwrap().revision, elected.leader.unwrap()))
 }
 
-async fn proclaim(client: &Client, leader: Option<&LeaderKey>) -> Result<i64, CallError> {
+pub(crate) async fn proclaim(
+    client: &Client,
+    leader: Option<&LeaderKey>,
+) -> Result<i64, CallError> {
     let request = ProclaimRequest {
         leader: leader.cloned(),
         value: "new".into(),
@@ -31,7 +38,7 @@ async fn proclaim(client: &Client, leader: Option<&LeaderKey>) -> Result<i64, Ca
     Ok(proclaimed.header.unwrap().revision)
 }
 
-async fn resign(client: &Client, leader: Option<&LeaderKey>) -> Result<i64, CallError> {
+pub(crate) async fn resign(client: &Client, leader: Option<&LeaderKey>) -> Result<i64, CallError> {
     let leader = leader.cloned();
     let path = "/v3electionpb.Election/Resign";
     let resigned: ResignResponse = client.call(path, &ResignRequest { leader }).await?;
@@ -55,7 +62,7 @@ fn seen(response: LeaderResponse) -> (i64, bytes::Bytes) {
     )
 }
 
-async fn next(observed: &mut Stream) -> (i64, bytes::Bytes) {
+pub(crate) async fn next(observed: &mut Stream) -> (i64, bytes::Bytes) {
     seen(observed.next().await.unwrap())
 }
 

@@ -33,13 +33,17 @@ fn request(name: &str, lease: i64) -> LockRequest {
 }
 
 /// Returns the revision in the header, and the key.
-async fn lock(client: &Client, name: &str, lease: i64) -> Result<(i64, String), CallError> {
+pub(crate) async fn lock(
+    client: &Client,
+    name: &str,
+    lease: i64,
+) -> Result<(i64, String), CallError> {
     let locked: LockResponse = client.call(LOCK, &request(name, lease)).await?;
     let key = String::from_utf8(locked.key.to_vec()).unwrap();
     Ok((locked.header.unwrap().revision, key))
 }
 
-async fn unlock(client: &Client, key: &str) -> Result<i64, CallError> {
+pub(crate) async fn unlock(client: &Client, key: &str) -> Result<i64, CallError> {
     let key = key.to_owned().into();
     let request = UnlockRequest { key };
     let unlocked: UnlockResponse = client.call("/v3lockpb.Lock/Unlock", &request).await?;
@@ -49,7 +53,7 @@ async fn unlock(client: &Client, key: &str) -> Result<i64, CallError> {
 type Locking = JoinHandle<Result<(i64, String), CallError>>;
 
 /// Starts to wait for a lock, and returns when the key is in the queue.
-async fn begin_lock(client: &Client, name: &'static str, lease: i64) -> Locking {
+pub(crate) async fn begin_lock(client: &Client, name: &'static str, lease: i64) -> Locking {
     let own = client.clone();
     let locking = spawn_local(async move { lock(&own, name, lease).await });
     wait_for_key(client, &format!("{name}/{lease:x}"), 1).await;

@@ -27,5 +27,6 @@ mod reports;
 mod snapshot;
 mod stop;
 mod tls;
+mod waiting_calls;
 mod watch;
 mod websocket;

@@ -1,18 +1,13 @@
 //! Work that would block a connection thread, run on the blocking pool.
 use quorate_mvcc::{Error, ReadLimit};
-use tokio::sync::Semaphore;
 
 use crate::fair_semaphore::FairSemaphore;
 use crate::memory_budget::{BUDGET_KIB, MemoryPermit, RESPONSE_KIB_MAX, kib, reserve};
 use crate::message::Message;
 use crate::status::Status;
 
-/// Maximum number of concurrent password hashes, and of concurrent store hashes, in the whole process. The raft loop
-/// needs a processor too.
-const HASHES_MAX: usize = 2;
-
-/// Maximum number of concurrent large reads in the whole process.
-const READS_MAX: usize = 2;
+/// Least number of permits for each kind of work, so that a long piece of work does not hold up all others.
+const PERMITS_MIN: usize = 2;
 
 /// Memory for each attempt of a large read but the last, in KiB. A read that needs more starts again with more.
 const ATTEMPTS_KIB: [u32; 3] = [16 * 1024, 128 * 1024, BUDGET_KIB / 2];
@@ -29,9 +24,22 @@ pub(crate) const SMALL_READ: ReadLimit = ReadLimit {
     bytes_max: 384 * 1024,
 };
 
-static PASSWORD_HASHES: Semaphore = Semaphore::const_new(HASHES_MAX);
-static STORE_HASHES: Semaphore = Semaphore::const_new(HASHES_MAX);
-static READS: FairSemaphore = FairSemaphore::new(READS_MAX);
+static PASSWORD_HASHES: FairSemaphore = FairSemaphore::new("password_hash", PERMITS_MIN);
+static STORE_HASHES: FairSemaphore = FairSemaphore::new("store_hash", PERMITS_MIN);
+static READS: FairSemaphore = FairSemaphore::new("large_read", PERMITS_MIN);
+static SEMAPHORES: [&FairSemaphore; 3] = [&READS, &PASSWORD_HASHES, &STORE_HASHES];
+
+/// Lets the process do as many large reads, password hashes and store hashes at once as it has processors.
+pub(crate) fn use_processors(processors: usize) {
+    for semaphore in SEMAPHORES {
+        semaphore.grow_to(processors);
+    }
+}
+
+/// Returns for each kind of work its name, and the number of calls that have ended while they waited for it.
+pub(crate) fn unserved_calls() -> [(&'static str, u64); 3] {
+    SEMAPHORES.map(FairSemaphore::unserved)
+}
 
 /// Drops a handle of the stores that a snapshot has replaced, on the blocking pool. The last handle frees the whole index and
 /// closes the deleted database file, which takes long.
@@ -55,27 +63,12 @@ pub(crate) async fn hash_store_on_pool<T: Send + 'static>(
 }
 
 /// Runs work on the blocking pool when the semaphore has a permit. The permit is held until the work ends, even if the
-/// caller has gone away.
+/// caller has gone away. Fails only if the runtime shuts down or the work panics.
 async fn run_on_pool<T: Send + 'static>(
-    semaphore: &'static Semaphore,
+    semaphore: &'static FairSemaphore,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
-    let permit = semaphore.acquire().await.map_err(|_| Status::STOPPED)?;
-    run_with_permit(permit, work).await
-}
-
-/// Runs a read on the blocking pool, after waiting for one of the read permits that all connections share fairly.
-async fn read_in_turn<T: Send + 'static>(
-    read: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
-    run_with_permit(READS.acquire().await?, read).await
-}
-
-/// Runs work on the blocking pool, and then drops the permit. Fails only if the runtime shuts down or the work panics.
-async fn run_with_permit<T: Send + 'static>(
-    permit: impl Send + 'static,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
+    let permit = semaphore.acquire().await;
     tokio::task::spawn_blocking(move || {
         let _turn = permit;
         work()
@@ -84,8 +77,14 @@ async fn run_with_permit<T: Send + 'static>(
     .map_err(|_| Status::STOPPED)
 }
 
-/// Runs one step of a large read on the blocking pool, after waiting for a read permit. Fails with "too many requests" if
-/// that wait takes half of the call's remaining time.
+/// Runs a read on the blocking pool, after waiting for one of the read permits that all connections share fairly.
+async fn read_in_turn<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    run_on_pool(&READS, read).await
+}
+
+/// Runs one step of a large read on the blocking pool, after waiting for a read permit.
 pub(crate) async fn step_on_pool<T: Send + 'static>(
     step: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Status> {
@@ -144,6 +143,8 @@ pub(crate) async fn read_chunk_on_pool<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
 
     fn run<T>(test: impl Future<Output = T>) -> T {
@@ -156,7 +157,7 @@ mod tests {
 
     #[test]
     fn permit_is_held_until_work_ends_even_if_caller_is_gone() {
-        static TURNS: Semaphore = Semaphore::const_new(1);
+        static TURNS: FairSemaphore = FairSemaphore::new("test", 1);
         run(async {
             let (begun, is_begun) = tokio::sync::oneshot::channel();
             let (end, is_ended) = std::sync::mpsc::channel::<()>();
@@ -169,11 +170,21 @@ mod tests {
                 begun = is_begun => begun.unwrap(),
             }
             drop(work);
-            assert_eq!(TURNS.available_permits(), 0);
+            assert!(TURNS.acquire().now_or_never().is_none());
             end.send(()).unwrap();
-            while TURNS.available_permits() == 0 {
-                tokio::task::yield_now().await;
-            }
+            TURNS.acquire().await;
         });
+    }
+
+    #[test]
+    fn as_many_hashes_run_at_once_as_there_are_processors() {
+        use_processors(8);
+        let all_run = std::sync::Arc::new(std::sync::Barrier::new(8));
+        let hashes = (0..8).map(|_| {
+            let all_run = all_run.clone();
+            hash_password_on_pool(move || all_run.wait().is_leader())
+        });
+        let leaders = run(futures_util::future::try_join_all(hashes)).unwrap();
+        assert_eq!(leaders.into_iter().filter(|is| *is).count(), 1);
     }
 }

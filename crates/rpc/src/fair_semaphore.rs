@@ -1,5 +1,11 @@
 //! Semaphore whose permits connections share by the time for which they hold them.
-use std::collections::VecDeque;
+//!
+//! No call is refused. But if more calls wait than can be served within their deadlines, serving the oldest first would
+//! begin each piece of work for a caller that is about to leave, and nobody would get a response. Two rules prevent that:
+//!
+//! - A call that has waited for half of its time is late, and gets a permit only when all waiting calls are late.
+//! - Callers may leave without having named a deadline. While callers leave, every second permit goes to the newest call.
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -7,24 +13,52 @@ use quorate_core::FairQueue;
 use tokio::sync::oneshot;
 
 use crate::connection_info::CallOrigin;
-use crate::status::Status;
 
-/// Wait for a permit up to which no call is refused.
-const WAIT_MIN: Duration = Duration::from_millis(100);
+/// Number of started waits after which the calls and connections that no longer wait are forgotten.
+const SWEEP_TICKETS: u64 = 256;
 
-/// Number of released permits after which the connections that no longer wait are forgotten.
-const SWEEP_RELEASES: u64 = 256;
+/// Shortest time between two warnings about callers that have left.
+const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Shortest wait after which a caller that leaves counts as not served. An earlier one has only changed its mind.
+const UNSERVED_WAIT_MIN: Duration = Duration::from_millis(50);
 
 /// Permits for work whose cost is only known afterwards, such as a read of many keys or bytes.
 #[derive(Debug)]
-pub(crate) struct FairSemaphore(Mutex<State>);
+pub(crate) struct FairSemaphore {
+    /// Name of the work, for the log and the metrics.
+    work: &'static str,
+    state: Mutex<State>,
+}
+
+/// Number of a wait. Later waits have higher ones.
+type Ticket = u64;
 
 #[derive(Debug)]
 struct State {
-    free: usize,
-    /// Waiting calls by connection; `None` while there are none. **Limit:** one entry for each step of a call that waits.
-    queue: Option<FairQueue<VecDeque<oneshot::Sender<FairPermit>>>>,
-    releases: u64,
+    permits: usize,
+    /// **Invariant:** equal to `permits` while calls wait.
+    in_use: usize,
+    /// **Limit:** one entry for each step of a call that waits.
+    waiters: BTreeMap<Ticket, Waiter>,
+    /// Calls that were not found to be late, by connection; `None` while none waits. May have tickets of former waiters.
+    turns: Option<FairQueue<VecDeque<Ticket>>>,
+    last_ticket: Ticket,
+    /// True if a caller has left since the newest call was last preferred.
+    has_caller_left: bool,
+    /// True if the last permit went to the newest call for that reason.
+    was_newest_preferred: bool,
+    /// Number of calls that have ended while they waited.
+    unserved: u64,
+    last_warning: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    connection: u64,
+    /// Time from which the call is late; `None` if it has no deadline.
+    late_from: Option<Instant>,
+    grant: oneshot::Sender<FairPermit>,
 }
 
 /// Permit of a [`FairSemaphore`], released when dropped.
@@ -36,146 +70,202 @@ pub(crate) struct FairPermit {
     since: Instant,
 }
 
+/// Removes a call from the waiters if it is dropped before it has a permit.
+struct LeaveOnDrop {
+    semaphore: &'static FairSemaphore,
+    ticket: Ticket,
+    origin: CallOrigin,
+    since: Instant,
+}
+
 impl FairSemaphore {
-    pub(crate) const fn new(permits: usize) -> Self {
-        Self(Mutex::new(State {
-            free: permits,
-            queue: None,
-            releases: 0,
-        }))
+    pub(crate) const fn new(work: &'static str, permits: usize) -> Self {
+        let state = Mutex::new(State {
+            permits,
+            in_use: 0,
+            waiters: BTreeMap::new(),
+            turns: None,
+            last_ticket: 0,
+            has_caller_left: false,
+            was_newest_preferred: false,
+            unserved: 0,
+            last_warning: None,
+        });
+        Self { work, state }
     }
 
-    /// Waits for a permit for the call that is being polled. Fails with "too many requests" after half of the call's
-    /// remaining time, since the work would probably end too late.
-    pub(crate) async fn acquire(&'static self) -> Result<FairPermit, Status> {
-        let origin = CallOrigin::current();
-        let granted = {
-            let mut state = self.0.lock();
-            if state.free > 0 {
-                state.free -= 1;
-                return Ok(self.permit(origin.connection));
+    /// Raises the number of permits to `permits`, if it is lower.
+    pub(crate) fn grow_to(&'static self, permits: usize) {
+        let state = &mut *self.state.lock();
+        state.permits = state.permits.max(permits);
+        self.grant_free_permits(state, Instant::now());
+    }
+
+    /// Returns the name of the work, and the number of calls that have ended while they waited.
+    pub(crate) fn unserved(&self) -> (&'static str, u64) {
+        (self.work, self.state.lock().unserved)
+    }
+
+    /// Waits for a permit for the call that is being polled.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: no permit is lost. The call is counted as not served.
+    pub(crate) async fn acquire(&'static self) -> FairPermit {
+        let (origin, since) = (CallOrigin::current(), Instant::now());
+        let (ticket, granted) = {
+            let mut state = self.state.lock();
+            if state.in_use < state.permits {
+                state.in_use += 1;
+                return self.permit(origin.connection, since);
             }
-            let (grant, granted) = oneshot::channel();
-            let queue = state.queue.get_or_insert_default();
-            queue.activate(origin.connection).push_back(grant);
-            granted
+            state.push(origin, since)
         };
-        let half = |ms: u64| Duration::from_millis(ms / 2).max(WAIT_MIN);
-        let granted = match origin.timeout_ms.map(half) {
-            Some(limit) => tokio::time::timeout(limit, granted).await.ok(),
-            None => Some(granted.await),
+        let _leave = LeaveOnDrop {
+            semaphore: self,
+            ticket,
+            origin,
+            since,
         };
-        let permit = granted.and_then(Result::ok);
-        permit.ok_or(Status::REQUEST_TOO_MANY_REQUESTS)
+        let permit = granted.await;
+        permit.expect("a waiter is removed only to get a permit, or by its own call")
     }
 
-    /// Creates a permit whose holding time, from now on, is charged to `connection`.
-    fn permit(&'static self, connection: u64) -> FairPermit {
+    /// Creates a permit whose holding time is charged to `connection`.
+    fn permit(&'static self, connection: u64, since: Instant) -> FairPermit {
         FairPermit {
             semaphore: Some(self),
             connection,
-            since: Instant::now(),
+            since,
         }
     }
 
-    /// Charges a connection for the time that it held a permit. Passes the permit to the next waiting call, or frees it if
-    /// none waits.
-    fn release(&'static self, connection: u64, held: Duration) {
-        let state = &mut *self.0.lock();
-        if let Some(queue) = &mut state.queue {
+    /// Charges a connection for the time that it held a permit, and passes the permit on.
+    fn release(&'static self, connection: u64, held: Duration, now: Instant) {
+        let state = &mut *self.state.lock();
+        state.in_use -= 1;
+        if let Some(turns) = &mut state.turns {
             let held_us = u32::try_from(held.as_micros()).unwrap_or(u32::MAX);
-            queue.charge(connection, u64::from(held_us));
-            state.releases += 1;
-            if state.releases.is_multiple_of(SWEEP_RELEASES) {
-                queue.sweep(|calls| {
-                    calls.retain(|call| !call.is_closed());
-                    !calls.is_empty()
-                });
-            }
-            while let Some((connection, calls)) = queue.first() {
-                let call = calls.pop_front().expect("a waiting connection has a call");
-                if calls.is_empty() {
-                    queue.deactivate(connection);
-                }
-                match call.send(self.permit(connection)) {
-                    // The turn ends now, so that the next free permit goes to another connection.
-                    Ok(()) => return queue.charge(connection, 1),
-                    Err(mut unused) => unused.semaphore = None,
-                }
+            turns.charge(connection, u64::from(held_us));
+        }
+        self.grant_free_permits(state, now);
+    }
+
+    fn grant_free_permits(&'static self, state: &mut State, now: Instant) {
+        while state.in_use < state.permits {
+            let Some(waiter) = state.pop(now) else {
+                state.turns = None;
+                state.has_caller_left = false;
+                return;
+            };
+            match waiter.grant.send(self.permit(waiter.connection, now)) {
+                Ok(()) => state.in_use += 1,
+                Err(mut unused) => unused.semaphore = None,
             }
         }
-        state.queue = None;
-        state.free += 1;
+    }
+}
+
+impl State {
+    /// Adds a waiter. Returns its ticket, and the receiver of its permit.
+    fn push(
+        &mut self,
+        origin: CallOrigin,
+        now: Instant,
+    ) -> (Ticket, oneshot::Receiver<FairPermit>) {
+        let (grant, granted) = oneshot::channel();
+        let half = origin.timeout_ms.map(|ms| Duration::from_millis(ms / 2));
+        let waiter = Waiter {
+            connection: origin.connection,
+            late_from: half.and_then(|half| now.checked_add(half)),
+            grant,
+        };
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
+        self.waiters.insert(ticket, waiter);
+        let turns = self.turns.get_or_insert_default();
+        turns.activate(origin.connection).push_back(ticket);
+        if ticket.is_multiple_of(SWEEP_TICKETS) {
+            turns.sweep(|tickets| {
+                tickets.retain(|ticket| self.waiters.contains_key(ticket));
+                !tickets.is_empty()
+            });
+        }
+        (ticket, granted)
+    }
+
+    /// Removes the waiter that gets the next permit.
+    fn pop(&mut self, now: Instant) -> Option<Waiter> {
+        self.was_newest_preferred = self.has_caller_left && !self.was_newest_preferred;
+        if self.was_newest_preferred {
+            self.has_caller_left = false;
+        } else if let Some(waiter) = self.pop_in_turn(now) {
+            return Some(waiter);
+        }
+        self.waiters.pop_last().map(|(_, newest)| newest)
+    }
+
+    /// Removes the first waiter that is not late, of the connection whose turn it is.
+    fn pop_in_turn(&mut self, now: Instant) -> Option<Waiter> {
+        let turns = self.turns.as_mut()?;
+        loop {
+            let (connection, tickets) = turns.first()?;
+            let ticket = tickets
+                .pop_front()
+                .expect("a waiting connection has a call");
+            if tickets.is_empty() {
+                turns.deactivate(connection);
+            }
+            let is_in_time = |waiter: &Waiter| waiter.late_from.is_none_or(|late| now < late);
+            if self.waiters.get(&ticket).is_some_and(is_in_time) {
+                // The turn ends now, so that the next free permit goes to another connection.
+                turns.charge(connection, 1);
+                return self.waiters.remove(&ticket);
+            }
+        }
     }
 }
 
 impl Drop for FairPermit {
     fn drop(&mut self) {
         if let Some(semaphore) = self.semaphore {
-            semaphore.release(self.connection, self.since.elapsed());
+            let now = Instant::now();
+            semaphore.release(self.connection, now - self.since, now);
         }
+    }
+}
+
+impl Drop for LeaveOnDrop {
+    fn drop(&mut self) {
+        let mut state = self.semaphore.state.lock();
+        if state.waiters.remove(&self.ticket).is_none() {
+            return;
+        }
+        let now = Instant::now();
+        if now - self.since < UNSERVED_WAIT_MIN {
+            return;
+        }
+        state.has_caller_left = true;
+        state.unserved += 1;
+        if state
+            .last_warning
+            .is_some_and(|last| now - last < WARNING_INTERVAL)
+        {
+            return;
+        }
+        state.last_warning = Some(now);
+        let (total, waiting, permits) = (state.unserved, state.waiters.len(), state.permits);
+        drop(state);
+        tracing::warn!(
+            work = self.semaphore.work,
+            remote = %self.origin.remote,
+            total,
+            waiting,
+            "concurrency-limit" = permits,
+            "call ended while it waited for a processor"
+        );
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::Pin;
-    use std::task::{Context, Poll, Waker};
-
-    use super::*;
-
-    type Acquire = Pin<Box<dyn Future<Output = Result<FairPermit, Status>>>>;
-
-    fn poll(acquire: &mut Acquire) -> Poll<Result<FairPermit, Status>> {
-        let mut cx = Context::from_waker(Waker::noop());
-        acquire.as_mut().poll(&mut cx)
-    }
-
-    fn wait(semaphore: &'static FairSemaphore, connection: u64, ms: Option<u64>) -> Acquire {
-        let origin = CallOrigin {
-            connection,
-            timeout_ms: ms,
-            ..CallOrigin::UNKNOWN
-        };
-        let mut acquire: Acquire = Box::pin(semaphore.acquire());
-        assert!(origin.enter(|| poll(&mut acquire)).is_pending());
-        acquire
-    }
-
-    #[tokio::test]
-    async fn connections_get_equal_time_and_cancelled_calls_lose_no_permit() {
-        static READS: FairSemaphore = FairSemaphore::new(1);
-        let first = READS.acquire().await.unwrap();
-        drop(wait(&READS, 6, None));
-        let connections = [2; 40].into_iter().chain([4; 40]);
-        let mut calls: Vec<_> = connections.map(|c| wait(&READS, c, None)).collect();
-        drop(first);
-        let mut slow_turns = 0;
-        for _ in 0..44 {
-            let granted = calls
-                .iter_mut()
-                .map(poll)
-                .enumerate()
-                .find(|p| p.1.is_ready());
-            let Some((at, Poll::Ready(Ok(mut permit)))) = granted else {
-                panic!("a call has the permit")
-            };
-            drop(calls.remove(at));
-            let is_slow = permit.connection == 2;
-            slow_turns += u32::from(is_slow);
-            permit.semaphore = None;
-            let held = Duration::from_millis(if is_slow { 10 } else { 1 });
-            READS.release(permit.connection, held);
-        }
-        assert_eq!(slow_turns, 4);
-        drop(calls);
-        assert_eq!(READS.0.lock().free, 1);
-    }
-
-    #[tokio::test]
-    async fn call_is_refused_after_half_of_its_timeout() {
-        static READS: FairSemaphore = FairSemaphore::new(0);
-        let refused = wait(&READS, 2, Some(200)).await;
-        assert_eq!(refused.unwrap_err(), Status::REQUEST_TOO_MANY_REQUESTS);
-    }
-}
+mod tests;

@@ -55,7 +55,7 @@ impl Remainder {
     ) -> Self {
         Self {
             read,
-            // A response that has begun is not rejected because its pieces wait long for their turn.
+            // A response that has begun holds memory and a revision, so its pieces never count as late.
             origin: CallOrigin {
                 timeout_ms: None,
                 ..origin

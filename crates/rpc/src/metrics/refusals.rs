@@ -1,9 +1,10 @@
-//! Counters and reports of the writes that are not admitted.
+//! Counters and reports of the writes that are not admitted, and counters of the calls that are not served in time.
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::{MetricKind, Report, TextEncoder, ThreadMetrics};
+use crate::blocking::unserved_calls;
 
 /// Most counters with the address of a client, for each thread. Further clients count as `other`.
 const COUNTERS_MAX: usize = 128;
@@ -63,6 +64,19 @@ impl ThreadMetrics {
             refusals.next_report_ms = now_ms + REPORT_INTERVAL_MS;
             drop(refusals);
             self.report(report);
+        }
+    }
+}
+
+/// Writes the numbers of calls that have ended while they waited for the blocking pool, if there were any.
+pub(super) fn write_unserved(text: &mut TextEncoder) {
+    let totals = unserved_calls();
+    if totals.iter().any(|(_, count)| *count > 0) {
+        let help =
+            "The total number of calls that ended while they waited for a processor, by work.";
+        text.metric("quorate_unserved_calls_total", MetricKind::Counter, help);
+        for (work, count) in totals {
+            text.sample(&[("work", work)], count);
         }
     }
 }

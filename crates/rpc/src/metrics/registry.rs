@@ -124,8 +124,10 @@ impl Registry {
         self.write_requests(&mut text);
         self.write_watch(&mut text);
         refusals::write(&mut text, &self.threads);
+        refusals::write_unserved(&mut text);
         self.health.write(&mut text);
         self.maintenance.write(&mut text);
+        self.v2_store.write(&mut text);
         for source in &self.sources {
             source(&mut text);
         }

@@ -94,8 +94,9 @@ pub(super) fn authenticate(context: &Rc<Context>, body: Bytes) -> UnaryResponse 
 /// Creates a JWT token on the blocking pool, since an RSA signature takes milliseconds.
 async fn sign_token(context: &Context, user: String, revision: u64) -> Result<String, Status> {
     let (auth, name, now_ms) = (context.auth().clone(), user.clone(), context.now_ms());
-    // The signature shares the limit of the password hash before it, which is slower.
-    let token = hash_password_on_pool(move || auth.sign_token(&name, revision, now_ms)).await??;
+    // The slower hash before it limits the signatures. A second wait for a permit could waste that hash.
+    let signing = tokio::task::spawn_blocking(move || auth.sign_token(&name, revision, now_ms));
+    let token = signing.await.map_err(|_| Status::STOPPED)??;
     tracing::debug!(
         "user-name" = user,
         revision,

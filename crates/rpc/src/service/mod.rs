@@ -74,6 +74,8 @@ impl Services {
         clock: Clock,
         options: ServiceOptions,
     ) -> Self {
+        // There is a connection thread for each processor. The registry counts one more, for the metrics listeners.
+        use_processors(registry.threads().saturating_sub(1));
         let context = Context::new(thread, handles, mailboxes, registry, clock, options);
         tokio::task::spawn_local(context.raft_client.clone().run());
         let shared = context.clone();

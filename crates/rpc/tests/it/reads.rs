@@ -134,3 +134,31 @@ fn unary_limited_and_streamed_ranges_return_same_keys() {
         assert_eq!(called.status().0, 11);
     });
 }
+
+#[test]
+fn large_reads_wait_until_their_deadline_and_are_not_refused() {
+    const DEADLINE_EXCEEDED: u8 = 4;
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        fill(&client).await;
+        let sorted = pb::RangeRequest {
+            sort_target: pb::range_request::SortTarget::Value.into(),
+            sort_order: pb::range_request::SortOrder::Descend.into(),
+            limit: 1,
+            ..everything()
+        };
+        let reads = (0..200).map(|_| {
+            let request = post(RANGE).header("grpc-timeout", "300m").body(()).unwrap();
+            call(
+                client.http(),
+                request,
+                Some(framed(&sorted.encode_to_vec())),
+            )
+        });
+        for read in futures_util::future::join_all(reads).await {
+            let status = read.unwrap().status();
+            assert!(matches!(status.0, 0 | DEADLINE_EXCEEDED), "{status:?}");
+        }
+    });
+}

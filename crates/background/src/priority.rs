@@ -1,9 +1,12 @@
 //! Lower scheduling priority for background threads.
 
-use rustix::process::getpriority_process;
+use rustix::process::{getpid, getpriority_process};
 
-/// Nice value of background threads. If other threads need the processors, such a thread gets about a tenth of one.
-const NICE: i32 = 10;
+/// Number by which the nice value of background threads exceeds that of the process. If other threads need the
+/// processors, such a thread gets about a tenth of one. Only the difference matters for that share.
+const NICE_INCREMENT: i32 = 10;
+/// Highest nice value.
+const NICE_MAX: i32 = 19;
 
 /// Time slice of background threads. It is longer than that of other threads, so that a woken thread preempts a
 /// background thread at once. Otherwise it would wait for the end of the slice, mostly 3 ms. Linux before 6.12 has no
@@ -27,8 +30,9 @@ const SCHED_ATTR: libc::sched_attr = libc::sched_attr {
 /// does not allow it.
 #[expect(unsafe_code, reason = "the system's call has no safe form")]
 pub fn lower_thread_priority() {
-    // A thread with an even lower priority keeps it.
-    let nice = getpriority_process(None).map_or(NICE, |nice| nice.max(NICE));
+    // Linux has a value for each thread. The id of the process names the main thread.
+    let of_process = getpriority_process(Some(getpid())).unwrap_or(0);
+    let nice = background_nice(of_process, getpriority_process(None).unwrap_or(of_process));
     let attributes = libc::sched_attr {
         // An operator may have set another scheduling policy, which stays.
         sched_flags: u64::from(libc::SCHED_FLAG_KEEP_POLICY.cast_unsigned()),
@@ -38,6 +42,11 @@ pub fn lower_thread_priority() {
     };
     // SAFETY: the call reads `attributes`, which outlives it, and accesses no other memory of the process.
     let _ = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+}
+
+/// Returns the nice value for a background thread. A thread with an even lower priority keeps it.
+fn background_nice(of_process: i32, of_thread: i32) -> i32 {
+    (of_process + NICE_INCREMENT).clamp(of_thread.min(NICE_MAX), NICE_MAX)
 }
 
 #[cfg(test)]
@@ -57,6 +66,20 @@ mod tests {
         };
         assert_eq!(got, 0);
         found.sched_runtime
+    }
+
+    #[test]
+    fn nice_value_is_ten_above_that_of_the_process() {
+        for (of_process, of_thread, expected) in [
+            (0, 0, 10),
+            (-19, -19, -9),
+            (5, 5, 15),
+            (15, 15, 19),
+            (0, 10, 10),
+            (0, 15, 15),
+        ] {
+            assert_eq!(background_nice(of_process, of_thread), expected);
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! HTTP/1.1 connections: health, version, metrics, and the JSON gateway with its websockets.
 mod idle;
+mod target;
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -22,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use self::idle::{ObservedIo, Progress, Wait};
+pub(crate) use self::target::escape_target;
 use crate::client_http::ClientHttp;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};

@@ -13,7 +13,8 @@ use hyper::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::{Request, Response, Version};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::gateway::{BodyError, HttpBody, RequestBody};
+use super::target::{self, Position};
+use crate::gateway::{BodyError, HttpBody, RequestBody, SharedIo};
 
 /// Event that a connection waits for, after hyper has read a whole request and written all that it has.
 pub(super) enum Wait {
@@ -41,6 +42,8 @@ enum Stage {
 #[derive(Default)]
 pub(super) struct Progress {
     stage: Cell<Stage>,
+    /// Position of the next byte that hyper reads.
+    position: Cell<Position>,
     /// Number of the newest request.
     request: Cell<u64>,
     is_request_read: Cell<bool>,
@@ -62,6 +65,8 @@ impl Progress {
             headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH);
         self.is_last.set(asks_to_close || has_two_lengths);
         self.is_chunked.set(request.version() == Version::HTTP_11);
+        let length = request.body().size_hint().exact();
+        self.position.set(Position::of_body(length));
         self.is_request_read.set(request.body().is_end_stream());
         self.stage.set(Stage::Busy);
         self.request.set(self.request.get().wrapping_add(1));
@@ -178,20 +183,21 @@ impl Drop for ObservedResponse {
     }
 }
 
-/// Socket that reports flushes, and reads that find nothing.
+/// Socket that reports flushes, and reads that find nothing. It also escapes the targets of requests.
 pub(super) struct ObservedIo<T> {
-    pub(super) io: T,
+    pub(super) io: SharedIo<T>,
     pub(super) progress: Rc<Progress>,
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for ObservedIo<T> {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let read = Pin::new(&mut self.io).poll_read(cx, buf);
-        let stage = &self.progress.stage;
+        let Self { io, progress } = self.get_mut();
+        let read = target::poll_read(io, &progress.position, cx, buf);
+        let stage = &progress.stage;
         match (stage.get(), read.is_pending()) {
             (Stage::Complete, true) => stage.set(Stage::Idle),
             (Stage::Complete | Stage::Idle, false) => stage.set(Stage::Busy),

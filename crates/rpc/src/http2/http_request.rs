@@ -93,7 +93,7 @@ fn to_request(head: &RequestHead, stream: &StreamHandle) -> Option<Request<Reque
         read_bytes: 0,
     }));
     *request.method_mut() = hyper::Method::from_bytes(&head.method).ok()?;
-    *request.uri_mut() = hyper::Uri::try_from(&head.path[..]).ok()?;
+    *request.uri_mut() = hyper::Uri::try_from(&*http1::escape_target(&head.path)).ok()?;
     *request.version_mut() = hyper::Version::HTTP_2;
     let headers = request.headers_mut();
     if let Some(authority) = &head.authority {

@@ -1,0 +1,237 @@
+//! Escapes the characters of a request's target that Go's server takes and hyper does not.
+//!
+//! hyper responds to such a request by itself, so the bytes must change before it reads them. A read therefore ends with
+//! the header of a request, and hyper's own verdict on that header says how long the body is.
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, ReadBuf};
+
+use crate::gateway::SharedIo;
+
+/// Part of a request to which the next byte of a connection belongs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Position {
+    /// The method, or the empty lines that may precede it.
+    #[default]
+    Method,
+    Target,
+    /// The rest of the header, up to an empty line.
+    Fields {
+        is_line_empty: bool,
+    },
+    /// A body with this many bytes left, at least 1.
+    Body(u64),
+    /// The line before a chunk, with the size so far.
+    ChunkSize {
+        size: u64,
+        has_size_ended: bool,
+    },
+    /// A chunk with this many bytes left, its line end included.
+    Chunk(u64),
+    Trailers {
+        is_line_empty: bool,
+    },
+}
+
+impl Position {
+    const CHUNK_SIZE: Self = Self::ChunkSize {
+        size: 0,
+        has_size_ended: false,
+    };
+
+    /// Returns the position after a header whose body has this length; `None` means chunks.
+    pub(super) fn of_body(length: Option<u64>) -> Self {
+        match length {
+            Some(0) => Self::Method,
+            Some(length) => Self::Body(length),
+            None => Self::CHUNK_SIZE,
+        }
+    }
+
+    /// Moves over bytes, up to the end of a header or to a byte that needs an escape. Returns their number.
+    fn advance(&mut self, bytes: &[u8]) -> usize {
+        let mut at = 0;
+        while let Some(&byte) = bytes.get(at) {
+            let mut step = 1;
+            let mut skip = |left: u64| {
+                step = usize::try_from(left)
+                    .unwrap_or(usize::MAX)
+                    .min(bytes.len() - at);
+                Some(left - step as u64).filter(|left| *left > 0)
+            };
+            *self = match *self {
+                Self::Target if needs_escape(byte) => return at,
+                Self::Fields {
+                    is_line_empty: true,
+                } if byte == b'\n' => {
+                    *self = Self::Method;
+                    return at + 1;
+                }
+                Self::Body(left) => skip(left).map_or(Self::Method, Self::Body),
+                Self::Chunk(left) => skip(left).map_or(Self::CHUNK_SIZE, Self::Chunk),
+                text => text.after(byte),
+            };
+            at += step;
+        }
+        at
+    }
+
+    /// Returns the position after one byte of a line. Malformed lines do not matter, since hyper ends the connection.
+    fn after(self, byte: u8) -> Self {
+        let is_empty_after = |was_empty| byte == b'\n' || was_empty && byte == b'\r';
+        match self {
+            Self::Method if byte == b' ' => Self::Target,
+            Self::Target if byte <= b' ' => Self::Fields {
+                is_line_empty: false,
+            },
+            Self::Fields { is_line_empty } => Self::Fields {
+                is_line_empty: is_empty_after(is_line_empty),
+            },
+            Self::ChunkSize { size: 0, .. } if byte == b'\n' => Self::Trailers {
+                is_line_empty: true,
+            },
+            Self::ChunkSize { size, .. } if byte == b'\n' => Self::Chunk(size.saturating_add(2)),
+            Self::ChunkSize {
+                size,
+                has_size_ended: false,
+            } => {
+                let digit = char::from(byte).to_digit(16).map(u64::from);
+                Self::ChunkSize {
+                    size: digit.map_or(size, |digit| size.saturating_mul(16) | digit),
+                    has_size_ended: digit.is_none(),
+                }
+            }
+            Self::Trailers {
+                is_line_empty: true,
+            } if byte == b'\n' => Self::Method,
+            Self::Trailers { is_line_empty } => Self::Trailers {
+                is_line_empty: is_empty_after(is_line_empty),
+            },
+            unchanged => unchanged,
+        }
+    }
+}
+
+/// Returns true for the bytes that hyper rejects in a path or a query, and for `#`, at which it would cut the target.
+///
+/// Source: Go 1.26 net/url/url.go `ParseRequestURI`, which rejects only control characters and knows no fragment.
+fn needs_escape(byte: u8) -> bool {
+    matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..)
+}
+
+/// Returns a target with the same meaning that hyper takes.
+pub(crate) fn escape_target(target: &[u8]) -> Cow<'_, [u8]> {
+    if !target.iter().copied().any(needs_escape) {
+        return Cow::Borrowed(target);
+    }
+    let mut escaped = Vec::with_capacity(target.len());
+    for &byte in target {
+        match needs_escape(byte) {
+            true => escaped.extend(format!("%{byte:02X}").bytes()),
+            false => escaped.push(byte),
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// Reads from a connection at `position`, with escaped targets, and not beyond the end of a header.
+pub(super) fn poll_read<T: AsyncRead + Unpin>(
+    io: &mut SharedIo<T>,
+    position: &Cell<Position>,
+    cx: &mut Context<'_>,
+    buf: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    let start = buf.filled().len();
+    loop {
+        ready!(Pin::new(&mut *io).poll_read(cx, buf))?;
+        let (read, mut next) = (&buf.filled()[start..], position.get());
+        let (passed, rest) = read.split_at(next.advance(read));
+        position.set(next);
+        if rest.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        let target_len = match next {
+            Position::Target => rest.iter().take_while(|byte| **byte > b' ').count(),
+            _ => 0,
+        };
+        let (target, rest) = rest.split_at(target_len);
+        io.unread([&escape_target(target), rest].concat().into());
+        let end = start + passed.len();
+        buf.set_filled(end);
+        if end > start {
+            return Poll::Ready(Ok(()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::gateway::{HttpBody, RequestBody};
+    use crate::http1::serve_with;
+
+    /// Sends bytes through a pipe that holds `capacity` of them. Returns the target and the body of each request.
+    async fn received(sent: &[u8], capacity: usize) -> Vec<String> {
+        let (client, server) = tokio::io::duplex(capacity);
+        let (mut responses, mut requests) = tokio::io::split(client);
+        let (_stop, stopped) = watch::channel(false);
+        let seen = std::cell::RefCell::new(Vec::new());
+        let answer = async |request: hyper::Request<RequestBody>| {
+            let (head, mut body) = request.into_parts();
+            let mut text = format!("{} ", head.uri);
+            while let Some(data) = std::future::poll_fn(|cx| body.poll_data(cx)).await {
+                text += str::from_utf8(&data.unwrap()).unwrap();
+            }
+            seen.borrow_mut().push(text);
+            hyper::Response::new(HttpBody::full(""))
+        };
+        let serve = async { serve_with(&SharedIo::new(server), &answer, stopped).await };
+        let send = async {
+            requests.write_all(sent).await.unwrap();
+            requests.shutdown().await.unwrap();
+        };
+        let mut ignored = Vec::new();
+        let _ = tokio::join!(serve, send, responses.read_to_end(&mut ignored));
+        seen.into_inner()
+    }
+
+    #[tokio::test]
+    async fn every_byte_but_space_and_control_characters_passes_in_path_and_query() {
+        for byte in (b'!'..=u8::MAX).filter(|byte| *byte != 0x7f) {
+            let sent = [b"GET /a", &[byte][..], b"?b", &[byte], b" HTTP/1.0\r\n\r\n"].concat();
+            let shown = String::from_utf8(escape_target(&[byte]).into_owned()).unwrap();
+            assert_eq!(received(&sent, 64).await, [format!("/a{shown}?b{shown} ")]);
+        }
+    }
+
+    #[tokio::test]
+    async fn all_targets_of_a_connection_are_escaped_and_no_body_is() {
+        let body = "GET /<\"> HTTP/1.1\r\n\r\nx <";
+        let length = body.len();
+        let chunk = format!("{length:x};a=\"f <\"\r\n{body}\r\n");
+        let sent = [
+            "GET /<1>?\" HTTP/1.1\r\nhost: x\r\nx: a <\r\n\r\n".to_owned(),
+            format!("PUT /<2 HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n{body}"),
+            "\r\nPUT /`3 HTTP/1.1\nhost: x\ntransfer-encoding: chunked\n\n".to_owned(),
+            format!("{chunk}{chunk}0\r\nx: a <\r\n\r\n"),
+            "GET /4?a=#é HTTP/1.1\r\nhost: x\r\n\r\n".to_owned(),
+        ];
+        let expected = [
+            "/%3C1%3E?%22 ".to_owned(),
+            format!("/%3C2 {body}"),
+            format!("/%603 {body}{body}"),
+            "/4?a=%23%C3%A9 ".to_owned(),
+        ];
+        for capacity in (1..80).chain([4096]) {
+            let seen = received(sent.concat().as_bytes(), capacity).await;
+            assert_eq!(seen, expected, "{capacity}");
+        }
+    }
+}

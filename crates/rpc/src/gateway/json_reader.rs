@@ -35,6 +35,18 @@ static BASE64: [[GeneralPurpose; 2]; 2] = {
     ]
 };
 
+/// Maximum number of objects and lists within one another. Only unknown fields can have that many: they are skipped
+/// without recursion, while the JSON library limits all others to 128.
+///
+/// Source: Go 1.26 encoding/json/scanner.go `maxNestingDepth`.
+const DEPTH_MAX: usize = 10_000;
+
+/// Name of the time to live of a lease, the only field that is also taken in lower case.
+///
+/// Differs from etcd, which ignores `ttl` as an unknown field, and grants a lease that ends within seconds. Other names are
+/// not guessed: a request that works with etcd could get another effect, such as a key that expires.
+const TTL: &str = "TTL";
+
 /// Converts the first JSON value of a text to a message of the given type. Ignores unknown fields, and all text after
 /// the value. An empty text is an empty message.
 ///
@@ -48,11 +60,33 @@ pub(crate) fn read_message(
     if json.iter().all(u8::is_ascii_whitespace) {
         return Ok(Bytes::new());
     }
+    if json.len() > DEPTH_MAX && is_too_deep(json) {
+        let text = format!("more than {DEPTH_MAX} objects and lists within one another");
+        return Err(Status::new(Code::InvalidArgument, text));
+    }
     let mut source = serde_json::Deserializer::from_slice(json);
     match MessageSeed(descriptor).deserialize(&mut source) {
         Ok(message) => Ok(message.into()),
         Err(error) => Err(Status::new(Code::InvalidArgument, describe(&error))),
     }
+}
+
+/// Returns true if the first value of a text exceeds [`DEPTH_MAX`].
+fn is_too_deep(json: &[u8]) -> bool {
+    let (mut bytes, mut depth, mut is_in_string) = (json.iter(), 0, false);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            b'{' | b'[' if depth == DEPTH_MAX => return true,
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' if depth <= 1 => break,
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
+    }
+    false
 }
 
 /// Returns the text of a JSON error in the form of protobuf-go: `proto: (line 1:2): ...`, or `unexpected EOF`.
@@ -88,10 +122,18 @@ impl<'de> Visitor<'de> for MessageSeed {
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Vec<u8>, A::Error> {
         let mut fields: Vec<(u32, Vec<u8>)> = Vec::new();
         let mut oneofs_set = Vec::new();
-        while let Some(field) = object.next_key_seed(FieldNameSeed(self.0))? {
-            let Some(field) = field else {
-                object.next_value::<IgnoredAny>()?;
-                continue;
+        let mut misspelled = None;
+        while let Some(name) = object.next_key_seed(FieldNameSeed(self.0))? {
+            let field = match name {
+                FieldName::Known(field) => field,
+                FieldName::Misspelled(field) => {
+                    misspelled = Some((field, object.next_value::<serde_json::Value>()?));
+                    continue;
+                }
+                FieldName::Unknown => {
+                    object.next_value::<IgnoredAny>()?;
+                    continue;
+                }
             };
             if fields.iter().any(|(number, _)| *number == field.number) {
                 return Err(A::Error::custom(format_args!(
@@ -115,6 +157,15 @@ impl<'de> Visitor<'de> for MessageSeed {
             }
             fields.push((field.number, encoded));
         }
+        if let Some((field, value)) = misspelled
+            && !fields.iter().any(|(number, _)| *number == field.number)
+        {
+            let mut encoded = Vec::new();
+            let out = &mut encoded;
+            let read = FieldSeed { field, out }.deserialize(value);
+            read.map_err(A::Error::custom)?;
+            fields.push((field.number, encoded));
+        }
         // Requests are stored in the log as they are, so they get the form in which etcd encodes them.
         fields.sort_by_key(|(number, _)| *number);
         Ok(fields
@@ -124,11 +175,19 @@ impl<'de> Visitor<'de> for MessageSeed {
     }
 }
 
-/// Reads the name of a field. Returns `None` for an unknown one.
+/// Meaning of a name in an object.
+enum FieldName {
+    Known(&'static FieldDescriptor),
+    /// [`TTL`] in other letters. It counts only if the object lacks the right name.
+    Misspelled(&'static FieldDescriptor),
+    Unknown,
+}
+
+/// Reads the name of a field.
 struct FieldNameSeed(&'static MessageDescriptor);
 
 impl<'de> DeserializeSeed<'de> for FieldNameSeed {
-    type Value = Option<&'static FieldDescriptor>;
+    type Value = FieldName;
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<Self::Value, D::Error> {
         source.deserialize_str(self)
@@ -136,14 +195,21 @@ impl<'de> DeserializeSeed<'de> for FieldNameSeed {
 }
 
 impl Visitor<'_> for FieldNameSeed {
-    type Value = Option<&'static FieldDescriptor>;
+    type Value = FieldName;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the name of a field")
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
-        Ok(self.0.field_by_name(name))
+        if let Some(field) = self.0.field_by_name(name) {
+            return Ok(FieldName::Known(field));
+        }
+        let ttl = self
+            .0
+            .field_by_name(TTL)
+            .filter(|_| name.eq_ignore_ascii_case(TTL));
+        Ok(ttl.map_or(FieldName::Unknown, FieldName::Misspelled))
     }
 }
 
@@ -453,6 +519,26 @@ mod tests {
 
     fn read_range(json: &str) -> Result<pb::RangeRequest, String> {
         read("KV/Range", json)
+    }
+
+    #[test]
+    fn time_to_live_is_taken_in_lower_case_unless_it_has_its_right_name_too() {
+        let grant =
+            |json| read("Lease/LeaseGrant", json).map(|r: pb::LeaseGrantRequest| (r.ttl, r.id));
+        assert_eq!(grant(r#"{"ttl":60}"#), Ok((60, 0)));
+        assert_eq!(grant(r#"{"ID":7,"Ttl":"60"}"#), Ok((60, 7)));
+        assert_eq!(grant(r#"{"ttl":"1m","TTL":5,"id":7}"#), Ok((5, 0)));
+        assert!(grant(r#"{"ttl":"1m"}"#).unwrap_err().contains("TTL"));
+        assert!(read_range(r#"{"ttl":"1m"}"#).is_ok());
+    }
+
+    #[test]
+    fn unknown_fields_may_be_as_deep_as_in_etcd() {
+        let nested = |lists| format!(r#"{{"x":{}{}}}"#, "[".repeat(lists), "]".repeat(lists));
+        assert!(read_range(&nested(DEPTH_MAX - 1)).is_ok());
+        assert!(read_range(&nested(DEPTH_MAX)).is_err());
+        let brackets = "[".repeat(2 * DEPTH_MAX);
+        assert!(read_range(&format!(r#"{{"x":"\"{brackets}"}}{brackets}"#)).is_ok());
     }
 
     #[test]

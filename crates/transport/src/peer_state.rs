@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use quorate_proto::MemberId;
+use quorate_proto::{MemberId, Version};
 
 use crate::Receiver;
 use crate::metrics::Counters;
@@ -25,6 +25,10 @@ pub(crate) struct PeerState {
     quorate: AtomicBool,
     /// Number of responses without that header since the last one with it.
     plain_streams: AtomicU32,
+    /// Has a clone for each open stream with checksums from the peer.
+    checksummed_streams: Arc<()>,
+    /// Version in the peer's last response with a stream.
+    server_version: Mutex<Option<Version>>,
     /// True if the peer has requested checksums.
     takes_checksums: AtomicBool,
     /// True if the last snapshot to the peer failed. The next one then uses a format that every member accepts.
@@ -51,6 +55,8 @@ impl PeerState {
             paused: AtomicBool::new(false),
             quorate: AtomicBool::new(false),
             plain_streams: AtomicU32::new(0),
+            checksummed_streams: Arc::new(()),
+            server_version: Mutex::new(None),
             takes_checksums: AtomicBool::new(false),
             snapshot_failed: AtomicBool::new(false),
             active_since: Mutex::new(None),
@@ -85,6 +91,24 @@ impl PeerState {
         self.quorate.store(false, Ordering::Relaxed);
         self.takes_checksums.store(false, Ordering::Relaxed);
         true
+    }
+
+    /// Counts an open stream with checksums from the peer, until the result is dropped.
+    pub(crate) fn count_checksummed_stream(&self) -> Arc<()> {
+        self.checksummed_streams.clone()
+    }
+
+    /// Returns true if the peer is a Quorate member right now. Without an open stream, it may have been restarted as etcd.
+    pub(crate) fn has_checksummed_stream(&self) -> bool {
+        Arc::strong_count(&self.checksummed_streams) > 1
+    }
+
+    pub(crate) fn set_server_version(&self, version: Version) {
+        *self.server_version.lock() = Some(version);
+    }
+
+    pub(crate) fn server_version(&self) -> Option<Version> {
+        *self.server_version.lock()
     }
 
     /// Records that the peer has requested checksums. The peer may not know yet that this member supports them, so its own

@@ -55,18 +55,26 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
             return error(StatusCode::BAD_REQUEST, "error reading raft message");
         }
     };
-    let is_valid = |from: MemberId| match &checksum {
-        Ok(Some(checksum)) => *checksum == checksum_of(&body),
-        Ok(None) => !requires_checksum(shared, from, sender_in_header),
-        Err(_) => false,
-    };
-    let Some(message) = decode_message(&body, MESSAGE_BYTES_MAX)
-        .ok()
-        .filter(|message| is_valid(MemberId(message.from())))
-    else {
-        tracing::warn!("failed to unmarshal Raft message");
-        shared.registry.of_sender(None).received_failures.add(1);
-        return error(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
+    let decoded = decode_message(&body, MESSAGE_BYTES_MAX).map_err(|cause| cause.to_string());
+    let checked = decoded.and_then(|message| match &checksum {
+        Ok(Some(checksum)) if *checksum != checksum_of(&body) => Err("wrong checksum".to_owned()),
+        Ok(None) if requires_checksum(shared, MemberId(message.from()), sender_in_header) => {
+            Err("no checksum, although its sender uses checksums".to_owned())
+        }
+        Ok(_) => Ok(message),
+        Err(cause) => Err(cause.to_string()),
+    });
+    let message = match checked {
+        Ok(message) => message,
+        Err(cause) => {
+            tracing::warn!(
+                "remote-peer-id" = sender_in_header.map(tracing::field::display),
+                error = cause,
+                "failed to unmarshal Raft message"
+            );
+            shared.registry.of_sender(None).received_failures.add(1);
+            return error(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
+        }
     };
     let from = MemberId(message.from());
     let counters = shared.registry.of_sender(Some(from));
@@ -121,9 +129,10 @@ pub(super) fn is_paused(shared: &Shared, from: MemberId) -> bool {
 
 /// Returns true if messages from this sender must have a checksum, so that one without it counts as damaged.
 ///
-/// This holds for every known Quorate peer. It also holds for an unknown sender if all known peers are Quorate members,
-/// because the sender's id itself may have changed. The exception is a sender whose id is also in the request headers:
-/// this can be an etcd member that was just added and is already the leader.
+/// This holds for a Quorate peer while one of its streams is open; afterwards it may return as etcd. It also holds for an
+/// unknown sender if all known peers are Quorate members, because the sender's id itself may have changed. The exception
+/// is a sender whose id is also in the request headers: this can be an etcd member that was just added and is already the
+/// leader.
 pub(super) fn requires_checksum(
     shared: &Shared,
     from: MemberId,
@@ -133,7 +142,9 @@ pub(super) fn requires_checksum(
     let all_peers_are_quorate =
         || !peers.is_empty() && peers.values().all(|peer| peer.state.is_quorate());
     let all = || sender_in_header != Some(from) && all_peers_are_quorate();
-    let known = peers.get(&from).map(|peer| peer.state.is_quorate());
+    let known = peers
+        .get(&from)
+        .map(|peer| peer.state.has_checksummed_stream());
     shared.config.checksums && known.unwrap_or_else(all)
 }
 

@@ -69,7 +69,9 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
                     "remote-peer-id" = %peer.id,
                     "established TCP streaming connection with remote peer"
                 );
+                let counted = checksummed.then(|| peer.count_checksummed_stream());
                 let error = read_stream(&shared, &peer, kind, body, checksummed).await;
+                drop(counted);
                 drop(sender);
                 tracing::warn!(
                     "stream-reader-type" = kind.name(),
@@ -150,16 +152,16 @@ async fn request_stream(
         .await?;
     let (parts, body) = answer.into_parts();
     // A peer without a version header has no streams, whatever the status is.
-    if version_in(&parts.headers, SERVER_VERSION).is_none_or(|version| version < STREAM_VERSION_MIN)
-    {
-        return Err(Error::IncompatibleVersion);
-    }
+    let version = version_in(&parts.headers, SERVER_VERSION);
+    let version = version.filter(|version| *version >= STREAM_VERSION_MIN);
+    let version = version.ok_or(Error::IncompatibleVersion)?;
     let names_other_cluster = parts
         .headers
         .get(CLUSTER_ID)
         .is_some_and(|cluster| *cluster != shared.identity.cluster);
     match parts.status {
         StatusCode::OK => {
+            peer.set_server_version(version);
             let checksummed = match checksum_in(&parts.headers)? {
                 Some(value) if *value == CRC32 => true,
                 // A Quorate peer always uses checksums. The response was changed on the way, or etcd has replaced the peer.

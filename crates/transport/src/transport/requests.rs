@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::Member;
-use quorate_proto::{LeaseId, MemberId};
+use quorate_proto::{LeaseId, MemberId, Version};
 
 use super::Transport;
 use crate::outbound::{LeaseRequest, PeerClient, exchange, member_at, run_on_runtime};
@@ -198,6 +198,14 @@ impl Transport {
     pub fn is_quorate(&self, id: MemberId) -> bool {
         let peers = self.shared.peers.read();
         peers.get(&id).is_some_and(|peer| peer.state.is_quorate())
+    }
+
+    /// Returns the version that a peer had when it last sent a stream, or `None` if it has not sent one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn server_version_of(&self, id: MemberId) -> Option<Version> {
+        let peers = self.shared.peers.read();
+        peers.get(&id)?.state.server_version()
     }
 
     /// Sends a request to a Quorate peer and returns the response of its [`Service::exchange`](crate::Service::exchange).

@@ -543,6 +543,31 @@ fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
 }
 
 #[test]
+fn peer_that_returns_as_etcd_needs_no_checksum() {
+    let runtime = runtime();
+    let start = |id| TestMember::start(&runtime, config(id));
+    let (one, two) = (start(1), start(2));
+    one.add(&two);
+    two.add(&one);
+    wait_for_links(&runtime, &[&one, &two]);
+    let version = one.transport.server_version_of(MemberId(2));
+    assert_eq!(version.unwrap().to_string(), "3.7.0");
+    two.transport.remove_peer(MemberId(1));
+    let body = message(MessageType::MsgHeartbeat, 2, 1, 0).encode_to_vec();
+    let length = body.len();
+    let head =
+        format!("POST /raft HTTP/1.1\r\nHost: x\r\n{SENDER}Content-Length: {length}\r\n\r\n");
+    let post = [head.as_bytes(), &body].concat();
+    // The streams end a moment after the peer has closed them.
+    let is_taken = |_| send_raw(&runtime, &one, &post).status == 204;
+    assert!((0..10_000).any(is_taken));
+    assert!(
+        one.transport.is_quorate(MemberId(2)),
+        "no stream has shown otherwise"
+    );
+}
+
+#[test]
 fn requests_on_half_closed_connections_with_many_headers_work() {
     let runtime = runtime();
     let member = TestMember::start(&runtime, config(1));

@@ -14,6 +14,7 @@ mod refusals;
 mod registry;
 mod text_format;
 mod thread_metrics;
+mod v2_store;
 
 pub(crate) use health_checks::HealthCheck;
 pub use histogram::{Histogram, HistogramSnapshot};

@@ -4,7 +4,7 @@
 //!
 //! | metrics | reason for the constant value |
 //! |---|---|
-//! | `etcd_debugging_store_*` | the membership store of version 2, which etcd has removed too |
+//! | `etcd_debugging_store_expires_*`, `_watch*` | the membership store of version 2, which etcd has removed too |
 //! | `etcd_grpc_proxy_*` | only the proxy counts them, which in etcd is the same binary |
 //! | `etcd_debugging_disk_backend_commit_rebalance_*`, `_spill_*` | steps of a bbolt commit that redb does not have |
 //! | `etcd_debugging_snap_save_marshalling_*` | the member passes on snapshots of the log in encoded form |

@@ -8,6 +8,7 @@ use super::histogram::DurationHistogram;
 use super::log_events::MetricsOptions;
 use super::maintenance::MaintenanceMetrics;
 use super::thread_metrics::{REQUEST_KINDS, StreamApi, ThreadGauges, request_kind_name};
+use super::v2_store::V2StoreCounters;
 use super::{TextEncoder, ThreadMetrics, placeholders, refusals};
 use crate::method::Method;
 use crate::status::Code;
@@ -28,6 +29,7 @@ pub struct Registry {
     scrapes: AtomicU64,
     health: HealthCounters,
     maintenance: MaintenanceMetrics,
+    pub(crate) v2_store: V2StoreCounters,
 }
 
 impl std::fmt::Debug for Registry {

@@ -39,6 +39,7 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
     };
     api.authorize(exchange, need).await?;
     let (client, stats) = (exchange.client, &api.shared.stats);
+    let counters = &api.context.registry.v2_store;
     match &request.call {
         Call::Get { path, is_quorum } => {
             if *is_quorum {
@@ -46,12 +47,14 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
             }
             let reply = get(api, client, path, request.is_recursive).await;
             stats.count(Action::Get, reply.is_ok());
+            counters.count_read(request.is_recursive);
             reply
         }
         Call::Watch(watch) => Box::pin(watch::begin(api, client, watch)).await,
         Call::Write(write) => {
             let event = replicate(api, write).await;
             stats.count(write.operation.action(), event.is_ok());
+            counters.count_write(write.operation.action());
             Ok(event_reply(api, client, &event?, request.omits_nodes))
         }
     }

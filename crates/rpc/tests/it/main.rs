@@ -27,6 +27,7 @@ mod reports;
 mod snapshot;
 mod stop;
 mod tls;
+mod v2;
 mod waiting_calls;
 mod watch;
 mod websocket;

@@ -23,7 +23,7 @@ use quorate_proto::raftpb::{ConfChange, ConfState};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_rpc::{
     ApiServer, Clock, HttpOptions, Mailboxes, MetricsOptions, Options, Registry, Report,
-    ServiceOptions, Services, Stop, Traffic, member_source,
+    ServiceOptions, Services, Stop, Traffic, V2Options, member_source,
 };
 use quorate_wal::{Batch, Entry, HardState, Identity, Wal};
 
@@ -272,7 +272,11 @@ fn bootstrap(setup: &Setup, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let stores = restore(&backend, setup.token_provider);
-    let member = Member::new(config(setup.quota_bytes), log, stores, &logger, now_ms).unwrap();
+    let mut config = config(setup.quota_bytes);
+    if let Some(version) = setup.version {
+        version.clone_into(&mut config.cluster_version);
+    }
+    let member = Member::new(config, log, stores, &logger, now_ms).unwrap();
     RaftLoop {
         member,
         wal,
@@ -293,6 +297,9 @@ pub(crate) struct Setup {
     /// TLS that clients may use on the member's port.
     pub(crate) tls: Option<TlsAcceptor>,
     pub(crate) has_client_cert_auth: bool,
+    pub(crate) v2: Option<V2Options>,
+    /// Version of the member, if it is not the real one.
+    pub(crate) version: Option<&'static str>,
 }
 
 impl Setup {
@@ -389,12 +396,15 @@ impl TestMember {
                 quota_bytes: setup.quota_bytes,
                 ..setup.service.clone()
             };
+            let v2 = setup.v2.clone();
             threads.push(spawn(move || {
                 let index = worker.index();
                 worker
                     .run(|| {
-                        Services::new(index, handles, mailboxes, registry, clock, service)
-                            .with_client_cert_auth(has_client_cert_auth)
+                        let services =
+                            Services::new(index, handles, mailboxes, registry, clock, service)
+                                .with_client_cert_auth(has_client_cert_auth);
+                        v2.iter().fold(services, Services::with_v2)
                     })
                     .unwrap();
             }));

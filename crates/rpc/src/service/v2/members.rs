@@ -38,21 +38,23 @@ struct MemberRequest {
     peer_urls: Option<Vec<String>>,
 }
 
-/// Answers with the client URLs of all members.
-pub(super) fn machines(api: &Api, exchange: &Exchange<'_>) -> Reply {
+/// Answers with the client URLs of all members, or of those that serve the tree while this one does not.
+pub(super) async fn machines(api: &Api, exchange: &Exchange<'_>) -> Reply {
     if let Some(rejection) = exchange.reject_method("GET,HEAD") {
         return rejection;
     }
     if let Err(error) = api.check_v3_permission() {
         return response::error(&to_message(error));
     }
-    let members = api.context.handles.view.members();
-    let mut urls: Vec<&str> = members
-        .iter()
-        .flat_map(|member| &member.client_ur_ls)
-        .map(String::as_str)
-        .collect();
-    urls.sort_unstable();
+    let urls = if api.has_only_tree().await {
+        let members = api.context.handles.view.members();
+        let urls = members.iter().flat_map(|member| &member.client_ur_ls);
+        let mut urls: Vec<String> = urls.cloned().collect();
+        urls.sort_unstable();
+        urls
+    } else {
+        api.urls_of_old_members(exchange.head)
+    };
     response::with_type(
         200,
         "text/plain; charset=utf-8",

@@ -13,6 +13,7 @@ mod accounts;
 mod expiry;
 mod keys;
 mod members;
+mod old_members;
 mod options;
 mod response;
 mod stats;
@@ -22,6 +23,7 @@ pub use options::{FollowerStats, V2Options};
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -34,11 +36,12 @@ use quorate_proto::etcdserverpb::{AlarmType, TxnRequest};
 use quorate_v2::{Error, ErrorCode, Plan, Tree, clean_path, unescape_path};
 
 use self::access::VerifiedPasswords;
-use self::options::Shared;
+use self::options::{PeerVersion, Shared};
 use self::response::{Reply, method_not_allowed, moved};
 use self::watch::Watchers;
 use super::context::Context;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
+use crate::connection_info::CallOrigin;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody};
 use crate::send_buffer::BudgetPermit;
 use crate::status::Status;
@@ -62,6 +65,7 @@ impl std::fmt::Debug for V2Api {
 struct Api {
     context: Rc<Context>,
     shared: Arc<Shared>,
+    peer_version: Option<PeerVersion>,
     has_client_cert_auth: Cell<bool>,
     watchers: RefCell<Watchers>,
     passwords: RefCell<VerifiedPasswords>,
@@ -86,6 +90,7 @@ impl V2Api {
         let api = Rc::new(Api {
             context: context.clone(),
             shared: options.shared.clone(),
+            peer_version: options.peer_version.clone(),
             has_client_cert_auth: Cell::new(false),
             watchers: RefCell::default(),
             passwords: RefCell::default(),
@@ -95,6 +100,7 @@ impl V2Api {
         if options.claim_periodic_work() {
             tokio::task::spawn_local(expiry::run(api.clone()));
             tokio::task::spawn_local(stats::sample(api.clone()));
+            tokio::task::spawn_local(old_members::monitor(api.clone()));
             tokio::task::spawn_local(access::warn_of_weak_settings(api.clone()));
         }
         Self(api)
@@ -109,8 +115,21 @@ impl V2Api {
         path.trim_start_matches('/').starts_with("v2/")
     }
 
-    /// Answers a request.
+    /// Answers a request. Its writes, large reads and password checks take turns with those of other connections.
     pub(crate) async fn respond(
+        &self,
+        head: &Parts,
+        body: RequestBody,
+        client: &ClientConnection,
+        thread: &ThreadState,
+    ) -> Reply {
+        let origin = CallOrigin::new(client.info(), None);
+        let mut reply = pin!(self.route(head, body, client, thread));
+        poll_fn(|cx| origin.enter(|| reply.as_mut().poll(cx))).await
+    }
+
+    /// Passes a request to the endpoint for its path.
+    async fn route(
         &self,
         head: &Parts,
         body: RequestBody,
@@ -143,15 +162,17 @@ impl V2Api {
             (rest.is_empty() || rest.starts_with(b"/")).then_some(rest)
         };
         if let Some(path) = below(b"/v2/keys") {
-            keys::respond(api, exchange, path).await
+            api.with_only_tree(head, || keys::respond(api, exchange, path))
+                .await
         } else if let Some(path) = below(b"/v2/members") {
             Box::pin(members::respond(api, exchange, path)).await
         } else if let Some(path) = below(b"/v2/auth") {
-            Box::pin(accounts::respond(api, exchange, path)).await
+            api.with_only_tree(head, || Box::pin(accounts::respond(api, exchange, path)))
+                .await
         } else if let Some(path) = below(b"/v2/stats") {
             stats::respond(api, &exchange, path)
         } else if clean == b"/v2/machines" {
-            members::machines(api, &exchange)
+            members::machines(api, &exchange).await
         } else {
             response::not_found()
         }

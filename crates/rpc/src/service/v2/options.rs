@@ -3,8 +3,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_proto::MemberId;
+use quorate_proto::{MemberId, Version};
 use quorate_v2::Layout;
+use tokio::sync::Notify;
 
 use super::stats::Stats;
 
@@ -12,7 +13,11 @@ use super::stats::Stats;
 #[derive(Clone)]
 pub struct V2Options {
     pub(super) shared: Arc<Shared>,
+    pub(super) peer_version: Option<PeerVersion>,
 }
+
+/// Returns the version of another member, if it is known.
+pub(super) type PeerVersion = Arc<dyn Fn(MemberId) -> Option<Version> + Send + Sync>;
 
 /// Measurements of the connection to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +38,8 @@ pub(super) struct Shared {
     pub(super) unix_time_ns: fn() -> i64,
     pub(super) followers: Box<dyn Fn() -> Vec<FollowerStats> + Send + Sync>,
     pub(super) stats: Stats,
+    /// Notified when members with another tree may have entered the cluster.
+    pub(super) refusal_began: Notify,
     has_periodic_work: AtomicBool,
 }
 
@@ -51,9 +58,25 @@ impl V2Options {
             unix_time_ns,
             followers: Box::new(followers),
             stats: Stats::new(unix_time_ns()),
+            refusal_began: Notify::new(),
             has_periodic_work: AtomicBool::new(false),
         });
-        Self { shared }
+        Self {
+            shared,
+            peer_version: None,
+        }
+    }
+
+    /// Sets the source of the other members' versions. With it, a cluster whose version is not decided yet can serve the
+    /// tree.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_peer_versions(
+        mut self,
+        version_of: impl Fn(MemberId) -> Option<Version> + Send + Sync + 'static,
+    ) -> Self {
+        self.peer_version = Some(Arc::new(version_of));
+        self
     }
 
     /// Claims the periodic work, such as expiry, for the calling thread. Returns true only for the first caller.

@@ -1,6 +1,6 @@
 //! Long polls and streams of `/v2/keys`.
 use std::collections::BTreeMap;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use quorate_v2::{Error, HistorySearch, Watch, WatchHub, WatchOutput, WatcherId};
 
+use super::old_members::OldMembers;
 use super::response::{Reply, key_success};
 use super::{Api, cluster_error};
 use crate::gateway::{BodyError, ClientConnection, HttpBody};
@@ -65,9 +66,17 @@ pub(super) async fn begin(
 }
 
 /// Advances the thread's v2 watch hub after each new revision, and wakes the watchers that have output. Runs until the
-/// member stops, and then wakes all watchers.
+/// member stops. Wakes all watchers then, and when the member begins to refuse requests, so that they end.
 pub(super) async fn deliver(api: Rc<Api>) {
     let context = &api.context;
+    let wake_all = || {
+        api.watchers
+            .borrow()
+            .wakers
+            .values()
+            .for_each(Waker::wake_by_ref)
+    };
+    let mut refusal = pin!(api.shared.refusal_began.notified());
     while context.is_serving() {
         let has_more = {
             let watchers = &mut *api.watchers.borrow_mut();
@@ -86,13 +95,13 @@ pub(super) async fn deliver(api: Rc<Api>) {
         tokio::select! {
             () = context.watch_driver.v2_published.notified() => {}
             () = context.stopping() => {}
+            () = &mut refusal => {
+                refusal.set(api.shared.refusal_began.notified());
+                wake_all();
+            }
         }
     }
-    api.watchers
-        .borrow()
-        .wakers
-        .values()
-        .for_each(Waker::wake_by_ref);
+    wake_all();
 }
 
 /// Events of one watcher, each in a chunk of its own.
@@ -115,7 +124,10 @@ impl Body for WatchBody {
         let this = self.get_mut();
         this.unsent = None;
         let api = &this.api;
-        if !api.context.is_serving() || api.check_v3_permission().is_err() {
+        if !api.context.is_serving()
+            || api.check_v3_permission().is_err()
+            || api.old_members() == OldMembers::Possible
+        {
             return Poll::Ready(None);
         }
         let mut watchers = api.watchers.borrow_mut();

@@ -1,0 +1,213 @@
+//! Refusal of requests for the tree while members of etcd 3.5 or older may be in the cluster.
+//!
+//! Such members serve the v2 API from a store of their own. With two trees, two clients could create the same lock.
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::stream;
+use http_body_util::StreamBody;
+use hyper::header::USER_AGENT;
+use hyper::http::request::Parts;
+use quorate_proto::etcdserverpb::Member;
+use quorate_proto::{MemberId, Version};
+use quorate_v2::{Error, ErrorCode};
+
+use super::Api;
+use super::response::{self, Reply, with_cluster_id};
+use crate::gateway::{BodyError, HttpBody};
+
+/// First version of etcd without a v2 store.
+const WITHOUT_V2_STORE: Version = Version { major: 3, minor: 6 };
+
+/// Cluster version until the leader has reached all members, whatever their versions are.
+///
+/// Source: etcd v3.7.1 api/version/version.go `MinClusterVersion`.
+const UNDECIDED: Version = Version { major: 3, minor: 0 };
+
+/// Time for which a request waits until the versions of the members are known, in milliseconds.
+const VERSIONS_WAIT_MS: u64 = 2_000;
+const VERSIONS_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Interval at which the versions are checked for the log and for open watches.
+const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Beginnings of the `User-Agent` of python-etcd and Patroni. They try another member only after a broken connection, and
+/// not after any status.
+const AGENTS_THAT_IGNORE_STATUS: [&str; 2] = ["python-urllib3/", "Patroni/"];
+
+const CAUSE: &str =
+    "members of etcd 3.5 or older may be in the cluster, and have another v2 tree; use one of them";
+
+/// Whether members with a v2 store of their own are in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum OldMembers {
+    None,
+    Unknown,
+    Possible,
+}
+
+impl OldMembers {
+    /// Decides by the cluster version, below which no member can be. If that says nothing yet, for example because a
+    /// founder has never started, decides by the other members: their versions, and whether they have served clients.
+    fn new(
+        cluster: Option<Version>,
+        others: impl FnOnce() -> Vec<(Option<Version>, bool)>,
+    ) -> Self {
+        let of_version = |version| match version < WITHOUT_V2_STORE {
+            true => Self::Possible,
+            false => Self::None,
+        };
+        if let Some(version) = cluster.filter(|version| *version != UNDECIDED) {
+            return of_version(version);
+        }
+        let of_member = |(version, has_started)| match version {
+            Some(version) => of_version(version),
+            None if has_started => Self::Unknown,
+            None => Self::None,
+        };
+        let verdicts = others().into_iter().map(of_member);
+        verdicts.max().unwrap_or(Self::None)
+    }
+}
+
+impl Api {
+    /// Returns whether members with another tree are in the cluster, as far as this member knows now.
+    pub(super) fn old_members(&self) -> OldMembers {
+        let view = &self.context.handles.view;
+        OldMembers::new(Version::parse(&view.cluster_version()), || {
+            let members = view.members();
+            let others = members.iter().filter(|m| m.id != view.member_id().0);
+            // A member publishes its name before it serves clients.
+            let known = others.map(|member| (self.version_of(member), !member.name.is_empty()));
+            known.collect()
+        })
+    }
+
+    /// Returns true if this member may serve its tree. Waits for a moment if that is not known yet.
+    pub(super) async fn has_only_tree(&self) -> bool {
+        let mut deadline_ms = None;
+        loop {
+            let verdict = self.old_members();
+            if verdict != OldMembers::Unknown {
+                return verdict == OldMembers::None;
+            }
+            let now_ms = self.context.now_ms();
+            if now_ms >= *deadline_ms.get_or_insert(now_ms + VERSIONS_WAIT_MS) {
+                return false;
+            }
+            tokio::time::sleep(VERSIONS_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the response of `respond`, or a refusal if another tree may exist. Checks again afterwards, since this
+    /// member may learn of a downgrade only when it applies the request.
+    pub(super) async fn with_only_tree<F: Future<Output = Reply>>(
+        &self,
+        head: &Parts,
+        respond: impl FnOnce() -> F,
+    ) -> Reply {
+        if self.has_only_tree().await {
+            let reply = respond().await;
+            if self.old_members() != OldMembers::Possible {
+                return reply;
+            }
+        }
+        self.refusal(head)
+    }
+
+    /// Returns the client URLs of the members that may serve the other tree.
+    pub(super) fn urls_of_old_members(&self, head: &Parts) -> Vec<String> {
+        let view = &self.context.handles.view;
+        let members = view.members();
+        let (own, others): (Vec<_>, Vec<_>) =
+            members.iter().partition(|m| m.id == view.member_id().0);
+        let may_be_old = |m: &&Member| self.version_of(m).is_none_or(|v| v < WITHOUT_V2_STORE);
+        let mut listed: Vec<&Member> = others.iter().copied().filter(may_be_old).collect();
+        if listed.is_empty() {
+            // The last old member was just replaced. All will serve as soon as the cluster version has risen.
+            listed = members.iter().collect();
+        } else if ignores_status(head) {
+            // python-etcd fails if the list lacks the member that has sent it. It takes the next one from the end.
+            listed.splice(..0, own);
+        }
+        let urls = listed.into_iter().flat_map(|member| &member.client_ur_ls);
+        urls.cloned().collect()
+    }
+
+    /// Returns the response that sends a client to another member.
+    fn refusal(&self, head: &Parts) -> Reply {
+        let body = if ignores_status(head) {
+            HttpBody::Other(Box::pin(StreamBody::new(stream::iter([Err(BodyError)]))))
+        } else {
+            HttpBody::full(Error::key(ErrorCode::RaftInternal, CAUSE).to_json())
+        };
+        with_cluster_id(&self.context.handles.view, response::json(503, body))
+    }
+
+    fn version_of(&self, member: &Member) -> Option<Version> {
+        self.peer_version.as_ref()?(MemberId(member.id))
+    }
+}
+
+/// Logs when the refusal begins and when it ends, and ends the open watches when it begins. Runs until the member stops.
+pub(super) async fn monitor(api: Rc<Api>) {
+    let mut was_refusing = false;
+    while api.context.is_serving() {
+        let version = api.context.handles.view.cluster_version();
+        match (api.old_members(), was_refusing) {
+            (OldMembers::Possible, false) => {
+                was_refusing = true;
+                api.shared.refusal_began.notify_waiters();
+                tracing::warn!(
+                    "cluster-version" = &*version,
+                    "refusing v2 requests for keys and users until the cluster version is 3.6 or higher; members of etcd 3.5 or older have another v2 tree"
+                );
+            }
+            (OldMembers::None, true) => {
+                was_refusing = false;
+                tracing::info!(
+                    "cluster-version" = &*version,
+                    "serving v2 requests; the keys of former members of etcd 3.5 or older are not in this tree"
+                );
+            }
+            _ => {}
+        }
+        tokio::time::sleep(MONITOR_INTERVAL).await;
+    }
+}
+
+/// Returns true if the client of a request stays with a member that responds, whatever the status is.
+fn ignores_status(head: &Parts) -> bool {
+    let agent = head.headers.get(USER_AGENT).map(|agent| agent.as_bytes());
+    let is_agent = |name: &&str| agent.is_some_and(|agent| agent.starts_with(name.as_bytes()));
+    AGENTS_THAT_IGNORE_STATUS.iter().any(is_agent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cluster_version_decides_and_otherwise_the_members_that_have_started() {
+        use OldMembers::{None, Possible, Unknown};
+        let (new, old) = (("3.7.1", true), ("3.5.24", true));
+        let (unreached, never_started) = (("", true), ("", false));
+        for (cluster, others, expected) in [
+            ("3.7.0", &[unreached][..], None),
+            ("3.6.0", &[new], None),
+            ("3.5.0", &[new], Possible),
+            ("3.4.0", &[], Possible),
+            ("", &[], None),
+            ("", &[new, new], None),
+            ("", &[new, unreached], Unknown),
+            ("", &[old, unreached], Possible),
+            ("3.0.0", &[new, never_started], None),
+            ("3.0.0", &[old, never_started], Possible),
+            ("3.0.0", &[new, ("3.4.16", false)], Possible),
+        ] {
+            let known = others.iter().map(|(v, has)| (Version::parse(v), *has));
+            let verdict = OldMembers::new(Version::parse(cluster), || known.collect());
+            assert_eq!(verdict, expected, "{cluster} {others:?}");
+        }
+    }
+}

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use quorate_backend::Sizes;
 use quorate_core::humanized;
 use quorate_mvcc::{CompactionJob, CompactionProgress, CompactionSummary};
-use quorate_rpc::{Histogram, TextEncoder};
+use quorate_rpc::{Histogram, MetricKind, TextEncoder};
 
 use crate::config::GoDuration;
 
@@ -32,7 +32,8 @@ struct Shared {
     wal_write: Histogram,
     wal_sync: Histogram,
     wal_bytes: AtomicU64,
-    backend_commit: Histogram,
+    backend_sync: Histogram,
+    backend_flush: Histogram,
     snapshot_sync: Histogram,
     snapshot_save: Histogram,
     received_sync: Histogram,
@@ -116,7 +117,8 @@ impl Metrics {
             wal_write: histogram(),
             wal_sync: histogram(),
             wal_bytes: AtomicU64::new(0),
-            backend_commit: histogram(),
+            backend_sync: histogram(),
+            backend_flush: histogram(),
             snapshot_sync: histogram(),
             snapshot_save: histogram(),
             received_sync: histogram(),
@@ -175,10 +177,15 @@ impl Metrics {
         self.0.installing.store(count, Ordering::Relaxed);
     }
 
+    /// Records one sync of the database file.
+    fn observe_backend_sync(&self, took: Duration) {
+        self.0.backend_sync.observe(took.as_secs_f64());
+    }
+
     /// Records one flush of the backend.
     pub(crate) fn observe_backend_commit(&self, started: Instant) {
         self.0
-            .backend_commit
+            .backend_flush
             .observe(started.elapsed().as_secs_f64());
     }
 
@@ -208,14 +215,15 @@ impl Metrics {
                 "etcd_snap_db_save_total_duration_seconds",
                 &shared.received_save,
             ),
+            // Alerts take these for the time that the disk needs. A whole flush does not compare with etcd's commit: it has
+            // up to ten times the rows, and also inserts them into the tree, which etcd does when it applies them.
             (
                 "etcd_disk_backend_commit_duration_seconds",
-                &shared.backend_commit,
+                &shared.backend_sync,
             ),
-            // A flush consists only of its write, because its contents were prepared when the entries were applied.
             (
                 "etcd_debugging_disk_backend_commit_write_duration_seconds",
-                &shared.backend_commit,
+                &shared.backend_sync,
             ),
             (
                 "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
@@ -232,6 +240,13 @@ impl Metrics {
         ] {
             out.etcd_metric(name).histogram(&[], &histogram.snapshot());
         }
+        let help = "The latency distribution of flushes of applied entries to the database file.";
+        out.metric(
+            "quorate_backend_flush_duration_seconds",
+            MetricKind::Histogram,
+            help,
+        )
+        .histogram(&[], &shared.backend_flush.snapshot());
         for (name, value) in [
             ("etcd_disk_wal_write_bytes_total", &shared.wal_bytes),
             (

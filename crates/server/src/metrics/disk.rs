@@ -1,4 +1,4 @@
-//! A disk that measures the writes and syncs of the log and of snapshot files.
+//! A disk that measures the writes and syncs of the log and of snapshot files, and the syncs of the database.
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_core::BACKEND_FILE;
 use quorate_disk::{Disk, File, Mapped, OpenMode};
 
 use super::Metrics;
@@ -17,8 +18,18 @@ use crate::config::GoDuration;
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// Suffix of the name of a snapshot file while it is written.
 const TEMPORARY_SNAPSHOT_SUFFIX: &str = ".snap.tmp";
+/// Suffix of the name of a received database. It stays open when it gets the name of the database in use.
+const RECEIVED_DATABASE_SUFFIX: &str = ".state.db";
 
-/// Forwards all calls to another disk, and measures those for files of the log and of snapshots.
+/// Kind of a measured file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Log,
+    Snapshot,
+    Database,
+}
+
+/// Forwards all calls to another disk, and measures those for files of the log, of snapshots and of the database.
 pub(crate) struct MeteredDisk {
     disk: Arc<dyn Disk>,
     metrics: Metrics,
@@ -37,21 +48,23 @@ impl MeteredDisk {
         }
     }
 
-    /// Wraps a newly opened file so that it is measured, if it belongs to the log or is a snapshot being written.
-    /// Returns other files unchanged.
+    /// Wraps a newly opened file so that it is measured, if it belongs to the log, is a snapshot being written, or is a
+    /// database. Returns other files unchanged.
     fn metered(&self, path: &Path, file: Box<dyn File>) -> Box<dyn File> {
-        let is_log = path.parent() == Some(&self.wal_dir);
-        let is_snapshot = is_temporary_snapshot(path);
-        if is_snapshot {
+        let kind = if is_temporary_snapshot(path) {
             *self.snapshot_begun.lock() = Some(Instant::now());
-        }
-        if !is_log && !is_snapshot {
+            Kind::Snapshot
+        } else if is_database(path) {
+            Kind::Database
+        } else if path.parent() == Some(&self.wal_dir) {
+            Kind::Log
+        } else {
             return file;
-        }
+        };
         Box::new(MeteredFile {
             file,
             metrics: self.metrics.clone(),
-            is_log,
+            kind,
             has_appended: AtomicBool::new(false),
         })
     }
@@ -60,6 +73,14 @@ impl MeteredDisk {
 fn is_temporary_snapshot(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     name.is_some_and(|name| name.ends_with(TEMPORARY_SNAPSHOT_SUFFIX))
+}
+
+/// Returns true for the database, and for the copies that may replace it.
+fn is_database(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    name.is_some_and(|name| {
+        name.starts_with(BACKEND_FILE) || name.contains(RECEIVED_DATABASE_SUFFIX)
+    })
 }
 
 impl Disk for MeteredDisk {
@@ -105,8 +126,7 @@ impl Disk for MeteredDisk {
 struct MeteredFile {
     file: Box<dyn File>,
     metrics: Metrics,
-    /// True for a file of the log, false for a snapshot file.
-    is_log: bool,
+    kind: Kind,
     /// True if entries were appended since the last sync. Syncs of new segments are not measured.
     has_appended: AtomicBool,
 }
@@ -118,8 +138,10 @@ impl MeteredFile {
         let started = Instant::now();
         let result = sync();
         let took = started.elapsed();
-        if !self.is_log {
+        if self.kind == Kind::Snapshot {
             self.metrics.observe_snapshot_sync(took);
+        } else if self.kind == Kind::Database {
+            self.metrics.observe_backend_sync(took);
         } else if self.has_appended.swap(false, Ordering::Relaxed) {
             self.metrics.observe_wal_sync(took);
             if took > SLOW_SYNC {
@@ -134,9 +156,22 @@ impl MeteredFile {
     }
 }
 
+#[warn(clippy::missing_trait_methods)]
 impl File for MeteredFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        self.file.is_empty()
+    }
+
+    fn allocated_bytes(&self) -> io::Result<u64> {
+        self.file.allocated_bytes()
+    }
+
+    fn is_removed(&self) -> io::Result<bool> {
+        self.file.is_removed()
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -154,7 +189,7 @@ impl File for MeteredFile {
     fn write_all_vectored_at(&self, bufs: &[&[u8]], offset: u64) -> io::Result<()> {
         let started = Instant::now();
         self.file.write_all_vectored_at(bufs, offset)?;
-        if self.is_log {
+        if self.kind == Kind::Log {
             let bytes = bufs.iter().map(|buf| buf.len() as u64).sum();
             self.metrics.observe_wal_write(started.elapsed(), bytes);
             self.has_appended.store(true, Ordering::Relaxed);
@@ -195,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_wal_appends_and_snapshots_are_measured() {
+    fn only_wal_appends_snapshots_and_syncs_of_the_database_are_measured() {
         let metrics = Metrics::new();
         let sim: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
         let disk = MeteredDisk::new(sim, metrics.clone(), PathBuf::from("/d/wal"));
@@ -216,6 +251,11 @@ mod tests {
             .unwrap();
         other.write_all_vectored_at(&[b"x"], 0).unwrap();
         other.sync_data().unwrap();
+        let database = Path::new("/d/snap").join(BACKEND_FILE);
+        let database = disk.open(&database, OpenMode::Create).unwrap();
+        database.sync_data().unwrap();
+        database.sync_data().unwrap();
+        metrics.observe_backend_commit(Instant::now());
         replace_atomic(&disk, Path::new("/d/snap/1-1.snap"), b"body").unwrap();
         let mut out = TextEncoder::default();
         metrics.render(&mut out);
@@ -225,6 +265,8 @@ mod tests {
             "etcd_disk_wal_write_duration_seconds_count 3",
             "etcd_disk_wal_write_bytes_total 15",
             "etcd_snap_fsync_duration_seconds_count 1",
+            "etcd_disk_backend_commit_duration_seconds_count 2",
+            "quorate_backend_flush_duration_seconds_count 1",
             "etcd_debugging_snap_save_total_duration_seconds_count 1",
         ] {
             assert!(text.lines().any(|l| l == line), "{line}\n{text}");

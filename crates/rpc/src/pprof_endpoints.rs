@@ -50,6 +50,7 @@ pub struct ProfiledService<S> {
     inner: S,
     command_line: Option<Vec<String>>,
     is_stopped: watch::Sender<bool>,
+    release_memory: fn(),
 }
 
 impl<S> ProfiledService<S> {
@@ -61,7 +62,17 @@ impl<S> ProfiledService<S> {
             inner,
             command_line,
             is_stopped: watch::Sender::new(false),
+            release_memory: || {},
         }
+    }
+
+    /// Sets a function that makes the allocator return free memory to the system. It runs after each profile, on the thread
+    /// that has freed the tables of symbols. These are larger than the heap of a small member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_memory_release(mut self, release: fn()) -> Self {
+        self.release_memory = release;
+        self
     }
 }
 
@@ -90,6 +101,7 @@ impl<S: Service> Service for ProfiledService<S> {
                 source,
                 request.clone(),
                 self.is_stopped.subscribe(),
+                self.release_memory,
             ))
         };
         let response = match request.path.strip_prefix(PREFIX) {
@@ -149,6 +161,7 @@ async fn serve_profile(
     source: Source,
     request: HttpRequest,
     mut is_stopped: watch::Receiver<bool>,
+    release_memory: fn(),
 ) -> HttpResponse {
     let seconds = match (
         source,
@@ -172,9 +185,13 @@ async fn serve_profile(
     };
     let is_text = parameter(&request, "debug")
         .is_some_and(|level| level.parse::<i64>().is_ok_and(|level| level != 0));
-    let encode = move |profile: Profile| match is_text {
-        true => profile.to_text().into_bytes(),
-        false => profile.to_pprof(),
+    let encode = move |profile: Profile| {
+        let body = match is_text {
+            true => profile.to_text().into_bytes(),
+            false => profile.to_pprof(),
+        };
+        release_memory();
+        body
     };
     let recorded = tokio::select! {
         recorded = record(source, Duration::from_secs(seconds), encode) => recorded,

@@ -225,7 +225,8 @@ fn begin_stream(
     let asked = checksum_in(request.headers());
     let checksummed =
         shared.config.checksums && matches!(asked, Ok(Some(value)) if *value == CRC32);
-    if asked.is_err() || !checksummed && requires_checksum(shared, from, None) {
+    // A stream lasts, so it waits until the peer is known to be etcd. Posts carry the messages meanwhile.
+    if asked.is_err() || !checksummed && shared.config.checksums && peer.state.is_quorate() {
         return Err(reject(StatusCode::BAD_REQUEST, "stream without checksums"));
     }
     // HTTP/1.0 has no chunked bodies.

@@ -146,6 +146,10 @@ impl<S: Service> Service for ProfiledService<S> {
     fn tick(&self, now_ms: u64) {
         self.inner.tick(now_ms);
     }
+
+    fn next_tick_ms(&self, now_ms: u64) -> u64 {
+        self.inner.next_tick_ms(now_ms)
+    }
 }
 
 #[derive(Clone, Copy)]

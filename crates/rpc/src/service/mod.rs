@@ -249,6 +249,10 @@ impl Service for Services {
     fn tick(&self, now_ms: u64) {
         self.context.tick(now_ms);
     }
+
+    fn next_tick_ms(&self, now_ms: u64) -> u64 {
+        self.context.next_tick_ms(now_ms)
+    }
 }
 
 /// Returns the handler of a streaming method. Each has a box of its own size, so that an idle watch does not need the

@@ -2,7 +2,7 @@
 //!
 //! | resource | limit |
 //! |---|---|
-//! | body of a request | 10 MiB, and the thread's limit for incomplete requests, until the reply |
+//! | body of a request | 10 MiB; it is not read until there is memory for it, which it keeps until the reply |
 //! | one write | the size of a replicated request |
 //! | listing | a quarter of the memory for a large response |
 //! | waiting watches | 100,000 in the process |
@@ -43,7 +43,7 @@ use super::context::Context;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use crate::connection_info::CallOrigin;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody};
-use crate::send_buffer::BudgetPermit;
+use crate::request_budget::RequestPermit;
 use crate::status::Status;
 use crate::thread_state::ThreadState;
 
@@ -78,9 +78,8 @@ struct Exchange<'a> {
     head: &'a Parts,
     body: RequestBody,
     client: &'a ClientConnection,
-    thread: &'a ThreadState,
     /// Counts the body until the reply, since the request may wait for a password check or for the cluster.
-    body_permit: Option<BudgetPermit>,
+    body_permit: Option<RequestPermit>,
 }
 
 impl V2Api {
@@ -121,21 +120,15 @@ impl V2Api {
         head: &Parts,
         body: RequestBody,
         client: &ClientConnection,
-        thread: &ThreadState,
+        _: &ThreadState,
     ) -> Reply {
         let origin = CallOrigin::new(client.info(), None);
-        let mut reply = pin!(self.route(head, body, client, thread));
+        let mut reply = pin!(self.route(head, body, client));
         poll_fn(|cx| origin.enter(|| reply.as_mut().poll(cx))).await
     }
 
     /// Passes a request to the endpoint for its path.
-    async fn route(
-        &self,
-        head: &Parts,
-        body: RequestBody,
-        client: &ClientConnection,
-        thread: &ThreadState,
-    ) -> Reply {
+    async fn route(&self, head: &Parts, body: RequestBody, client: &ClientConnection) -> Reply {
         let Some(path) = unescape_path(head.uri.path()) else {
             return response::with_type(
                 400,
@@ -153,7 +146,6 @@ impl V2Api {
                 head,
                 body,
                 client,
-                thread,
                 body_permit: None,
             },
         );
@@ -244,21 +236,28 @@ impl Exchange<'_> {
     /// Reads the whole body, or returns the reason why it cannot.
     async fn read_body(&mut self) -> Result<Bytes, &'static str> {
         let (mut first, mut joined) = (Bytes::new(), Vec::new());
-        let mut permit = self.thread.unfinished.hold(0);
-        while let Some(data) = poll_fn(|cx| self.body.poll_data(cx)).await {
-            let data = data.map_err(|_| "unexpected EOF")?;
+        let mut permit = self.client.requests().new_permit();
+        loop {
+            let received = first.len() + joined.len();
+            let next = poll_fn(|cx| {
+                self.body
+                    .poll_within(cx, &mut permit, received, BODY_BYTES_MAX)
+            });
+            let next = next
+                .await
+                .map_err(|status| match status == Status::UNFINISHED_REQUESTS {
+                    true => "etcdserver: too many requests",
+                    false => "unexpected EOF",
+                });
+            let Some(data) = next? else { break };
             if first.is_empty() && joined.is_empty() {
                 first = data;
             } else {
                 joined.extend_from_slice(&std::mem::take(&mut first));
                 joined.extend_from_slice(&data);
             }
-            permit.resize(first.len() + joined.len());
             if joined.len() > BODY_BYTES_MAX {
                 return Err("http: POST too large");
-            }
-            if self.thread.unfinished.bytes() > self.thread.options.thread_unfinished_max_bytes {
-                return Err("too many incomplete requests");
             }
         }
         self.body_permit = Some(permit);

@@ -89,7 +89,8 @@ pub(crate) async fn step_on_pool<T: Send + 'static>(
     step: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Status> {
     read_in_turn(step).await?.map_err(|error| match error {
-        Error::TooLarge => Status::ANSWER_TOO_LARGE,
+        // Steps have no limit of bytes.
+        Error::TooLarge => Status::READS_TOO_MUCH,
         error => error.into(),
     })
 }

@@ -51,7 +51,7 @@ pub(crate) struct LargeRead {
 
 impl LargeRead {
     /// Pins a revision by calling `pin`, and measures the response at that revision. Waits while there is no memory for
-    /// reading it.
+    /// reading it. Fails if the response is too long for gRPC.
     ///
     /// # Cancel safety
     ///
@@ -69,6 +69,10 @@ impl LargeRead {
         }
         while !read.cursors.is_empty() {
             read = step_on_pool(move || read.step().map(|()| read)).await?;
+            let bytes: usize = read.ranges.iter().map(|range| range.kvs_len).sum();
+            if bytes > MESSAGE_MAX_BYTES {
+                return Err(Status::ANSWER_TOO_LARGE);
+            }
         }
         Ok(read)
     }
@@ -158,7 +162,7 @@ impl LargeRead {
         self.ranges.iter().map(result).collect()
     }
 
-    /// Measures more key-values of the response, for about [`STEP_TIME`]. Fails if the response is too long for gRPC.
+    /// Measures more key-values of the response, for about [`STEP_TIME`].
     fn step(&mut self) -> Result<(), Error> {
         let begun = Instant::now();
         while begun.elapsed() < STEP_TIME {
@@ -177,10 +181,6 @@ impl LargeRead {
                 let lens = cursor.next_lens()?;
                 self.add(at, lens.into_iter());
             }
-        }
-        let bytes: usize = self.ranges.iter().map(|range| range.kvs_len).sum();
-        if bytes > MESSAGE_MAX_BYTES {
-            return Err(Error::TooLarge);
         }
         Ok(())
     }

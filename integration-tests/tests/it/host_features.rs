@@ -1,4 +1,4 @@
-//! Tests of the features that depend on the host: the journal of systemd, and locked memory.
+//! Tests of the features that depend on the host: the journal of systemd, memory and processors.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -151,5 +151,79 @@ fn heap_and_database_file_are_locked() {
         }
         assert!(Instant::now() < deadline, "{maps}");
         thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Starts a server, and returns it when it serves, with its log so far.
+fn serving(dir: &Path, prefix: &str, flag: &str) -> (Process, String) {
+    let path = dir.join("log");
+    let log = fs::File::create(&path).unwrap();
+    let server = Process(server(dir, prefix, flag).stderr(log).spawn().unwrap());
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let log = fs::read_to_string(&path).unwrap();
+        if log.contains("serving client traffic") {
+            return (server, log);
+        }
+        assert!(Instant::now() < deadline, "{log}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Returns the number with this name in the text of a file `status` of `/proc`.
+fn status_number(status: &str, name: &str) -> u64 {
+    let value = status.lines().find_map(|line| line.strip_prefix(name));
+    let number = value.unwrap().split_whitespace().next();
+    number.unwrap().parse().unwrap()
+}
+
+#[test]
+fn server_has_no_huge_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, _) = serving(dir.path(), "exec", "--name=default");
+    let status = fs::read_to_string(format!("/proc/{}/status", server.0.id())).unwrap();
+    assert_eq!(status_number(&status, "THP_enabled:"), 0);
+}
+
+#[test]
+fn idle_connection_threads_sleep() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, _) = serving(dir.path(), "GOMAXPROCS=7 exec", "--memory-limit=1GiB");
+    let sleeps = || -> Vec<u64> {
+        let tasks = fs::read_dir(format!("/proc/{}/task", server.0.id())).unwrap();
+        let statuses =
+            tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("status")).ok());
+        let of_connections = statuses.filter(|status| status.starts_with("Name:\tconn-"));
+        of_connections
+            .map(|status| status_number(&status, "voluntary_ctxt_switches:"))
+            .collect()
+    };
+    // The threads may still be starting. With a tick every 20 ms, no second would be that quiet.
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let before = sleeps();
+        thread::sleep(Duration::from_secs(1));
+        let after = sleeps();
+        if before.len() == 7 && before.iter().zip(&after).all(|(old, new)| new - old <= 5) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{before:?} {after:?}");
+    }
+}
+
+#[test]
+fn memory_limit_comes_from_the_flag_or_else_from_the_environment() {
+    for (flag, mib, source) in [
+        ("--max-procs=64", 96, "GOMEMLIMIT"),
+        ("--memory-limit=128MiB", 128, "--memory-limit"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (_server, log) = serving(dir.path(), "GOMEMLIMIT=96MiB GOMAXPROCS=64 exec", flag);
+        let expected = format!(
+            r#""memory-limit-bytes":{},"memory-limit-source":"{source}","processors":64,"connection-threads":{},"#,
+            mib << 20,
+            mib / 32
+        );
+        assert!(log.contains(&expected), "{log}");
     }
 }

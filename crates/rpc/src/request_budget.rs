@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -44,10 +45,10 @@ const CONNECTION_BYTES_MAX: usize = 64 << 20;
 /// this process is not taken for the client's.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Number of checks without data after which a request is refused: if requests wait for the memory of the process, and if they
-/// wait only for that of the same connection.
-const SILENT_CHECKS_MAX: u32 = 6;
-const SILENT_CHECKS_MAX_ALONE: u32 = 60;
+/// Number of checks without data after which a request is refused: if the requests that wait for the memory of the process
+/// have got none of it either, and if any request waits.
+const BLOCKING_CHECKS_MAX: u32 = 6;
+const SILENT_CHECKS_MAX: u32 = 60;
 
 /// Memory that requests get in the order in which they ask.
 #[derive(Debug)]
@@ -56,6 +57,8 @@ struct Pool {
     kib: u32,
     /// Each request that waits has a clone.
     waiters: Arc<()>,
+    /// Number of requests that have got memory after a wait; wraps around.
+    served: AtomicU64,
 }
 
 impl Pool {
@@ -65,6 +68,7 @@ impl Pool {
             free_kib: Arc::new(Semaphore::new(kib as usize)),
             kib,
             waiters: Arc::default(),
+            served: AtomicU64::new(0),
         }
     }
 
@@ -76,6 +80,7 @@ impl Pool {
         }
         let _waiter = self.waiters.clone();
         let permit = self.free_kib.clone().acquire_many_owned(kib).await;
+        self.served.fetch_add(1, Ordering::Relaxed);
         permit.expect("the semaphore is never closed")
     }
 
@@ -163,20 +168,34 @@ pub(crate) struct Reservation {
     waiting: Option<LocalBoxFuture<[OwnedSemaphorePermit; 2]>>,
     permits: Option<[OwnedSemaphorePermit; 2]>,
     next_check: Option<Pin<Box<Sleep>>>,
-    /// [`RequestQuota::pieces`] at the last check.
-    checked_pieces: u64,
-    silent_checks: u32,
+    pieces: Standstill,
+    served: Standstill,
+}
+
+/// Watches a counter.
+#[derive(Default)]
+struct Standstill {
+    count: u64,
+    checks: u32,
+}
+
+impl Standstill {
+    /// Returns the number of checks in a row at which the counter was unchanged.
+    fn check(&mut self, count: u64) -> u32 {
+        let is_unchanged = std::mem::replace(&mut self.count, count) == count;
+        self.checks = self.checks.saturating_add(1) * u32::from(is_unchanged);
+        self.checks
+    }
 }
 
 impl Reservation {
     /// Counts a check. Returns true if the client has sent nothing for too many of them, and others wait for the memory.
     fn check_is_in_the_way(&mut self, quota: &RequestQuota) -> bool {
-        let pieces = quota.pieces.get();
-        let is_silent = std::mem::replace(&mut self.checked_pieces, pieces) == pieces;
-        self.silent_checks = self.silent_checks.saturating_add(1) * u32::from(is_silent);
-        let is_wanted = |budget: &RequestBudget| budget.pool(self.bytes).has_waiters();
-        self.silent_checks >= SILENT_CHECKS_MAX && is_wanted(&quota.process)
-            || self.silent_checks >= SILENT_CHECKS_MAX_ALONE && is_wanted(&quota.own)
+        let (own, process) = (quota.own.pool(self.bytes), quota.process.pool(self.bytes));
+        let silent = self.pieces.check(quota.pieces.get());
+        let blocked = self.served.check(process.served.load(Ordering::Relaxed));
+        silent.min(blocked) >= BLOCKING_CHECKS_MAX && process.has_waiters()
+            || silent >= SILENT_CHECKS_MAX && (process.has_waiters() || own.has_waiters())
     }
 }
 
@@ -211,8 +230,8 @@ impl RequestPermit {
                 waiting: Some(Box::pin(waiting)),
                 permits: None,
                 next_check: None,
-                checked_pieces: 0,
-                silent_checks: 0,
+                pieces: Standstill::default(),
+                served: Standstill::default(),
             })
         });
         if let Some(waiting) = &mut reservation.waiting {
@@ -324,8 +343,23 @@ mod tests {
         assert!(!has_memory(&mut second, MIB));
         for _ in 0..10 {
             first.count_piece();
-            assert!(!is_refused_within(&mut first, SILENT_CHECKS_MAX));
+            assert!(!is_refused_within(&mut first, BLOCKING_CHECKS_MAX));
         }
         assert!(is_refused_within(&mut first, 1));
+    }
+
+    #[test]
+    fn silent_client_gets_more_time_while_the_others_are_served() {
+        let [mut silent, mut served, mut waiting] = connections(2 * MIB).map(|q| q.new_permit());
+        assert!(has_memory(&mut silent, MIB) && has_memory(&mut served, MIB));
+        for check in 1..=SILENT_CHECKS_MAX {
+            assert!(!has_memory(&mut waiting, MIB));
+            let reservation = silent.reservation.as_mut().unwrap();
+            let is_refused = reservation.check_is_in_the_way(&silent.quota);
+            assert_eq!(is_refused, check == SILENT_CHECKS_MAX);
+            served.finish();
+            assert!(has_memory(&mut waiting, MIB));
+            std::mem::swap(&mut served, &mut waiting);
+        }
     }
 }

@@ -58,6 +58,7 @@ pub(crate) struct ByteBudget {
 
 impl ByteBudget {
     /// Creates a budget without limits of its own.
+    #[cfg(test)]
     pub(crate) fn new(parent: Option<Rc<ByteBudget>>) -> Rc<Self> {
         Self::with_limits(parent, BudgetLimits::NONE)
     }

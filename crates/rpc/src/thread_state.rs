@@ -44,8 +44,6 @@ pub(crate) struct ThreadState {
     pub(crate) unsent: Rc<ByteBudget>,
     /// Number of calls in progress.
     streams: Cell<usize>,
-    /// Bytes of incomplete request messages.
-    pub(crate) unfinished: Rc<ByteBudget>,
     pub(crate) metrics: Arc<ThreadMetrics>,
     pub(crate) busy_connections: TurnQueue,
     connections: RefCell<Vec<Weak<ConnectionState>>>,
@@ -78,7 +76,6 @@ impl ThreadState {
             deadlines: Rc::default(),
             unsent: ByteBudget::for_thread(unsent_limits, budgets.unsent.clone()),
             streams: Cell::new(0),
-            unfinished: ByteBudget::new(None),
             metrics,
             busy_connections: TurnQueue::default(),
             connections: RefCell::default(),

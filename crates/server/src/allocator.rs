@@ -6,6 +6,9 @@ const PURGE_DELAY: c_int = 15;
 /// Milliseconds for which the allocator keeps freed memory before it returns the memory to the system. The next flush
 /// needs the memory that a flush has freed. With the default of one second every flush had to pay for new pages.
 const PURGE_DELAY_MS: c_long = 10_000;
+/// Shorter delays in milliseconds, each for memory limits below a number of bytes. Freed memory counts towards the limit, and
+/// under writes of large values it grows as large as the memory in use.
+const SHORT_PURGE_DELAYS: [(u64, c_long); 2] = [(1 << 30, 10), (4 << 30, 1_000)];
 
 /// Keeps transparent huge pages out of the process. Each thread has thinly used memory of its own, which would count in
 /// steps of a huge page. The allocator's feature `no_thp` only keeps it from asking for them.
@@ -25,18 +28,22 @@ pub(crate) fn disable_huge_pages() {
     };
 }
 
-/// Sets the allocator's options, except for those that the environment sets (`MIMALLOC_PURGE_DELAY`).
+/// Sets the allocator's options for a memory limit, except for those that the environment sets (`MIMALLOC_PURGE_DELAY`).
 #[expect(
     unsafe_code,
     reason = "the allocator's options are set by a C function"
 )]
-pub(crate) fn configure() {
+pub(crate) fn configure(limit_bytes: u64) {
     unsafe extern "C" {
         fn mi_option_set_default(option: c_int, value: c_long);
     }
+    let short = SHORT_PURGE_DELAYS
+        .iter()
+        .find(|(bytes, _)| limit_bytes < *bytes);
+    let delay_ms = short.map_or(PURGE_DELAY_MS, |(_, ms)| *ms);
     // SAFETY: the function is part of the allocator that this program is linked with, and is declared as in its header.
     // It takes numbers, stores one of them in a table if the other is in range, and may be called at any time.
-    unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
+    unsafe { mi_option_set_default(PURGE_DELAY, delay_ms) };
 }
 
 #[cfg(test)]
@@ -64,12 +71,14 @@ mod tests {
     /// test starts itself again with the variable, and finds its value under the option's number.
     #[test]
     fn the_number_of_the_option_is_that_of_its_name() {
-        configure();
+        configure(u64::MAX);
         if let Ok(value) = env::var(VARIABLE) {
             assert_eq!(purge_delay().to_string(), value);
             return;
         }
         assert_eq!(purge_delay(), PURGE_DELAY_MS);
+        configure(256 << 20);
+        assert_eq!(purge_delay(), 10);
         let output = Command::new(env::current_exe().unwrap())
             .args([
                 "--exact",

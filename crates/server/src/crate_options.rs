@@ -140,7 +140,7 @@ fn bounds(config: &Config, budgets: &MemoryBudgets) -> quorate_core::Bounds {
     let batch_bytes = usize::try_from(BATCH_BYTES).unwrap_or(usize::MAX);
     quorate_core::Bounds {
         unflushed_flushes: budgets.unflushed as u64 / flush_bytes(budgets),
-        uncommitted_bytes: most.uncommitted_bytes.min(budgets.log as u64),
+        uncommitted_bytes: budgets.uncommitted as u64,
         inflight_messages: most
             .inflight_messages
             .min(budgets.peer_messages / batch_bytes),

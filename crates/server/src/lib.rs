@@ -72,4 +72,6 @@ pub use quorate_config::version;
 pub use quorate_core;
 pub use quorate_log as log;
 
+#[doc(hidden)]
+pub use resources::memory_limit_bytes;
 pub use run::run;

@@ -17,7 +17,7 @@ const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
     allocator::disable_huge_pages();
-    allocator::configure();
+    allocator::configure(u64::MAX);
     let args = std::env::args_os().skip(1);
     let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
     if let Some(code) = quorate_server::run_proxy(&args, abort_on_panic) {
@@ -27,6 +27,7 @@ fn main() -> ExitCode {
         Loaded::Start { config, notices } => (config, notices),
         Loaded::Exit(exit) => return exit.run(),
     };
+    allocator::configure(quorate_server::memory_limit_bytes(&config));
     let mut outputs = config.observability.log_outputs.clone();
     let other_socket = std::env::var_os(JOURNAL_SOCKET_VARIABLE);
     outputs.journal = outputs

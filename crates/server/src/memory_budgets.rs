@@ -32,7 +32,9 @@ pub(crate) struct MemoryBudgets {
     pub(crate) unread_responses: usize,
     /// Large responses from before they are read from the store until they are sent.
     pub(crate) large_responses: usize,
-    /// The log in memory while entries cannot be committed, or while a snapshot is sent or installed.
+    /// Entries that are not committed, and those that other members forward while they cannot be proposed.
+    pub(crate) uncommitted: usize,
+    /// The log in memory while a snapshot is sent or installed.
     pub(crate) log: usize,
     /// Applied entries that are kept for followers.
     pub(crate) catchup: usize,
@@ -60,14 +62,15 @@ impl MemoryBudgets {
             threads: limit / THREAD_BYTES,
             calls: limit / CALL_BYTES,
             windows: share(32, 512),
-            requests: share(16, 2_048),
+            requests: share(32, 2_048),
             waiting_writes: share(8, 4_096),
             unread_responses: share(8, 16_384),
             large_responses: share(8, 1_024),
-            log: for_requests(share(4, 1_024)),
+            uncommitted: for_requests(share(8, 256)),
+            log: for_requests(share(6, 1_024)),
             catchup: share(32, 64),
-            peer_messages: for_requests(share(8, 512)),
-            unflushed: share(16, 256),
+            peer_messages: for_requests(share(16, 512)),
+            unflushed: share(32, 256),
             cache: share(32, 32),
             event_log: share(64, 16),
         }
@@ -81,7 +84,7 @@ mod tests {
     #[test]
     fn largest_request_fits_however_low_the_limit_is() {
         let budgets = MemoryBudgets::new(1, 100 * MIB);
-        assert!(budgets.log >= 100 * MIB && budgets.peer_messages >= 100 * MIB);
-        assert_eq!((budgets.threads, budgets.unflushed), (2, 4 * MIB));
+        assert!(budgets.uncommitted >= 100 * MIB && budgets.peer_messages >= 100 * MIB);
+        assert_eq!((budgets.threads, budgets.unflushed), (2, 2 * MIB));
     }
 }

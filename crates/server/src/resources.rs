@@ -56,6 +56,7 @@ impl Resources {
             "waiting-writes-bytes" = budgets.waiting_writes,
             "unread-responses-bytes" = budgets.unread_responses,
             "large-responses-bytes" = budgets.large_responses,
+            "uncommitted-bytes" = budgets.uncommitted,
             "log-bytes" = budgets.log,
             "catchup-bytes" = budgets.catchup,
             "peer-messages-bytes" = budgets.peer_messages,
@@ -65,6 +66,11 @@ impl Resources {
             "derived budgets from the memory limit"
         );
     }
+}
+
+/// Returns the memory that a member with this configuration may use, in bytes.
+pub fn memory_limit_bytes(config: &Config) -> u64 {
+    Resources::detect(config).memory_bytes
 }
 
 /// Returns the number of processors that the system lets this process use, up to the largest number of connection threads.

@@ -32,7 +32,7 @@ const CORS: [(&str, &str); 2] = [
     ),
 ];
 
-/// Error for a client of the gateway whose certificate has a common name.
+/// Error for a client of the gateway that has a certificate with a common name, and no token.
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// Options for HTTP requests of clients, apart from gRPC.
@@ -49,8 +49,10 @@ pub struct HttpOptions {
 }
 
 impl HttpOptions {
-    /// Makes the JSON gateway reject clients whose certificate has a common name, while authentication is on. Such a
-    /// client expects to act as that user (`client-cert-auth`), but the gateway only takes tokens.
+    /// Makes the JSON gateway reject requests without a token or password if the client's certificate has a common name, while
+    /// authentication is on. Such a client expects to act as that user (`client-cert-auth`), but the gateway only takes tokens.
+    ///
+    /// Differs from etcd, which also rejects them with a token or password.
     pub fn reject_common_names(&mut self, auth: AuthReader) {
         self.client_cert_auth = Some(auth);
     }
@@ -134,7 +136,12 @@ impl<S: Service> ClientHttp<S> {
             request.path = format!("{}{path}", gateway::PREFIX).into();
         }
         let is_gateway = self.options.has_gateway && request.path.starts_with(gateway::PREFIX);
-        if is_gateway && self.rejects_common_name(client.info()) {
+        // The preflight request of a browser never has the token of the request that follows.
+        if is_gateway
+            && self.has_unused_common_name(client.info())
+            && head.method != hyper::Method::OPTIONS
+            && !gateway::has_credentials(&request.path, &head.headers)
+        {
             return http1::respond(plain_error(400, COMMON_NAME_IGNORED), false);
         }
         let mut response = if &*request.method == "OPTIONS" {
@@ -162,9 +169,9 @@ impl<S: Service> ClientHttp<S> {
         response
     }
 
-    /// Returns true if the gateway must reject this client: its certificate has a common name, and both
-    /// `client-cert-auth` and authentication are on.
-    fn rejects_common_name(&self, client: &ConnectionInfo) -> bool {
+    /// Returns true if gRPC calls without a token would act as the user of this client's certificate: it has a common name, and
+    /// both `client-cert-auth` and authentication are on.
+    fn has_unused_common_name(&self, client: &ConnectionInfo) -> bool {
         let auth = self.options.client_cert_auth.as_ref();
         client
             .common_name

@@ -113,7 +113,7 @@ fn protocols(headers: &HeaderMap) -> &str {
 
 /// Returns the token in the cookie `token`, or else the one after `Bearer,` in `Sec-WebSocket-Protocol`. Returns an
 /// empty token if that field has other protocols, and `None` without the cookie and the field.
-fn token(headers: &HeaderMap) -> Option<&str> {
+pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
     let cookie = items(headers, &COOKIE, b';')
         .find_map(|cookie| std::str::from_utf8(cookie.strip_prefix(b"token=")?).ok());
     if let Some(value) = cookie {

@@ -3,7 +3,9 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 
+use super::{handshake, routes};
 use crate::metadata::Metadata;
+use crate::method::Method;
 use crate::status::{Code, Status};
 
 /// Prefix of header fields that become metadata of the call.
@@ -18,6 +20,16 @@ pub(super) fn collect_metadata(headers: &HeaderMap) -> Metadata {
         let plain = (name == "authorization").then(|| value(name)).flatten();
         plain.or_else(|| value(&format!("{PREFIX}{name}")))
     })
+}
+
+/// Returns true if the call of a request has a token, valid or not, or is the one that takes a password.
+pub(crate) fn has_credentials(path: &str, headers: &HeaderMap) -> bool {
+    let has_token = if handshake::is_websocket(headers) {
+        handshake::token(headers).is_some_and(|token| !token.is_empty())
+    } else {
+        (collect_metadata(headers).token).is_some_and(|token| !token.is_empty())
+    };
+    has_token || matches!(routes::find("POST", path), Ok(Method::AuthAuthenticate))
 }
 
 /// Returns the time limit in the header field `Grpc-Timeout`, or `None` if the field is missing, empty or zero.
@@ -85,6 +97,22 @@ mod tests {
         let needs_leader = headers(&[("grpc-metadata-hasleader", "true")]);
         assert!(collect_metadata(&needs_leader).has_leader);
         assert!(!collect_metadata(&headers(&[("hasleader", "true")])).has_leader);
+    }
+
+    #[test]
+    fn credentials_are_those_that_the_call_will_use() {
+        let has = |fields: &[_]| has_credentials("/v3/watch", &headers(fields));
+        let (upgrade, websocket) = (("connection", "upgrade"), ("upgrade", "websocket"));
+        assert!(has(&[("authorization", "a")]) && has(&[("grpc-metadata-token", "a")]));
+        assert!(!has(&[]) && !has(&[("authorization", "")]) && !has(&[("cookie", "token=a")]));
+        assert!(has(&[upgrade, websocket, ("cookie", "token=a")]));
+        assert!(has(&[
+            upgrade,
+            websocket,
+            ("sec-websocket-protocol", "Bearer, a")
+        ]));
+        assert!(!has(&[upgrade, websocket, ("authorization", "a")]));
+        assert!(has_credentials("/v3/auth/authenticate", &HeaderMap::new()));
     }
 
     #[test]

@@ -303,3 +303,32 @@ fn common_name_matters_only_with_client_cert_auth_and_authentication() {
         });
     }
 }
+
+#[test]
+fn token_or_password_wins_over_common_name_at_the_gateway() {
+    let authority = Authority::new();
+    let setup = Setup {
+        has_client_cert_auth: true,
+        ..Setup::default()
+    };
+    let member = start(&authority, setup);
+    run(async {
+        enable(&member.client().await).await;
+        let client = authority.connect(member.addr, "root").await;
+        let login = r#"{"name":"alice","password":"pw"}"#;
+        let login = post_json(&client, "/v3beta/auth/authenticate", login).await;
+        let login: Value = serde_json::from_slice(&login.data).unwrap();
+        let status = async |method, path, token: &str| {
+            let mut request = request(method, path);
+            (request.headers_mut()).insert("authorization", token.parse().unwrap());
+            let body = Some(Bytes::from_static(br#"{"key":"YQ=="}"#)).filter(|_| method == "POST");
+            call(&client, request, body).await.unwrap().head.status()
+        };
+        let token = login["token"].as_str().unwrap();
+        assert_eq!(status("POST", "/v3/kv/range", token).await, 200);
+        assert_eq!(status("POST", "/v3/auth/user/list", token).await, 403);
+        assert_eq!(status("POST", "/v3/kv/range", "wrong.1").await, 401);
+        assert_eq!(status("POST", "/v3/kv/range", "").await, 400);
+        assert_eq!(status("OPTIONS", "/v3/kv/range", "").await, 200);
+    });
+}

@@ -173,12 +173,15 @@ async fn clients(
                 let is_left_out = match (name, route) {
                     (None, Route::Gateway | Route::ForeignGateway) => true,
                     (Some("root"), Route::Grpc) | (None, _) | (Some(""), Route::Gateway) => false,
+                    (Some("root"), Route::Gateway) => at > 3,
                     (Some("root"), _) => !matches!(at, 0 | 2),
                     _ => token.is_some() || route != Route::Grpc,
                 };
                 let caller = match (token, name, route) {
                     _ if is_left_out => continue,
-                    (_, Some(name), Route::Gateway) if !name.is_empty() => Caller::NamedAtGateway,
+                    (None, Some(name), Route::Gateway) if !name.is_empty() => {
+                        Caller::NamedAtGateway
+                    }
                     (Some((_, caller)), ..) => *caller,
                     (None, Some(name), Route::Grpc) => Caller::User(name),
                     (None, ..) => Caller::Nobody,

@@ -20,7 +20,7 @@ pub(super) struct Grant {
 pub(super) enum Caller {
     Nobody,
     InvalidToken,
-    /// Client of the gateway whose certificate has a common name.
+    /// Client of the gateway that has a certificate with a common name, and no token.
     NamedAtGateway,
     /// Only root and alice exist.
     User(&'static str),
@@ -76,7 +76,7 @@ impl Outcome {
 
 /// Returns the outcome that a call must have.
 pub(super) fn expected(caller: Caller, grants: &[Grant; 3], request: &Request) -> Outcome {
-    if caller == Caller::NamedAtGateway {
+    if caller == Caller::NamedAtGateway && request.method != Method::AuthAuthenticate {
         return Outcome::Rejected(NAME_IGNORED);
     }
     match request

@@ -7,8 +7,8 @@ use quorate_tls::{ServerTls, TlsOptions, check_cipher_suites, self_signed};
 use tokio::runtime::Handle;
 
 use crate::config::{Config, TlsConfig, Url};
-use crate::crate_options::connection_threads;
 use crate::log::{Level, Logger, Record};
+use crate::resources::Resources;
 use crate::runtime_thread::spawn_runtime;
 
 /// Largest number of threads for the handshakes of clients.
@@ -102,7 +102,8 @@ impl Acceptors {
             &config.listen_client_http_urls,
         ]
         .concat();
-        let threads = connection_threads().div_ceil(2).min(HANDSHAKE_THREADS_MAX);
+        let threads = Resources::detect(config).threads;
+        let threads = threads.div_ceil(2).min(HANDSHAKE_THREADS_MAX);
         Ok(Self {
             peers: start("peer", &config.listen_peer_urls, peer, &[HTTP1], 1)?,
             clients: start("client", &client_urls, client, &[HTTP2, HTTP1], threads)?,

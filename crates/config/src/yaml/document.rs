@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::events::{Event, EventKind, Events, SyntaxError};
+use super::events::{Event, EventKind, Events, Input, SyntaxError};
 
 /// Deepest nesting that is accepted.
 pub(super) const DEPTH_MAX: usize = 200;
@@ -57,7 +57,8 @@ impl Document {
     ///
     /// Returns an error if the text before that end is not YAML, or is nested deeper than [`DEPTH_MAX`].
     pub(super) fn parse(text: &str) -> Result<Document, SyntaxError> {
-        let mut events = Events::new(text);
+        let input = Input::new(text);
+        let mut events = Events::new(&input);
         let mut document = Document::default();
         let mut anchors: BTreeMap<String, NodeId> = BTreeMap::new();
         let mut open: Vec<OpenNode> = Vec::new();

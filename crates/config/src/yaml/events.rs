@@ -1,15 +1,9 @@
-//! Safe interface to the events of libyaml. etcd reads its file with a Go port of the same parser, so both agree about
+//! The events of a port of libyaml. etcd reads its file with a Go port of the same parser, so both agree about
 //! what is text and what is an error.
 
-#![expect(
-    unsafe_code,
-    reason = "the parser is C in Rust's words, and has no safe form"
-)]
+use libyaml_safer::{Encoding, EventData, Parser};
 
-use std::ffi::CStr;
-use std::mem::MaybeUninit;
-use std::ptr::NonNull;
-use std::slice;
+use super::document::DEPTH_MAX;
 
 /// An event and the line at which it begins, counted from 1.
 #[derive(Debug, PartialEq)]
@@ -55,145 +49,153 @@ pub(super) struct SyntaxError {
     pub(super) problem: String,
 }
 
+/// Text that libyaml-safer parses without a panic, which would end the process. Version 0.3 panics at the end of some
+/// texts without a final line break, and at a tag that a comma follows in a list or mapping.
+pub(super) struct Input {
+    text: String,
+    /// True if a line break was appended to a last line with content.
+    is_last_line_completed: bool,
+}
+
+impl Input {
+    pub(super) fn new(original: &str) -> Self {
+        let mut text = original.to_owned();
+        let last_line = original
+            .rsplit(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'])
+            .next()
+            .unwrap_or_default();
+        if !last_line.is_empty() {
+            text.push('\n');
+        }
+        if let Some(at) = find_tag_before_comma(&text) {
+            text.replace_range(at..=at, INVALID_START);
+        }
+        Self {
+            text,
+            is_last_line_completed: !last_line.trim_matches(' ').is_empty(),
+        }
+    }
+}
+
+/// Character that is an error at the beginning of a token, and elsewhere as good as `!`.
+const INVALID_START: &str = "@";
+
+/// Returns the position of the first tag that is directly followed by a comma. Only the parser knows whether a `!`
+/// begins a tag, so it gets a text in which each such `!` would be an error.
+fn find_tag_before_comma(text: &str) -> Option<usize> {
+    let bytes = text.as_bytes();
+    let mut masked = text.to_owned();
+    // These tell whether a tag that goes on after the current byte ends before a comma: a short one, or `!<...>`.
+    let (mut ends_short, mut ends_verbatim) = (false, false);
+    for (at, byte) in bytes.iter().enumerate().rev() {
+        let next = bytes.get(at + 1);
+        match byte {
+            b',' => ends_short = true,
+            b'>' => (ends_short, ends_verbatim) = (false, next == Some(&b',')),
+            b'<' => ends_short = false,
+            b'!' if ends_short || (ends_verbatim && next == Some(&b'<')) => {
+                masked.replace_range(at..=at, INVALID_START);
+            }
+            _ if !byte.is_ascii_graphic() => (ends_short, ends_verbatim) = (false, false),
+            _ => {}
+        }
+    }
+    if masked == text {
+        return None;
+    }
+    let (mut parser, mut depth) = (parser(&masked), 0);
+    // A document is not read any deeper, and the parser takes quadratic time for that.
+    while depth <= DEPTH_MAX {
+        match parser.parse().map(|event| event.data) {
+            Ok(EventData::SequenceStart { .. } | EventData::MappingStart { .. }) => depth += 1,
+            Ok(EventData::SequenceEnd | EventData::MappingEnd) => depth -= 1,
+            Ok(EventData::StreamEnd) => break,
+            Ok(_) => {}
+            Err(error) => {
+                let at = usize::try_from(error.problem_mark()?.index).ok()?;
+                return (bytes.get(at) != masked.as_bytes().get(at)).then_some(at);
+            }
+        }
+    }
+    None
+}
+
+fn parser(text: &str) -> Parser<&[u8]> {
+    let mut parser = Parser::new();
+    // The caller has decoded the text. The parser must not guess the encoding from the first bytes.
+    parser.set_encoding(Encoding::Utf8);
+    parser.set_input(text.as_bytes());
+    parser
+}
+
 /// Parser of a text.
 pub(super) struct Events<'a> {
-    /// **Invariant:** points to an initialized parser that this value owns, and that never moves because it points to
-    /// itself.
-    parser: NonNull<unsafe_libyaml::yaml_parser_t>,
-    text: &'a str,
+    parser: Parser<&'a [u8]>,
+    input: &'a Input,
 }
 
 impl<'a> Events<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
-        let memory = Box::leak(Box::new(
-            MaybeUninit::<unsafe_libyaml::yaml_parser_t>::uninit(),
-        ));
-        let parser = NonNull::from(memory).cast();
-        // SAFETY: the parser is initialized before any other use, and `'a` keeps the text alive while it is read.
-        unsafe {
-            // This fails only without memory, which ends the process.
-            let is_initialized = unsafe_libyaml::yaml_parser_initialize(parser.as_ptr()).ok;
-            assert!(is_initialized, "there is memory");
-            // The caller has decoded the text. The parser must not guess the encoding from the first bytes.
-            unsafe_libyaml::yaml_parser_set_encoding(
-                parser.as_ptr(),
-                unsafe_libyaml::YAML_UTF8_ENCODING,
-            );
-            let length = text.len() as u64;
-            unsafe_libyaml::yaml_parser_set_input_string(parser.as_ptr(), text.as_ptr(), length);
-        }
-        Events { parser, text }
+    pub(super) fn new(input: &'a Input) -> Self {
+        let parser = parser(&input.text);
+        Events { parser, input }
     }
 
     /// Returns the next event. Must not be called again after an error or after the end of the text.
     pub(super) fn next(&mut self) -> Result<Event, SyntaxError> {
-        let mut event = MaybeUninit::<unsafe_libyaml::yaml_event_t>::uninit();
-        // SAFETY: the parser is initialized; it fills the event or fails, and an event is read before it is deleted.
-        unsafe {
-            if !unsafe_libyaml::yaml_parser_parse(self.parser.as_ptr(), event.as_mut_ptr()).ok {
-                return Err(self.failure());
+        let event = self.parser.parse().map_err(|error| self.failure(&error))?;
+        let kind = match event.data {
+            EventData::StreamStart { .. } | EventData::DocumentStart { .. } => EventKind::Start,
+            EventData::DocumentEnd { .. } => EventKind::DocumentEnd,
+            EventData::StreamEnd => EventKind::StreamEnd,
+            EventData::Alias { anchor } => EventKind::Alias { anchor },
+            EventData::Scalar {
+                anchor,
+                tag,
+                mut value,
+                plain_implicit,
+                ..
+            } => {
+                // A block scalar must not get the line break that was appended.
+                let is_at_end = event.end_mark.index == self.input.text.len() as u64;
+                if self.input.is_last_line_completed && is_at_end && value.ends_with('\n') {
+                    value.pop();
+                }
+                EventKind::Scalar {
+                    anchor,
+                    tag,
+                    text: value,
+                    is_plain: plain_implicit,
+                }
             }
-            let read = read(event.assume_init_ref());
-            unsafe_libyaml::yaml_event_delete(event.as_mut_ptr());
-            Ok(read)
-        }
+            EventData::SequenceStart { anchor, .. } => EventKind::ListStart { anchor },
+            EventData::SequenceEnd => EventKind::ListEnd,
+            EventData::MappingStart { anchor, .. } => EventKind::MappingStart { anchor },
+            EventData::MappingEnd => EventKind::MappingEnd,
+        };
+        let line = event.start_mark.line + 1;
+        Ok(Event { line, kind })
     }
 
-    /// Returns the error of the parser. Its line is that of the problem, or else the beginning of the context.
-    fn failure(&self) -> SyntaxError {
-        // SAFETY: the parser is initialized, and nothing changes it meanwhile.
-        let parser = unsafe { self.parser.as_ref() };
-        let problem = if parser.problem.is_null() {
-            "unknown problem".to_owned()
-        } else {
-            // SAFETY: a problem is a static string of the parser, which ends with a zero.
-            let text = unsafe { CStr::from_ptr(parser.problem.cast()) };
-            text.to_string_lossy().into_owned()
-        };
-        let line = if parser.error == unsafe_libyaml::YAML_READER_ERROR {
-            let offset = usize::try_from(parser.problem_offset).unwrap_or(0);
-            let before = self.text.as_bytes().iter().take(offset);
-            before.filter(|&&byte| byte == b'\n').count() as u64
-        } else if parser.problem_mark.line == 0 {
-            parser.context_mark.line
-        } else {
-            parser.problem_mark.line
+    /// Converts an error of the parser. Its line is that of the problem, or else the beginning of the context.
+    fn failure(&self, error: &libyaml_safer::Error) -> SyntaxError {
+        let line = match (error.problem_mark(), error.context_mark()) {
+            (Some(problem), Some(context)) if problem.line == 0 => context.line,
+            (Some(problem), _) => problem.line,
+            // The error about a control character has no position.
+            (None, _) => {
+                let before = self.input.text.chars().take_while(|&c| is_allowed(c));
+                before.filter(|&c| c == '\n').count() as u64
+            }
         };
         SyntaxError {
             line: line + 1,
-            problem,
+            problem: error.problem().to_owned(),
         }
     }
 }
 
-impl Drop for Events<'_> {
-    fn drop(&mut self) {
-        // SAFETY: the parser is initialized, nothing uses it any more, and its memory is that of a box.
-        unsafe {
-            unsafe_libyaml::yaml_parser_delete(self.parser.as_ptr());
-            drop(Box::from_raw(
-                self.parser
-                    .as_ptr()
-                    .cast::<MaybeUninit<unsafe_libyaml::yaml_parser_t>>(),
-            ));
-        }
-    }
-}
-
-/// Copies an event.
-///
-/// # Safety
-///
-/// The event must come from the parser, and must not have been deleted.
-unsafe fn read(event: &unsafe_libyaml::yaml_event_t) -> Event {
-    let data = &event.data;
-    // SAFETY: the type of an event determines which part of its data is valid, and the parser has written that part.
-    let kind = unsafe {
-        match event.type_ {
-            unsafe_libyaml::YAML_DOCUMENT_END_EVENT => EventKind::DocumentEnd,
-            unsafe_libyaml::YAML_STREAM_END_EVENT => EventKind::StreamEnd,
-            unsafe_libyaml::YAML_ALIAS_EVENT => EventKind::Alias {
-                anchor: text(data.alias.anchor).unwrap_or_default(),
-            },
-            unsafe_libyaml::YAML_SCALAR_EVENT => {
-                let bytes = slice::from_raw_parts(
-                    data.scalar.value,
-                    usize::try_from(data.scalar.length).unwrap_or(0),
-                );
-                EventKind::Scalar {
-                    anchor: text(data.scalar.anchor),
-                    tag: text(data.scalar.tag),
-                    text: String::from_utf8_lossy(bytes).into_owned(),
-                    is_plain: data.scalar.plain_implicit,
-                }
-            }
-            unsafe_libyaml::YAML_SEQUENCE_START_EVENT => EventKind::ListStart {
-                anchor: text(data.sequence_start.anchor),
-            },
-            unsafe_libyaml::YAML_SEQUENCE_END_EVENT => EventKind::ListEnd,
-            unsafe_libyaml::YAML_MAPPING_START_EVENT => EventKind::MappingStart {
-                anchor: text(data.mapping_start.anchor),
-            },
-            unsafe_libyaml::YAML_MAPPING_END_EVENT => EventKind::MappingEnd,
-            _ => EventKind::Start,
-        }
-    };
-    Event {
-        line: event.start_mark.line + 1,
-        kind,
-    }
-}
-
-/// Copies a string of the parser. Returns `None` for a null pointer.
-///
-/// # Safety
-///
-/// The pointer must be null, or point to bytes that end with a zero.
-unsafe fn text(at: *const u8) -> Option<String> {
-    if at.is_null() {
-        return None;
-    }
-    // SAFETY: the caller guarantees this.
-    let text = unsafe { CStr::from_ptr(at.cast()) };
-    Some(text.to_string_lossy().into_owned())
+/// Returns true if YAML allows a character.
+fn is_allowed(c: char) -> bool {
+    matches!(c, '\t' | '\n' | '\r' | '\u{85}')
+        || !(c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}'))
 }

@@ -96,6 +96,40 @@ fn config_files_in_utf8_and_utf16_are_read() {
 }
 
 #[test]
+fn texts_at_which_the_parser_would_panic_are_read_or_refused() {
+    for (text, name) in [
+        ("name: |\n  a", "a"),
+        ("name: |\n  a\n", "a\n"),
+        ("name: >-\n  a", "a"),
+        ("name: a !b, c # d!, e", "a !b, c"),
+        ("{name: 'a!', data-dir: !!str b,}", "a!"),
+        ("name: !<tag:yaml.org,2002:str> a", "a"),
+    ] {
+        assert_eq!(read_text(text).unwrap().text("name"), name, "{text}");
+    }
+    for text in ["a: \"\\", "a: [!b, c]", "a: ['!,', !<b>, c]", "{!!str,"] {
+        assert!(
+            read_text(text).unwrap_err().contains("yaml: line"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn no_short_text_of_indicators_panics() {
+    const PARTS: [&str; 14] = [
+        "!", "!<a>", ",", "[", "{", ": ", "|", " ", "\n ", "a", "\"", "\\", "%", "&a",
+    ];
+    let mut accepted = 0;
+    for number in 0..PARTS.len().pow(4) {
+        let part = |place| PARTS[number / PARTS.len().pow(place) % PARTS.len()];
+        let text: String = (0..4).map(part).collect();
+        accepted += usize::from(Document::parse(&text).is_ok());
+    }
+    assert!(accepted > 1_000);
+}
+
+#[test]
 fn nesting_and_aliases_are_bounded() {
     let deep = format!("a: {}{}", "[".repeat(100_000), "]".repeat(100_000));
     let chain: String = (1..10_000)

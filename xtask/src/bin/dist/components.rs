@@ -62,10 +62,14 @@ pub(crate) fn read(metadata: &Json) -> Result<Vec<Crate>> {
         let package = package.ok_or(format!("cargo metadata lacks {id}"))?;
         let field = |key: &str| package[key].as_str().ok_or(format!("{id} has no {key}"));
         let checksum = checksums.get(&(Some(name), Some(version)));
+        let license = match package["license_file"].as_str() {
+            Some("LICENSE-MIT") if package["license"].is_null() => "MIT",
+            _ => field("license")?,
+        };
         Ok(Crate {
             name: name.to_owned(),
             version: version.to_owned(),
-            license: field("license")?.replace(" / ", "/").replace('/', " OR "),
+            license: license.replace(" / ", "/").replace('/', " OR "),
             authors: serde_json::from_value(package["authors"].clone())?,
             folder: Path::new(field("manifest_path")?).with_file_name(""),
             checksum: checksum.copied().flatten().map(str::to_owned),

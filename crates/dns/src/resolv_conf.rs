@@ -1,5 +1,5 @@
 //! Name servers and search domains from `resolv.conf`.
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
 /// Largest number of name servers that are used. This and the next limits are those of resolv.conf(5).
@@ -26,9 +26,42 @@ pub(crate) struct ResolvConf {
     pub(crate) uses_tcp: bool,
 }
 
+/// Facts about this machine on which the meaning of `resolv.conf` depends.
+#[derive(Default)]
+pub(crate) struct Host {
+    pub(crate) name: String,
+    /// Content of `/proc/net/if_inet6`. Each line has the index of an interface in its second field, in hexadecimal,
+    /// and the name in its last.
+    pub(crate) interfaces: String,
+}
+
+impl Host {
+    /// Parses the address of a name server. One of IPv6 may have a zone: the name or the index of an interface.
+    fn server(&self, text: &str) -> Option<SocketAddr> {
+        let Some((address, zone)) = text.split_once('%') else {
+            return Some((text.parse::<IpAddr>().ok()?, DNS_PORT).into());
+        };
+        let named = self.interfaces.lines().find_map(|line| {
+            let mut fields = line.split_whitespace();
+            let index = u32::from_str_radix(fields.nth(1)?, 16).ok()?;
+            (fields.last()? == zone).then_some(index)
+        });
+        // As in Go, an unknown zone is left out.
+        let index = named.or(zone.parse().ok()).unwrap_or(0);
+        Some(SocketAddrV6::new(address.parse().ok()?, DNS_PORT, 0, index).into())
+    }
+
+    /// Returns the part of the host name after its first dot, unless that is empty.
+    fn domain(&self) -> Option<String> {
+        let domain = self.name.trim().split_once('.')?.1.trim_end_matches('.');
+        (!domain.is_empty()).then(|| domain.to_owned())
+    }
+}
+
 impl ResolvConf {
-    /// Parses the file. Like Go, it skips everything that it does not know, and falls back to a name server on this machine.
-    pub(crate) fn parse(text: &str) -> Self {
+    /// Parses the file. Like Go, it skips everything that it does not know, and falls back to a name server on this machine,
+    /// and to the domain of its name. Source: Go 1.26 net/dnsconfig_unix.go `dnsReadConfig`.
+    pub(crate) fn parse(text: &str, host: &Host) -> Self {
         let mut conf = Self {
             servers: Vec::new(),
             search: Vec::new(),
@@ -41,11 +74,15 @@ impl ResolvConf {
             let mut words = line.split_whitespace();
             match words.next() {
                 Some("nameserver") if conf.servers.len() < SERVERS_MAX => {
-                    let address = words.next().and_then(|word| word.parse::<IpAddr>().ok());
                     conf.servers
-                        .extend(address.map(|address| SocketAddr::new(address, DNS_PORT)));
+                        .extend(words.next().and_then(|word| host.server(word)));
                 }
-                Some("domain" | "search") => {
+                Some("domain") => {
+                    if let Some(domain) = words.next() {
+                        conf.search = vec![domain.trim_end_matches('.').to_owned()];
+                    }
+                }
+                Some("search") => {
                     let domains = words.map(|domain| domain.trim_end_matches('.').to_owned());
                     conf.search = domains.filter(|domain| !domain.is_empty()).collect();
                 }
@@ -57,6 +94,11 @@ impl ResolvConf {
             conf.servers.push((Ipv4Addr::LOCALHOST, DNS_PORT).into());
             conf.servers.push((Ipv6Addr::LOCALHOST, DNS_PORT).into());
         }
+        if conf.search.is_empty() {
+            conf.search.extend(host.domain());
+        }
+        // `domain .` turns the search off.
+        conf.search.retain(|domain| !domain.is_empty());
         conf
     }
 
@@ -99,6 +141,7 @@ mod tests {
     fn unknown_lines_are_skipped_and_numbers_are_limited() {
         let conf = ResolvConf::parse(
             "lookup file\n#nameserver 192.0.2.9\nnameserver x\nnameserver 192.0.2.1\noptions timeout:999 attempts:0 use-vc",
+            &Host::default(),
         );
         assert_eq!(conf.servers, ["192.0.2.1:53".parse().unwrap()]);
         assert_eq!(
@@ -108,8 +151,38 @@ mod tests {
     }
 
     #[test]
+    fn name_server_may_have_a_zone() {
+        let interfaces = "fe800000000000000000000000000001 1a 40 20 80     eth0\n".to_owned();
+        let host = Host {
+            interfaces,
+            ..Host::default()
+        };
+        let text = "nameserver fe80::1%eth0\nnameserver 192.0.2.1%eth0\nnameserver fe80::2%7";
+        let expected = ["[fe80::1%26]:53", "[fe80::2%7]:53"].map(|text| text.parse().unwrap());
+        assert_eq!(ResolvConf::parse(text, &host).servers, expected);
+    }
+
+    #[test]
+    fn domain_of_host_name_is_searched_if_no_other_is_given() {
+        for (name, text, expected) in [
+            ("m1.example.org\n", "", &["a.example.org.", "a."][..]),
+            ("m1.example.org", "search .", &["a.example.org.", "a."]),
+            ("m1.example.org", "domain b c", &["a.b.", "a."]),
+            ("m1.example.org", "domain .", &["a."]),
+            ("m1.", "", &["a."]),
+            ("m1", "", &["a."]),
+        ] {
+            let host = Host {
+                name: name.to_owned(),
+                ..Host::default()
+            };
+            assert_eq!(ResolvConf::parse(text, &host).candidates("a"), expected);
+        }
+    }
+
+    #[test]
     fn search_domains_come_first_for_names_with_few_dots() {
-        let conf = ResolvConf::parse("search ns.svc. svc .\noptions ndots:2");
+        let conf = ResolvConf::parse("search ns.svc. svc .\noptions ndots:2", &Host::default());
         assert_eq!(conf.candidates("a.b"), ["a.b.ns.svc.", "a.b.svc.", "a.b."]);
         assert_eq!(
             conf.candidates("a.b.c"),

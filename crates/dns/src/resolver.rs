@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::exchange::{exchange, random};
 use crate::hosts;
-use crate::resolv_conf::ResolvConf;
+use crate::resolv_conf::{Host, ResolvConf};
 use crate::srv::{self, Srv};
 
 /// Longest time for the queries about one name, over all servers, attempts and search domains.
@@ -167,9 +167,13 @@ impl Resolver {
     /// Returns the settings of `/etc/resolv.conf`, or the defaults with this resolver's own server if it has one.
     async fn conf(&self) -> ResolvConf {
         let Some(server) = self.server else {
-            return ResolvConf::parse(&read("/etc/resolv.conf".into()).await);
+            let host = Host {
+                name: read("/proc/sys/kernel/hostname".into()).await,
+                interfaces: read("/proc/net/if_inet6".into()).await,
+            };
+            return ResolvConf::parse(&read("/etc/resolv.conf".into()).await, &host);
         };
-        let mut conf = ResolvConf::parse("");
+        let mut conf = ResolvConf::parse("", &Host::default());
         conf.servers = vec![server];
         conf
     }

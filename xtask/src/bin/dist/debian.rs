@@ -1,6 +1,6 @@
 //! The Debian package.
 //!
-//! Source: deb(5), deb-control(5), deb-conffiles(5), deb-md5sums(5).
+//! Source: deb(5), deb-control(5), deb-conffiles(5), deb-md5sums(5), deb-changelog(5).
 
 use crate::archive::{self, Tree};
 use crate::layout::{installed_files, source_file};
@@ -22,6 +22,9 @@ License: Apache-2.0; see /usr/share/common-licenses/Apache-2.0.
 The programs contain code of others; see THIRD-PARTY-NOTICES in this folder.
 ";
 
+/// Address of the maintainer if `DEBEMAIL` is not set. The field must have one, and the project has none.
+const NO_ADDRESS: &str = "maintainers@quorate.invalid";
+
 pub(crate) fn file_name(release: &Release) -> String {
     format!("quorate_{}_{}.deb", version(), release.architecture)
 }
@@ -32,6 +35,8 @@ pub(crate) fn package(release: &Release) -> Result<Vec<u8>> {
     data.add_file(&format!(".{CONFFILE}"), settings);
     data.add_folder("./etc/quorate", 0o755, 0);
     data.add_file("./usr/share/doc/quorate/copyright", COPYRIGHT);
+    let changelog = tools::gzip(changelog(release.seconds)?.as_bytes())?;
+    data.add_file("./usr/share/doc/quorate/changelog.gz", changelog);
     let control = control_files(release, &data)?;
     let compress = |tree: &Tree| tools::gzip(&tree.to_tar(release.seconds)?);
     let members: [(&str, &[u8]); 3] = [
@@ -47,6 +52,25 @@ fn version() -> String {
     VERSION.replace('-', "~")
 }
 
+/// Returns the name and the address of the maintainer. Source: Debian Policy 5.6.2.
+fn maintainer() -> String {
+    let address = std::env::var("DEBEMAIL").unwrap_or_else(|_| NO_ADDRESS.to_owned());
+    // Debian's tools also accept a name in this variable.
+    if address.contains('<') {
+        return address;
+    }
+    format!("The Quorate authors <{address}>")
+}
+
+/// Returns the changelog of a package that was made at `seconds`. Source: Debian Policy 12.7.
+fn changelog(seconds: u64) -> Result<String> {
+    let (version, maintainer) = (version(), maintainer());
+    let date = tools::date(seconds, "%a, %d %b %Y %T +0000")?;
+    Ok(format!(
+        "quorate ({version}) unstable; urgency=medium\n\n  * See CHANGELOG.md in this folder.\n\n -- {maintainer}  {date}\n"
+    ))
+}
+
 fn control_files(release: &Release, data: &Tree) -> Result<Tree> {
     let (mut sums, mut size_kib) = (String::new(), 0);
     for (path, bytes) in data.files() {
@@ -57,6 +81,7 @@ fn control_files(release: &Release, data: &Tree) -> Result<Tree> {
     }
     let control = source_file("packaging/debian/control")?
         .replace("@VERSION@", &version())
+        .replace("@MAINTAINER@", &maintainer())
         .replace("@ARCHITECTURE@", release.architecture)
         .replace("@SIZE@", &size_kib.to_string())
         .replace("@LIBRARIES@", &library_packages(release)?);
@@ -83,4 +108,19 @@ fn library_packages(release: &Release) -> Result<String> {
         }
     }
     Ok(packages)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changelog_is_signed_by_a_maintainer_with_an_address() {
+        let text = changelog(86_400).unwrap();
+        assert!(text.starts_with(&format!("quorate ({}) ", version())));
+        assert!(
+            text.ends_with(">  Fri, 02 Jan 1970 00:00:00 +0000\n"),
+            "{text}"
+        );
+    }
 }

@@ -121,7 +121,11 @@ fn debian_package_owns_no_data_and_no_file_of_etcd() {
     };
     let fields = text(control, "./control");
     assert!(fields.contains("\nDepends: libc6 (>= 2.34), libgcc-s1, "));
-    assert!(!fields.contains('@') && !fields.contains("Conflicts"));
+    let with_at: Vec<_> = fields.lines().filter(|line| line.contains('@')).collect();
+    assert!(
+        matches!(with_at[..], [line] if line.starts_with("Maintainer: ") && line.ends_with('>'))
+    );
+    assert!(!fields.contains("Conflicts"));
     assert_eq!(text(control, "./conffiles"), "/etc/default/quorate\n");
     assert!(
         text(control, "./md5sums").contains("cf1e8c14e54505f60aa10ceb8d5d8ab3  usr/bin/quorate\n")
@@ -135,6 +139,7 @@ fn debian_package_owns_no_data_and_no_file_of_etcd() {
         &entries,
         &[
             "-rw-r--r-- 0/0 ./etc/default/quorate",
+            "-rw-r--r-- 0/0 ./usr/share/doc/quorate/changelog.gz",
             "-rw-r--r-- 0/0 ./usr/share/zsh/vendor-completions/_quorate",
         ],
     );
@@ -143,6 +148,7 @@ fn debian_package_owns_no_data_and_no_file_of_etcd() {
     }
     let unit = text(data, "./usr/lib/systemd/system/quorate.service");
     assert!(unit.contains("\nExecStart=/usr/bin/quorate "));
+    assert!(unit.contains("\nTimeoutStartSec=90\n") && unit.contains(" remote-fs.target\n"));
 }
 
 #[test]

@@ -120,8 +120,8 @@ pub trait Service: 'static {
     /// Called at every tick of the thread's coarse clock.
     fn tick(&self, now_ms: u64);
 
-    /// Returns the time until which the service needs no tick if no request arrives. An idle thread then ticks about once a
-    /// second. By default every tick is needed. A service that wraps another one should return that one's time.
+    /// Returns the time until which the service needs no tick if no request arrives. An idle thread then ticks only every
+    /// few seconds. By default every tick is needed. A service that wraps another one should return that one's time.
     fn next_tick_ms(&self, now_ms: u64) -> u64 {
         now_ms
     }

@@ -22,6 +22,9 @@ pub(crate) const TICK_MS: u64 = 20;
 /// Longest time between two ticks of an idle thread, in milliseconds.
 const IDLE_TICK_MS: u64 = 1_000;
 
+/// The same for a thread that has had no connection for this long. It is less than the timeout of any request.
+const UNUSED_TICK_MS: u64 = 4_000;
+
 /// Maximum delay of PING acks in milliseconds, not counting one tick. They wait to be sent together with other frames:
 /// a client pings when it has read responses, and most of its next requests are answered sooner than this.
 const PING_ACK_DELAY_MS: u64 = 100;
@@ -51,6 +54,8 @@ pub(crate) struct ThreadState {
     delayed_flushes: RefCell<Vec<Weak<ConnectionState>>>,
     flushed_ms: Cell<u64>,
     connections_open: Cell<usize>,
+    /// Time of the last tick at which the thread was in use or had a connection.
+    connected_ms: Cell<u64>,
     is_draining: Cell<bool>,
     inspected_ms: Cell<u64>,
 }
@@ -82,6 +87,7 @@ impl ThreadState {
             delayed_flushes: RefCell::default(),
             flushed_ms: Cell::new(0),
             connections_open: Cell::new(0),
+            connected_ms: Cell::new(0),
             is_draining: Cell::new(false),
             inspected_ms: Cell::new(0),
             options,
@@ -114,10 +120,15 @@ impl ThreadState {
 
     /// Returns the time at which the thread needs its next tick, unless its clock is read before.
     pub(crate) fn next_tick_ms(&self, now_ms: u64) -> u64 {
-        if self.now_ms.take_was_read() || !self.delayed_flushes.borrow().is_empty() {
+        let was_read = self.now_ms.take_was_read();
+        if was_read || self.connection_count() > 0 {
+            self.connected_ms.set(now_ms);
+        }
+        if was_read || !self.delayed_flushes.borrow().is_empty() {
             return now_ms;
         }
         let idle_ms = match self.unsent.bytes() {
+            0 if now_ms >= self.connected_ms.get() + UNUSED_TICK_MS => UNUSED_TICK_MS,
             0 => IDLE_TICK_MS,
             _ => INSPECT_MS,
         };

@@ -75,6 +75,18 @@ impl Instrumentation {
     /// Wraps a service so that it traces calls and serves profiles, as far as these are enabled.
     pub(crate) fn wrap(self, service: impl Service) -> impl Service {
         let traced = TracedService::new(service, self.tracer, &self.address);
-        ProfiledService::new(traced, self.command_line)
+        ProfiledService::new(traced, self.command_line).with_memory_release(release_free_memory)
     }
+}
+
+/// Makes the allocator return its free memory to the system now.
+#[expect(unsafe_code, reason = "the allocator has only a C function for it")]
+fn release_free_memory() {
+    // This links the allocator, also into a program that has another one.
+    use mimalloc as _;
+    unsafe extern "C" {
+        fn mi_collect(force: bool);
+    }
+    // SAFETY: the function is declared as in the allocator's header, frees only unused memory, and may be called at any time.
+    unsafe { mi_collect(true) };
 }

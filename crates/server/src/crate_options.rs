@@ -38,7 +38,7 @@ pub(crate) fn bootstrap_options(
         start,
         alone: config.force_new_cluster,
         wal: quorate_wal::Options {
-            segment_bytes: (snapshot_log_bytes(config) / 2).next_multiple_of(1 << 20),
+            segment_bytes: (snapshot_log_bytes(config, budgets) / 2).next_multiple_of(1 << 20),
             ..quorate_wal::Options::default()
         },
         backend: quorate_backend::Options {
@@ -147,7 +147,7 @@ fn bounds(config: &Config, budgets: &MemoryBudgets) -> quorate_core::Bounds {
         backlog_bytes: most.backlog_bytes.min(budgets.log),
         held_bytes: most.held_bytes.min(budgets.log),
         catchup_bytes: budgets.catchup,
-        snapshot_log_bytes: snapshot_log_bytes(config),
+        snapshot_log_bytes: snapshot_log_bytes(config, budgets),
         ..most
     }
 }
@@ -157,11 +157,13 @@ fn flush_bytes(budgets: &MemoryBudgets) -> u64 {
     FLUSH_BYTES.min(budgets.unflushed as u64 / UNFLUSHED_FLUSHES_MIN)
 }
 
-/// Returns the size of the entries after which the log is shortened, in bytes: a quarter of a small quota.
-fn snapshot_log_bytes(config: &Config) -> u64 {
+/// Returns the size of the entries after which the log is shortened, in bytes: at most a quarter of the quota, and the
+/// budget of the log, since a start reads them all.
+fn snapshot_log_bytes(config: &Config, budgets: &MemoryBudgets) -> u64 {
     let most = quorate_core::Bounds::default().snapshot_log_bytes;
+    let most = most.min(budgets.log as u64);
     match u64::try_from(config.quota_backend_bytes) {
-        Ok(quota @ 1..) => (quota / 4).clamp(SNAPSHOT_LOG_BYTES_MIN, most),
+        Ok(quota @ 1..) => (quota / 4).max(SNAPSHOT_LOG_BYTES_MIN).min(most),
         _ => most,
     }
 }

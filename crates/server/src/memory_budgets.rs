@@ -32,13 +32,13 @@ pub(crate) struct MemoryBudgets {
     pub(crate) unread_responses: usize,
     /// Large responses from before they are read from the store until they are sent.
     pub(crate) large_responses: usize,
-    /// Entries that are not committed, and those that other members forward while they cannot be proposed.
+    /// Entries that are not committed, and those of other members that wait for the raft loop.
     pub(crate) uncommitted: usize,
     /// The log in memory while a snapshot is sent or installed.
     pub(crate) log: usize,
     /// Applied entries that are kept for followers.
     pub(crate) catchup: usize,
-    /// Messages of other members that wait, and those on their way to one member, which share their memory with the log.
+    /// Messages on their way to one member, which share their memory with the log.
     pub(crate) peer_messages: usize,
     /// Applied data that is not flushed, from which on writes wait.
     pub(crate) unflushed: usize,

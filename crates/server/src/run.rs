@@ -140,7 +140,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     credentials.follow(opened.stores.auth.reader(), clock)?;
     // The additional mailbox is for the metrics listeners.
     let mailboxes = Mailboxes::new(threads + 1).with_waiting_bytes_max(budgets.waiting_writes);
-    let queue = Queue::with_message_bytes_max(budgets.peer_messages);
+    let queue = Queue::with_message_bytes_max(budgets.uncommitted);
     let started = start_raft_loop(
         config,
         &budgets,

@@ -97,9 +97,10 @@ async fn keep_lease_alive(client: Client, lease: i64, end: Arc<AtomicBool>) -> R
     Ok(())
 }
 
-fn memory_mib(pid: u32) -> u64 {
+/// Returns the size with this name in the status of a process.
+fn memory_mib(pid: u32, name: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmHWM:"));
+    let line = status.lines().find(|line| line.starts_with(name));
     let kib = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
     kib.unwrap() / 1_024
 }
@@ -144,7 +145,7 @@ fn overload_causes_no_leader_change_and_no_lease_expiry() {
     let memory: Vec<u64> = cluster
         .places()
         .into_iter()
-        .map(|place| memory_mib(cluster.member(place).pid()))
+        .map(|place| memory_mib(cluster.member(place).pid(), "VmHWM:"))
         .collect();
     println!(
         "{busy} writes a second with {BUSY} under way ({busy_refused} refused), {done} with {TOO_MANY} ({refused} refused), \
@@ -171,4 +172,44 @@ fn overload_causes_no_leader_change_and_no_lease_expiry() {
     }
     assert!(memory.iter().all(|mib| *mib < MEMORY_MIB_MAX), "{memory:?}");
     assert!(done >= busy / SLOWDOWN_MAX, "overload made it collapse");
+}
+
+/// More is in flight than the members have memory for, and more is written than they can keep.
+#[test]
+fn members_stay_within_their_memory_limit_under_large_writes() {
+    const LIMIT_MIB: u64 = 256;
+    let _machine_lock = lock_machine();
+    let limit = format!("--memory-limit={LIMIT_MIB}MiB");
+    let binaries = vec![Binary::quorate().unwrap()];
+    let setup = ClusterSetup::three_members(binaries, &[ARGS[0], ARGS[1], &limit]);
+    let cluster = Cluster::start(&setup).unwrap();
+    let runtime = background_runtime();
+    let client = client(&runtime, &cluster, cluster.wait_leader().unwrap());
+    let value = bytes::Bytes::from(vec![b'x'; 500_000]);
+    let mut puts = JoinSet::new();
+    for number in 0..400 {
+        let request = PutRequest {
+            key: format!("{}", number % 20).into(),
+            value: value.clone(),
+            ..PutRequest::default()
+        };
+        let client = client.clone();
+        let put = async move {
+            client
+                .call::<_, PutResponse>("KV/Put", request)
+                .await
+                .is_ok()
+        };
+        puts.spawn_on(put, runtime.handle());
+    }
+    let mut written = 0;
+    while let Some(is_written) = runtime.block_on(puts.join_next()) {
+        written += u32::from(is_written.unwrap());
+        for place in cluster.places() {
+            let mib = memory_mib(cluster.member(place).pid(), "RssAnon:");
+            assert!(mib < LIMIT_MIB, "{mib} MiB after {written} writes");
+        }
+    }
+    // On a busy machine, some may time out.
+    assert!(written >= 200, "{written}");
 }

@@ -1,11 +1,13 @@
 //! Tests of the requests that a member accepts while it is busy.
+use prost::Message as _;
 use quorate_backend::FlushJob;
 use quorate_core::{Bounds, Config, Error, Proposal, Request, Submission, SubmitResult, Token};
-use quorate_proto::etcdserverpb::{CompactionRequest, LeaseRevokeRequest};
+use quorate_proto::etcdserverpb::{self as pb, CompactionRequest, LeaseRevokeRequest};
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 
 use crate::following::{follower_with, from_leader};
 use crate::harness::{Harness, config, put};
+use crate::leading::LeaderHarness;
 
 const APPLY_GAP: u64 = 3;
 
@@ -144,4 +146,82 @@ fn proposal_that_is_cancelled_in_its_batch_is_not_proposed() {
     harness.run_actions();
     harness.sync();
     assert!(harness.value("gone").is_none() && harness.value("kept").is_some());
+}
+
+/// Returns a configuration with which 16 MiB of unflushed data are far too much, and an entry with more than that.
+fn large_write(index: u64) -> (Config, Entry) {
+    let request = pb::InternalRaftRequest {
+        put: Some(pb::PutRequest {
+            key: "a".into(),
+            value: vec![1; 17 << 20].into(),
+            ..pb::PutRequest::default()
+        }),
+        ..pb::InternalRaftRequest::default()
+    };
+    let entry = Entry {
+        term: Some(1),
+        index: Some(index),
+        data: Some(request.encode_to_vec().into()),
+        ..Entry::default()
+    };
+    let config = Config {
+        flush_bytes: 1,
+        ..config()
+    };
+    (config, entry)
+}
+
+#[test]
+fn follower_takes_no_entries_while_its_flush_is_far_behind() {
+    let (config, large) = large_write(1);
+    let (mut member, mut wal) = follower_with(config);
+    let append = |entry: Entry| Message {
+        index: Some(entry.index() - 1),
+        log_term: Some(entry.index() - 1),
+        entries: vec![entry],
+        commit: Some(1),
+        ..from_leader(MessageType::MsgApp)
+    };
+    let next = append(Entry {
+        index: Some(2),
+        data: None,
+        ..large.clone()
+    });
+    member.handle_messages(vec![append(large)]);
+    let synced = wal.append(&member.take_actions().persist).unwrap();
+    member.handle_synced(&synced);
+    let flush = member.take_actions().flush.unwrap();
+    member.handle_messages(vec![next.clone()]);
+    assert!(member.take_actions().persist.is_empty());
+
+    flush.run().unwrap();
+    member.handle_flushed();
+    member.handle_messages(vec![next]);
+    assert_eq!(member.take_actions().persist.len(), 1);
+}
+
+#[test]
+fn forwarded_proposals_wait_while_the_flush_is_far_behind() {
+    let (config, large) = large_write(0);
+    let mut leader = LeaderHarness::elected_with(config);
+    let proposal = Message {
+        term: Some(0),
+        entries: vec![large],
+        ..Message::default()
+    };
+    leader.exchange(MessageType::MsgProp, proposal.clone());
+    let appended = leader.member.status().appended();
+    let acknowledgement = Message {
+        index: Some(appended),
+        ..Message::default()
+    };
+    leader.deliver(MessageType::MsgAppResp, acknowledgement);
+    let flush = leader.member.take_actions().flush.unwrap();
+    leader.exchange(MessageType::MsgProp, proposal);
+    assert_eq!(leader.member.status().appended(), appended);
+
+    flush.run().unwrap();
+    leader.member.handle_flushed();
+    leader.tick();
+    assert_eq!(leader.member.status().appended(), appended + 1);
 }

@@ -15,16 +15,13 @@ pub(crate) fn options(config: &Config, transport: &Transport) -> Option<V2Option
             "the v2 API is on without --auto-compaction-retention; v2 clients never compact, so the database grows until it exceeds its quota"
         );
     }
+    let peers = transport.clone();
     let followers = move || {
         let peers = transport.metrics().into_iter().filter(|peer| peer.known);
         peers.map(follower_stats).collect()
     };
-    Some(V2Options::new(
-        &config.name,
-        prefix,
-        unix_time_ns,
-        followers,
-    ))
+    let options = V2Options::new(&config.name, prefix, unix_time_ns, followers);
+    Some(options.with_peer_versions(move |id| peers.server_version_of(id)))
 }
 
 fn follower_stats(peer: PeerMetrics) -> FollowerStats {

@@ -139,6 +139,10 @@ impl Body for ObservedRequest {
         }
         Poll::Ready(frame)
     }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 /// Body of a response that can be taken away from hyper.

@@ -81,7 +81,6 @@ fn allows(list: &[String], value: &str) -> bool {
 pub(crate) struct ClientHttp<S> {
     service: Rc<S>,
     gateway: Gateway<S>,
-    thread: Rc<ThreadState>,
     options: Arc<HttpOptions>,
 }
 
@@ -93,8 +92,7 @@ impl<S: Service> ClientHttp<S> {
         stop: watch::Receiver<bool>,
     ) -> Self {
         Self {
-            gateway: Gateway::new(service.clone(), thread.clone(), stop),
-            thread,
+            gateway: Gateway::new(service.clone(), thread, stop),
             service,
             options,
         }
@@ -127,7 +125,7 @@ impl<S: Service> ClientHttp<S> {
             && head.method != hyper::Method::OPTIONS
         {
             // The box keeps the tasks of all other connections small.
-            let mut response = Box::pin(v2.respond(&head, body, client, &self.thread)).await;
+            let mut response = Box::pin(v2.respond(&head, body, client)).await;
             self.allow_origin(&head.headers, response.headers_mut());
             return response;
         }

@@ -105,3 +105,24 @@ fn json_in_a_query_passes_and_requests_are_counted() {
         }
     });
 }
+
+#[test]
+fn refused_writer_is_counted_with_its_address() {
+    let member = start("3.7.0");
+    run(async {
+        member.client().await;
+        let _hanging = member.hang_log();
+        let (form, mut writers) = (format!("value={}", "v".repeat(128 << 10)), Vec::new());
+        // The first writes fill the window, and the others wait for admission until they are refused.
+        for number in 0..400 {
+            writers.push(send(&member, &format!("PUT /v2/keys/{number}"), "", &form).await);
+        }
+        let is_refusal = |line: &&str| line.starts_with("quorate_refused_writes_total{");
+        loop {
+            if let Some(line) = call(&member, "GET /metrics").await.lines().find(is_refusal) {
+                return assert!(line.contains(r#"client="127.0.0.1""#), "{line}");
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    });
+}

@@ -15,6 +15,7 @@ use super::{Api, Exchange, cluster_error, watch};
 use crate::blocking::{SMALL_READ, read_on_pool};
 use crate::gateway::ClientConnection;
 use crate::memory_budget::with_connection_usage;
+use crate::request_budget::RequestPermit;
 use crate::status::Status;
 
 /// Bytes of memory that a listing needs for each byte that it reads: records, nodes and JSON.
@@ -38,6 +39,8 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
         is_recursive: request.is_recursive,
     };
     api.authorize(exchange, need).await?;
+    // Admission limits the writes that wait from here on. Small ones must not keep other requests from being read.
+    let _large_body = (exchange.body_permit.as_mut()).and_then(RequestPermit::finish);
     let (client, stats) = (exchange.client, &api.shared.stats);
     let counters = &api.context.registry.v2_store;
     match &request.call {

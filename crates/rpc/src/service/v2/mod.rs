@@ -2,7 +2,7 @@
 //!
 //! | resource | limit |
 //! |---|---|
-//! | body of a request | 10 MiB; it is not read until there is memory for it, which it keeps until the reply |
+//! | body of a request | 10 MiB; it is not read until there is memory for it, which it keeps until the reply, or a small one until it is authorized |
 //! | one write | the size of a replicated request |
 //! | listing | a quarter of the memory for a large response |
 //! | waiting watches | 100,000 in the process |
@@ -45,7 +45,6 @@ use crate::connection_info::CallOrigin;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody};
 use crate::request_budget::RequestPermit;
 use crate::status::Status;
-use crate::thread_state::ThreadState;
 
 /// Maximum size of the body of a request, in bytes.
 ///
@@ -120,7 +119,6 @@ impl V2Api {
         head: &Parts,
         body: RequestBody,
         client: &ClientConnection,
-        _: &ThreadState,
     ) -> Reply {
         let origin = CallOrigin::new(client.info(), None);
         let mut reply = pin!(self.route(head, body, client));

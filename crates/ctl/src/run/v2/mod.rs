@@ -1,7 +1,6 @@
 //! Commands `v2 import` and `v2 export`, which etcdctl does not have.
 
 mod old_cluster;
-mod old_store;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,6 +10,8 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_client::RetryPolicy;
+use quorate_disk::RealDisk;
+use quorate_etcd_data::{Directories, read_v2_store};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use quorate_v2::{Dump, Import, Layout};
 
@@ -35,7 +36,10 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let dump = if source.starts_with(b"http://") || source.starts_with(b"https://") {
         old_cluster::read(&String::from_utf8_lossy(source), &invocation.flags).await
     } else if source != b"-" && path.is_dir() {
-        old_store::read(path)
+        let stored = read_v2_store(&RealDisk, &Directories::new(path, None));
+        stored
+            .map_err(|error| error.to_string())
+            .and_then(|stored| stored.to_dump())
     } else {
         let json = match &source[..] {
             b"-" => read_text(io::stdin()),

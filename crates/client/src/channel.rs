@@ -6,6 +6,7 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -67,13 +68,27 @@ pub(crate) enum Reconnect {
     Never,
 }
 
+/// A channel with the state of its first connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Opened {
+    pub(crate) channel: Channel,
+    socket: Weak<()>,
+}
+
+impl Opened {
+    /// Returns true if the first connection has ended.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.socket.strong_count() == 0
+    }
+}
+
 /// Opens a channel, and waits at most `timeout` for the first frame of the server.
 pub(crate) async fn open(
     endpoint: Endpoint,
     settings: &Settings,
     timeout: Duration,
     reconnect: Reconnect,
-) -> Result<Channel, ConnectError> {
+) -> Result<Opened, ConnectError> {
     let tls = endpoint
         .tls(settings.tls.as_ref())
         .map_err(|error| ConnectError::handshake(error.to_string()))?;
@@ -81,10 +96,13 @@ pub(crate) async fn open(
     let socket = socket::open(&endpoint, tls.as_ref(), settings.dial_timeout).await?;
     let (report, first_read) = oneshot::channel();
     let (uses_tls, builder) = (tls.is_some(), builder(&endpoint, settings, tls.is_some()));
+    let alive = Arc::new(());
+    let weak = Arc::downgrade(&alive);
     let connector = Connector {
         first: Some(Box::new(Observed {
             socket,
             report: Some(report),
+            _alive: alive,
         })),
         reconnect,
         endpoint,
@@ -93,7 +111,12 @@ pub(crate) async fn open(
     };
     let connected = builder.connect_with_connector(connector).await;
     let reason = match (tokio::time::timeout(timeout, first_read).await, connected) {
-        (Ok(Ok(Ok(()))), Ok(channel)) => return Ok(channel),
+        (Ok(Ok(Ok(()))), Ok(channel)) => {
+            return Ok(Opened {
+                channel,
+                socket: weak,
+            });
+        }
         (Ok(Ok(Err(reason))), _) => reason,
         (Ok(_), _) => "EOF".to_owned(),
         (Err(_), _) => {
@@ -180,6 +203,8 @@ impl tower_service::Service<Uri> for Connector {
 struct Observed {
     socket: Box<dyn Socket>,
     report: Option<oneshot::Sender<Result<(), String>>>,
+    /// Tells [`Opened`] that the socket exists.
+    _alive: Arc<()>,
 }
 
 impl Observed {

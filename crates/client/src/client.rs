@@ -17,11 +17,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
-use tonic::{Request, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::call_error::{CallError, is_unreached, is_unsent, rpc_text};
-use crate::channel::{self, ConnectError, Reconnect};
+use crate::channel::{self, ConnectError, Opened, Reconnect};
 use crate::deadline::{Deadline, with_deadline};
 use crate::endpoint::Endpoint;
 use crate::settings::{Credentials, Settings, Warning};
@@ -65,7 +65,7 @@ pub enum RetryPolicy {
 pub struct Client {
     settings: Settings,
     /// Current channel, and the index of its endpoint.
-    channel: RefCell<Option<(usize, Channel)>>,
+    channel: RefCell<Option<(usize, Opened)>>,
     /// Index of the endpoint to try first if there is no channel.
     next: RefCell<usize>,
     token: RefCell<Option<MetadataValue<Ascii>>>,
@@ -156,8 +156,8 @@ impl Client {
         let mut grpc = self.grpc(deadline).await?;
         let request = self.request(request, deadline);
         let call = grpc.server_streaming(request, path(method), ProstCodec::<Q, A>::default());
-        let answer = with_deadline(deadline, call).await?;
-        Ok(answer.into_inner())
+        let answer = with_deadline(deadline, call).await;
+        self.stream_of(answer)
     }
 
     /// Opens a stream in both directions. If `needs_leader` is true, the server ends it when the cluster has no leader.
@@ -186,8 +186,7 @@ impl Client {
                 .insert("hasleader", MetadataValue::from_static("true"));
         }
         let call = grpc.streaming(request, path(method), ProstCodec::<Q, A>::default());
-        let answer = call.await.map_err(CallError::Status)?;
-        Ok(answer.into_inner())
+        self.stream_of(call.await.map_err(CallError::Status))
     }
 
     /// Connects unless there is a connection, and returns its endpoint.
@@ -217,6 +216,14 @@ impl Client {
         *self.next.borrow_mut() = index;
     }
 
+    /// Returns the stream of a response. Drops a channel that takes no more calls.
+    fn stream_of<A>(&self, response: Result<Response<A>, CallError>) -> Result<A, CallError> {
+        if matches!(&response, Err(CallError::Status(status)) if is_unsent(status)) {
+            self.drop_channel();
+        }
+        response.map(Response::into_inner)
+    }
+
     async fn call_once<Q, A>(
         &self,
         method: &str,
@@ -244,7 +251,7 @@ impl Client {
 
     /// Connects if needed, and returns a gRPC client that is ready for one call.
     async fn grpc(&self, deadline: Deadline) -> Result<tonic::client::Grpc<Channel>, CallError> {
-        let (_, channel) = self.connect(deadline).await?;
+        let (_, Opened { channel, .. }) = self.connect(deadline).await?;
         let mut grpc = tonic::client::Grpc::new(channel)
             .max_decoding_message_size(self.settings.max_response_bytes)
             .max_encoding_message_size(self.settings.max_request_bytes);
@@ -258,9 +265,12 @@ impl Client {
     }
 
     /// Returns the current channel with the index of its endpoint, or connects to an endpoint. Retries until one can be connected.
-    async fn connect(&self, deadline: Deadline) -> Result<(usize, Channel), CallError> {
-        if let Some(current) = self.channel.borrow().clone() {
-            return Ok(current);
+    async fn connect(&self, deadline: Deadline) -> Result<(usize, Opened), CallError> {
+        let current = self.channel.borrow().clone();
+        match current {
+            Some((_, opened)) if opened.is_closed() => self.drop_channel(),
+            Some(current) => return Ok(current),
+            None => {}
         }
         let dial = async {
             let mut pause = RECONNECT_MIN;
@@ -286,7 +296,7 @@ impl Client {
 
     /// Dials the endpoints in turn, and returns the index and the channel of the first that responds; `None` if all
     /// have failed. A slow endpoint does not hold up the others. `waits_forever` is true if the call has no deadline.
-    async fn dial(&self, waits_forever: bool) -> Option<(usize, Channel)> {
+    async fn dial(&self, waits_forever: bool) -> Option<(usize, Opened)> {
         let endpoints = &self.settings.endpoints;
         let first = *self.next.borrow();
         let mut order = (0..endpoints.len()).map(|turn| (first + turn) % endpoints.len());

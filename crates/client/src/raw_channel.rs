@@ -62,7 +62,9 @@ impl RawChannel {
         let timeout = Some(settings.dial_timeout).filter(|timeout| !timeout.is_zero());
         let timeout = timeout.unwrap_or(std::time::Duration::MAX);
         Ok(Self {
-            channel: channel::open(endpoint, settings, timeout, Reconnect::SameEndpoint).await?,
+            channel: channel::open(endpoint, settings, timeout, Reconnect::SameEndpoint)
+                .await?
+                .channel,
             gate: None,
             max_response_bytes: settings.max_response_bytes,
         })

@@ -194,8 +194,8 @@ async fn http_get_returns_the_body_only_for_status_200() {
     }
 }
 
-#[tokio::test]
-async fn write_goes_to_the_next_endpoint_after_the_first_has_stopped() {
+/// Returns a client whose first endpoint has stopped while it was connected, and its second endpoint.
+async fn client_after_a_stop() -> (Client, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let first = listener.local_addr().unwrap().to_string();
     let server = tokio::spawn(async move { respond(listener.accept().await.unwrap().0).await });
@@ -203,11 +203,28 @@ async fn write_goes_to_the_next_endpoint_after_the_first_has_stopped() {
     let mut settings = Settings::default();
     settings.endpoints = vec![first, second.clone()];
     let client = Client::new(settings).await.unwrap();
-    let write = || client.call::<(), String>("A/B", &(), None, RetryPolicy::NonRepeatable);
-    write().await.unwrap();
+    let url = client.call::<(), String>("A/B", &(), None, RetryPolicy::NonRepeatable);
+    url.await.unwrap();
     server.abort();
     server.await.unwrap_err();
     // The runtime notices the closed socket before it lets a timer expire.
-    tokio::time::sleep(Duration::from_millis(20)).await;
-    assert!(write().await.unwrap().contains(&second));
+    for _ in 0..5 {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    (client, second)
+}
+
+#[tokio::test]
+async fn write_goes_to_the_next_endpoint_after_the_first_has_stopped() {
+    let (client, second) = client_after_a_stop().await;
+    let url = client.call::<(), String>("A/B", &(), None, RetryPolicy::NonRepeatable);
+    assert!(url.await.unwrap().contains(&second));
+}
+
+#[tokio::test]
+async fn stream_goes_to_the_next_endpoint_after_the_first_has_stopped() {
+    let (client, second) = client_after_a_stop().await;
+    let stream = client.server_stream::<(), String>("A/B", (), None).await;
+    let url = stream.unwrap().message().await.unwrap().unwrap();
+    assert!(url.contains(&second));
 }

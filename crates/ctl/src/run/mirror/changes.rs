@@ -118,9 +118,12 @@ impl<'a> Changes<'a> {
                         "watch is canceled by the server: {reason}"
                     )));
                 }
-                Err(error) => retry::recover(&self.source.client, error)
-                    .await
-                    .map_err(to_failure)?,
+                Err(error) => {
+                    let client = &self.source.client;
+                    retry::recover(client, error).await.map_err(to_failure)?;
+                    // Old versions of etcd report a stale token as a missing permission. If the login fails, the watch says why.
+                    let _ = client.log_in(self.source.deadline()).await;
+                }
             }
         }
     }

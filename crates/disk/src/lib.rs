@@ -51,6 +51,7 @@ mod copy_on_write;
 mod direct;
 mod directory;
 mod error_hints;
+mod file_lease;
 mod mapped;
 mod real;
 mod renamed;

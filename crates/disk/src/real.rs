@@ -160,8 +160,15 @@ impl Disk for RealDisk {
         let device = std::fs::metadata(path)?.dev();
         // Some file systems in user space do not support the call, or report no blocks at all.
         let known = statvfs(path).ok().filter(|found| found.f_blocks > 0);
+        // Root may also write to the blocks that a file system reserves.
+        let is_root = rustix::process::geteuid().is_root();
         Ok(known.map(|found| FreeSpace {
-            bytes: found.f_bavail.saturating_mul(found.f_frsize),
+            bytes: if is_root {
+                found.f_bfree
+            } else {
+                found.f_bavail
+            }
+            .saturating_mul(found.f_frsize),
             device,
         }))
     }
@@ -189,6 +196,10 @@ impl File for RealFile {
 
     fn is_removed(&self) -> io::Result<bool> {
         Ok(self.0.metadata()?.nlink() == 0)
+    }
+
+    fn has_other_handles(&self) -> io::Result<bool> {
+        crate::file_lease::is_only_handle(&self.0).map(|is_only| !is_only)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

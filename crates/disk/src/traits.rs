@@ -111,7 +111,7 @@ pub trait Disk: Send + Sync {
 /// Free space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FreeSpace {
-    /// Number of bytes that an unprivileged process may still write.
+    /// Number of bytes that this process may still write.
     pub bytes: u64,
     /// Number of the device. Paths with the same device share their free space.
     pub device: u64,
@@ -147,6 +147,14 @@ pub trait File: Send + Sync {
     /// Any I/O error.
     fn is_removed(&self) -> io::Result<bool> {
         Ok(false)
+    }
+
+    /// Returns true if another handle, of any process, may have the file open. The default is true.
+    ///
+    /// # Errors
+    /// It cannot be found out.
+    fn has_other_handles(&self) -> io::Result<bool> {
+        Ok(true)
     }
 
     /// Truncates the file, or extends it with zeros. Reserves no space.

@@ -3,7 +3,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-use quorate_disk::{Disk, File, Mapped, OpenMode, RealDisk};
+use quorate_disk::{Disk, File, FreeSpace, Mapped, OpenMode, RealDisk};
 
 /// Real files without durability: a crash of the machine may lose anything.
 pub(crate) struct NoSyncDisk;
@@ -38,6 +38,10 @@ impl Disk for NoSyncDisk {
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
+
+    fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
+        RealDisk.free_space(path)
+    }
 }
 
 impl File for NoSyncFile {
@@ -51,6 +55,10 @@ impl File for NoSyncFile {
 
     fn is_removed(&self) -> io::Result<bool> {
         self.0.is_removed()
+    }
+
+    fn has_other_handles(&self) -> io::Result<bool> {
+        self.0.has_other_handles()
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

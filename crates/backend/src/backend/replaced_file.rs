@@ -18,10 +18,12 @@ pub(super) enum ReplacedFile {
 
 impl ReplacedFile {
     /// Wraps a replaced file to free its space in steps. Returns `None` if the file must keep its content, because it
-    /// may have another name.
+    /// may have another name, or another reader such as a backup job.
     pub(super) fn new(file: Arc<RedbFile>) -> Option<ReplacedFile> {
-        let is_removed = file.pages().file().is_removed().unwrap_or(false);
-        is_removed.then_some(ReplacedFile::Open(file))
+        let handle = file.pages().file();
+        let is_unused =
+            handle.is_removed().unwrap_or(false) && !handle.has_other_handles().unwrap_or(true);
+        is_unused.then_some(ReplacedFile::Open(file))
     }
 
     pub(super) fn has_readers(&self) -> bool {

@@ -161,8 +161,11 @@ fn file_of_version_1_is_used_as_it_is_until_a_defragmentation_converts_it() {
 
 #[test]
 fn replaced_file_is_truncated_only_without_readers_and_other_names() -> Result<(), Error> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    const O_PATH: i32 = 0o10_000_000;
     let records = vec![key_value(1, 1 << 20); 18];
-    for (has_reader, has_link) in [(false, false), (true, false), (false, true)] {
+    for user in ["none", "reader", "link", "handle"] {
+        let (has_reader, has_link) = (user == "reader", user == "link");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         let backend = Backend::open(Arc::new(RealDisk), &path, small_options())?;
@@ -172,7 +175,10 @@ fn replaced_file_is_truncated_only_without_readers_and_other_names() -> Result<(
         if has_link {
             std::fs::hard_link(&path, dir.path().join("link")).unwrap();
         }
-        let old = std::fs::File::open(&path).unwrap();
+        // A handle with this flag shows the size, but cannot read.
+        let flags = if user == "handle" { 0 } else { O_PATH };
+        let mut open = std::fs::OpenOptions::new();
+        let old = open.read(true).custom_flags(flags).open(&path).unwrap();
         let len = old.metadata().unwrap().len();
         let mut job = backend.defragment(DefragmentOptions::default())?;
         let mut saw_reader = false;
@@ -181,7 +187,7 @@ fn replaced_file_is_truncated_only_without_readers_and_other_names() -> Result<(
             saw_reader |= job.old_file_has_readers();
         }
         assert_eq!(saw_reader, has_reader);
-        assert_eq!(old.metadata().unwrap().len() == len, has_reader || has_link);
+        assert_eq!(old.metadata().unwrap().len() == len, user != "none");
         if let Some(reader) = reader {
             assert_eq!(reader.value(revisions[9])?.as_ref(), Some(&records[9]));
         }

@@ -25,10 +25,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 mod bulk_load;
+mod damaged_file;
 mod defragment;
 mod file_writer;
 mod replaced_file;
 
+use damaged_file::needs_recovery;
 pub use defragment::{
     COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
 };
@@ -107,7 +109,7 @@ impl Backend {
             last_revision,
             flushed_revision: last_revision,
         };
-        Ok(Backend {
+        let backend = Backend {
             shared: Arc::new(Shared {
                 view: RwLock::new(view),
                 writer: Mutex::new(FileWriter {
@@ -124,7 +126,9 @@ impl Backend {
                 disk,
                 options,
             }),
-        })
+        };
+        backend.shared.recall_damage()?;
+        Ok(backend)
     }
 
     /// Returns the cluster and the member that the file belongs to; `None` if it was created without an identity.
@@ -217,11 +221,12 @@ impl Backend {
             .chunk_by(|a, b| revisions[*a] == revisions[*b])
             .collect();
         let wanted: Vec<_> = repeats.iter().map(|same| revisions[same[0]]).collect();
-        let snapshot = Arc::clone(&self.shared.view.read().snapshot);
-        snapshot.visit_each_len(&wanted, |position, len| {
-            for at in repeats[position] {
-                lens[*at] = Some(len);
-            }
+        self.shared.read_file(|snapshot| {
+            snapshot.visit_each_len(&wanted, |position, len| {
+                for at in repeats[position] {
+                    lens[*at] = Some(len);
+                }
+            })
         })?;
         Ok(lens)
     }
@@ -259,11 +264,11 @@ impl Backend {
         self.shared.poisoned.load(Ordering::Acquire)
     }
 
-    /// Returns true if a read of the file has failed. Nothing can be read after that until the file is opened again.
+    /// Returns true if a read of the file has failed, except at a damaged large value. Nothing can be read after that
+    /// until the file is opened again.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
-        let view = self.shared.view.read();
-        view.snapshot.file().pages().is_unreadable()
+        self.shared.snapshot().file().pages().damage().is_fatal()
     }
 
     /// Returns the format version of the file. A defragmentation converts it to [`FORMAT_VERSION`](crate::FORMAT_VERSION).
@@ -352,7 +357,12 @@ impl Shared {
     }
 
     pub(crate) fn read(&self) -> ReadTxn {
-        let view = self.view.read();
+        let mut view = self.view.read();
+        if needs_recovery(&view.snapshot) {
+            drop(view);
+            self.recover(&mut self.writer.lock());
+            view = self.view.read();
+        }
         let memtables = view
             .frozen
             .iter()
@@ -378,8 +388,7 @@ impl Shared {
             return Ok(Some(value));
         }
         // The snapshot is taken after the search in the memtables, so it has all rows that were flushed since.
-        let snapshot = Arc::clone(&self.view.read().snapshot);
-        let found = snapshot.revision(rev)?;
+        let found = self.read_file(|snapshot| snapshot.revision(rev))?;
         if let Some(value) = &found {
             self.cache.insert(rev, value);
         }
@@ -421,17 +430,18 @@ impl Shared {
         missing.dedup_by_key(|(rev, _)| *rev);
         let wanted: Vec<Revision> = missing.iter().map(|(rev, _)| *rev).collect();
         let cached_bytes: usize = values.iter().flatten().map(Bytes::len).sum();
-        let mut bytes_left = bytes_max.saturating_sub(cached_bytes);
-        let snapshot = Arc::clone(&self.view.read().snapshot);
-        snapshot.visit_each(&wanted, |position, record| {
-            let Some(rest) = bytes_left.checked_sub(record.len()) else {
-                return ControlFlow::Break(());
-            };
-            bytes_left = rest;
-            let value = Bytes::copy_from_slice(record);
-            self.cache.insert(wanted[position], &value);
-            values[missing[position].1] = Some(value);
-            ControlFlow::Continue(())
+        self.read_file(|snapshot| {
+            let mut bytes_left = bytes_max.saturating_sub(cached_bytes);
+            snapshot.visit_each(&wanted, |position, record| {
+                let Some(rest) = bytes_left.checked_sub(record.len()) else {
+                    return ControlFlow::Break(());
+                };
+                bytes_left = rest;
+                let value = Bytes::copy_from_slice(record);
+                self.cache.insert(wanted[position], &value);
+                values[missing[position].1] = Some(value);
+                ControlFlow::Continue(())
+            })
         })?;
         Ok(values)
     }

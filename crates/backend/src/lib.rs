@@ -62,7 +62,9 @@
 //! however large the file is.
 //!
 //! Every page has a checksum that is verified whenever the page is read from the disk. Damage is an [`Error::Corrupt`] with its
-//! position, never a wrong value. It is found when the page is read, not when the file is opened.
+//! position, never a wrong value. It is found when the page is read, not when the file is opened. A damaged large value
+//! fails only its own reads, and the read transactions that were open when it was found. Its row can be deleted, and a
+//! defragmentation then removes the damaged page. After any other failed read the file is [unreadable](Backend::is_unreadable).
 //!
 //! After a failed write or sync the backend is poisoned: it writes nothing more, so that the file keeps its last complete state.
 //! Open the file again to recover.
@@ -140,10 +142,13 @@ mod size_accounting;
 mod state;
 mod value_cache;
 
+mod damage;
 mod dirty_pages;
 mod paged_file;
 mod redb_file;
+mod redb_storage;
 mod row_head;
+mod scan;
 mod superblock;
 
 mod error;
@@ -160,6 +165,8 @@ pub use apply::ApplyTxn;
 pub use backend::{
     Backend, COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
 };
+#[doc(hidden)]
+pub use damage::DamagedValue;
 pub use error::Error;
 pub use flush::FlushJob;
 pub use maintenance::MaintenanceTxn;
@@ -167,6 +174,8 @@ pub use options::{Identity, Options, PAGE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES
 pub use read::ReadTxn;
 pub use renamed::*;
 pub use revision::{Revision, RevisionKey, RevisionRow};
+#[doc(hidden)]
+pub use scan::{Scanned, Scanner};
 pub use size_accounting::Sizes;
 pub use state::Applied;
 pub use superblock::FORMAT_VERSION;

@@ -24,18 +24,17 @@
 //! | a superblock | it overwrites the copy that is not the newest synced one; both are equal after each sync |
 //! | a shorter length | the superblock that allows it is synced before |
 
+use crate::damage::{Damage, PageDamage, REMEDY};
 use crate::dirty_pages::DirtyPages;
 use crate::error::Error;
 use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock, is_bbolt};
 use crate::{Identity, Options};
 use parking_lot::{Mutex, RwLock};
 use quorate_disk::{Disk, File, OpenMode, read_exact_at};
-use redb::StorageBackend;
 use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Size of a page in bytes.
@@ -68,12 +67,9 @@ pub(crate) struct PagedFile {
     write_lock: Mutex<()>,
     /// Set by the first failed write or sync. Nothing is written after that.
     failed: AtomicBool,
-    /// Set by the first failed read. redb returns only errors after that.
-    unreadable: AtomicBool,
     /// True during a bulk load. Syncs are then skipped, since the file is useless after a crash anyway.
     is_bulk_loading: AtomicBool,
-    /// First page with a wrong checksum.
-    damage: Mutex<Option<PageDamage>>,
+    damage: Damage,
 }
 
 /// The superblock in memory.
@@ -90,26 +86,6 @@ struct Group {
     checksums: Box<[u32; GROUP_LEN]>,
     dirty: bool,
 }
-
-/// A page whose content does not match its checksum.
-#[derive(Debug, Clone)]
-pub(crate) struct PageDamage {
-    offset: u64,
-    expected: u32,
-    found: u32,
-}
-
-impl fmt::Display for PageDamage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "page at byte {} has checksum {:08x}, expected {:08x}",
-            self.offset, self.found, self.expected
-        )
-    }
-}
-
-impl std::error::Error for PageDamage {}
 
 impl PagedFile {
     /// Creates an empty file, and overwrites an existing one.
@@ -212,9 +188,8 @@ impl PagedFile {
             dirty_pages: DirtyPages::default(),
             write_lock: Mutex::new(()),
             failed: AtomicBool::new(false),
-            unreadable: AtomicBool::new(false),
             is_bulk_loading: AtomicBool::new(false),
-            damage: Mutex::new(None),
+            damage: Damage::default(),
         }
     }
 
@@ -274,27 +249,41 @@ impl PagedFile {
         self.failed.store(true, Ordering::Release);
     }
 
-    /// Returns true if a read has failed.
-    pub(crate) fn is_unreadable(&self) -> bool {
-        self.unreadable.load(Ordering::Acquire)
+    pub(crate) fn damage(&self) -> &Damage {
+        &self.damage
     }
 
-    /// Converts an error of redb. Once a damaged page was found, every error becomes `Error::Corrupt` with its position.
-    pub(crate) fn convert_error(&self, error: impl Into<redb::Error>) -> Error {
-        if let Some(damage) = self.damage.lock().clone() {
-            let found = damage.found;
-            let expected = damage.expected;
-            return corrupt(
-                &self.path,
-                Some(damage.offset),
-                format!("page has checksum {found:08x}, expected {expected:08x}"),
-            );
+    /// Returns the length that redb sees, in bytes.
+    pub(crate) fn len(&self) -> u64 {
+        self.len.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_len(&self, len: u64) -> io::Result<()> {
+        self.write_guarded(|| self.resize(len))
+    }
+
+    pub(crate) fn sync_data(&self) -> io::Result<()> {
+        if self.is_bulk_loading.load(Ordering::Acquire) {
+            return Ok(());
         }
-        match error.into() {
-            redb::Error::Io(source) => io_error(&self.path, source),
-            redb::Error::PreviousIo => Error::Poisoned,
-            other => corrupt(&self.path, None, other.to_string()),
-        }
+        self.write_guarded(|| {
+            self.dirty_pages.write_out(&*self.file)?;
+            self.write_checksums()?;
+            self.sync_superblock(&mut self.superblock.lock())
+        })
+    }
+
+    pub(crate) fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.check_range(offset, data.len())?;
+        self.write_guarded(|| {
+            if is_header(offset, data.len()) {
+                return self.write_header(offset, data);
+            }
+            for (first, span) in split_by_group(offset, data.len())? {
+                self.write_pages(first, &data[span])?;
+            }
+            Ok(())
+        })
     }
 
     /// Runs a function that writes. After the first failure, all further writes are rejected.
@@ -306,7 +295,8 @@ impl PagedFile {
         write().inspect_err(|_| self.block_writes())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    /// Reads whole pages or a part of redb's header. A wrong checksum is an error that carries a [`PageDamage`].
+    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.check_range(offset, out.len())?;
         if is_header(offset, out.len()) {
             return self.read_header(offset, out);
@@ -401,7 +391,11 @@ impl PagedFile {
     /// Reads pages of one group and verifies each of them.
     fn read_pages(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
         self.load_group(first / GROUP_PAGES)?;
-        self.dirty_pages.read(&*self.file, first, out)?;
+        let read = self.dirty_pages.read(&*self.file, first, out);
+        read.map_err(|error| {
+            let text = format!("cannot read at byte {}: {error}", page_offset(first));
+            io::Error::new(error.kind(), format!("{text}; if this persists, {REMEDY}"))
+        })?;
         let groups = self.groups.read();
         let slot = to_usize(first / GROUP_PAGES)?;
         let Some(Some(group)) = groups.get(slot) else {
@@ -416,22 +410,15 @@ impl PagedFile {
                 expected == found
             };
             if !intact {
-                return Err(self.record_damage(PageDamage {
+                let damage = PageDamage {
                     offset: page_offset(page),
                     expected,
                     found,
-                }));
+                };
+                return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
             }
         }
         Ok(())
-    }
-
-    fn record_damage(&self, damage: PageDamage) -> io::Error {
-        let mut first = self.damage.lock();
-        if first.is_none() {
-            *first = Some(damage.clone());
-        }
-        io::Error::new(io::ErrorKind::InvalidData, damage)
     }
 
     /// Writes pages of one group, at the next sync at the latest, and records their checksums.
@@ -531,50 +518,6 @@ impl fmt::Debug for PagedFile {
             .field("path", &self.path)
             .field("len", &self.len)
             .finish_non_exhaustive()
-    }
-}
-
-/// Storage backend that redb owns.
-#[derive(Debug)]
-pub(crate) struct RedbStorage(pub(crate) Arc<PagedFile>);
-
-impl StorageBackend for RedbStorage {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.0.len.load(Ordering::Acquire))
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let read = self.0.read(offset, out);
-        read.inspect_err(|_| self.0.unreadable.store(true, Ordering::Release))
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.write_guarded(|| self.0.resize(len))
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        if self.0.is_bulk_loading.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        self.0.write_guarded(|| {
-            self.0.dirty_pages.write_out(&*self.0.file)?;
-            self.0.write_checksums()?;
-            let mut head = self.0.superblock.lock();
-            self.0.sync_superblock(&mut head)
-        })
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.check_range(offset, data.len())?;
-        self.0.write_guarded(|| {
-            if is_header(offset, data.len()) {
-                return self.0.write_header(offset, data);
-            }
-            for (first, span) in split_by_group(offset, data.len())? {
-                self.0.write_pages(first, &data[span])?;
-            }
-            Ok(())
-        })
     }
 }
 
@@ -710,7 +653,9 @@ pub(crate) fn io_error(path: &Path, source: io::Error) -> Error {
     }
 }
 
-pub(crate) fn corrupt(path: &Path, offset: Option<u64>, what: String) -> Error {
+/// Returns the error for damage, with the remedy.
+pub(crate) fn corrupt(path: &Path, offset: Option<u64>, mut what: String) -> Error {
+    what.extend(["; ", REMEDY]);
     Error::Corrupt {
         path: path.to_path_buf(),
         offset,
@@ -738,10 +683,8 @@ mod tests {
         })
     }
 
-    fn file(disk: &SimDisk) -> RedbStorage {
-        RedbStorage(Arc::new(
-            PagedFile::create(disk, Path::new(PATH), None).unwrap(),
-        ))
+    fn file(disk: &SimDisk) -> PagedFile {
+        PagedFile::create(disk, Path::new(PATH), None).unwrap()
     }
 
     #[test]
@@ -819,7 +762,7 @@ mod tests {
         let disk = SimDisk::new(1);
         let pages = file(&disk);
         pages.set_len(8 * PAGE_BYTES).unwrap();
-        pages.0.block_writes();
+        pages.block_writes();
         let before = disk.operations();
         pages.write(PAGE_BYTES, &[1; PAGE_LEN]).unwrap_err();
         pages.write(0, &[1; HEADER]).unwrap_err();

@@ -1,10 +1,11 @@
-//! The database file. Only this module and [`crate::pages`] use redb.
+//! The database file. Only this module and [`crate::redb_storage`] work with redb.
 
 use crate::error::Error;
 use crate::maintenance::MaintenanceWork;
 use crate::memtable::{Memtable, MemtableData};
 use crate::options::Options;
-use crate::paged_file::{PagedFile, RedbStorage, corrupt, io_error};
+use crate::paged_file::{PagedFile, corrupt, io_error};
+use crate::redb_storage::RedbStorage;
 use crate::revision::Revision;
 use crate::size_accounting::{database_bytes, row_cost};
 use crate::state::{Applied, StateRow};
@@ -12,7 +13,7 @@ use crate::superblock::CHUNKS_VERSION;
 use crate::table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table};
 use bytes::Bytes;
 use quorate_disk::Disk;
-use redb::{Builder, Database, ReadableDatabase, TableDefinition, WriteTransaction};
+use redb::{Builder, Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,10 +28,12 @@ pub(crate) use snapshot::{Snapshot, owned_row};
 
 /// Name of the table of the state row.
 const STATE_TABLE: &str = "quorate";
-/// The only key of that table.
+/// Key of the state row.
 const STATE_KEY: &[u8] = b"state";
 /// Key of the row of the digest, in the same table.
 const DIGEST_KEY: &[u8] = b"digest";
+/// Key in the same table that exists once a read has failed. **Shape**: the table keys of the damaged values, 17 bytes each.
+const DAMAGE_KEY: &[u8] = b"damage";
 /// Smallest value that is stored apart from its key, in bytes. Smaller rows fill their pages well, and need one read less.
 const LARGE_VALUE_BYTES: usize = 512;
 /// Suffix of the file name while the file is being created.
@@ -39,7 +42,7 @@ const TEMPORARY_SUFFIX: &str = ".new";
 /// A redb database in a file. The caller must not write from two threads at once.
 pub(crate) struct RedbFile {
     database: Database,
-    pages: Arc<PagedFile>,
+    storage: RedbStorage,
     large_value_bytes: AtomicUsize,
 }
 
@@ -81,7 +84,7 @@ impl RedbFile {
         let unfinished = PathBuf::from(temporary_path);
         let make = || -> Result<(), Error> {
             let pages = PagedFile::create(disk, &unfinished, options.identity)?;
-            let file = RedbFile::with_pages(pages, options)?;
+            let file = RedbFile::with_pages(Arc::new(pages), options)?;
             file.make_tables()?;
             drop(file);
             disk.rename(&unfinished, path)
@@ -100,20 +103,33 @@ impl RedbFile {
     }
 
     /// Opens or creates the redb database in a paged file.
-    fn with_pages(pages: PagedFile, options: &Options) -> Result<RedbFile, Error> {
-        let pages = Arc::new(pages);
+    pub(crate) fn with_pages(pages: Arc<PagedFile>, options: &Options) -> Result<RedbFile, Error> {
+        let storage = RedbStorage::new(pages);
         let database = Builder::new()
             .set_cache_size(options.page_cache_bytes)
             // Every commit stores the data that quick repair needs. If that data is missing, a full repair could end at an older
             // commit, which must not happen without the operator's consent.
             .set_repair_callback(redb::RepairSession::abort)
-            .create_with_backend(RedbStorage(Arc::clone(&pages)))
-            .map_err(|error| pages.convert_error(error))?;
+            .create_with_backend(storage.clone())
+            .map_err(|error| storage.convert_error(error))?;
         Ok(RedbFile {
             database,
-            pages,
+            storage,
             large_value_bytes: AtomicUsize::new(LARGE_VALUE_BYTES),
         })
+    }
+
+    /// Opens the same file again, at its last commit. Reads of this one must have failed, and no write may be in progress.
+    pub(crate) fn reopen(&self, options: &Options) -> Result<Arc<RedbFile>, Error> {
+        assert!(self.has_failed(), "two databases use one file");
+        let file = RedbFile::with_pages(Arc::clone(&self.storage.pages), options)?;
+        file.set_large_value_bytes(self.large_value_bytes.load(Ordering::Relaxed));
+        Ok(Arc::new(file))
+    }
+
+    /// Returns true if a read has failed. Only [`reopen`](Self::reopen) helps then.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.storage.has_failed()
     }
 
     /// Creates the tables of a new file, and returns its state.
@@ -138,7 +154,7 @@ impl RedbFile {
     /// Opens the database in a paged file and reads its state. Fails if the state row and table `meta` differ in the consistent
     /// index or its term.
     fn open_database(pages: PagedFile, options: &Options) -> Result<Opened, Error> {
-        let file = Arc::new(RedbFile::with_pages(pages, options)?);
+        let file = Arc::new(RedbFile::with_pages(Arc::new(pages), options)?);
         let snapshot = file.snapshot()?;
         let state = file.read_state()?;
         let consistent = Applied {
@@ -148,7 +164,7 @@ impl RedbFile {
         };
         if consistent != state.applied {
             return Err(corrupt(
-                file.pages.path(),
+                file.pages().path(),
                 None,
                 format!(
                     "table meta says {consistent:?}, state row {:?}",
@@ -166,17 +182,17 @@ impl RedbFile {
     }
 
     pub(crate) fn pages(&self) -> &PagedFile {
-        &self.pages
+        &self.storage.pages
     }
 
     /// Closes the database, and returns its file.
     pub(crate) fn close(self) -> Arc<PagedFile> {
-        self.pages
+        self.storage.pages
     }
 
     /// Returns true if the format of the file has heads and chunks.
     fn has_chunks(&self) -> bool {
-        self.pages.format_version() >= CHUNKS_VERSION
+        self.pages().format_version() >= CHUNKS_VERSION
     }
 
     /// Sets the smallest size of the values that are written to chunks.
@@ -184,7 +200,7 @@ impl RedbFile {
         self.large_value_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    fn read_state(&self) -> Result<StateRow, Error> {
+    pub(crate) fn read_state(&self) -> Result<StateRow, Error> {
         let read = || -> Result<_, redb::Error> {
             let txn = self.database.begin_read()?;
             let table = txn.open_table(definition(STATE_TABLE))?;
@@ -195,8 +211,48 @@ impl RedbFile {
             Ok(state.map(|state| state.with_digest(digest)))
         };
         read()
-            .map_err(|error| self.pages.convert_error(error))?
-            .ok_or_else(|| corrupt(self.pages.path(), None, "bad state row".to_owned()))
+            .map_err(|error| self.storage.convert_error(error))?
+            .ok_or_else(|| corrupt(self.pages().path(), None, "bad state row".to_owned()))
+    }
+
+    /// Returns the revisions that the file lists as damaged; `None` if no damage was ever found in it.
+    pub(crate) fn read_damaged_revisions(&self) -> Result<Option<Vec<Revision>>, Error> {
+        let decode = |row: &[u8]| {
+            let keys = row.chunks(Revision::MIN.table_key(false).as_bytes().len());
+            let revisions = keys.filter_map(Revision::from_table_key);
+            revisions.map(|(revision, _)| revision).collect()
+        };
+        let read = || -> Result<_, redb::Error> {
+            let txn = self.database.begin_read()?;
+            let row = txn.open_table(definition(STATE_TABLE))?.get(DAMAGE_KEY)?;
+            Ok(row.map(|row| decode(row.value())))
+        };
+        read().map_err(|error| self.storage.convert_error(error))
+    }
+
+    /// Replaces the list of damaged revisions, durably.
+    pub(crate) fn write_damaged_revisions(&self, revisions: &[Revision]) -> Result<(), Error> {
+        let mut row = Vec::new();
+        for revision in revisions {
+            row.extend_from_slice(revision.table_key(false).as_bytes());
+        }
+        self.write(|txn| {
+            let mut table = txn.open_table(definition(STATE_TABLE))?;
+            table.insert(DAMAGE_KEY, row.as_slice())?;
+            Ok(())
+        })
+    }
+
+    /// Reads the use of all chunks, and commits nothing, for which redb reads its lists of free pages.
+    pub(crate) fn check_bookkeeping(&self) -> Result<(), Error> {
+        self.write(|txn| {
+            if self.has_chunks() {
+                for row in txn.open_table(LIVE_BYTES)?.iter()? {
+                    row?;
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Runs one durable transaction.
@@ -216,7 +272,7 @@ impl RedbFile {
             txn.commit()?;
             Ok(())
         };
-        run().map_err(|error| self.pages.convert_error(error))
+        run().map_err(|error| self.storage.convert_error(error))
     }
 
     /// Writes frozen memtables, the oldest first, together with the log position after them. Returns the new state row.
@@ -226,7 +282,7 @@ impl RedbFile {
         applied: Applied,
         before: StateRow,
     ) -> Result<StateRow, Error> {
-        self.pages.set_bulk_loading(false);
+        self.pages().set_bulk_loading(false);
         let mut state = StateRow { applied, ..before };
         self.write(|txn| {
             for layer in memtables {
@@ -244,7 +300,7 @@ impl RedbFile {
         work: &MaintenanceWork,
         before: StateRow,
     ) -> Result<StateRow, Error> {
-        self.pages.set_bulk_loading(false);
+        self.pages().set_bulk_loading(false);
         let mut state = before;
         self.write(|txn| {
             for table in Table::ALL {
@@ -344,7 +400,10 @@ impl RedbFile {
         txn: &'txn WriteTransaction,
         table: Table,
     ) -> Result<Option<ChunkWriter<'txn>>, redb::Error> {
-        let open = || ChunkWriter::open(txn, self.large_value_bytes.load(Ordering::Relaxed));
+        let open = || match self.pages().damage().is_found() {
+            true => Ok(ChunkWriter::read_only()),
+            false => ChunkWriter::open(txn, self.large_value_bytes.load(Ordering::Relaxed)),
+        };
         (table == Table::Key && self.has_chunks())
             .then(open)
             .transpose()

@@ -9,6 +9,8 @@ pub(crate) const CHUNK_BYTES: usize = (16 << 10) - 16;
 const MARK: u8 = 0;
 /// Tag of the value in a `KeyValue`: field 5, with a length. Source: etcd 3.7.1 `api/mvccpb/kv.proto`.
 const VALUE_TAG: u64 = 5 << 3 | WIRE_BYTES;
+/// Tag of the key, field 1.
+const KEY_TAG: u64 = 1 << 3 | WIRE_BYTES;
 const WIRE_VARINT: u64 = 0;
 const WIRE_BYTES: u64 = 2;
 
@@ -109,6 +111,17 @@ impl<'a> Head<'a> {
             (len > 0).then_some((number, start..start + len))
         })
     }
+}
+
+/// Returns the key of an encoded `KeyValue`, which is its first field; empty if there is none.
+pub(crate) fn key_of(record: &[u8]) -> &[u8] {
+    let mut at = 0;
+    let mut key = || {
+        varint(record, &mut at).filter(|tag| *tag == KEY_TAG)?;
+        let len = usize::try_from(varint(record, &mut at)?).ok()?;
+        record.get(at..)?.get(..len)
+    };
+    key().unwrap_or_default()
 }
 
 /// Returns the byte range of the value field of an encoded `KeyValue`, with its tag and length. Returns `None` if the record

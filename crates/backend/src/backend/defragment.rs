@@ -39,7 +39,7 @@ pub struct DefragmentOptions {
     /// Bytes of rows that one step copies.
     pub step_bytes: usize,
     /// Smallest gain in bytes. The file is copied only if its space on the disk exceeds 1.25 times the bytes in use by at least
-    /// this amount, or if it has an older format.
+    /// this amount, or if it has an older format or damage.
     pub gain_bytes_min: u64,
 }
 
@@ -246,7 +246,8 @@ impl DefragmentJob {
         let backend = self.backend();
         let in_use_bytes = self.before.in_use_bytes;
         let disk_bytes_min = in_use_bytes + in_use_bytes / 4 + self.options.gain_bytes_min;
-        if backend.format_version() == FORMAT_VERSION && backend.disk_bytes()? < disk_bytes_min {
+        let is_sound = backend.format_version() == FORMAT_VERSION && !backend.has_damage();
+        if is_sound && backend.disk_bytes()? < disk_bytes_min {
             let mut txn = backend.maintenance()?;
             txn.reset_high_water();
             txn.commit()?;
@@ -312,6 +313,7 @@ impl Shared {
         if !*self.owns_path.lock() {
             return Err(Error::Replaced);
         }
+        self.recover(file);
         let changed = file
             .changed_rows
             .replace(ChangedRows::default())

@@ -15,6 +15,9 @@ use std::sync::atomic::Ordering;
 /// Most rows that may change between two steps of a defragmentation. If more change, it fails.
 const CHANGED_ROWS_MAX: usize = 1 << 20;
 
+/// Most attempts of a write during which reads fail.
+const WRITE_ATTEMPTS_MAX: usize = 8;
+
 /// The file and the state that its writer needs.
 pub(super) struct FileWriter {
     /// The state row as stored in the file.
@@ -171,18 +174,49 @@ impl Shared {
     }
 
     /// Commits a write to the file and opens a snapshot of the result. An error or a panic poisons the backend, also later until
-    /// the returned guard is disarmed.
+    /// the returned guard is disarmed. The write is repeated if it fails because a read has, its own or another's.
     pub(super) fn write_file(
         &self,
         file: &mut FileWriter,
-        write: impl FnOnce(&RedbFile, StateRow) -> Result<StateRow, Error>,
+        write: impl Fn(&RedbFile, StateRow) -> Result<StateRow, Error>,
     ) -> Result<(PoisonGuard<'_>, Arc<Snapshot>), Error> {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(Error::Poisoned);
         }
         let guard = PoisonGuard::new(self, &file.file);
-        file.state = write(&file.file, file.state)?;
-        let snapshot = Arc::new(file.file.snapshot()?);
+        let (before, mut attempts) = (file.state, 1);
+        let snapshot = loop {
+            match self.try_write(file, before, &write) {
+                Ok(snapshot) => break Arc::new(snapshot),
+                Err(error) => {
+                    let is_repeatable =
+                        file.file.has_failed() && !file.file.pages().damage().is_fatal();
+                    if !is_repeatable || attempts == WRITE_ATTEMPTS_MAX {
+                        return Err(error);
+                    }
+                    file.file.pages().damage().report_page(&error);
+                }
+            }
+            attempts += 1;
+        };
         Ok((guard, snapshot))
+    }
+
+    /// Makes one attempt of a write that began at the state row `before`. Opens the file again first if a read has failed.
+    fn try_write(
+        &self,
+        file: &mut FileWriter,
+        before: StateRow,
+        write: impl Fn(&RedbFile, StateRow) -> Result<StateRow, Error>,
+    ) -> Result<Snapshot, Error> {
+        if file.file.has_failed() {
+            file.file = file.file.reopen(&self.options)?;
+            file.state = file.file.read_state()?;
+        }
+        // An attempt may fail after its commit. A write that leaves the state row as it is does no harm if it is repeated.
+        if file.state == before {
+            file.state = write(&file.file, before)?;
+        }
+        file.file.snapshot()
     }
 }

@@ -2,11 +2,17 @@
 //!
 //! Each transaction writes the values that it adds one after another, into new chunks. So a chunk never changes, and values of
 //! neighbouring revisions share it. It is deleted in the transaction that deletes the last [`Head`] that refers to it.
+//!
+//! In a damaged file no chunk is added or deleted: new values stay in their rows, and unused chunks stay until the file is copied.
 
-use crate::row_head::{CHUNK_BYTES, Head, is_head, part_to_move};
+use crate::damage::{DamagedValue, PageDamage, cause};
+use crate::paged_file::PagedFile;
+use crate::revision::Revision;
+use crate::row_head::{CHUNK_BYTES, Head, is_head, key_of, part_to_move};
 use bytes::Bytes;
 use redb::{AccessGuard, ReadOnlyTable, ReadableTable, TableDefinition, WriteTransaction};
 use std::collections::BTreeMap;
+use std::io;
 
 /// Number of a chunk to its bytes, at most [`CHUNK_BYTES`].
 pub(super) const CHUNKS: TableDefinition<u64, &[u8]> = TableDefinition::new("quorate_chunks");
@@ -21,8 +27,8 @@ pub(super) type Chunks = ReadOnlyTable<u64, &'static [u8]>;
 
 /// Writer of chunks, for a batch of changes of table `key` in which no key occurs twice.
 pub(super) struct ChunkWriter<'txn> {
-    chunks: redb::Table<'txn, u64, &'static [u8]>,
-    live_bytes: redb::Table<'txn, u64, u64>,
+    /// `None` if the chunks must not be changed.
+    tables: Option<ChunkTables<'txn>>,
     large_value_bytes: usize,
     /// Number of the chunk that is being filled.
     number: u64,
@@ -34,10 +40,16 @@ pub(super) struct ChunkWriter<'txn> {
     released: BTreeMap<u64, u64>,
 }
 
+struct ChunkTables<'txn> {
+    chunks: redb::Table<'txn, u64, &'static [u8]>,
+    live_bytes: redb::Table<'txn, u64, u64>,
+}
+
 /// Reader of whole records. It keeps the last chunk, which often has the next value too.
 pub(super) struct ChunkReader<'a> {
     /// `None` if the rows have no heads.
     chunks: Option<&'a Chunks>,
+    pages: &'a PagedFile,
     last: Option<(u64, AccessGuard<'static, &'static [u8]>)>,
     /// Buffer for the newest record.
     record: Vec<u8>,
@@ -50,15 +62,25 @@ impl<'txn> ChunkWriter<'txn> {
     ) -> Result<Self, redb::Error> {
         let live_bytes = txn.open_table(LIVE_BYTES)?;
         let last = live_bytes.last()?.map(|(number, _)| number.value());
+        let chunks = txn.open_table(CHUNKS)?;
         Ok(ChunkWriter {
-            chunks: txn.open_table(CHUNKS)?,
-            live_bytes,
+            tables: Some(ChunkTables { chunks, live_bytes }),
             large_value_bytes,
             number: last.map_or(0, |last| last.saturating_add(1)),
+            ..ChunkWriter::read_only()
+        })
+    }
+
+    /// Creates a writer that touches no chunk, and leaves all values in their rows.
+    pub(super) fn read_only() -> Self {
+        ChunkWriter {
+            tables: None,
+            large_value_bytes: usize::MAX,
+            number: 0,
             chunk: Vec::new(),
             head: Vec::new(),
             released: BTreeMap::new(),
-        })
+        }
     }
 
     /// Returns the row to store for a record. A large value is moved to the chunks, and the row is then its `Head`.
@@ -103,15 +125,18 @@ impl<'txn> ChunkWriter<'txn> {
         if !self.chunk.is_empty() {
             self.write_chunk()?;
         }
+        let Some(mut tables) = self.tables else {
+            return Ok(());
+        };
         for (number, released) in self.released {
-            let live = self.live_bytes.get(number)?.map(|live| live.value());
+            let live = tables.live_bytes.get(number)?.map(|live| live.value());
             let left = live.and_then(|live| live.checked_sub(released));
             let left = left.ok_or_else(|| bad_chunk(number))?;
             if left == 0 {
-                self.live_bytes.remove(number)?;
-                self.chunks.remove(number)?;
+                tables.live_bytes.remove(number)?;
+                tables.chunks.remove(number)?;
             } else {
-                self.live_bytes.insert(number, left)?;
+                tables.live_bytes.insert(number, left)?;
             }
         }
         Ok(())
@@ -128,25 +153,32 @@ impl<'txn> ChunkWriter<'txn> {
 
     /// Stores a chunk under the current number, with all of its bytes in use, and advances to the next number.
     fn insert_chunk(&mut self, chunk: &[u8]) -> Result<(), redb::Error> {
-        self.chunks.insert(self.number, chunk)?;
-        self.live_bytes.insert(self.number, chunk.len() as u64)?;
+        let tables = self.tables.as_mut();
+        let tables = tables.expect("no value is large for a writer without tables");
+        tables.chunks.insert(self.number, chunk)?;
+        tables.live_bytes.insert(self.number, chunk.len() as u64)?;
         self.number += 1;
         Ok(())
     }
 }
 
 impl<'a> ChunkReader<'a> {
-    pub(super) fn new(chunks: Option<&'a Chunks>) -> Self {
+    pub(super) fn new(chunks: Option<&'a Chunks>, pages: &'a PagedFile) -> Self {
         ChunkReader {
             chunks,
+            pages,
             last: None,
             record: Vec::new(),
         }
     }
 
-    /// Returns the whole record of a row.
-    pub(super) fn record<'r>(&'r mut self, row: &'r [u8]) -> Result<&'r [u8], redb::Error> {
-        Ok(if self.assemble(row)? {
+    /// Returns the whole record of a row, which has the table key `key`.
+    pub(super) fn record<'r>(
+        &'r mut self,
+        key: &[u8],
+        row: &'r [u8],
+    ) -> Result<&'r [u8], redb::Error> {
+        Ok(if self.assemble(key, row)? {
             &self.record
         } else {
             row
@@ -154,8 +186,8 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// Returns the whole record of a row in a buffer of its own.
-    pub(super) fn into_record(mut self, row: &[u8]) -> Result<Bytes, redb::Error> {
-        Ok(match self.assemble(row)? {
+    pub(super) fn into_record(mut self, key: &[u8], row: &[u8]) -> Result<Bytes, redb::Error> {
+        Ok(match self.assemble(key, row)? {
             true => self.record.into(),
             false => Bytes::copy_from_slice(row),
         })
@@ -170,14 +202,38 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// Rebuilds a whole record in `self.record` from its head and the chunks. Returns false, and does nothing, if the
-    /// row is already a whole record.
-    fn assemble(&mut self, row: &[u8]) -> Result<bool, redb::Error> {
+    /// row is already a whole record. A damaged value is recorded, and its error carries a [`DamagedValue`].
+    fn assemble(&mut self, key: &[u8], row: &[u8]) -> Result<bool, redb::Error> {
         let Some(chunks) = self.chunks else {
             return Ok(false);
         };
         let Some(head) = decode(row)? else {
             return Ok(false);
         };
+        let damage = self.pages.damage();
+        let revision = || Revision::from_table_key(key).unwrap_or_default().0;
+        if damage.is_found()
+            && let Some(value) = damage.value(revision())
+        {
+            return Err(io::Error::other(value).into());
+        }
+        let Err(error) = self.read_parts(chunks, &head) else {
+            return Ok(true);
+        };
+        let Some(page) = cause::<PageDamage>(&error).copied() else {
+            return Err(error);
+        };
+        let value = DamagedValue {
+            revision: revision(),
+            key: Bytes::copy_from_slice(key_of(head.without_value())),
+            page,
+        };
+        damage.add_value(self.pages.path(), &value);
+        Err(io::Error::other(value).into())
+    }
+
+    /// Replaces `self.record` with the record of a head.
+    fn read_parts(&mut self, chunks: &Chunks, head: &Head<'_>) -> Result<(), redb::Error> {
         let (before, after) = head.around_value();
         self.record.clear();
         self.record
@@ -195,7 +251,7 @@ impl<'a> ChunkReader<'a> {
                 .extend_from_slice(bytes.ok_or_else(|| bad_chunk(number))?);
         }
         self.record.extend_from_slice(after);
-        Ok(true)
+        Ok(())
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_disk::Disk;
 use redb::WriteTransaction;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl RedbFile {
@@ -21,8 +22,8 @@ impl RedbFile {
         path: &Path,
         options: &Options,
     ) -> Result<(RedbFile, StateRow), Error> {
-        let pages = PagedFile::create(disk, path, self.pages.identity())?;
-        let file = RedbFile::with_pages(pages.with_path(self.pages.path()), options)?;
+        let pages = PagedFile::create(disk, path, self.pages().identity())?;
+        let file = RedbFile::with_pages(Arc::new(pages.with_path(self.pages().path())), options)?;
         file.set_large_value_bytes(self.large_value_bytes.load(Ordering::Relaxed));
         let state = file.make_tables()?;
         Ok((file, state))

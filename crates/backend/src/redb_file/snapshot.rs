@@ -41,7 +41,7 @@ impl RedbFile {
                 file: Arc::clone(self),
             })
         };
-        open().map_err(|error| self.pages.convert_error(error))
+        open().map_err(|error| self.storage.convert_error(error))
     }
 }
 
@@ -55,10 +55,10 @@ impl Snapshot {
     pub(crate) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let read = || -> Result<_, redb::Error> {
             let row = self.tables[table.slot()].get(key)?;
-            row.map(|row| self.reader(table).into_record(row.value()))
+            row.map(|row| self.reader(table).into_record(key, row.value()))
                 .transpose()
         };
-        read().map_err(|error| self.file.pages.convert_error(error))
+        read().map_err(|error| self.file.storage.convert_read_error(error))
     }
 
     /// Calls a function with each row of a table from a bound on, until the function breaks.
@@ -70,7 +70,7 @@ impl Snapshot {
     ) -> Result<(), Error> {
         let mut reader = self.reader(table);
         self.visit_stored(table, from, |key, stored| {
-            Ok(row(key, reader.record(stored)?))
+            Ok(row(key, reader.record(key, stored)?))
         })
     }
 
@@ -83,7 +83,8 @@ impl Snapshot {
     ) -> Result<(), Error> {
         let mut reader = self.reader(Table::Key);
         self.visit_stored_revisions(from, to, |rev, tombstone, stored| {
-            Ok(row(rev, tombstone, reader.record(stored)?))
+            let key = rev.table_key(tombstone);
+            Ok(row(rev, tombstone, reader.record(key.as_bytes(), stored)?))
         })
     }
 
@@ -105,11 +106,20 @@ impl Snapshot {
     /// Returns the record of a revision, also of a tombstone.
     pub(crate) fn revision(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
         let read = || -> Result<_, redb::Error> {
-            let row = self.stored_revision(rev)?;
-            row.map(|row| self.reader(Table::Key).into_record(row.value()))
-                .transpose()
+            let (key, row) = (rev.table_key(false), self.stored_revision(rev)?);
+            row.map(|row| {
+                self.reader(Table::Key)
+                    .into_record(key.as_bytes(), row.value())
+            })
+            .transpose()
         };
-        read().map_err(|error| self.file.pages.convert_error(error))
+        read().map_err(|error| self.file.storage.convert_read_error(error))
+    }
+
+    /// Returns true if a revision has a row. Reads no large value.
+    pub(crate) fn has_revision(&self, rev: Revision) -> Result<bool, Error> {
+        let row = self.stored_revision(rev).map(|row| row.is_some());
+        row.map_err(|error| self.file.storage.convert_read_error(error))
     }
 
     /// Calls a function with the record of each wanted revision and its position in `wanted`, until the function breaks. The
@@ -120,7 +130,10 @@ impl Snapshot {
         mut found: impl FnMut(usize, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let mut reader = self.reader(Table::Key);
-        self.visit_each_stored(wanted, |at, stored| Ok(found(at, reader.record(stored)?)))
+        self.visit_each_stored(wanted, |at, stored| {
+            let key = wanted[at].table_key(false);
+            Ok(found(at, reader.record(key.as_bytes(), stored)?))
+        })
     }
 
     /// Calls a function with the position in `wanted` and the record length of each revision that exists. The revisions
@@ -151,7 +164,7 @@ impl Snapshot {
                 let visited = self
                     .stored_revision(*single)
                     .and_then(|row| row.map_or(Ok(flow), |row| found(start, row.value())));
-                flow = visited.map_err(|error| self.file.pages.convert_error(error))?;
+                flow = visited.map_err(|error| self.file.storage.convert_read_error(error))?;
             } else {
                 let mut next = 0;
                 let end = Revision::new(run[run.len() - 1].main.saturating_add(1), 0);
@@ -191,7 +204,8 @@ impl Snapshot {
 
     /// Returns a reader that turns the stored rows of a table into whole records.
     fn reader(&self, table: Table) -> ChunkReader<'_> {
-        ChunkReader::new(self.chunks.as_ref().filter(|_| table == Table::Key))
+        let chunks = self.chunks.as_ref().filter(|_| table == Table::Key);
+        ChunkReader::new(chunks, self.file.pages())
     }
 
     /// Calls a function with the rows as they are stored: those of table `key` may be heads.
@@ -210,7 +224,7 @@ impl Snapshot {
             }
             Ok(())
         };
-        visit().map_err(|error| self.file.pages.convert_error(error))
+        visit().map_err(|error| self.file.storage.convert_read_error(error))
     }
 
     fn visit_stored_revisions(
@@ -237,14 +251,14 @@ impl Snapshot {
     pub(super) fn last_revision(&self) -> Result<Option<Revision>, Error> {
         let last = self.tables[Table::Key.slot()]
             .last()
-            .map_err(|error| self.file.pages.convert_error(error))?;
+            .map_err(|error| self.file.storage.convert_read_error(error))?;
         let Some((key, _)) = last else {
             return Ok(None);
         };
         match Revision::from_table_key(key.value()) {
             Some((rev, _)) => Ok(Some(rev)),
             None => Err(corrupt(
-                self.file.pages.path(),
+                self.file.pages().path(),
                 None,
                 format!("{:02x?} in table key is no revision", key.value()),
             )),
@@ -259,7 +273,7 @@ impl Snapshot {
         let bytes: Result<[u8; 8], _> = value.as_ref().try_into();
         bytes.map(u64::from_be_bytes).map_err(|_| {
             corrupt(
-                self.file.pages.path(),
+                self.file.pages().path(),
                 None,
                 format!(
                     "{:?} in table meta is no number",

@@ -2,9 +2,10 @@
 
 use crate::support::{Model, PATH, disk, flush, key_value, open, read_all};
 use bytes::Bytes;
-use quorate_backend::{Error, Revision, Table, fuzz};
-use quorate_disk::{CrashPolicy, SimDisk};
+use quorate_backend::{Backend, DefragmentOptions, Error, Revision, Scanned, Scanner, Table, fuzz};
+use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use std::path::Path;
+use std::sync::Arc;
 
 fn filled(seed: u64) -> (SimDisk, Model) {
     let disk = disk(seed);
@@ -131,4 +132,153 @@ fn damaged_files_are_read_correctly_or_rejected() {
     for seed in 0..150 {
         fuzz::damaged_file(seed);
     }
+}
+
+/// Lengths of the values of revisions 1 to 6, each flushed alone. The short ones share a page.
+const VALUE_LENS: [usize; 6] = [40_000, 600, 700, 40_000, 800, 20_000];
+
+fn revision(main: usize) -> Revision {
+    Revision::new(i64::try_from(main).unwrap(), 0)
+}
+
+fn put_and_flush(backend: &Backend, main: usize, len: usize) {
+    let mut txn = backend.begin_apply(main as u64, 1);
+    txn.put_revision(revision(main), false, key_value(main as u64, len));
+    txn.commit(0);
+    flush(backend);
+}
+
+/// Returns copies of a file with large values, each with a flipped bit in another page of these values.
+fn files_with_damaged_value() -> Vec<SimDisk> {
+    let (good, path) = (disk(1), Path::new(PATH));
+    let backend = open(&good).unwrap();
+    for (main, len) in (1..).zip(VALUE_LENS) {
+        put_and_flush(&backend, main, len);
+    }
+    drop(backend);
+    let good = good.peek(path).unwrap();
+    let damage = |page: usize| {
+        let mut bad = good.clone();
+        bad[page * 4096 + 2] ^= 1;
+        let [probe, copy] = [disk(1), disk(1)];
+        probe.poke(path, bad.clone()).unwrap();
+        let backend = open(&probe).ok()?;
+        let is_read = (1..=6).all(|main| backend.value(revision(main)).is_ok());
+        copy.poke(path, bad).unwrap();
+        copy.sync_dir(Path::new("/data")).unwrap();
+        (!is_read && !backend.is_unreadable()).then_some(copy)
+    };
+    let is_written = |page: &usize| good[page * 4096..][..4096] != [0; 4096];
+    let pages = (3..good.len() / 4096).filter(is_written);
+    let files: Vec<_> = pages.filter_map(damage).collect();
+    assert!(files.len() >= 25, "{}", files.len());
+    files
+}
+
+#[test]
+fn damaged_value_is_named_and_remembered_and_others_stay_readable() {
+    for disk in files_with_damaged_value() {
+        let backend = open(&disk).unwrap();
+        let mut damaged = Vec::new();
+        for (main, len) in (1..).zip(VALUE_LENS) {
+            match backend.value(revision(main)) {
+                Ok(found) => assert_eq!(found.unwrap(), key_value(main as u64, len)),
+                Err(error) => {
+                    let (text, key) = (error.to_string(), format!("\"key\" at revision {main}"));
+                    for part in [PATH, "is corrupt at byte", &key, "put or delete the key"] {
+                        assert!(text.contains(part), "{text}");
+                    }
+                    assert_eq!(backend.take_damage_reports(), [text]);
+                    damaged.push(revision(main));
+                }
+            }
+        }
+        put_and_flush(&backend, 7, 30_000);
+        let disk = disk.crash(&CrashPolicy::KeepNone);
+        let backend = open(&disk).unwrap();
+        let known = backend.damaged_values().into_iter();
+        assert_eq!(known.map(|v| v.revision).collect::<Vec<_>>(), damaged);
+        let newest = backend.value(revision(7)).unwrap();
+        assert_eq!(newest.unwrap(), key_value(7, 30_000));
+    }
+}
+
+#[test]
+fn writes_get_around_damage_that_nobody_has_read_and_a_copy_removes_it() {
+    for disk in files_with_damaged_value() {
+        let backend = open(&disk).unwrap();
+        put_and_flush(&backend, 7, 30_000);
+        for main in 1..=6 {
+            let mut txn = backend.maintenance().unwrap();
+            txn.delete_revision(revision(main), false);
+            txn.commit().unwrap();
+        }
+        assert!(backend.has_damage() && !backend.is_unreadable());
+        assert_eq!(backend.take_damage_reports().len(), 1);
+        let job = backend.defragment(DefragmentOptions::default()).unwrap();
+        assert!(job.run().unwrap().copied);
+        drop(backend);
+        let backend = open(&disk).unwrap();
+        let rows = read_all(&backend.read().unwrap(), 100).unwrap().revisions();
+        assert_eq!(rows.len(), 1);
+        assert_eq!(rows[0].record, key_value(7, 30_000));
+        assert!(!backend.has_damage());
+    }
+}
+
+#[test]
+fn flushes_and_other_reads_succeed_while_a_reader_meets_damage() {
+    for disk in files_with_damaged_value() {
+        let backend = open(&disk).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for main in 7..12 {
+                    put_and_flush(&backend, main, 5_000);
+                    let found = backend.value(revision(main)).unwrap();
+                    assert_eq!(found.unwrap(), key_value(main as u64, 5_000));
+                }
+            });
+            while backend.durable().index < 8 && !backend.is_poisoned() {
+                std::thread::yield_now();
+            }
+            assert!((1..=6).any(|main| backend.value(revision(main)).is_err()));
+        });
+        let txn = backend.read().unwrap();
+        let rows = txn.revisions(revision(7), Revision::MAX, 100, usize::MAX);
+        assert_eq!(rows.unwrap().len(), 5);
+    }
+}
+
+#[test]
+fn scanner_skips_exactly_the_rows_of_a_damaged_page() {
+    let (disk, model) = filled(1);
+    let path = Path::new(PATH);
+    let good = disk.peek(path).unwrap();
+    let all: Vec<_> = model.revisions().iter().map(|row| row.rev).collect();
+    let mut small_gaps = 0;
+    for page in (3..good.len() / 4096).filter(|page| good[page * 4096] != 0) {
+        let mut bad = good.clone();
+        bad[page * 4096 + 9] ^= 1;
+        disk.poke(path, bad).unwrap();
+        let Ok(mut scanner) = Scanner::open(Arc::new(disk.clone()), path) else {
+            continue;
+        };
+        let mut covered = Vec::new();
+        let cover = |scanned| match scanned {
+            Scanned::Row { revision, key, .. } => {
+                assert_eq!(key, "key");
+                covered.push(revision);
+            }
+            Scanned::Gap { after, before, .. } => {
+                let is_lost = |rev: &&_| Some(**rev) > after && before.is_none_or(|b| **rev < b);
+                let lost: Vec<_> = all.iter().filter(is_lost).collect();
+                assert!(lost.len() <= 20 || lost.len() == all.len(), "page {page}");
+                small_gaps += usize::from(lost.len() <= 20);
+                covered.extend(lost);
+            }
+        };
+        scanner.visit_keys(cover).unwrap();
+        assert_eq!(covered, all, "page {page}");
+    }
+    assert!(small_gaps >= 10, "{small_gaps}");
 }

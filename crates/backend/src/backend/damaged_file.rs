@@ -1,0 +1,133 @@
+//! Work on a file with damaged values.
+//!
+//! | a read fails in | result |
+//! |---|---|
+//! | a large value, by its checksum | the reader gets an error with the key; the file is opened again, and lists the revision |
+//! | a write transaction | the file is opened again, and the transaction is repeated without changing a chunk |
+//! | anything else | the file is unreadable |
+//!
+//! A [`ReadTxn`](crate::ReadTxn) from before the failure gets only errors after it.
+
+use super::file_writer::FileWriter;
+use super::{Backend, Shared};
+use crate::damage::DamagedValue;
+use crate::error::Error;
+use crate::redb_file::Snapshot;
+use std::sync::Arc;
+
+/// Most attempts of a read that fails because others meet damage.
+const READ_ATTEMPTS_MAX: usize = 4;
+
+#[doc(hidden)]
+impl Backend {
+    /// Returns the stored values that reads have found damaged, also before the file was opened.
+    #[must_use]
+    pub fn damaged_values(&self) -> Vec<DamagedValue> {
+        let snapshot = self.shared.snapshot();
+        let damage = snapshot.file().pages().damage();
+        let mut values = damage.values();
+        values.retain(|value| {
+            let is_deleted = matches!(snapshot.has_revision(value.revision), Ok(false));
+            if is_deleted {
+                damage.remove_value(value.revision);
+            }
+            !is_deleted
+        });
+        values
+    }
+
+    /// Returns true if the file may have a damaged page, even an unused one. Only a defragmentation removes it.
+    #[must_use]
+    pub fn has_damage(&self) -> bool {
+        self.shared.snapshot().file().pages().damage().is_found()
+    }
+
+    /// Returns a text for each damage that was found since the last call, and that the backend gets around.
+    #[must_use]
+    pub fn take_damage_reports(&self) -> Vec<String> {
+        let snapshot = self.shared.snapshot();
+        snapshot.file().pages().damage().take_reports()
+    }
+
+    /// Returns the text of the error that has made the file [unreadable](Self::is_unreadable).
+    #[must_use]
+    pub fn read_failure(&self) -> Option<String> {
+        self.shared.snapshot().file().pages().damage().fatal()
+    }
+}
+
+impl Shared {
+    /// Reads the values that the file lists as damaged, so that they are known as such again if they still are.
+    pub(super) fn recall_damage(&self) -> Result<(), Error> {
+        let file = Arc::clone(self.snapshot().file());
+        let Some(revisions) = file.read_damaged_revisions()? else {
+            return Ok(());
+        };
+        let damage = file.pages().damage();
+        damage.set_found();
+        // The list is not written until all are read, or a crash would leave a shorter one.
+        let mut writer = self.writer.lock();
+        for revision in revisions {
+            let read = writer.file.snapshot()?.revision(revision);
+            if damage.is_fatal() {
+                read?;
+            }
+            if writer.file.has_failed() {
+                writer.file = writer.file.reopen(&self.options)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the snapshot of the last commit. After a read of a damaged value, it first opens the file again.
+    pub(super) fn snapshot(&self) -> Arc<Snapshot> {
+        let snapshot = Arc::clone(&self.view.read().snapshot);
+        if !needs_recovery(&snapshot) {
+            return snapshot;
+        }
+        self.recover(&mut self.writer.lock());
+        Arc::clone(&self.view.read().snapshot)
+    }
+
+    /// Runs a read on the snapshot of the last commit. Repeats it if redb has failed meanwhile, perhaps for another reader.
+    pub(super) fn read_file<T>(
+        &self,
+        mut read: impl FnMut(&Snapshot) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut snapshot = self.snapshot();
+        for _ in 1..READ_ATTEMPTS_MAX {
+            match read(&snapshot) {
+                Err(_) if needs_recovery(&snapshot) => snapshot = self.snapshot(),
+                result => return result,
+            }
+        }
+        read(&snapshot)
+    }
+
+    /// Opens the file again if redb has failed, and stores the revisions of the damaged values in it. The file is unreadable if
+    /// that fails.
+    pub(super) fn recover(&self, file: &mut FileWriter) {
+        let old = Arc::clone(&self.view.read().snapshot);
+        if !needs_recovery(&old) {
+            return;
+        }
+        let damage = old.file().pages().damage();
+        let revisions = damage.take_unsaved();
+        let written = self.write_file(file, |engine, state| {
+            engine.write_damaged_revisions(&revisions).map(|()| state)
+        });
+        match written {
+            Ok((guard, snapshot)) => {
+                self.view.write().snapshot = snapshot;
+                guard.disarm();
+            }
+            Err(error) => damage.set_fatal(&error),
+        }
+    }
+}
+
+/// Returns true if [`Shared::recover`] has something to do.
+pub(super) fn needs_recovery(snapshot: &Snapshot) -> bool {
+    let (file, damage) = (snapshot.file(), snapshot.file().pages().damage());
+    damage.is_found() && !damage.is_fatal() && (file.has_failed() || damage.is_unsaved())
+}

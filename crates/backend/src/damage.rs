@@ -1,0 +1,195 @@
+//! Damage that reads of the file have found.
+
+use crate::error::Error;
+use crate::revision::Revision;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fmt, io};
+
+/// Most damaged values that are remembered. Further ones are found again by each read.
+const VALUES_MAX: usize = 256;
+/// Most bytes of a key that a message shows.
+const SHOWN_KEY_BYTES_MAX: usize = 256;
+
+/// Advice for damage that a member cannot get around.
+pub(crate) const REMEDY: &str =
+    "replace this member; if it is the only one, run `quoratectl data salvage` or restore a backup";
+/// Advice for a damaged value.
+const VALUE_REMEDY: &str =
+    "put or delete the key if this is its current value, and then compact; or replace this member";
+
+/// A page whose content does not match its checksum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct PageDamage {
+    pub(crate) offset: u64,
+    pub(crate) expected: u32,
+    pub(crate) found: u32,
+}
+
+/// A large value that cannot be read. All other rows stay usable.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DamagedValue {
+    /// Revision that wrote the value.
+    pub revision: Revision,
+    /// Its key.
+    pub key: Bytes,
+    pub(crate) page: PageDamage,
+}
+
+/// All that is known about the damage of one file.
+#[derive(Default)]
+pub(crate) struct Damage {
+    /// True once a read has failed. From then on the chunks are not written: redb would have to read the damaged page to delete
+    /// it, and also to change its neighbours. Only a copy of the file gets rid of that page.
+    is_found: AtomicBool,
+    /// True if the file does not record all damage yet.
+    is_unsaved: AtomicBool,
+    /// True after a failed read of anything but a large value.
+    is_fatal: AtomicBool,
+    findings: Mutex<Findings>,
+}
+
+#[derive(Default)]
+struct Findings {
+    values: BTreeMap<Revision, DamagedValue>,
+    /// Texts for the operator that nobody has taken yet, at most [`VALUES_MAX`].
+    reports: Vec<String>,
+    /// Text of the error that set `is_fatal`.
+    fatal: Option<String>,
+}
+
+impl Damage {
+    pub(crate) fn is_found(&self) -> bool {
+        self.is_found.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_found(&self) {
+        self.is_found.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_fatal(&self) -> bool {
+        self.is_fatal.load(Ordering::Acquire)
+    }
+
+    /// Records an error after which the file is not read any more.
+    pub(crate) fn set_fatal(&self, error: &Error) {
+        let mut findings = self.findings.lock();
+        findings.fatal.get_or_insert_with(|| error.to_string());
+        self.is_fatal.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn fatal(&self) -> Option<String> {
+        self.findings.lock().fatal.clone()
+    }
+
+    /// Records a damaged value of the file at `path`, and reports it if it is new.
+    pub(crate) fn add_value(&self, path: &Path, value: &DamagedValue) {
+        let mut findings = self.findings.lock();
+        if findings.values.len() < VALUES_MAX && !findings.values.contains_key(&value.revision) {
+            findings.values.insert(value.revision, value.clone());
+            self.is_unsaved.store(true, Ordering::Release);
+            findings.report(&value.to_error(path));
+        }
+    }
+
+    /// Returns the value of a revision if it is known to be damaged.
+    pub(crate) fn value(&self, revision: Revision) -> Option<DamagedValue> {
+        self.findings.lock().values.get(&revision).cloned()
+    }
+
+    /// Returns the damaged values, ordered by revision.
+    pub(crate) fn values(&self) -> Vec<DamagedValue> {
+        self.findings.lock().values.values().cloned().collect()
+    }
+
+    /// Forgets a value whose row was deleted.
+    pub(crate) fn remove_value(&self, revision: Revision) {
+        self.findings.lock().values.remove(&revision);
+    }
+
+    pub(crate) fn is_unsaved(&self) -> bool {
+        self.is_unsaved.load(Ordering::Acquire)
+    }
+
+    /// Returns the revisions of the damaged values, which the caller must store in the file.
+    pub(crate) fn take_unsaved(&self) -> Vec<Revision> {
+        let findings = self.findings.lock();
+        self.is_unsaved.store(false, Ordering::Release);
+        findings.values.keys().copied().collect()
+    }
+
+    /// Records the failed read that has interrupted a write, and reports it unless a damaged value explains it.
+    pub(crate) fn report_page(&self, error: &Error) {
+        let mut findings = self.findings.lock();
+        if findings.values.is_empty() {
+            findings.report(error);
+        }
+        self.is_unsaved.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn take_reports(&self) -> Vec<String> {
+        std::mem::take(&mut self.findings.lock().reports)
+    }
+}
+
+impl Findings {
+    fn report(&mut self, error: &Error) {
+        let text = error.to_string();
+        if self.reports.len() < VALUES_MAX && !self.reports.contains(&text) {
+            self.reports.push(text);
+        }
+    }
+}
+
+impl DamagedValue {
+    /// Returns the error that a read of this value gets from the file at `path`.
+    #[must_use]
+    pub fn to_error(&self, path: &Path) -> Error {
+        Error::Corrupt {
+            path: path.to_owned(),
+            offset: Some(self.page.offset),
+            what: format!("{self}; {VALUE_REMEDY}"),
+        }
+    }
+}
+
+/// Returns the cause that an error of redb carries from the failed read, if it has this type.
+pub(crate) fn cause<T: std::error::Error + 'static>(error: &redb::Error) -> Option<&T> {
+    match error {
+        redb::Error::Io(source) => io::Error::get_ref(source)?.downcast_ref(),
+        _ => None,
+    }
+}
+
+impl fmt::Display for PageDamage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (found, expected) = (self.found, self.expected);
+        write!(f, "page has checksum {found:08x}, expected {expected:08x}")
+    }
+}
+
+impl std::error::Error for PageDamage {}
+
+impl fmt::Display for DamagedValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = &self.key[..self.key.len().min(SHOWN_KEY_BYTES_MAX)];
+        let rest = if shown.len() < self.key.len() {
+            "..."
+        } else {
+            ""
+        };
+        write!(
+            f,
+            "{}, in the value of key \"{}{rest}\" at revision {}",
+            self.page,
+            shown.escape_ascii(),
+            self.revision.main
+        )
+    }
+}
+
+impl std::error::Error for DamagedValue {}

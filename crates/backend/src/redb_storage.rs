@@ -1,0 +1,114 @@
+//! The storage of one redb database: a [`PagedFile`], until a read fails.
+//!
+//! redb returns only errors after a failed read. To go on, another database is opened on the same file, as after a crash of the
+//! process. The failed one must then neither write nor return a page, which its successor may have overwritten.
+
+use crate::damage::{DamagedValue, PageDamage, cause};
+use crate::error::Error;
+use crate::paged_file::{PagedFile, corrupt, io_error};
+use redb::StorageBackend;
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+
+/// Storage backend that redb owns. Clones share their state.
+#[derive(Debug, Clone)]
+pub(crate) struct RedbStorage {
+    pub(crate) pages: Arc<PagedFile>,
+    /// Set by the first failed read, with the page if its checksum was wrong.
+    failure: Arc<OnceLock<Option<PageDamage>>>,
+}
+
+/// Cause of an operation that fails only because an earlier read has failed.
+#[derive(Debug)]
+struct EarlierFailure;
+
+impl RedbStorage {
+    pub(crate) fn new(pages: Arc<PagedFile>) -> RedbStorage {
+        RedbStorage {
+            pages,
+            failure: Arc::default(),
+        }
+    }
+
+    /// Returns true if a read has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.get().is_some()
+    }
+
+    /// Converts an error of redb. After a read of a damaged page, each one is `Error::Corrupt` with its position.
+    pub(crate) fn convert_error(&self, error: impl Into<redb::Error>) -> Error {
+        let (error, path) = (error.into(), self.pages.path());
+        if let Some(value) = cause::<DamagedValue>(&error) {
+            return value.to_error(path);
+        }
+        let earlier = self.failure.get().and_then(Option::as_ref);
+        if let Some(page) = cause::<PageDamage>(&error).or(earlier) {
+            return corrupt(path, Some(page.offset), page.to_string());
+        }
+        match error {
+            redb::Error::Io(source) => io_error(path, source),
+            redb::Error::PreviousIo => Error::Poisoned,
+            other => corrupt(path, None, other.to_string()),
+        }
+    }
+
+    /// Converts the error of a reader. If its own read has failed outside a large value, the file counts as unreadable.
+    pub(crate) fn convert_read_error(&self, error: impl Into<redb::Error>) -> Error {
+        let error = error.into();
+        let is_fatal = matches!(error, redb::Error::Io(_))
+            && cause::<DamagedValue>(&error).is_none()
+            && cause::<EarlierFailure>(&error).is_none();
+        let error = self.convert_error(error);
+        if is_fatal {
+            self.pages.damage().set_fatal(&error);
+        }
+        error
+    }
+
+    fn check_not_failed(&self) -> io::Result<()> {
+        match self.has_failed() {
+            true => Err(io::Error::other(EarlierFailure)),
+            false => Ok(()),
+        }
+    }
+}
+
+impl StorageBackend for RedbStorage {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.pages.len())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let read = self.pages.read(offset, out);
+        // This comes after the read, because the successor may have begun during it.
+        self.check_not_failed()?;
+        read.inspect_err(|error| {
+            let page = error.get_ref().and_then(|cause| cause.downcast_ref());
+            self.pages.damage().set_found();
+            self.failure.get_or_init(|| page.copied());
+        })
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.check_not_failed()?;
+        self.pages.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.check_not_failed()?;
+        self.pages.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.check_not_failed()?;
+        self.pages.write(offset, data)
+    }
+}
+
+impl fmt::Display for EarlierFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an earlier read failed")
+    }
+}
+
+impl std::error::Error for EarlierFailure {}

@@ -50,7 +50,7 @@ pub struct CompactionJob {
     shared: Arc<Shared>,
     revision: i64,
     previous: i64,
-    /// True if all rows that the compaction's hash covers still exist.
+    /// True if all rows that the compaction's hash covers still exist, and can be read.
     keeps_hash: bool,
     state: State,
     deleted_rows: u64,
@@ -74,7 +74,8 @@ pub struct CompactionSummary {
     pub revision: i64,
     /// Number of deleted rows.
     pub deleted_rows: u64,
-    /// Hash of the history before this compaction, as etcd logs it. `None` if the previous compaction had not finished in time.
+    /// Hash of the history before this compaction, as etcd logs it. `None` if the previous compaction had not finished in time, or
+    /// if a value could not be read.
     pub hash: Option<u32>,
 }
 
@@ -217,7 +218,7 @@ impl CompactionJob {
     }
 
     /// Reads and hashes the next rows up to the compact revision, and deletes the obsolete ones once they fill a batch. Moves
-    /// on to `Finishing` if no row is left.
+    /// on to `Finishing` if no row is left. Only the hash needs large values, so it is given up if one is damaged.
     fn compact_rows(&mut self) -> Result<(), Error> {
         let State::Rows {
             from,
@@ -232,7 +233,7 @@ impl CompactionJob {
         let batch_rows = options.compaction_batch_rows;
         let (mut rows_left, mut bytes_left) = (batch_rows, options.scan_batch_bytes);
         let mut last = None;
-        let visitor = |revision: Revision, tombstone: bool, record: &[u8]| {
+        let mut visitor = |revision: Revision, tombstone: bool, record: &[u8], len: usize| {
             last = Some(revision);
             let is_kept = kept.advance_to(revision);
             if self.keeps_hash {
@@ -242,7 +243,7 @@ impl CompactionJob {
                 gone.push((revision, tombstone));
             }
             rows_left = rows_left.saturating_sub(1);
-            bytes_left = bytes_left.saturating_sub(record.len());
+            bytes_left = bytes_left.saturating_sub(len);
             if rows_left == 0 || bytes_left == 0 {
                 ControlFlow::Break(())
             } else {
@@ -253,10 +254,25 @@ impl CompactionJob {
             main: self.revision.saturating_add(1),
             sub: 0,
         };
-        self.shared
-            .backend
-            .read()?
-            .visit_revisions(*from, to, visitor)?;
+        let txn = self.shared.backend.read()?;
+        let read = match self.keeps_hash {
+            true => txn.visit_revisions(*from, to, |revision, tombstone, record| {
+                visitor(revision, tombstone, record, record.len())
+            }),
+            false => txn.visit_heads(*from, to, visitor),
+        };
+        drop(txn);
+        match read {
+            Err(quorate_backend::Error::Corrupt { .. })
+                if self.keeps_hash && !self.shared.backend.is_unreadable() =>
+            {
+                self.keeps_hash = false;
+                if last.is_none() {
+                    return Ok(());
+                }
+            }
+            read => read?,
+        }
         let Some(last) = last else {
             self.state = State::Finishing {
                 hash: hasher.finish(),

@@ -281,3 +281,42 @@ fn few_scattered_rows_are_deleted_in_final_compaction_commit() {
     assert!(without_rows > 0);
     assert_eq!(syncs(61, 3), without_rows);
 }
+
+/// Returns a store at revision 4, in which the value of `big` at revision 2 is damaged and overwritten.
+fn store_with_damaged_history() -> Db {
+    let mut db = Db::new(small_options());
+    db.put("big", &format!("{0}MARK{0}", " ".repeat(50_000)));
+    db.put("big", "new");
+    db.put("other", "x");
+    let db = db.reopen(None);
+    let path = std::path::Path::new("/data/db");
+    let mut bytes = db.disk.peek(path).unwrap();
+    let at = bytes.windows(4).position(|found| found == b"MARK").unwrap();
+    bytes[at] ^= 1;
+    db.disk.poke(path, bytes).unwrap();
+    db
+}
+
+#[test]
+fn compaction_drops_a_damaged_value_and_stores_no_hash() {
+    for is_interrupted in [false, true] {
+        let mut db = store_with_damaged_history();
+        let mut job = db.compact(4).unwrap();
+        db.flush();
+        if is_interrupted {
+            drop(job);
+            db = db.reopen(None);
+            job = db.store.pending_compaction().unwrap();
+        }
+        let summary = CompactionSummary {
+            revision: 4,
+            deleted_rows: 1,
+            hash: None,
+        };
+        assert_eq!(job.run().unwrap(), CompactionProgress::Done(summary));
+        assert_eq!(db.reader().compaction_hashes(), []);
+        assert_eq!(rows(&db), [(3, 0, false), (4, 0, false)]);
+        assert_eq!(db.backend.damaged_values(), []);
+        db.reader().hash_kv(0).unwrap();
+    }
+}

@@ -7,6 +7,7 @@ use quorate_proto::{Version, authpb, decode, leasepb, mvccpb};
 use quorate_snap::ImageReader;
 
 use super::ImageError;
+use super::row_source::RowSource;
 use crate::{CONF_STATE_KEY, ClusterMember};
 
 pub(super) const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
@@ -32,28 +33,19 @@ pub struct SnapshotInfo {
 /// Returns the first fault that it finds.
 pub fn check_image(image: &ImageReader) -> Result<SnapshotInfo, ImageError> {
     image.check()?;
+    check_rows(image)
+}
+
+/// Reads and checks all rows.
+pub(super) fn check_rows(source: &dyn RowSource) -> Result<SnapshotInfo, ImageError> {
     let mut info = SnapshotInfo::default();
-    for table in tables(image)? {
-        for row in image.rows(table.name().as_bytes()) {
+    for table in source.tables()? {
+        for row in source.table_rows(table) {
             let (key, value) = row?;
             info.add_row(table, &key, &value)?;
         }
     }
     Ok(info)
-}
-
-/// Returns the tables in an image, ordered by name. Fails if the image has an unknown bucket.
-pub(super) fn tables(image: &ImageReader) -> Result<Vec<Table>, ImageError> {
-    image
-        .buckets()
-        .map(|name| {
-            let table = Table::ALL
-                .into_iter()
-                .find(|table| table.name().as_bytes() == name);
-            let unknown = || ImageError::UnknownBucket(String::from_utf8_lossy(name).into_owned());
-            table.ok_or_else(unknown)
-        })
-        .collect()
 }
 
 impl SnapshotInfo {

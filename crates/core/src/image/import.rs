@@ -8,7 +8,8 @@ use quorate_backend::{
 use quorate_snap::ImageReader;
 
 use super::ImageError;
-use super::check::{SnapshotInfo, tables};
+use super::check::SnapshotInfo;
+use super::row_source::{RowSource, Rows};
 use crate::DIGEST_KEY;
 
 /// Size of the rows at which a batch ends, in bytes. Each batch is written in one transaction.
@@ -82,14 +83,14 @@ pub fn import_image(
 
 /// Does the same as `import_image`, but moves the rows through `pipeline`.
 pub(super) fn import_image_with(
-    image: &ImageReader,
+    image: &dyn RowSource,
     backend: &Backend,
     import: Import,
     pipeline: &mut dyn BatchPipeline,
 ) -> Result<SnapshotInfo, ImageError> {
     let mut batches = BatchReader {
         image,
-        tables: tables(image)?.into_iter(),
+        tables: image.tables()?.into_iter(),
         open: None,
         without: &import.without,
         info: SnapshotInfo::default(),
@@ -121,16 +122,13 @@ pub(super) fn import_image_with(
 
 /// Reader of the checked rows of an image, in batches.
 struct BatchReader<'a> {
-    image: &'a ImageReader,
+    image: &'a dyn RowSource,
     tables: vec::IntoIter<Table>,
     /// Table being read, and its remaining rows.
-    open: Option<(Table, RowIter<'a>)>,
+    open: Option<(Table, Rows<'a>)>,
     without: &'a [Table],
     info: SnapshotInfo,
 }
-
-type RowIter<'a> =
-    Box<dyn Iterator<Item = Result<(Bytes, Bytes), quorate_snap::Error>> + Send + 'a>;
 
 impl BatchReader<'_> {
     /// Checks the next rows, adds them to the summary, and returns them as a batch; `None` if there are no more. Leaves
@@ -165,8 +163,7 @@ impl BatchReader<'_> {
                 self.open = None;
                 return Ok(None);
             };
-            let rows = self.image.rows(table.name().as_bytes());
-            self.open = Some((table, Box::new(rows)));
+            self.open = Some((table, self.image.table_rows(table)));
         }
     }
 }

@@ -12,6 +12,7 @@ mod new_history_marker;
 mod received;
 mod restore;
 mod row_format;
+mod row_source;
 
 pub use check::{SnapshotInfo, check_image};
 pub use error::ImageError;

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Applied, Backend, Revision, Table};
-use quorate_disk::{Disk, create_dir_durable, is_volume_metadata};
+use quorate_disk::{CopyOnWriteDisk, Disk, create_dir_durable, is_volume_metadata};
 use quorate_proto::{ClusterId, MemberId, raftpb};
 use quorate_snap::{HashStatus, ImageReader, Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 
+use super::check::check_rows;
 use super::error::io_error_at;
+use super::import::import_image_with;
 use super::new_history_marker::mark_new_history;
-use super::{ImageError, Import, check_image, import_image};
+use super::row_source::RowSource;
+use super::{ImageError, Import, Sequential, SnapshotInfo, check_image};
 use crate::go_json::go_json;
 use crate::raft_conversion::{conf_state_json, conf_state_to_raft};
 use crate::{CONF_STATE_KEY, ClusterMember, cluster_id, member_id};
@@ -29,7 +32,7 @@ const SCHEDULED_COMPACTION_KEY: &[u8] = b"scheduledCompactRev";
 /// Options of a restore.
 #[derive(Clone, Debug, Default)]
 pub struct RestoreConfig {
-    /// Path of the backup.
+    /// Path of the backup, or of the database file of a stopped member of either kind.
     pub backup: PathBuf,
     /// Skips the hash check, and accepts a backup without a hash.
     pub skip_hash_check: bool,
@@ -91,20 +94,12 @@ pub fn restore_backup(
 ) -> Result<Restored, ImageError> {
     let initial_cluster = InitialCluster::from_config(restore)?;
     check_directories(&**disk, restore)?;
-    let image = ImageReader::open(&**disk, &restore.backup)?;
-    if !restore.skip_hash_check {
-        match image.check_hash()? {
-            HashStatus::Whole => {}
-            HashStatus::Broken => return Err(ImageError::BrokenSeal(restore.backup.clone())),
-            HashStatus::Absent => return Err(ImageError::NoSeal(restore.backup.clone())),
-        }
-    }
-    let info = check_image(&image)?;
+    let (backup, info) = open_checked(disk, restore)?;
     let newest = match restore.bump_revision {
         None => None,
         Some(bump) => Some(raise_revision(info.revision, bump)?),
     };
-    write_backend(disk, restore, &image, &initial_cluster, newest)?;
+    write_backend(disk, restore, &*backup, &initial_cluster, newest)?;
     mark_new_history(&**disk, &restore.data_dir).map_err(io_error_at(&restore.data_dir))?;
     write_snapshot_and_wal(disk, restore, &initial_cluster)?;
     Ok(Restored {
@@ -112,6 +107,40 @@ pub fn restore_backup(
         cluster_id: initial_cluster.cluster_id,
         revision: newest.unwrap_or(info.revision).main,
     })
+}
+
+/// Opens a backup, or a database file of Quorate without changing it, and checks all of it.
+fn open_checked(
+    disk: &Arc<dyn Disk>,
+    restore: &RestoreConfig,
+) -> Result<(Box<dyn RowSource>, SnapshotInfo), ImageError> {
+    let path = &restore.backup;
+    let not_an_image = match ImageReader::open(&**disk, path) {
+        Ok(image) => {
+            match (!restore.skip_hash_check)
+                .then(|| image.check_hash())
+                .transpose()?
+            {
+                None | Some(HashStatus::Whole) => {}
+                Some(HashStatus::Broken) => return Err(ImageError::BrokenSeal(path.clone())),
+                Some(HashStatus::Absent) => return Err(ImageError::NoSeal(path.clone())),
+            }
+            let info = check_image(&image)?;
+            return Ok((Box::new(image), info));
+        }
+        Err(error @ quorate_snap::Error::NotAnImage { .. }) => error,
+        Err(error) => return Err(error.into()),
+    };
+    let view = Arc::new(CopyOnWriteDisk::new(Arc::clone(disk)));
+    let backend = match Backend::open(view, path, quorate_backend::Options::default()) {
+        Err(quorate_backend::Error::ForeignFile { .. }) => return Err(not_an_image.into()),
+        opened => opened?,
+    };
+    if !restore.skip_hash_check {
+        return Err(ImageError::NoSeal(path.clone()));
+    }
+    let info = check_rows(&backend)?;
+    Ok((Box::new(backend), info))
 }
 
 /// Members of a new cluster, and the values computed from them.
@@ -210,12 +239,12 @@ fn raise_revision(newest: Revision, bump: u64) -> Result<Revision, ImageError> {
         .ok_or(ImageError::RevisionOverflow)
 }
 
-/// Creates the database from the image, with the members of the new cluster. `newest` is the raised revision, if any;
+/// Creates the database from the backup, with the members of the new cluster. `newest` is the raised revision, if any;
 /// all history before it is marked as compacted.
 fn write_backend(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
-    image: &ImageReader,
+    backup: &dyn RowSource,
     initial_cluster: &InitialCluster,
     newest: Option<Revision>,
 ) -> Result<(), ImageError> {
@@ -246,7 +275,7 @@ fn write_backend(
         import.with.push((Table::Meta, key, mark));
         import.newest = Some((newest, Bytes::new()));
     }
-    import_image(image, &backend, import)?;
+    import_image_with(backup, &backend, import, &mut Sequential)?;
     drop(backend);
     let path = backend_path(&restore.data_dir);
     disk.rename(&unfinished, &path)

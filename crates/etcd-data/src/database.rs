@@ -24,7 +24,7 @@ const VERSION_MAX: Version = Version { major: 3, minor: 7 };
 /// Source of the keys: etcd v3.7.1 server/storage/schema/bucket.go.
 const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
-const COMPACTION_KEYS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
+pub(crate) const COMPACTION_KEYS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
 const REMOVED_VALUE: &[u8] = b"removed";
 /// Tables that a [`Summary`] is made of.
 const SUMMARY_TABLES: [Table; 4] = [

@@ -5,7 +5,7 @@ use std::{fmt, io};
 use quorate_core::{ImageError, humanized};
 use quorate_wal::Identity;
 
-use crate::Format;
+use crate::{Format, remedy};
 
 /// Error of converting or inspecting a data directory. The directory is unchanged, except that [`Error::Io`] may leave a
 /// committed conversion, which the next call completes.
@@ -108,6 +108,10 @@ pub enum Error {
         /// The reason.
         source: Box<ImageError>,
     },
+    /// A salvage would make this member differ from the other members of its cluster.
+    NotAlone,
+    /// The damage is in a part of the database without which it is of no use.
+    NotSalvageable(Box<quorate_backend::Error>),
     /// Quorate's log cannot be read or written.
     Wal(quorate_wal::Error),
     /// A call to the operating system failed.
@@ -201,10 +205,10 @@ impl fmt::Display for Error {
             ),
             Self::LogMissing { wal_dir, snap_dir } => write!(
                 f,
-                "no write-ahead log in {}, but {} holds data; check --wal-dir, or make a new cluster of the database \
-                 with `quoratectl snapshot restore`",
+                "no write-ahead log in {}, but {} holds data; {}",
                 wal_dir.display(),
-                snap_dir.display()
+                snap_dir.display(),
+                remedy::LOST_LOG
             ),
             Self::MissingEntries {
                 wal_dir,
@@ -212,8 +216,9 @@ impl fmt::Display for Error {
                 last_index,
             } => write!(
                 f,
-                "the write-ahead log in {} lacks the entries {first_index} to {last_index}",
-                wal_dir.display()
+                "the write-ahead log in {} lacks the entries {first_index} to {last_index}; {}",
+                wal_dir.display(),
+                remedy::LOST_DATA
             ),
             Self::MissingSnapshot {
                 path,
@@ -222,8 +227,9 @@ impl fmt::Display for Error {
             } => write!(
                 f,
                 "failed to find database snapshot file {}: the database ends at {applied_index}, but the write-ahead log \
-                 begins after {snapshot_index}",
-                path.display()
+                 begins after {snapshot_index}; {}",
+                path.display(),
+                remedy::LOST_DATA
             ),
             Self::ForeignDatabase { path, identity } => write!(
                 f,
@@ -231,14 +237,24 @@ impl fmt::Display for Error {
                 path.display()
             ),
             Self::Corrupt { path, offset, what } => {
-                write!(f, "{} is corrupt at byte {offset}: {what}", path.display())
+                write!(f, "{} is corrupt at byte {offset}: {what}; {}", path.display(), remedy::LOST_DATA)
             }
             Self::Database { path, source } => match **source {
                 // The texts of these errors contain the path already.
                 ImageError::Image(_) | ImageError::Backend(_) => source.fmt(f),
                 _ => write!(f, "cannot use {}: {source}", path.display()),
             },
-            Self::Wal(error) => error.fmt(f),
+            Self::NotAlone => f.write_str(
+                "the cluster has other members, which have the lost keys: replace this member instead; if they are lost for \
+                 good, add --force, and start it with --force-new-cluster",
+            ),
+            Self::NotSalvageable(error) => {
+                // The advice of such an error leads back here.
+                let text = error.to_string();
+                let found = text.split_once("; ").map_or(&text[..], |(found, _)| found);
+                write!(f, "{found}; only keys and values can be salvaged: {}", remedy::LOST_DATA)
+            }
+            Self::Wal(error) => remedy::write_log_error(f, error),
             Self::Io {
                 action,
                 path,

@@ -5,12 +5,13 @@ use quorate_disk::{Disk, OpenMode};
 
 use crate::Options;
 use crate::directories::{Directories, Format, exists, file_bytes};
-use crate::error::Error;
+use crate::error::{Error, database_error};
 use crate::from_etcd::find_format;
 use crate::journal::Journal;
 use crate::kept_files::{KeptFiles, kept_files};
 use crate::log_reader::TornWrite;
 use crate::plan::Plan;
+use crate::salvage::{Findings, find_damage};
 use crate::state::MemberState;
 use crate::to_etcd::StoppedMember;
 
@@ -24,6 +25,10 @@ pub struct Inspection {
     pub state: Option<MemberState>,
     /// Size of the database in bytes.
     pub database_bytes: u64,
+    /// Size that Quorate's database has in etcd's format, in bytes; `None` if it is not read.
+    pub etcd_database_bytes: Option<u64>,
+    /// Description of each damage in Quorate's database, with its position and the remedy.
+    pub damage: Vec<String>,
     /// Size of the log in bytes.
     pub log_bytes: u64,
     /// Files from before conversions.
@@ -55,8 +60,7 @@ pub enum StartAction {
     RestoreBackup,
 }
 
-/// Describes a data directory without changing it. Reads all of etcd's files, and the log and the metadata of Quorate's. The
-/// files of a running member are not read.
+/// Describes a data directory without changing it. Reads the log and the whole database, unless the member is running.
 ///
 /// # Errors
 /// [`Error::Io`] if the files cannot be listed. All other errors are in [`Inspection::start`].
@@ -69,23 +73,26 @@ pub fn inspect(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<Inspection, E
     };
     let segments = dirs.segments(&**disk)?;
     let sizes = segments.iter().map(|s| file_bytes(&**disk, &s.path));
-    let mut state = None;
-    Ok(Inspection {
+    let mut inspection = Inspection {
         format,
+        state: None,
         database_bytes,
+        etcd_database_bytes: None,
+        damage: Vec::new(),
         log_bytes: sizes.sum::<Result<_, _>>()?,
         kept: kept_files(&**disk, dirs)?,
-        start: start_action(disk, dirs, &mut state),
-        state,
-    })
+        start: Ok(StartAction::Bootstrap),
+    };
+    inspection.start = start_action(disk, dirs, &mut inspection);
+    Ok(inspection)
 }
 
-/// Determines what a start of Quorate would do with the directory. Sets `state` as soon as the member is read, so that
-/// it is there even if a later check fails.
+/// Determines what a start of Quorate would do with the directory. Adds to `inspection` what it reads, so that
+/// this is there even if a later check fails.
 fn start_action(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
-    state: &mut Option<MemberState>,
+    inspection: &mut Inspection,
 ) -> Result<StartAction, Error> {
     let _locks = dirs.lock_existing(&**disk, OpenMode::Read)?;
     if Journal::read(&**disk, dirs)?.is_some() {
@@ -93,18 +100,11 @@ fn start_action(
     }
     match find_format(&**disk, dirs)? {
         None => Ok(StartAction::Bootstrap),
-        Some(Format::Quorate) => match StoppedMember::open(disk, dirs) {
-            Ok(member) => {
-                *state = Some(member.state);
-                Ok(StartAction::Restart)
-            }
-            Err(Error::StartFirst { .. }) => Ok(StartAction::Recover),
-            Err(error) => Err(error),
-        },
+        Some(Format::Quorate) => restart_action(disk, dirs, inspection),
         Some(Format::Etcd) => match Plan::read(&**disk, dirs, None) {
             Ok(None) => Ok(StartAction::Bootstrap),
             Ok(Some(plan)) => {
-                *state = Some(plan.state.clone());
+                inspection.state = Some(plan.state.clone());
                 let needed = plan.check(&**disk, dirs, &Options::default())?;
                 Ok(StartAction::TakeOver {
                     needed_bytes: needed.total_bytes(),
@@ -117,4 +117,26 @@ fn start_action(
             Err(error) => Err(error),
         },
     }
+}
+
+/// Does the same as `start_action` for a directory of Quorate.
+fn restart_action(
+    disk: &Arc<dyn Disk>,
+    dirs: &Directories,
+    inspection: &mut Inspection,
+) -> Result<StartAction, Error> {
+    let path = dirs.database(Format::Quorate);
+    let findings = match exists(&**disk, &path)? {
+        true => find_damage(disk, &path),
+        false => Findings::default(),
+    };
+    inspection.damage = findings.texts;
+    let member = match StoppedMember::open(disk, dirs) {
+        Err(Error::StartFirst { .. }) => return Ok(StartAction::Recover),
+        opened => opened?,
+    };
+    inspection.etcd_database_bytes = member.etcd_database_bytes();
+    inspection.state = Some(member.state);
+    let fatal = findings.fatal.map(database_error(&path));
+    fatal.map_or(Ok(StartAction::Restart), Err)
 }

@@ -45,6 +45,7 @@
 #![cfg_attr(not(test), deny(clippy::indexing_slicing))]
 
 mod database;
+mod defragment;
 mod directories;
 mod error;
 mod from_etcd;
@@ -58,6 +59,9 @@ mod log_writer;
 mod membership;
 mod plan;
 mod record;
+#[doc(hidden)]
+pub mod remedy;
+mod salvage;
 mod simulated_etcd;
 mod snapshot_file;
 mod space;
@@ -68,12 +72,16 @@ mod v2_store;
 // Re-exported because their types appear in public signatures.
 pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
 
+#[doc(hidden)]
+pub use defragment::defragment_etcd;
 pub use directories::{Directories, Format};
 pub use error::Error;
 pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over, take_over_if};
 pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};
 pub use log_reader::TornWrite;
+#[doc(hidden)]
+pub use salvage::{Salvaged, salvage};
 pub use state::MemberState;
 pub use to_etcd::to_etcd;
 pub use v2_store::{StoredV2Store, read_v2_store};

@@ -27,7 +27,7 @@ use crate::state::MemberState;
 /// First version of etcd that cannot apply requests to the v2 store.
 const VERSION_WITHOUT_V2: Version = Version { major: 3, minor: 7 };
 /// Number of bytes that are written at once.
-const WRITE_BYTES: usize = 1 << 20;
+pub(crate) const WRITE_BYTES: usize = 1 << 20;
 /// Space for the snapshot file, the journal and the directories, in bytes.
 const SMALL_FILES_BYTES: u64 = 1 << 20;
 /// Size of the segment that etcd preallocates when it starts, in bytes. Source: etcd v3.7.1 server/storage/wal/wal.go
@@ -150,6 +150,12 @@ impl StoppedMember {
         })
     }
 
+    /// Returns the size that the database has in etcd's format, in bytes. Reads no large value.
+    pub(crate) fn etcd_database_bytes(&self) -> Option<u64> {
+        let image = BboltEncoder::open(self.backend.read().ok()?).ok()?;
+        Some(image.image_bytes())
+    }
+
     /// Fails if an unapplied entry is a request to the v2 store and the member needs etcd 3.7 or later, which crashes
     /// at it.
     fn check_entries(&self) -> Result<(), Error> {
@@ -220,14 +226,14 @@ fn write_database(
 }
 
 /// A file that is written from front to back.
-struct NewFile {
+pub(crate) struct NewFile {
     file: Box<dyn File>,
     path: PathBuf,
     len: u64,
 }
 
 impl NewFile {
-    fn create(disk: &dyn Disk, path: &Path) -> Result<Self, Error> {
+    pub(crate) fn create(disk: &dyn Disk, path: &Path) -> Result<Self, Error> {
         let file = disk.open(path, OpenMode::Create);
         Ok(Self {
             file: file.map_err(io_error("create", path))?,
@@ -236,13 +242,13 @@ impl NewFile {
         })
     }
 
-    fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let written = self.file.write_all_at(bytes, self.len);
         self.len += bytes.len() as u64;
         written.map_err(io_error("write", &self.path))
     }
 
-    fn sync(self) -> Result<(), Error> {
+    pub(crate) fn sync(self) -> Result<(), Error> {
         self.file.sync_all().map_err(io_error("sync", &self.path))
     }
 }

@@ -1,0 +1,71 @@
+//! Defragmentation of a database that is still etcd's.
+use std::io::Write;
+use std::path::Path;
+
+use quorate_disk::{Disk, OpenMode};
+use quorate_snap::{ImageReader, ImageWriter};
+
+use crate::directories::{Directories, Format, exists, sync_dir};
+use crate::error::{Error, database_error, io_error};
+use crate::journal::Journal;
+use crate::to_etcd::{NewFile, WRITE_BYTES};
+
+/// Name of the copy. etcd removes such a file when it starts. Source: etcd v3.7.1 server/storage/backend/backend.go `defrag`.
+const COPY_FILE: &str = "db.tmp.0";
+
+/// Replaces the database of a stopped member of etcd with a copy without free pages, in the same format.
+///
+/// # Errors
+/// See [`Error`]. The database is unchanged then.
+///
+/// # Durability
+/// The copy is durable and in place when this returns.
+pub fn defragment_etcd(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
+    let _locks = dirs.lock_existing(disk, OpenMode::ReadWrite)?;
+    if exists(disk, &Journal::path(dirs))? {
+        return Err(Error::Converting(dirs.data.clone()));
+    }
+    let (path, copy) = (dirs.database(Format::Etcd), dirs.snap.join(COPY_FILE));
+    // An earlier attempt may have left the file. If it cannot be removed, creating it fails.
+    let _ = disk.remove_file(&copy);
+    write_copy(disk, &path, &copy).inspect_err(|_| drop(disk.remove_file(&copy)))?;
+    disk.rename(&copy, &path)
+        .map_err(io_error("rename", &copy))?;
+    sync_dir(disk, &dirs.snap)
+}
+
+fn write_copy(disk: &dyn Disk, path: &Path, copy: &Path) -> Result<(), Error> {
+    let image = ImageReader::open(disk, path).map_err(database_error(path))?;
+    image.check().map_err(database_error(path))?;
+    let mut sizer = ImageWriter::measure();
+    copy_rows(&image, path, &mut sizer, |_| Ok(()))?;
+    let (_, layout) = sizer.finish().map_err(database_error(path))?;
+    let mut file = NewFile::create(disk, copy)?;
+    let mut writer = ImageWriter::new(Vec::new(), layout).map_err(database_error(copy))?;
+    copy_rows(&image, path, &mut writer, |output| {
+        match output.len() >= WRITE_BYTES {
+            true => file.append(&std::mem::take(output)),
+            false => Ok(()),
+        }
+    })?;
+    file.append(&writer.finish().map_err(database_error(copy))?.0)?;
+    file.sync()
+}
+
+/// Passes all buckets of the image at `path` to a writer, and calls `drain` with its output after each row.
+fn copy_rows<W: Write>(
+    image: &ImageReader,
+    path: &Path,
+    writer: &mut ImageWriter<W>,
+    mut drain: impl FnMut(&mut W) -> Result<(), Error>,
+) -> Result<(), Error> {
+    for name in image.buckets() {
+        writer.bucket(name).map_err(database_error(path))?;
+        for row in image.rows(name) {
+            let written = row.and_then(|(key, value)| writer.row(&key, &value));
+            written.map_err(database_error(path))?;
+            drain(writer.output())?;
+        }
+    }
+    Ok(())
+}

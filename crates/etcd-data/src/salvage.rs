@@ -1,0 +1,242 @@
+//! The search for damage in Quorate's database, and a copy of what is readable.
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_backend::{
+    Applied, Backend, CONSISTENT_INDEX_KEY, Revision, Scanned, Scanner, TERM_KEY, Table, TableRow,
+};
+use quorate_disk::{Disk, OpenMode};
+
+use crate::database::COMPACTION_KEYS;
+use crate::directories::{Directories, Format, exists, sync_dir};
+use crate::error::{Error, database_error, io_error};
+use crate::from_etcd::find_format;
+use crate::journal::Journal;
+
+/// Size of the rows at which a batch ends, in bytes. Each batch is written in one transaction.
+const BATCH_BYTES: usize = 8 << 20;
+/// Name of the new database while it is written.
+const UNFINISHED_FILE: &str = "quorate.db.salvage";
+
+/// Damage in a database.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// Description of each damage, with its position and the remedy.
+    pub(crate) texts: Vec<String>,
+    /// First damage that a start would meet.
+    pub(crate) fatal: Option<quorate_backend::Error>,
+}
+
+/// Result of [`salvage`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Salvaged {
+    /// Number of keys that were copied.
+    pub keys: usize,
+    /// Revision of the new database. It has no earlier one.
+    pub revision: i64,
+    /// Keys whose current value is damaged. They do not exist any more.
+    pub lost_keys: Vec<Bytes>,
+    /// First and last revision of each run of changes whose keys are unknown; no last one if they were the newest. These keys may
+    /// be missing, have an older value, or exist although they were deleted.
+    pub lost_revisions: Vec<(i64, Option<i64>)>,
+    /// New path of the damaged file.
+    pub kept: PathBuf,
+}
+
+/// Reads all pages of the database that are in use, and changes nothing.
+pub(crate) fn find_damage(disk: &Arc<dyn Disk>, path: &Path) -> Findings {
+    let mut findings = Findings::default();
+    if let Err(error) = findings.scan(disk, path) {
+        findings.add_fatal(error);
+    }
+    findings
+}
+
+impl Findings {
+    fn scan(&mut self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), quorate_backend::Error> {
+        let mut scanner = Scanner::open(Arc::clone(disk), path)?;
+        if let Err(error) = scanner.other_rows() {
+            self.add_fatal(error);
+        }
+        let mut revisions = Vec::new();
+        scanner.visit_keys(|scanned| match scanned {
+            Scanned::Row { revision, .. } => revisions.push(revision),
+            Scanned::Gap { error, .. } => self.add_fatal(error),
+        })?;
+        for revision in revisions {
+            let error = scanner.record(revision)?.err();
+            self.texts.extend(error.map(|error| error.to_string()));
+        }
+        let error = scanner.check_bookkeeping().err();
+        self.texts.extend(error.map(|error| error.to_string()));
+        Ok(())
+    }
+
+    fn add_fatal(&mut self, error: quorate_backend::Error) {
+        self.texts.push(error.to_string());
+        self.fatal.get_or_insert(error);
+    }
+}
+
+/// Replaces the damaged database of a stopped member with one that has the readable keys, without their history. The log stays, so
+/// the next start applies the entries that the database lacks. Returns `None`, and changes nothing, if there is no damage.
+///
+/// # Errors
+/// - [`Error::NotAlone`] if the cluster has other members, unless `is_forced`. They would disagree with this one.
+/// - [`Error::NotSalvageable`] if the damage is in anything but keys and values: the file's header, leases, users or members.
+///
+/// # Durability
+/// The new database is durable and in place when this returns. After a crash between its two renames the member has no database;
+/// the next call then starts again from the kept file.
+pub fn salvage(
+    disk: &Arc<dyn Disk>,
+    dirs: &Directories,
+    is_forced: bool,
+) -> Result<Option<Salvaged>, Error> {
+    let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+    if exists(&**disk, &Journal::path(dirs))? {
+        return Err(Error::Converting(dirs.data.clone()));
+    }
+    let (path, unfinished) = (
+        dirs.database(Format::Quorate),
+        dirs.snap.join(UNFINISHED_FILE),
+    );
+    let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(io_error("rename", from));
+    let mut number = 1;
+    let kept = |number: u32| path.with_extension(format!("db.damaged.{number}"));
+    while exists(&**disk, &kept(number))? {
+        number += 1;
+    }
+    if exists(&**disk, &unfinished)? {
+        if number > 1 && !exists(&**disk, &path)? {
+            number -= 1;
+            rename(&kept(number), &path)?;
+        }
+        let removed = disk.remove_file(&unfinished);
+        removed.map_err(io_error("remove", &unfinished))?;
+    }
+    if find_format(&**disk, dirs)? != Some(Format::Quorate) {
+        return Err(Error::NoMember {
+            dir: dirs.data.clone(),
+            format: Format::Quorate,
+        });
+    }
+    if find_damage(disk, &path).texts.is_empty() {
+        return Ok(None);
+    }
+    let unreadable = |source| Error::NotSalvageable(Box::new(source));
+    let mut scanner = Scanner::open(Arc::clone(disk), &path).map_err(unreadable)?;
+    let rows = scanner.other_rows().map_err(unreadable)?;
+    if !is_forced && rows.iter().filter(|row| row.0 == Table::Members).count() > 1 {
+        return Err(Error::NotAlone);
+    }
+    let copied = copy(disk, &mut scanner, rows, &unfinished).inspect_err(|_| {
+        // The next call removes the file if this fails.
+        let _ = disk.remove_file(&unfinished);
+    });
+    let mut salvaged = copied.map_err(database_error(&path))?;
+    salvaged.kept = kept(number);
+    rename(&path, &salvaged.kept)?;
+    rename(&unfinished, &path)?;
+    sync_dir(&**disk, &dirs.snap)?;
+    Ok(Some(salvaged))
+}
+
+/// Writes a new database with the current version of each key, and with `other_rows`.
+fn copy(
+    disk: &Arc<dyn Disk>,
+    scanner: &mut Scanner,
+    mut other_rows: Vec<TableRow>,
+    path: &Path,
+) -> Result<Salvaged, quorate_backend::Error> {
+    let mut salvaged = Salvaged::default();
+    let current = current_versions(scanner, &mut salvaged)?;
+    let options = quorate_backend::Options {
+        identity: scanner.identity(),
+        ..quorate_backend::Options::default()
+    };
+    let backend = Backend::open(Arc::clone(disk), path, options)?;
+    backend.begin_bulk_load();
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for (revision, key) in current {
+        let Ok(record) = scanner.record(revision)? else {
+            salvaged.lost_keys.push(key);
+            continue;
+        };
+        salvaged.keys += 1;
+        bytes += size_of::<TableRow>() + record.len();
+        batch.push((Table::Key, table_key(revision), record));
+        if bytes >= BATCH_BYTES {
+            backend.append_rows(&std::mem::take(&mut batch))?;
+            bytes = 0;
+        }
+    }
+    backend.append_rows(&batch)?;
+    salvaged.lost_keys.sort();
+
+    other_rows.retain(|(table, key, value)| {
+        let is_compaction = *table == Table::Meta && COMPACTION_KEYS.contains(&&key[..]);
+        if is_compaction && let Some((compacted, _)) = Revision::from_table_key(value) {
+            salvaged.revision = salvaged.revision.max(compacted.main);
+        }
+        *table != Table::Meta || ![CONSISTENT_INDEX_KEY, TERM_KEY].contains(&&key[..])
+    });
+    let Applied {
+        index,
+        term,
+        digest,
+    } = scanner.applied();
+    let mut txn = backend.begin_apply(index, term);
+    for (table, key, value) in other_rows {
+        txn.put(table, &key, value);
+    }
+    for key in COMPACTION_KEYS {
+        txn.put(
+            Table::Meta,
+            key,
+            table_key(Revision::new(salvaged.revision, 0)),
+        );
+    }
+    // With another digest, members that still have the lost keys notice the difference.
+    txn.commit(digest / 2);
+    backend.freeze().map(|job| job.run()).transpose()?;
+    Ok(salvaged)
+}
+
+/// Returns each key that is not deleted, by the revision of its last readable change. Records the newest and the lost revisions.
+fn current_versions(
+    scanner: &mut Scanner,
+    salvaged: &mut Salvaged,
+) -> Result<BTreeMap<Revision, Bytes>, quorate_backend::Error> {
+    let mut keys = BTreeMap::new();
+    scanner.visit_keys(|scanned| match scanned {
+        Scanned::Row {
+            revision,
+            tombstone,
+            key,
+        } => {
+            salvaged.revision = revision.main;
+            match tombstone {
+                true => keys.remove(&key),
+                false => keys.insert(key, revision),
+            };
+        }
+        Scanned::Gap { after, before, .. } => {
+            // A transaction may have further changes in the gap, so the revision before it counts too.
+            let last = before.map(|next| next.main - i64::from(next.sub == 0));
+            let first = after.map_or(1, |previous| previous.main);
+            salvaged.lost_revisions.push((first, last));
+        }
+    })?;
+    Ok(keys
+        .into_iter()
+        .map(|(key, revision)| (revision, key))
+        .collect())
+}
+
+fn table_key(revision: Revision) -> Bytes {
+    Bytes::copy_from_slice(revision.table_key(false).as_bytes())
+}

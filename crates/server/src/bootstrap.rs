@@ -16,10 +16,12 @@ use quorate_snap::Snapshotter;
 use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 
 use crate::{force_new_cluster, recovery};
+use lost_log::{adopt_database, begin_after_database};
 
 mod error;
 pub(crate) mod etcd_files;
 mod identity;
+mod lost_log;
 
 pub use crate::renamed::bootstrap::*;
 pub use crate::snapshot::SnapshotDir;
@@ -108,11 +110,9 @@ pub fn open(disk: &Arc<dyn Disk>, options: &Options) -> Result<Opened, Error> {
     // Files that a killed start left behind may not be a log yet.
     let has_log = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
     let backend_path = snap_dir.join(BACKEND_FILE);
-    if !has_log {
-        check_log_not_lost(disk, &backend_path, &wal_dir, options)?;
-    }
+    let has_log = has_log || adopt_database(disk, &backend_path, &wal_dir, options)?;
     let (mut wal, mut recovered) = if has_log {
-        open_wal(disk, &wal_dir, options)?
+        open_wal(disk, &wal_dir, &backend_path, options)?
     } else {
         create_wal(disk, &wal_dir, options)?
     };
@@ -183,27 +183,6 @@ pub(crate) fn is_locked(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<bool, E
         Ok(_) => Ok(false),
         Err(Error::InUse(_)) => Ok(true),
         Err(error) => Err(error),
-    }
-}
-
-/// Fails with `Error::LogMissing` if a database exists and has applied entries. Must be called only if there is no log.
-fn check_log_not_lost(
-    disk: &Arc<dyn Disk>,
-    backend_path: &Path,
-    wal_dir: &Path,
-    options: &Options,
-) -> Result<(), Error> {
-    if !exists(disk, backend_path)? {
-        return Ok(());
-    }
-    let backend =
-        Backend::open(disk.clone(), backend_path, options.backend).map_err(Error::Backend)?;
-    match backend.durable().index {
-        0 => Ok(()),
-        applied => Err(Error::LogMissing {
-            wal_dir: wal_dir.to_owned(),
-            applied,
-        }),
     }
 }
 
@@ -278,18 +257,22 @@ fn lock(disk: &Arc<dyn Disk>, path: &Path, data_dir: &Path) -> Result<Box<dyn Fi
 
 /// Opens an existing log. Writes the initial members if it is empty and has the ids of the new cluster in
 /// `options.start`: the first start stopped before writing them. The empty log of a member that has joined stays empty.
+/// In a forced start, an empty log begins after the database.
 fn open_wal(
     disk: &Arc<dyn Disk>,
     dir: &Path,
+    backend_path: &Path,
     options: &Options,
 ) -> Result<(Wal, Recovered), Error> {
     let (mut wal, mut recovered) =
         Wal::open(disk.clone(), dir, options.wal.clone()).map_err(Error::Wal)?;
     let is_empty = recovered.entries.is_empty() && recovered.snapshot.is_none();
-    if is_empty
-        && recovered.hard_state == HardState::default()
-        && options.start.identity() == Some(recovered.identity)
-    {
+    if !is_empty || recovered.hard_state != HardState::default() {
+        return Ok((wal, recovered));
+    }
+    let has_begun =
+        options.alone && begin_after_database(disk, backend_path, &mut wal, &mut recovered)?;
+    if !has_begun && options.start.identity() == Some(recovered.identity) {
         write_initial_members(&mut wal, &mut recovered, options)?;
     }
     Ok((wal, recovered))

@@ -3,6 +3,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use quorate_core::ImageError;
+use quorate_etcd_data::remedy;
 
 use crate::recovery;
 
@@ -121,23 +122,26 @@ impl fmt::Display for Error {
             Self::NothingToStart => f.write_str("there is no data and no initial cluster"),
             Self::LogMissing { wal_dir, applied } => write!(
                 f,
-                "no write-ahead log in {}, but the database holds entries up to {applied}",
-                wal_dir.display()
+                "no write-ahead log in {}, but the database holds entries up to {applied}; {}",
+                wal_dir.display(),
+                remedy::LOST_LOG
             ),
             Self::LogTooShort { last, applied } => {
                 write!(
                     f,
-                    "the write-ahead log ends at {last}, but the database holds entries up to {applied}"
+                    "the write-ahead log ends at {last}, but the database holds entries up to {applied}; {}",
+                    remedy::DAMAGED_LOG
                 )
             }
             Self::BackendTooOld { applied, first } => {
                 write!(
                     f,
                     "failed to find database snapshot file (snap: snapshot file doesn't exist): the database ends at \
-                     {applied}, but the write-ahead log begins after {first}"
+                     {applied}, but the write-ahead log begins after {first}; {}",
+                    remedy::LOST_DATA
                 )
             }
-            Self::Wal(e) => e.fmt(f),
+            Self::Wal(e) => remedy::write_log_error(f, e),
             Self::Backend(e) => e.fmt(f),
             Self::Snap(e) => e.fmt(f),
             Self::Recovery(e) => e.fmt(f),

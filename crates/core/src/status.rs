@@ -31,6 +31,9 @@ pub struct MemberStatus {
     stopping: AtomicBool,
     compacting: AtomicBool,
     long_log: AtomicBool,
+    /// Bytes that puts could take on the disk at the last check, and their cost since then.
+    disk_room: AtomicU64,
+    disk_taken: AtomicU64,
     details: RwLock<StatusDetails>,
     quota_usage: RwLock<Option<QuotaUsage>>,
     counters: MemberMetrics,
@@ -69,11 +72,35 @@ impl MemberStatus {
             stopping: AtomicBool::new(false),
             compacting: AtomicBool::new(false),
             long_log: AtomicBool::new(false),
+            disk_room: AtomicU64::new(u64::MAX),
+            disk_taken: AtomicU64::new(0),
             details: RwLock::new(StatusDetails::default()),
             quota_usage: RwLock::new(None),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
+    }
+
+    /// Sets the bytes that puts may still take on the disk. Without a call there is no limit.
+    #[doc(hidden)]
+    pub fn set_disk_room(&self, bytes: u64) {
+        self.disk_room.store(bytes, Ordering::Relaxed);
+        self.disk_taken.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns the bytes of the last [`set_disk_room`](Self::set_disk_room).
+    #[doc(hidden)]
+    pub fn disk_room(&self) -> u64 {
+        self.disk_room.load(Ordering::Relaxed)
+    }
+
+    /// Counts a request with this cost, once for the log and once for the database. Returns false, and counts nothing,
+    /// if the disk has no room for it. Requests without cost always fit.
+    pub(crate) fn take_disk_room(&self, cost_bytes: u64) -> bool {
+        let (room, bytes) = (self.disk_room(), cost_bytes.saturating_mul(2));
+        let take = |taken: u64| Some(taken.saturating_add(bytes)).filter(|taken| *taken <= room);
+        let order = Ordering::Relaxed;
+        bytes == 0 || self.disk_taken.fetch_update(order, order, take).is_ok()
     }
 
     /// Returns the id of the cluster.

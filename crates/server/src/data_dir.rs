@@ -9,6 +9,7 @@ use std::path::Path;
 
 use quorate_disk::{Disk as _, RealDisk, is_volume_metadata};
 
+use crate::disk_threads::free_space::release_reserve_if_needed;
 use crate::log::{Level, Logger, Record};
 
 /// Mode that gives access only to the owner.
@@ -17,7 +18,8 @@ const PERMISSION_BITS: u32 = 0o777;
 /// Largest number of names that are logged.
 const NAMES_MAX: usize = 20;
 
-/// Checks the names in the data directory, and logs its kind, unknown files and loose permissions.
+/// Checks the names in the data directory, and logs its kind, unknown files and loose permissions. Releases the
+/// reserve if the disk is full.
 ///
 /// # Errors
 ///
@@ -61,6 +63,7 @@ pub(crate) fn inspect(dir: &Path, logger: &Logger) -> Result<(), String> {
             .text("data-dir", shown())
             .text("dir-type", kind),
     );
+    release_reserve_if_needed(&dir.join("member"));
     for path in [dir.to_owned(), dir.join("member")] {
         if let Some(warning) = loose_permission(&path) {
             logger.write(&Record::new(Level::Warn, "check file permission").text("error", warning));

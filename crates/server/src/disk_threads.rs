@@ -1,5 +1,5 @@
-//! Threads that access the disk: one for the log, one for the backend, one for slow background jobs, and one for
-//! automatic defragmentations.
+//! Threads that access the disk: one for the log, one for the backend, one for slow background jobs, one for
+//! automatic defragmentations, and one that watches the free space.
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
@@ -17,6 +17,8 @@ use crate::defragment::run_defragment_thread;
 use crate::metrics::{CompactionTimer, Metrics};
 use crate::queue::{Event, Queue};
 use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
+
+pub(crate) mod free_space;
 
 /// Largest number of jobs that wait for the backend thread or for the background thread. The raft loop has at most one
 /// of each kind in progress.
@@ -45,6 +47,8 @@ pub(crate) struct DiskThreads {
     pub(crate) wal: WalHandle,
     pub(crate) backend: SyncSender<BackendCommand>,
     pub(crate) background_jobs: SyncSender<BackgroundJob>,
+    /// Dropping it stops the thread that watches the free space.
+    free_space_guard: SyncSender<()>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -75,6 +79,13 @@ impl DiskThreads {
         let (backend, backend_commands) = sync_channel(MAX_JOBS);
         let (background_jobs, jobs) = sync_channel(MAX_JOBS);
         let mut threads = Vec::new();
+        let (free_space_guard, stop) = sync_channel(0);
+        let member_dir = options.database.ancestors().nth(2).unwrap_or(wal.dir());
+        let (member_dir, wal_dir, member) =
+            (member_dir.to_owned(), wal.dir().to_owned(), handles.clone());
+        threads.push(spawn("free-space", move || {
+            free_space::watch(&member_dir, &wal_dir, &member, &stop);
+        })?);
         let writer = WalWriter::new(wal, background_jobs.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
         let events = queue.clone();
@@ -110,6 +121,7 @@ impl DiskThreads {
             wal: wal_handle,
             backend,
             background_jobs,
+            free_space_guard,
             threads,
         })
     }
@@ -121,6 +133,7 @@ impl DiskThreads {
         let _ = self.background_jobs.send(BackgroundJob::Stop);
         let _ = self.backend.send(BackendCommand::Stop);
         self.wal.send(WalCommand::Stop);
+        drop(self.free_space_guard);
         for thread in self.threads {
             // A thread that panicked has already aborted the process.
             let _ = thread.join();

@@ -22,6 +22,10 @@ const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Size in bytes of a segment that is created while an append waits. It is small, because filling it with zeros takes
 /// milliseconds.
 const INLINE_SEGMENT_BYTES: u64 = 8 << 20;
+/// Divisor of the disk's free space. The quotient is the largest size of a new segment, unless it is below
+/// [`TIGHT_SEGMENT_BYTES`].
+const FREE_SPACE_DIVISOR: u64 = 8;
+const TIGHT_SEGMENT_BYTES: u64 = 1 << 20;
 /// Mean size of appends in bytes from which on segments are only reserved. Filling them with zeros would double the traffic to
 /// the disk, and save little of the time of such an append.
 const LARGE_APPEND_BYTES: u64 = 128 << 10;
@@ -317,7 +321,7 @@ impl Wal {
         self.is_job_pending = true;
         let largest = self.options.segment_bytes.min(SEGMENT_BYTES_MAX);
         let wanted = self.active.capacity.max(inline_len(&self.options));
-        let len = segment_len(wanted.saturating_mul(2).min(largest), 0);
+        let len = segment_len(self.fit_to_disk(wanted.saturating_mul(2).min(largest)), 0);
         let abandoned = self.job.take().map(|(path, _)| path);
         let spare = abandoned.or_else(|| self.recycled.take());
         let sequence = self.active.sequence + 1;
@@ -345,6 +349,12 @@ impl Wal {
         self.identity
     }
 
+    /// Returns the directory of the log.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// Returns the number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {
@@ -354,6 +364,13 @@ impl Wal {
     /// Returns the number of free bytes in the active segment.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.active.capacity - self.active.position
+    }
+
+    /// Returns the size for a new segment in bytes: `wanted`, or less if that would take much of the disk's free space.
+    fn fit_to_disk(&self, wanted: u64) -> u64 {
+        let free = self.disk.free_space(&self.dir).ok().flatten();
+        let share = free.map_or(u64::MAX, |free| free.bytes / FREE_SPACE_DIVISOR);
+        wanted.min(share.max(TIGHT_SEGMENT_BYTES))
     }
 
     /// Checks the batches against the content of the log and lists the records to write.
@@ -392,7 +409,7 @@ impl Wal {
                 // There is no preallocated segment, or the append is too large for it. The append gets a segment of its own,
                 // and a preallocated one is used later.
                 self.prepared = kept;
-                let len = segment_len(inline_len(&self.options), len_max);
+                let len = segment_len(self.fit_to_disk(inline_len(&self.options)), len_max);
                 let job = PrepareJob::plan_inline(&self.disk, &self.dir, sequence, len);
                 job.only_reserving(active.has_large_appends()).run()?
             }

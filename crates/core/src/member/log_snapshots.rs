@@ -15,6 +15,10 @@ use crate::raft_conversion::conf_state_from_raft;
 const CATCHUP_DIVISOR: usize = 4;
 /// Divisor of the size of the kept log. The log may exceed its size by the quotient before it is compacted.
 const COMPACT_SLACK_DIVISOR: usize = 4;
+/// Divisor of the room on the disk. The quotient is the size of the entries that triggers a snapshot, unless it is
+/// below [`TIGHT_LOG_BYTES`].
+const DISK_ROOM_DIVISOR: u64 = 4;
+const TIGHT_LOG_BYTES: u64 = 2 << 20;
 
 /// Positions of the last snapshot and of the last compaction, and the reasons for the next snapshot.
 #[derive(Debug)]
@@ -90,9 +94,12 @@ impl Member {
         let entries = durable.index.saturating_sub(self.log_snapshots.last_index);
         let forced = self.log_snapshots.forced;
         let is_forced = forced.is_some_and(|index| durable.index >= index) && entries > 0;
+        // On a nearly full disk the log is kept short.
+        let room_bytes = (self.shared_status.disk_room() / DISK_ROOM_DIVISOR).max(TIGHT_LOG_BYTES);
+        let log_bytes_max = self.config.bounds.snapshot_log_bytes.min(room_bytes);
         let due = is_forced
             || entries > self.config.snapshot_count
-            || entries > 0 && self.log_snapshots.log_bytes > self.config.bounds.snapshot_log_bytes;
+            || entries > 0 && self.log_snapshots.log_bytes > log_bytes_max;
         // The configuration stored with it must be the one at its index.
         if self.log_snapshots.is_saving
             || !due

@@ -22,7 +22,7 @@ use crate::memory_log::EntryId;
 use crate::raft_conversion::{normal_entry, wal_entry_from_raft};
 use crate::read_index::AfterRead;
 use crate::waiters::Waiter;
-use crate::{Error, Proposal, Request, Submission, SubmitResult, internal_raft_request};
+use crate::{Error, Proposal, Request, Submission, SubmitResult, internal_raft_request, quota};
 
 /// Maximum size of a transaction that is kept decoded until it is applied, in bytes. A transaction of many small
 /// operations needs twenty times its encoded size in memory.
@@ -142,6 +142,11 @@ impl Member {
         let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
         if data.len() > self.config.max_request_bytes {
             return self.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
+        }
+        // This raises no alarm, because the other members may have room.
+        let cost_bytes = quota::cost(&request).unsigned_abs();
+        if !self.shared_status.take_disk_room(cost_bytes) {
+            return self.reply(token, SubmitResult::Failed(Error::NoSpace));
         }
         let is_kept = !matches!(request, Request::Txn(_)) || data.len() <= DECODED_TXN_BYTES_MAX;
         let request = is_kept.then_some(request);

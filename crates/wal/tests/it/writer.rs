@@ -323,3 +323,15 @@ fn log_on_real_disk_survives_segment_switches_and_reopening() {
         }
     }
 }
+
+#[test]
+fn new_segment_takes_only_a_part_of_the_free_space() {
+    let disk = SimDisk::new(1);
+    let mut wal = create(&disk, &options(64 << 20)).unwrap();
+    disk.set_capacity(Some(24 << 20));
+    let batch = entries_batch(1, vec![entry(1, 1, vec![7; 3 << 20])]);
+    let _synced = wal.append(&[batch]).unwrap();
+    let _segment = wal.take_prepare_job().unwrap().run().unwrap();
+    let free = quorate_disk::Disk::free_space(&disk, dir()).unwrap();
+    assert_eq!(free.unwrap().bytes >> 20, 14);
+}

@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use quorate_auth::AuthReader;
-use quorate_backend::Backend;
+use quorate_backend::{Backend, DamagedValue};
 use quorate_mvcc::Reader;
+use quorate_proto::etcdserverpb::RangeRequest;
 
 use crate::quota::Quota;
 use crate::status::MemberStatus;
@@ -45,6 +46,25 @@ pub struct StoreHandles {
     pub backend: Backend,
     /// Quota, for the check before a proposal.
     pub quota: Quota,
+}
+
+impl StoreHandles {
+    /// Returns the keys whose current value is known to be damaged.
+    #[doc(hidden)]
+    pub fn damaged_keys(&self) -> Vec<DamagedValue> {
+        let mut values = self.backend.damaged_values();
+        values.retain(|value| {
+            let request = RangeRequest {
+                key: value.key.clone(),
+                keys_only: true,
+                max_mod_revision: value.revision.main,
+                ..RangeRequest::default()
+            };
+            let found = self.reader.range(&request);
+            found.is_ok_and(|found| !found.kvs.is_empty())
+        });
+        values
+    }
 }
 
 /// Shared access to the current stores. A snapshot installation replaces all of them at once.

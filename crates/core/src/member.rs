@@ -50,6 +50,7 @@ mod apply_conf_change;
 mod apply_wait;
 mod cluster_version;
 mod compaction;
+mod damage;
 mod data_loss;
 mod duplicate_members;
 mod elections;
@@ -101,6 +102,8 @@ pub struct Member {
     pause_detector: PauseDetector,
     leadership: Leadership,
     leader_transfers: LeaderTransfers,
+    /// Time before which leadership is not passed on again because of a damaged value.
+    next_damage_transfer_ms: u64,
     /// Time until which the first election may be advanced.
     election_advance_until_ms: Option<u64>,
     active_peers: ActivePeers,
@@ -210,6 +213,7 @@ impl Member {
             pause_detector: PauseDetector::new(now_ms),
             leadership: Leadership::new(now_ms),
             leader_transfers: LeaderTransfers::default(),
+            next_damage_transfer_ms: 0,
             election_advance_until_ms: Some(now_ms + elections::ELECTION_ADVANCE_WAIT_MS),
             active_peers: ActivePeers::default(),
             last_rejection: LastRejection::default(),
@@ -337,6 +341,7 @@ impl Member {
         self.advance_first_election();
         self.resend_timeout_now();
         self.transfer_when_stalled();
+        self.transfer_when_damaged();
         self.expire_outgoing_snapshots();
         if !self.is_resuming() {
             self.expire_waiters();
@@ -359,14 +364,6 @@ impl Member {
     pub(super) fn fail_member(&mut self, why: String) {
         self.has_failed = true;
         self.actions.fatal.get_or_insert(why);
-    }
-
-    /// Stops the member after a failed read of the database, because all further reads would fail. Clients can use the
-    /// other members.
-    pub(super) fn fail_if_database_unreadable(&mut self) {
-        if !self.has_failed && self.stores.backend.is_unreadable() {
-            self.fail_member("the database cannot be read any more".to_owned());
-        }
     }
 
     /// Stops the member. Every waiting caller gets a result. Afterwards, only [`Self::take_actions`] may be called.

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_backend::Backend;
 use quorate_core::{Actions, Member, ReplySink, SubmitResult, Token};
 use quorate_wal::Synced;
 
@@ -341,7 +342,17 @@ impl<O: ReplySink> RaftLoop<O> {
                 *next_tick = now + self.tick;
             }
         }
+        if ticks > 0 {
+            self.log_damage();
+        }
         ticks > 0
+    }
+
+    /// Logs the damage that was found since the last call, and that the member gets around.
+    fn log_damage(&self) {
+        for error in self.member.stores().backend.take_damage_reports() {
+            tracing::error!(error, "the database is damaged; the member goes on");
+        }
     }
 
     /// Executes the member's actions, and repeats that as long as it syncs the log on this thread, which leads to new
@@ -455,13 +466,17 @@ impl<O: ReplySink> RaftLoop<O> {
     }
 
     /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns
-    /// `exit_reason`, or a fatal one if that flush fails.
+    /// `exit_reason`, with the failed read of the database if there was one, or a fatal one if that flush fails.
     fn shut_down(mut self, exit_reason: ExitReason) -> ExitReason {
         self.member.stop();
         self.perform_all(true);
         self.peers.transport.stop();
         let backend = self.member.stores().backend.clone();
+        self.log_damage();
         self.disk_threads.join();
+        if let ExitReason::Fatal(why) = exit_reason {
+            return ExitReason::Fatal(with_damage(why, &backend));
+        }
         if exit_reason == ExitReason::Stopped
             && let Some(job) = backend.freeze()
             && let Err(e) = job.run()
@@ -469,5 +484,18 @@ impl<O: ReplySink> RaftLoop<O> {
             return ExitReason::Fatal(format!("cannot flush the backend at the end: {e}"));
         }
         exit_reason
+    }
+}
+
+/// Completes the reason of a failure with the failed read of the database, or with the way out if an entry needs a damaged value.
+fn with_damage(why: String, backend: &Backend) -> String {
+    match backend.read_failure() {
+        Some(read) if !why.contains(&read) => format!("{why}: {read}"),
+        None if !backend.damaged_values().is_empty() => {
+            format!(
+                "{why}; if a damaged value stops the only member at each start, run `quoratectl data salvage`"
+            )
+        }
+        _ => why,
     }
 }

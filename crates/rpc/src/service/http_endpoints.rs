@@ -14,6 +14,9 @@ use crate::status::Status;
 
 const PLAIN_TEXT: (&str, &str) = ("content-type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("x-content-type-options", "nosniff");
+/// Reason of a failed check. It names no key, because anybody may ask.
+const DAMAGED_VALUE: &str =
+    "the value of a key is damaged; the log has its position and the remedy";
 
 fn response(
     status: u16,
@@ -176,6 +179,11 @@ async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<St
     let is_serializable = query_values(request, "serializable")
         .first()
         .is_some_and(|v| v == "true");
+    // Liveness probes ask for a serializable check, and a restart would not help.
+    if !is_serializable && !context.stores().damaged_keys().is_empty() {
+        report_health(context, HealthReport::ReadFailed(DAMAGED_VALUE.to_owned()));
+        return Some(format!("RANGE ERROR:{DAMAGED_VALUE}"));
+    }
     if !is_serializable && context.handles.view.leader().0 == 0 {
         report_health(context, HealthReport::NoLeader);
         return Some("RAFT NO LEADER".to_owned());
@@ -264,6 +272,8 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
                 .any(|a| a.alarm == corrupt);
             if is_corrupt {
                 Err("alarm activated: CORRUPT".to_owned())
+            } else if !context.stores().damaged_keys().is_empty() {
+                Err(DAMAGED_VALUE.to_owned())
             } else {
                 Ok(())
             }

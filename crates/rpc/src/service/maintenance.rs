@@ -22,6 +22,12 @@ use crate::status::{Code, Status};
 
 /// Entry among the errors of a status while the database is nearly full. Differs from etcd, which has no such warning.
 const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quota or more";
+/// Entry among these errors while a value is known to be damaged, also an old one.
+const DAMAGE_WARNING: &str =
+    "warning: the database has a damaged value; the log has its position and the remedy";
+/// Entry among these errors while puts have less room on the disk than [`DISK_ROOM_BYTES_MIN`].
+const DISK_WARNING: &str = "warning: the disk is nearly full";
+const DISK_ROOM_BYTES_MIN: u64 = 16 << 20;
 
 pub(super) fn alarm(
     context: &Rc<Context>,
@@ -68,7 +74,14 @@ fn status_of(context: &Context) -> pb::StatusResponse {
     let is_full = |alarm: &pb::AlarmMember| alarm.alarm() == pb::AlarmType::Nospace;
     let is_nearly_full = context.stores().quota.is_nearly_full() && !alarms.iter().any(is_full);
     let warning = is_nearly_full.then(|| NEARLY_FULL_WARNING.to_owned());
-    let alarms = alarms.iter().map(alarm_text).chain(warning);
+    let is_damaged = !context.stores().backend.damaged_values().is_empty();
+    let faults = [
+        (is_damaged, DAMAGE_WARNING),
+        (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
+    ];
+    let faults = faults.into_iter().filter(|(is_found, _)| *is_found);
+    let faults = faults.map(|(_, text)| text.to_owned());
+    let alarms = alarms.iter().map(alarm_text).chain(warning).chain(faults);
     let quota = context.options.quota_bytes;
     pb::StatusResponse {
         header: Some(context.header_now()),

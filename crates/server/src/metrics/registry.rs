@@ -1,6 +1,7 @@
 //! Registry of all metrics and debug variables of a member.
 use quorate_core::{Handles, Stopwatch};
-use quorate_rpc::{MetricsOptions, Registry, TextEncoder};
+use quorate_disk::{Disk as _, RealDisk};
+use quorate_rpc::{MetricKind, MetricsOptions, Registry, TextEncoder};
 
 use super::slow_call_log::report_record;
 use super::{Metrics, ProcessSource, open_file_limit, stopwatch_ns};
@@ -41,6 +42,27 @@ pub(crate) fn registry(
         for (name, stage, is_enabled) in gates.stages() {
             text.sample(&[("name", name), ("stage", stage)], u64::from(is_enabled));
         }
+    });
+    let dirs = [("data", config.data_dir.clone()), ("wal", config.wal_dir())];
+    registry.add_source(move |text: &mut TextEncoder| {
+        let help = "Free space of the disk with the data directory or the log, in bytes.";
+        text.metric("quorate_disk_free_bytes", MetricKind::Gauge, help);
+        for (name, dir) in &dirs {
+            if let Ok(Some(free)) = RealDisk.free_space(dir) {
+                text.sample(&[("dir", name)], free.bytes);
+            }
+        }
+    });
+    let stores = handles.live.clone();
+    registry.add_source(move |text: &mut TextEncoder| {
+        let help = "Number of stored values that are known to be damaged.";
+        let count = stores.backend().damaged_values().len() as u64;
+        text.simple(
+            "quorate_backend_damaged_values",
+            MetricKind::Gauge,
+            help,
+            count,
+        );
     });
     add_debug_vars(&mut registry, handles.clone());
     registry

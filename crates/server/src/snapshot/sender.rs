@@ -24,7 +24,7 @@ use crate::queue::{Event, Queue};
 ///
 /// A state keeps pages and memtables of the backend in use, so there is at most one per member. If one cannot be read, this
 /// member stops: its database returns nothing more until it is opened again. A leader that continued without it could
-/// not help followers that need a snapshot.
+/// not help followers that need a snapshot. With only a damaged value, it passes on its leadership instead.
 #[derive(Clone)]
 pub(crate) struct PendingSnapshots {
     by_member: Arc<Mutex<BTreeMap<MemberId, SnapshotSource>>>,
@@ -128,9 +128,13 @@ impl ImageSource for PendingSnapshots {
     }
 }
 
-/// Stops this member if the error says that its database cannot be read.
+/// Stops this member if the error says that its database cannot be read. For damage the member decides that itself.
 fn stop_if_unreadable(queue: &Queue, error: &ImageError) {
-    if error.is_backend_error() {
+    let is_damage = matches!(
+        error,
+        ImageError::Backend(quorate_backend::Error::Corrupt { .. })
+    );
+    if error.is_backend_error() && !is_damage {
         let why = format!("cannot read the state of a snapshot: {error}");
         queue.push(Event::Fatal(why));
     }

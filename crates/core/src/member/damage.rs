@@ -1,0 +1,36 @@
+//! A member whose database is damaged: it stops if nothing can be read, and avoids leading if a value cannot.
+use super::Member;
+
+/// Milliseconds between two attempts to pass on leadership. If the others are damaged too, it changes hands this often.
+const TRANSFER_INTERVAL_MS: u64 = 60_000;
+
+impl Member {
+    /// Stops the member after a failed read of the database, if all further reads would fail. Clients can use the
+    /// other members.
+    pub(super) fn fail_if_database_unreadable(&mut self) {
+        if !self.has_failed && self.stores.backend.is_unreadable() {
+            self.fail_member("the database cannot be read any more".to_owned());
+        }
+    }
+
+    /// Transfers leadership while a value is damaged, because this member can then send no snapshot.
+    pub(super) fn transfer_when_damaged(&mut self) {
+        if !self.is_leader()
+            || self.now_ms < self.next_damage_transfer_ms
+            || self.node.raft.lead_transferee.is_some()
+            || self.stores.backend.damaged_values().is_empty()
+        {
+            return;
+        }
+        let raft = &self.node.raft;
+        let committed = raft.raft_log.committed;
+        let is_fit = |id: &u64| {
+            let progress = raft.prs().get(*id);
+            progress.is_some_and(|p| p.recent_active && p.matched >= committed)
+        };
+        if let Some(to) = self.best_transferee().filter(is_fit) {
+            self.next_damage_transfer_ms = self.now_ms + TRANSFER_INTERVAL_MS;
+            self.node.transfer_leader(to);
+        }
+    }
+}

@@ -121,6 +121,22 @@ fn defragmentation_shrinks_database_while_writes_continue() {
     assert_eq!(counted.count, i64::try_from(written).unwrap());
 }
 
+#[tokio::test]
+async fn reported_size_leaves_the_quota_with_the_size_in_use() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = setup.with_args(&["--quota-backend-bytes", "23500000"]);
+    let _server = setup.start().unwrap();
+    let client = Client::connect(&setup.endpoint()).await.unwrap();
+    fill_and_delete(&client).await;
+    for _ in 0..600 {
+        if status(&client).await.db_size < 1_000_000 {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    panic!("{:?}", status(&client).await);
+}
+
 #[test]
 fn bootstrap_defragmentation_runs_only_above_threshold() {
     let binary = Binary::quorate().unwrap();

@@ -1,4 +1,5 @@
-//! Defragmentations that start by themselves, to return the space of compacted history and to convert an older format.
+//! Defragmentations that start by themselves, to return the space of compacted history, to convert an older format, and to
+//! remove a damaged page.
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,15 +10,16 @@ use quorate_backend::{
     Backend, DefragmentJob, DefragmentOptions, DefragmentStep, Error, FORMAT_VERSION,
 };
 use quorate_background::{Throttle, lower_thread_priority};
-use quorate_core::Handles;
+use quorate_core::{Handles, StoreHandles};
 use quorate_disk::{Disk, RealDisk};
 
 use super::{log_finished, log_started};
 
 /// Smallest gain that is worth a copy, and smallest database that is converted, in bytes.
 const GAIN_BYTES_MIN: u64 = 64 << 20;
-/// Free space of the disk that a copy leaves to the log and to flushes, in bytes.
-const RESERVE_BYTES: u64 = 256 << 20;
+/// Bounds of the free space that a copy leaves to the log and to flushes, in bytes. Between them it is half the size in use.
+const RESERVE_BYTES_MIN: u64 = 32 << 20;
+const RESERVE_BYTES_MAX: u64 = 256 << 20;
 /// Bytes that a step copies while no entry is applied. Larger steps need fewer syncs.
 const IDLE_STEP_BYTES: usize = 8 << 20;
 /// Time between two checks if no compaction ends.
@@ -39,7 +41,11 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
     let in_use_bytes = || handles.live.backend().sizes().in_use_bytes;
     let mut failed_bytes = 0;
     loop {
-        match compacted.recv_timeout(std::mem::replace(&mut wait, CHECK_INTERVAL)) {
+        let woken = compacted.recv_timeout(std::mem::replace(&mut wait, CHECK_INTERVAL));
+        if woken != Err(RecvTimeoutError::Disconnected) {
+            lower_reported_size(&handles.live.current());
+        }
+        match woken {
             Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) if handles.view.is_compacting() => continue,
             // A database that has become much smaller since the failure may fit now.
@@ -71,6 +77,26 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
             }
         }
     }
+}
+
+/// Lowers the reported size to the size in use if only the former is near the quota. Alerts compare it with the quota.
+fn lower_reported_size(stores: &StoreHandles) {
+    let total_bytes = stores.backend.sizes().total_bytes;
+    let is_near = |limit: i64| total_bytes >= limit.unsigned_abs() / 10 * 9;
+    if !stores.quota.limit_bytes().is_some_and(is_near) || stores.quota.is_nearly_full() {
+        return;
+    }
+    let lowered = stores.backend.maintenance().and_then(|mut txn| {
+        txn.reset_high_water();
+        txn.commit()
+    });
+    if let Err(error) = lowered {
+        tracing::warn!(%error, "failed to lower the reported size of the database");
+    }
+}
+
+fn reserve_bytes(in_use_bytes: u64) -> u64 {
+    (in_use_bytes / 2).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
 }
 
 /// Sleeps for `duration`, or until a compaction ends. Breaks if the channel is closed, which means that the thread must
@@ -130,14 +156,17 @@ impl Defragmenter {
 
     /// Returns true if a copy frees `gain_bytes_min` and at least half of the size in use; an eighth is enough if the
     /// disk will soon have no room for a copy. Also returns true for a database of an older format with
-    /// `gain_bytes_min` in use.
+    /// `gain_bytes_min` in use. A damaged database is due exactly when none of its values is known to be damaged.
     fn is_due(&self, backend: &Backend) -> Result<bool, Error> {
+        if backend.has_damage() {
+            return Ok(backend.damaged_values().is_empty());
+        }
         let in_use_bytes = backend.sizes().in_use_bytes;
         let gain_bytes = backend
             .disk_bytes()?
             .saturating_sub(in_use_bytes + self.overhead_bytes);
         let is_old = backend.format_version() < FORMAT_VERSION;
-        let room_bytes = in_use_bytes + in_use_bytes / 2 + RESERVE_BYTES;
+        let room_bytes = in_use_bytes + in_use_bytes / 2 + reserve_bytes(in_use_bytes);
         let divisor = if self.failure_if_less_free(room_bytes).is_some() {
             8
         } else {
@@ -161,7 +190,8 @@ impl Defragmenter {
             ..DefragmentOptions::default()
         })?;
         let (sizes, started) = (backend.sizes(), Instant::now());
-        if let Some(failed) = self.failure_if_less_free(sizes.in_use_bytes + RESERVE_BYTES) {
+        let reserve_bytes = reserve_bytes(sizes.in_use_bytes);
+        if let Some(failed) = self.failure_if_less_free(sizes.in_use_bytes + reserve_bytes) {
             return Ok(failed);
         }
         tracing::info!(
@@ -184,7 +214,7 @@ impl Defragmenter {
                 }
             };
             if job.is_copying()
-                && let Some(failed) = self.failure_if_less_free(RESERVE_BYTES)
+                && let Some(failed) = self.failure_if_less_free(reserve_bytes)
             {
                 return Ok(failed);
             }
@@ -258,13 +288,13 @@ mod tests {
     fn copy_leaves_a_reserve_of_free_space() {
         let (disk, backend, mut defragmenter) = filled();
         compact(&backend);
-        disk.set_capacity(Some(RESERVE_BYTES));
+        disk.set_capacity(Some(RESERVE_BYTES_MIN));
         let refused = defragmenter.run_if_due(&backend, |_, _| panic!("the copy has begun"));
         assert!(matches!(refused, Outcome::Failed(_)));
         disk.set_capacity(None);
         let cancelled = defragmenter.run_if_due(&backend, |job, _| {
             job.set_step_bytes(1);
-            disk.set_capacity(Some(RESERVE_BYTES));
+            disk.set_capacity(Some(RESERVE_BYTES_MIN));
             ControlFlow::Continue(())
         });
         assert!(matches!(cancelled, Outcome::Failed(_)));

@@ -35,7 +35,7 @@ fn etcdutl_of(etcd: &Binary) -> PathBuf {
 }
 
 /// Runs a command and returns its exit status, standard output and standard error.
-fn run(program: &Path, args: &[&str]) -> (i32, String, String) {
+pub(crate) fn run(program: &Path, args: &[&str]) -> (i32, String, String) {
     let output = Command::new(program)
         .env_clear()
         .env("PATH", env::var_os("PATH").unwrap_or_default())

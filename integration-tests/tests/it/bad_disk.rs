@@ -10,6 +10,8 @@ use bytes::Bytes;
 use quorate_integration_tests::{Binary, Client, Random, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 
+mod damage;
+
 fn new_setup() -> ServerSetup {
     ServerSetup::new(&Binary::quorate().unwrap()).unwrap()
 }

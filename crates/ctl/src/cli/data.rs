@@ -4,10 +4,11 @@ use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand};
 use super::flags::Flag;
 
-const FLAGS: &[Flag] = &[Flag::text(
+const WAL_DIR: Flag = Flag::text(
     "wal-dir",
     "the directory of the log, if the member has that flag",
-)];
+);
+const FLAGS: &[Flag] = &[WAL_DIR];
 
 pub(super) const DATA: Command = command_group(
     CLUSTER,
@@ -22,9 +23,18 @@ pub(super) const DATA: Command = command_group(
         ),
         subcommand(
             "inspect <data-dir>",
-            "Describes a data directory of etcd or Quorate, and the action of a start",
+            "Describes a data directory of etcd or Quorate, its damage, and the action of a start",
             FLAGS,
             Action::DataInspect,
+        ),
+        subcommand(
+            "salvage <data-dir>",
+            "Replaces a damaged database with its readable keys, and lists the lost ones",
+            &[
+                Flag::boolean("force", "do it although the cluster has other members"),
+                WAL_DIR,
+            ],
+            Action::DataSalvage,
         ),
         subcommand(
             "to-etcd <data-dir>",

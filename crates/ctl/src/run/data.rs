@@ -1,4 +1,4 @@
-//! Commands `data inspect`, `data to-etcd` and `data drop-etcd`, which work on the data directory of a member.
+//! Commands `data inspect`, `data salvage`, `data to-etcd` and `data drop-etcd`, which work on the data directory of a member.
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -18,8 +18,8 @@ use crate::go::json::{Json, Object};
 use crate::run::Invocation;
 use crate::terminal::{escape_name_text, print};
 
-/// Runs `data inspect`: prints a description of a data directory. Fails afterwards if a server could not start on it,
-/// unless it is only in use.
+/// Runs `data inspect`: prints a description of a data directory. Fails afterwards if it is damaged, or if a server could
+/// not start on it, unless it is only in use.
 pub(super) fn inspect(invocation: &Invocation) -> Outcome {
     let (_, dirs) = directories(invocation)?;
     let inspection = quorate_etcd_data::inspect(&disk(), &dirs).map_err(failure)?;
@@ -29,9 +29,50 @@ pub(super) fn inspect(invocation: &Invocation) -> Outcome {
         _ => return Err(Failure::bad_feature("unsupported output format")),
     }
     match inspection.start {
-        Ok(_) | Err(Error::InUse(_)) => Ok(()),
-        Err(_) => Err(Failure::silent(exit_status::ERROR)),
+        Ok(_) | Err(Error::InUse(_)) if inspection.damage.is_empty() => Ok(()),
+        _ => Err(Failure::silent(exit_status::ERROR)),
     }
+}
+
+/// Runs `data salvage`: replaces a damaged database with its readable keys, and prints what is lost.
+pub(super) fn salvage(invocation: &Invocation) -> Outcome {
+    let (data_dir, dirs) = directories(invocation)?;
+    check_owner(&data_dir.join("member"))?;
+    let salvaged = quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"));
+    let Some(salvaged) = salvaged.map_err(failure)? else {
+        print(b"The database is not damaged; nothing was changed\n");
+        return Ok(());
+    };
+    let mut text = String::new();
+    for key in &salvaged.lost_keys {
+        let _ = writeln!(text, "Lost key \"{}\"", key.escape_ascii());
+    }
+    for (first, last) in &salvaged.lost_revisions {
+        let last = last.map_or("the newest".to_owned(), |last| last.to_string());
+        let _ = writeln!(
+            text,
+            "Lost changes from revision {first} to {last}: their keys are unknown, and may be missing or outdated"
+        );
+    }
+    let _ = writeln!(
+        text,
+        "Salvaged {} keys at revision {}, without their history\nKept {}; remove it when the member runs",
+        salvaged.keys,
+        salvaged.revision,
+        salvaged.kept.display()
+    );
+    print(text.as_bytes());
+    Ok(())
+}
+
+/// Returns the `--quota-backend-bytes` with which etcd takes writes on a database of this size: a tenth more, in whole MiB.
+pub(super) fn etcd_quota_bytes(database_bytes: u64) -> u64 {
+    (database_bytes + database_bytes / 10).next_multiple_of(1 << 20)
+}
+
+fn show_etcd_size(bytes: u64) -> String {
+    let (size, quota) = (humanized(bytes), etcd_quota_bytes(bytes));
+    format!("{size} ({bytes} bytes); etcd needs --quota-backend-bytes={quota} or more")
 }
 
 /// Runs `data to-etcd`: converts the data directory of a stopped member to etcd's format.
@@ -49,6 +90,9 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
     if let Some(version) = state.etcd_version_min {
         let (major, minor) = (version.major, version.minor);
         let _ = writeln!(text, "It needs etcd {major}.{minor} or later");
+    }
+    if let Ok(file) = dirs.database(Format::Etcd).metadata() {
+        let _ = writeln!(text, "Its database has {}", show_etcd_size(file.len()));
     }
     for files in quorate_etcd_data::kept_files(&RealDisk, &dirs).map_err(failure)? {
         let _ = writeln!(
@@ -93,16 +137,34 @@ fn directories(invocation: &Invocation) -> Outcome<(PathBuf, Directories)> {
     let data_dir = Path::new(OsStr::from_bytes(data_dir));
     let listed = RealDisk.read_dir(data_dir);
     listed.map_err(|e| Failure::error(format!("cannot list {}: {e}", data_dir.display())))?;
+    check_is_not_inside(data_dir).map_err(Failure::error)?;
     let wal_dir = invocation.flags.bytes("wal-dir");
     let wal_dir = (!wal_dir.is_empty()).then(|| Path::new(OsStr::from_bytes(&wal_dir)));
     Ok((data_dir.to_owned(), Directories::new(data_dir, wal_dir)))
+}
+
+/// Rejects `member` or a directory in it, and names the data directory above.
+pub(super) fn check_is_not_inside(dir: &Path) -> Result<(), String> {
+    let is_member = |dir: &&Path| dir.ends_with("member") && dir.join("snap").is_dir();
+    let Ok(whole) = dir.canonicalize() else {
+        return Ok(());
+    };
+    let member = whole.ancestors().take(2).find(is_member);
+    match member.and_then(Path::parent) {
+        Some(data_dir) if !dir.join("member").exists() => Err(format!(
+            "{} is inside a data directory; use the data directory {}",
+            dir.display(),
+            data_dir.display()
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Rejects a directory of another user, who could not open the new files.
 fn check_owner(dir: &Path) -> Outcome {
     match std::fs::metadata(dir).map(|found| found.uid()) {
         Ok(owner) if owner != rustix::process::geteuid().as_raw() => Err(Failure::error(format!(
-            "{} belongs to the user with id {owner}; run this command as that user, so that etcd can open the new files",
+            "{} belongs to the user with id {owner}; run this command as that user, so that the server can open the new files",
             dir.display()
         ))),
         _ => Ok(()),
@@ -191,12 +253,20 @@ fn describe(inspection: &Inspection) -> String {
         lines.extend(state.members.iter().map(|m| ("member", show_member(m))));
     }
     lines.push(("database size", humanized(inspection.database_bytes)));
+    let etcd_size = inspection.etcd_database_bytes.map(show_etcd_size);
+    lines.extend(etcd_size.map(|text| ("size for etcd", text)));
     lines.push(("log size", humanized(inspection.log_bytes)));
     lines.extend(
         inspection
             .kept
             .iter()
             .map(|files| ("kept", show_files(files))),
+    );
+    lines.extend(
+        inspection
+            .damage
+            .iter()
+            .map(|text| ("damage", text.clone())),
     );
     lines.push(("a start", start_action(&inspection.start).1));
     let line = |(name, value): (&str, String)| format!("{:17}{value}\n", format!("{name}:"));
@@ -209,6 +279,14 @@ fn to_json(inspection: &Inspection) -> Vec<u8> {
     object.field("format", format_name(inspection.format));
     if let Some(state) = &inspection.state {
         add_state(&mut object, state);
+    }
+    if let Some(bytes) = inspection.etcd_database_bytes {
+        object
+            .field("etcdDatabaseSize", &bytes)
+            .field("etcdQuota", &etcd_quota_bytes(bytes));
+    }
+    if !inspection.damage.is_empty() {
+        object.field("damage", &inspection.damage);
     }
     let (word, text) = start_action(&inspection.start);
     object

@@ -13,9 +13,11 @@ use quorate_backend::{Backend, DefragmentOptions, Options, Table};
 use quorate_core::quorate_mvcc::{self, HashKv, Store};
 use quorate_core::{BACKEND_FILE, Import, backend_path, import_image};
 use quorate_disk::RealDisk;
+use quorate_etcd_data::{Directories, Format, defragment_etcd};
 use quorate_snap::ImageReader;
 
 use super::Invocation;
+use super::data::check_is_not_inside;
 use super::invocation::file_flag;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
@@ -82,6 +84,9 @@ pub(super) fn migrate(flags: &Flags) -> Outcome {
 fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     let (dir, begun) = (flags.string("data-dir"), Instant::now());
     let run = || -> AnyResult<()> {
+        if let Some(dirs) = etcd_directories(flags) {
+            return Ok(defragment_etcd(&RealDisk, &dirs)?);
+        }
         open_data_dir(flags)?
             .defragment(DefragmentOptions::default())?
             .run()?;
@@ -98,7 +103,7 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
     let path = database_path(path);
     check_exists(&path)?;
     let backend = match ImageReader::open(&RealDisk, &path) {
-        Ok(image) => load_image(&image)?,
+        Ok(image) => load_image(&image, &path)?,
         Err(not_an_image) => open(&path, flags).map_err(|error| -> Box<dyn std::error::Error> {
             match error {
                 quorate_backend::Error::ForeignFile { .. } => not_an_image.into(),
@@ -119,12 +124,17 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
         })
 }
 
-/// Returns the database file that `path` means: Quorate's database if `path` is a data directory, or a missing `db`
-/// file of etcd next to that database; otherwise `path` itself.
+/// Returns the database file that `path` means: the one in it if `path` is a data directory, Quorate's database if it is
+/// a missing `db` file of etcd next to that; otherwise `path` itself.
 fn database_path(path: &Path) -> PathBuf {
     let sibling = path.with_file_name(BACKEND_FILE);
     if path.is_dir() {
-        backend_path(path)
+        let dirs = Directories::new(path, None);
+        dirs.database(if is_etcds(&dirs) {
+            Format::Etcd
+        } else {
+            Format::Quorate
+        })
     } else if path.ends_with("db") && !path.exists() && sibling.exists() {
         sibling
     } else {
@@ -132,11 +142,28 @@ fn database_path(path: &Path) -> PathBuf {
     }
 }
 
-/// Loads an image into a temporary database, so that the hash is computed by the same code as in a member.
-fn load_image(image: &ImageReader) -> AnyResult<Backend> {
-    let dir = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir()?;
+/// Returns the directories of `--data-dir` if its database is still etcd's.
+fn etcd_directories(flags: &Flags) -> Option<Directories> {
+    let dirs = Directories::new(&file_flag(flags, "data-dir")?, None);
+    is_etcds(&dirs).then_some(dirs)
+}
+
+fn is_etcds(dirs: &Directories) -> bool {
+    !dirs.database(Format::Quorate).exists() && dirs.database(Format::Etcd).exists()
+}
+
+/// Loads the image at `path` into a temporary database, so that the hash is computed by the same code as in a member. That
+/// lies in `TMPDIR`, or else beside the image or in shared memory, which even a read-only container has.
+fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend> {
+    let create_in = |parent: &Path| {
+        tempfile::Builder::new()
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)
+    };
+    let dir = create_in(&std::env::temp_dir()).or_else(|error| {
+        let others = path.parent().into_iter().chain([Path::new("/dev/shm")]);
+        others.flat_map(create_in).next().ok_or(error)
+    })?;
     let backend = Backend::open(
         Arc::new(RealDisk),
         &dir.path().join(BACKEND_FILE),
@@ -233,7 +260,16 @@ fn migration_error(current: Version, target: Version) -> Option<String> {
 }
 
 fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
-    let path = backend_path(&file_flag(flags, "data-dir").unwrap_or_default());
+    let dir = file_flag(flags, "data-dir").unwrap_or_default();
+    check_is_not_inside(&dir)?;
+    if etcd_directories(flags).is_some() {
+        let dir = dir.display();
+        return Err(format!(
+            "{dir} still has the files of etcd; use etcd's etcdutl, or start Quorate on it first"
+        )
+        .into());
+    }
+    let path = backend_path(&dir);
     check_exists(&path)?;
     Ok(open(&path, flags)?)
 }

@@ -169,3 +169,40 @@ fn etcdutl_has_its_own_commands_and_errors() {
             .is_empty()
     );
 }
+
+#[test]
+fn etcds_files_are_measured_defragmented_and_hashed_without_a_temporary_directory() {
+    let (setup, mut running) = server(&[]);
+    let ctl = Program::etcdctl(&setup);
+    // Only one such value fits into a page of etcd.
+    for n in 0..20 {
+        ctl.ok(&format!("put {n} {}", "v".repeat(2_100)));
+    }
+    running.terminate().unwrap();
+    let dir = setup.data_dir().display().to_string();
+    let file = setup.data_dir().join("member/snap/db");
+    let offline = |line: String| {
+        let mut command = std::process::Command::new(crate::backups::quoratectl());
+        let command = command
+            .args(line.split(' '))
+            .env("TMPDIR", file.join("none"));
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let hash = offline(format!("hashkv {dir}"));
+    let outputs = ["inspect", "to-etcd"].map(|command| offline(format!("data {command} {dir}")));
+    let mut bytes = std::fs::read(&file).unwrap();
+    let size = bytes.len();
+    let advice = format!("({size} bytes); etcd needs --quota-backend-bytes=1048576 or more");
+    assert!(
+        outputs.iter().all(|output| output.contains(&advice)),
+        "{outputs:?}"
+    );
+
+    bytes.resize(size + (1 << 20), 0);
+    std::fs::write(&file, bytes).unwrap();
+    offline(format!("defrag --data-dir {dir}"));
+    assert_eq!(std::fs::read(&file).unwrap().len(), size);
+    assert_eq!(offline(format!("hashkv {}", file.display())), hash);
+}

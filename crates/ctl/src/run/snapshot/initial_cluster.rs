@@ -1,13 +1,12 @@
 //! Members of a new cluster, parsed from the flags.
 //!
 //! Source: etcd v3.7.1 `client/pkg/types/urls.go`, `urlsmap.go`, `server/config/config.go` `VerifyBootstrap`.
-//!
-//! Differs from etcd: host names in URLs are not resolved. `--initial-cluster` and `--initial-advertise-peer-urls` must
-//! contain the same URLs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::ToSocketAddrs as _;
 
 use quorate_core::InitialMember;
+use quorate_go_std::Url;
 
 use crate::go::url::member_urls;
 
@@ -37,7 +36,9 @@ pub(super) fn members(
     let listed = listed.ok_or_else(|| {
         format!("couldn't find local name \"{name}\" in the initial cluster configuration")
     })?;
-    same_urls(name, &listed.peer_urls, &own)?;
+    if !same_addresses(&listed.peer_urls, &own) {
+        same_urls(name, &listed.peer_urls, &own)?;
+    }
     let mut seen = BTreeSet::new();
     let mut all = members.iter().flat_map(|member| &member.peer_urls);
     if !all.all(|url| seen.insert(url)) {
@@ -47,6 +48,28 @@ pub(super) fn members(
         ));
     }
     Ok(members)
+}
+
+/// Returns true if two lists of URLs are equal, as texts or with the addresses of their hosts.
+///
+/// Source: etcd v3.7.1 `pkg/netutil/netutil.go` `URLStringsEqual`.
+fn same_addresses(a: &[String], b: &[String]) -> bool {
+    let resolved = |urls: &[String]| urls.iter().map(|url| resolve(url)).collect::<BTreeSet<_>>();
+    a == b || a.len() == b.len() && resolved(a) == resolved(b)
+}
+
+/// Returns a URL with the first address of its host, one of IPv4 if there is any. Keeps `localhost`, as etcd does, and a name
+/// without an address.
+fn resolve(text: &str) -> String {
+    let with_address = |url: Url| {
+        let is_kept = url.scheme().starts_with("unix") || url.host().starts_with("localhost:");
+        let found = (!is_kept).then(|| url.host().to_socket_addrs())?.ok()?;
+        let address = found.min_by_key(|address| address.is_ipv6())?;
+        Some(format!("{}://{address}", url.scheme()))
+    };
+    let url = Url::parse(text).ok();
+    url.and_then(with_address)
+        .unwrap_or_else(|| text.to_owned())
 }
 
 /// Fails unless member `name` has the same URLs in `--initial-cluster` (`listed`) and in
@@ -103,6 +126,20 @@ mod tests {
             shown,
             ["a http://h1:1 https://h1:3", "b http://h2:2", "c unix://x"]
         );
+    }
+
+    #[test]
+    fn advertised_url_may_spell_the_address_in_another_way() {
+        // The resolver knows this short form of an address without asking a server.
+        let found = members("a=http://127.1:1", "a", "http://127.0.0.1:1").unwrap();
+        assert_eq!(found[0].peer_urls, ["http://127.1:1"]);
+        for other in [
+            "http://127.0.0.1:2",
+            "https://127.0.0.1:1",
+            "http://localhost:1",
+        ] {
+            members("a=http://127.1:1", "a", other).unwrap_err();
+        }
     }
 
     #[test]

@@ -3,24 +3,31 @@
 //! Source: etcd v3.7.1 `etcdutl/snapshot/v3_snapshot.go` `Status`.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use prost::Message as _;
-use quorate_backend::{Revision, Table};
-use quorate_core::{ImageError, check_image};
-use quorate_disk::RealDisk;
+use quorate_backend::{Backend, Revision, Table};
+use quorate_core::{BboltEncoder, ImageError, check_image};
+use quorate_disk::{CopyOnWriteDisk, RealDisk};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_snap::{ImageHash, ImageReader};
 
 use super::check_is_plain;
 use crate::failure::{Failure, Outcome};
+use crate::log;
 use crate::print::{Backup, Printer};
 use crate::run::Invocation;
+use crate::run::data::etcd_quota_bytes;
 use crate::terminal::print;
 
 /// Number of hash bytes that represent a key in memory. Long keys thus need no more memory than short ones.
 const KEY_HASH_BYTES: usize = 16;
+/// Number of rows that are read from a database at once. Each may be as large as a request.
+const STEP_ROWS: usize = 32;
 
 pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
     let [path] = invocation.args.as_slice() else {
@@ -36,43 +43,106 @@ pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
     check_is_plain(path)?;
     let backup = read_status(path).map_err(|e| Failure::error(e.to_string()))?;
     print(&printer.backup_status(&backup)?);
+    // Standard output has the columns of etcdutl, which scripts read.
+    let quota_bytes = etcd_quota_bytes(backup.total_bytes);
+    log::write_values(
+        "info",
+        "etcd needs this --quota-backend-bytes or more",
+        &[
+            ("size-bytes", &backup.total_bytes),
+            ("quota-backend-bytes", &quota_bytes),
+        ],
+    );
     Ok(())
 }
 
-/// Verifies a backup, and returns its summary: the CRC of its content, its last revision, the number of keys that are
-/// not deleted, its size and its storage version.
+/// Verifies a backup or a database file of Quorate, and returns its summary: the CRC of its content, its last revision,
+/// the number of keys that are not deleted, its size in etcd's format and its storage version.
 fn read_status(path: &Path) -> Result<Backup, ImageError> {
-    let image = ImageReader::open(&RealDisk, path)?;
-    check_image(&image)?;
-    let mut backup = Backup {
-        total_bytes: image.bytes(),
-        ..Backup::default()
+    let not_an_image = match ImageReader::open(&RealDisk, path) {
+        Ok(image) => return image_status(&image),
+        Err(error @ quorate_snap::Error::NotAnImage { .. }) => error,
+        Err(error) => return Err(error.into()),
     };
-    let mut live = BTreeSet::new();
+    let view = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
+    match Backend::open(view, path, quorate_backend::Options::default()) {
+        Err(quorate_backend::Error::ForeignFile { .. }) => Err(not_an_image.into()),
+        opened => database_status(&opened?),
+    }
+}
+
+fn image_status(image: &ImageReader) -> Result<Backup, ImageError> {
+    check_image(image)?;
+    let mut summary = Summary::default();
     for name in image.buckets() {
-        backup.hash = crc32c::crc32c_append(backup.hash, name);
+        summary.add_bucket(name);
         for row in image.rows(name) {
             let (key, value) = row?;
-            backup.hash = crc32c::crc32c_append(backup.hash, &key);
-            backup.hash = crc32c::crc32c_append(backup.hash, &value);
-            if name == Table::Key.name().as_bytes() {
-                // `check_image` has checked the key and the value, so decoding does not fail.
-                let (revision, tombstone) = Revision::from_table_key(&key).unwrap_or_default();
-                let record = KeyValue::decode(value).unwrap_or_default();
-                backup.revision = revision.main;
-                let key = short_hash(&record.key);
-                if tombstone {
-                    live.remove(&key);
-                } else {
-                    live.insert(key);
-                }
-            } else if name == Table::Meta.name().as_bytes() && key == "storageVersion" {
-                backup.version = String::from_utf8_lossy(&value).into_owned();
+            summary.add_row(name, &key, value);
+        }
+    }
+    Ok(summary.finish(image.bytes()))
+}
+
+fn database_status(backend: &Backend) -> Result<Backup, ImageError> {
+    let txn = backend.read()?;
+    let mut summary = Summary::default();
+    for table in Table::ALL {
+        let name = table.name().as_bytes();
+        summary.add_bucket(name);
+        let mut last: Option<Bytes> = None;
+        loop {
+            let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let rows = txn.scan(table, from, STEP_ROWS)?;
+            let Some((key, _)) = rows.last() else { break };
+            last = Some(key.clone());
+            for (key, value) in rows {
+                summary.add_row(name, &key, value);
             }
         }
     }
-    backup.total_keys = live.len();
-    Ok(backup)
+    Ok(summary.finish(BboltEncoder::open(txn)?.image_bytes()))
+}
+
+/// Summary of the rows that were read so far.
+#[derive(Default)]
+struct Summary {
+    backup: Backup,
+    live: BTreeSet<[u8; KEY_HASH_BYTES]>,
+}
+
+impl Summary {
+    fn add_bucket(&mut self, name: &[u8]) {
+        self.backup.hash = crc32c::crc32c_append(self.backup.hash, name);
+    }
+
+    fn add_row(&mut self, bucket: &[u8], key: &[u8], value: Bytes) {
+        let backup = &mut self.backup;
+        backup.hash = crc32c::crc32c_append(backup.hash, key);
+        backup.hash = crc32c::crc32c_append(backup.hash, &value);
+        if bucket == Table::Key.name().as_bytes() {
+            // The key and the value were checked, so decoding does not fail.
+            let (revision, tombstone) = Revision::from_table_key(key).unwrap_or_default();
+            let record = KeyValue::decode(value).unwrap_or_default();
+            backup.revision = revision.main;
+            let key = short_hash(&record.key);
+            if tombstone {
+                self.live.remove(&key);
+            } else {
+                self.live.insert(key);
+            }
+        } else if bucket == Table::Meta.name().as_bytes() && key == b"storageVersion" {
+            backup.version = String::from_utf8_lossy(&value).into_owned();
+        }
+    }
+
+    fn finish(self, total_bytes: u64) -> Backup {
+        Backup {
+            total_bytes,
+            total_keys: self.live.len(),
+            ..self.backup
+        }
+    }
 }
 
 fn short_hash(key: &[u8]) -> [u8; KEY_HASH_BYTES] {

@@ -1,0 +1,250 @@
+//! Tests of the ways out of damage and of a lost log, with the commands that the messages name.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use quorate_integration_tests::{Server, ServerSetup};
+
+use super::{assert_refused, new_setup, read_files};
+use crate::backups::{quoratectl, run};
+
+/// Runs `quoratectl` against a member, and returns its exit code and all its output.
+fn ctl(setup: &ServerSetup, line: &str) -> (i32, String) {
+    let line = format!(
+        "--endpoints {} --command-timeout 60s {line}",
+        setup.endpoint()
+    );
+    let (code, out, errors) = run(&quoratectl(), &line.split(' ').collect::<Vec<_>>());
+    (code, out + &errors)
+}
+
+fn ok(setup: &ServerSetup, line: &str) -> String {
+    let (code, output) = ctl(setup, line);
+    assert_eq!(code, 0, "{line}: {output}");
+    output
+}
+
+/// Checks that a command fails, and that its output has all these parts.
+fn fails(setup: &ServerSetup, line: &str, parts: &[&str]) {
+    let (code, output) = ctl(setup, line);
+    assert_eq!(code, 1, "{line}: {output}");
+    assert_has(&output, parts);
+}
+
+fn assert_has(text: &str, parts: &[&str]) {
+    assert!(
+        parts.iter().all(|part| text.contains(part)),
+        "{parts:?}: {text}"
+    );
+}
+
+fn wait_for_log(server: &Server, text: &str) {
+    let begun = Instant::now();
+    while !server.log_since_start().contains(text) {
+        assert!(
+            begun.elapsed().as_secs() < 60,
+            "{text}: {}",
+            server.log_since_start()
+        );
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn readiness(setup: &ServerSetup) -> String {
+    let mut socket = TcpStream::connect(setup.endpoint().trim_start_matches("http://")).unwrap();
+    socket.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
+    response
+}
+
+fn database(setup: &ServerSetup) -> PathBuf {
+    setup.data_dir().join("member/snap/quorate.db")
+}
+
+/// Flips a bit in each `MARK` of a file. It may have outdated copies.
+fn flip_marks(path: &Path) {
+    let mut bytes = fs::read(path).unwrap();
+    while let Some(at) = bytes.windows(4).position(|found| found == b"MARK") {
+        bytes[at] ^= 1;
+    }
+    fs::write(path, bytes).unwrap();
+}
+
+/// Returns a stopped member with the key `marked`, whose value has twice `padding` bytes, between 20 other keys.
+fn stopped_member(padding: usize) -> ServerSetup {
+    let setup = new_setup();
+    let mut server = setup.start().unwrap();
+    for n in 0..20 {
+        ok(&setup, &format!("put k{n:02} {}", "v".repeat(400)));
+        if n == 9 {
+            ok(
+                &setup,
+                &format!("put marked {0}MARK{0}", "x".repeat(padding)),
+            );
+        }
+    }
+    server.terminate().unwrap();
+    setup
+}
+
+const REPORT: [&str; 4] = [
+    "quorate.db is corrupt at byte",
+    "marked",
+    "at revision 12",
+    "put or delete the key",
+];
+
+#[test]
+fn damaged_value_is_named_and_remembered_until_its_key_is_overwritten() {
+    let setup = stopped_member(30_000);
+    flip_marks(&database(&setup));
+    let inspect = format!("data inspect {}", setup.data_dir().display());
+    let save = format!("snapshot save {}.backup", setup.data_dir().display());
+    fails(&setup, &inspect, &REPORT);
+    let mut server = setup.start().unwrap();
+    fails(&setup, "get marked", &REPORT);
+    server.kill().unwrap();
+
+    // The member is not ready, which `start` would wait for.
+    let mut server = setup.spawn().unwrap();
+    wait_for_log(&server, "ready to serve client requests");
+    wait_for_log(&server, "the database is damaged");
+    assert_has(&server.log_since_start(), &REPORT);
+    ok(&setup, "get k00");
+    assert_has(&readiness(&setup), &[" 503 ", "data_corruption failed"]);
+    assert_ne!(ctl(&setup, &save).0, 0);
+    ok(&setup, "put marked new");
+    assert_has(&readiness(&setup), &[" 200 "]);
+    ok(&setup, "compaction 23 --physical");
+    ok(&setup, &save);
+    wait_for_log(&server, "finished defragmenting directory");
+    server.terminate().unwrap();
+    ok(&setup, &inspect);
+}
+
+#[test]
+fn salvage_lists_the_lost_key_and_keeps_writes_that_only_the_log_has() {
+    let setup = stopped_member(30_000);
+    let salvage = format!("data salvage {}", setup.data_dir().display());
+    assert_has(&ok(&setup, &salvage), &["not damaged"]);
+    let older = fs::read(database(&setup)).unwrap();
+    let mut server = setup.start().unwrap();
+    ok(&setup, "put late 1");
+    server.kill().unwrap();
+    fs::write(database(&setup), older).unwrap();
+    flip_marks(&database(&setup));
+    let damaged = fs::read(database(&setup)).unwrap();
+    assert_has(
+        &ok(&setup, &salvage),
+        &["Lost key \"marked\"\nSalvaged 20 keys at revision 22"],
+    );
+    assert!(fs::read(database(&setup).with_extension("db.damaged.1")).unwrap() == damaged);
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get late marked0"), "late\n1\n");
+    assert_eq!(ok(&setup, "get k --prefix").lines().count(), 40);
+}
+
+#[test]
+fn damaged_small_value_fails_inspection_and_start_until_it_is_salvaged() {
+    let setup = stopped_member(1);
+    flip_marks(&database(&setup));
+    let dir = setup.data_dir().display().to_string();
+    let report = ["quorate.db is corrupt at byte", "quoratectl data salvage"];
+    fails(
+        &setup,
+        &format!("data inspect {dir}"),
+        &["a start:         fails", report[0]],
+    );
+    assert_has(&setup.start_refused().unwrap().1, &report);
+    assert_has(
+        &ok(&setup, &format!("data salvage {dir}")),
+        &["Lost changes from revision"],
+    );
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get marked"), "");
+    let keys = ok(&setup, "get k --prefix").lines().count() / 2;
+    assert!((10..20).contains(&keys), "{keys}");
+}
+
+#[test]
+fn damaged_log_is_left_behind_with_a_forced_start() {
+    let setup = stopped_member(1);
+    let wal_dir = setup.data_dir().join("member/wal");
+    read_files(&wal_dir)
+        .keys()
+        .for_each(|path| flip_marks(path));
+    let report = [
+        ".wal is corrupt at byte",
+        "move the log away",
+        "--force-new-cluster",
+    ];
+    let log = setup.start_refused().unwrap().1;
+    assert_has(
+        log.lines().last().unwrap(),
+        &[&report[..], &["failed to start"]].concat(),
+    );
+    fails(
+        &setup,
+        &format!("data inspect {}", setup.data_dir().display()),
+        &report,
+    );
+    fs::remove_dir_all(&wal_dir).unwrap();
+    assert_refused(&setup, &["snapshot restore --skip-hash-check"]);
+    let forced = setup
+        .with_same_data()
+        .unwrap()
+        .with_args(&["--force-new-cluster"]);
+    let mut server = forced.start().unwrap();
+    ok(&forced, "put late 1");
+    server.kill().unwrap();
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get late marked0"), "late\n1\nmarked\nxMARKx\n");
+}
+
+#[test]
+fn database_file_is_a_backup() {
+    let setup = stopped_member(30_000);
+    let (file, restored) = (database(&setup), new_setup());
+    let before = fs::read(&file).unwrap();
+    let status = ok(
+        &setup,
+        &format!("snapshot status {} -w json", file.display()),
+    );
+    assert_has(
+        &status,
+        &["\"revision\":22,\"totalKey\":21", "quota-backend-bytes"],
+    );
+    let restore = format!(
+        "snapshot restore {} --data-dir {}",
+        file.display(),
+        restored.data_dir().display()
+    );
+    fails(&setup, &restore, &["--skip-hash-check"]);
+    ok(&setup, &format!("{restore} --skip-hash-check"));
+    assert!(fs::read(&file).unwrap() == before);
+    let _servers = [setup.start().unwrap(), restored.start().unwrap()];
+    let all = "get k z";
+    assert_eq!(ok(&restored, all), ok(&setup, all));
+}
+
+#[test]
+fn directory_inside_the_data_directory_is_refused_with_a_hint() {
+    let setup = new_setup();
+    setup.start().unwrap().terminate().unwrap();
+    let dir = setup
+        .data_dir()
+        .canonicalize()
+        .unwrap()
+        .display()
+        .to_string();
+    for command in ["data inspect", "data to-etcd", "defrag --data-dir"] {
+        for inside in ["member", "member/snap"] {
+            let hint = format!("use the data directory {dir}");
+            fails(&setup, &format!("{command} {dir}/{inside}"), &[&hint]);
+        }
+    }
+}

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::BACKEND_FILE;
-use quorate_disk::{Disk, File, Mapped, OpenMode};
+use quorate_disk::{Disk, File, FreeSpace, Mapped, OpenMode};
 
 use super::Metrics;
 use crate::config::GoDuration;
@@ -121,6 +121,10 @@ impl Disk for MeteredDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.sync_dir(path)
     }
+
+    fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
+        self.disk.free_space(path)
+    }
 }
 
 struct MeteredFile {
@@ -172,6 +176,10 @@ impl File for MeteredFile {
 
     fn is_removed(&self) -> io::Result<bool> {
         self.file.is_removed()
+    }
+
+    fn has_other_handles(&self) -> io::Result<bool> {
+        self.file.has_other_handles()
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -140,6 +140,7 @@ fn run_action(action: Action, invocation: Invocation) -> Outcome {
     match action {
         Action::DataDropEtcd => data::drop_etcd(&invocation),
         Action::DataInspect => data::inspect(&invocation),
+        Action::DataSalvage => data::salvage(&invocation),
         Action::DataToEtcd => data::to_etcd(&invocation),
         Action::SnapshotRestore => snapshot::restore(&invocation),
         Action::SnapshotStatus => snapshot::status(&invocation),

@@ -21,6 +21,7 @@
 //! | `traces` | sends spans to the collector, if tracing is enabled |
 //! | `profile` | records and encodes a profile; it exists only while needed |
 //! | `mlock` | keeps the database file in RAM, with `--memory-mlock` |
+//! | `start-progress` | extends the time limit of the service manager while the start works; it ends when the member is ready |
 //! | `signals` | waits for SIGTERM and SIGINT |
 //! | main | starts and stops the others, and chooses their scheduling policy |
 

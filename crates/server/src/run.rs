@@ -40,7 +40,7 @@ use crate::raft_loop::{ExitReason, RaftLoop, SharedRaftLoop};
 use crate::recovery;
 use crate::resources::Resources;
 use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
-use crate::sd_notify;
+use crate::sd_notify::{self, StartProgress};
 use crate::signals;
 use crate::snapshot::SnapshotReceiver;
 use crate::startup_log;
@@ -122,6 +122,7 @@ fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, St
 /// start.
 fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     let exporter = prepare_process(config)?;
+    let start_progress = StartProgress::report();
     let resources = Resources::detect(config);
     resources.log();
     let (threads, budgets) = (resources.threads, resources.budgets);
@@ -189,6 +190,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
         bound_server,
         &parts,
         &queue,
+        start_progress,
     );
     if let Some(server) = metrics_server {
         server.close();
@@ -257,6 +259,7 @@ fn run_main_loop(
     server: BoundServer,
     parts: &ServiceParts,
     queue: &Queue,
+    mut start_progress: Option<StartProgress>,
 ) -> ExitCode {
     let mut bound = Some(server);
     let mut serving = None;
@@ -274,6 +277,7 @@ fn run_main_loop(
                 tracing::info!("ready to serve client requests");
                 if let Some(server) = bound.take() {
                     serving = Some(start_connection_threads(config, server, parts));
+                    drop(start_progress.take());
                     sd_notify::notify_systemd();
                 }
             }

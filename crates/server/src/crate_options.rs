@@ -173,8 +173,6 @@ pub(crate) fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(crate) use crate::resources::system_threads as connection_threads;
-
 /// Returns the options of the API server. Also raises the process' limit of open files, from which the limit of
 /// connections is derived.
 pub(crate) fn api_server_options(

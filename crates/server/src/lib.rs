@@ -61,6 +61,7 @@ mod scheduling;
 mod sd_notify;
 mod signals;
 mod snapshot;
+mod start_error;
 mod startup_log;
 mod tls;
 mod v2_options;

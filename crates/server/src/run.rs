@@ -43,6 +43,7 @@ use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
 use crate::sd_notify::{self, StartProgress};
 use crate::signals;
 use crate::snapshot::SnapshotReceiver;
+use crate::start_error::StartError;
 use crate::startup_log;
 use crate::tls::{self, Acceptors};
 
@@ -54,29 +55,6 @@ enum MainEvent {
     Ready,
     Signal,
     RaftLoopExited(ExitReason),
-}
-
-/// Reason why a member did not start, and the message with which it is logged.
-struct StartError {
-    message: &'static str,
-    reason: String,
-}
-
-impl StartError {
-    /// Creates the error of a member that could not found or join its cluster.
-    ///
-    /// Differs from etcd, which logs this message for any cause.
-    fn of_discovery(reason: String) -> Self {
-        let message = "discovery failed";
-        Self { message, reason }
-    }
-}
-
-impl From<String> for StartError {
-    fn from(reason: String) -> Self {
-        let message = "failed to start etcd";
-        Self { message, reason }
-    }
 }
 
 /// Runs a member until it is stopped or cannot continue.

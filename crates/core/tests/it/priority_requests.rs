@@ -222,6 +222,6 @@ fn forwarded_proposals_wait_while_the_flush_is_far_behind() {
 
     flush.run().unwrap();
     leader.member.handle_flushed();
-    leader.tick();
+    leader.exchange(MessageType::MsgHeartbeatResp, Message::default());
     assert_eq!(leader.member.status().appended(), appended + 1);
 }

@@ -74,6 +74,10 @@ mod tests {
     use super::*;
 
     /// Returns the limit of a process in `groups`. `mount` has the root and the file system of the folder with `files`.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "these files stand for those of the kernel"
+    )]
     fn limit(groups: &str, mount: (&str, &str), files: &[(&str, &str)]) -> Option<u64> {
         let dir = tempfile::tempdir().unwrap();
         let (point, (root, file_system)) = (dir.path().join("fs"), mount);

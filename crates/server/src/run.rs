@@ -120,22 +120,15 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     // The additional mailbox is for the metrics listeners.
     let mailboxes = Mailboxes::new(threads + 1).with_waiting_bytes_max(budgets.waiting_writes);
     let queue = Queue::with_message_bytes_max(budgets.uncommitted);
+    let peer_setup = PeerSetup {
+        listeners: listeners.peers,
+        tls: peer_tls,
+        recovery,
+        remotes,
+        logger,
+    };
     let started = start_raft_loop(
-        config,
-        &budgets,
-        opened,
-        clock,
-        &queue,
-        &metrics,
-        &mailboxes,
-        &events,
-        PeerSetup {
-            listeners: listeners.peers,
-            tls: peer_tls,
-            recovery,
-            remotes,
-            logger,
-        },
+        config, &budgets, opened, clock, &queue, &metrics, &mailboxes, &events, peer_setup,
     )?;
     // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
     signals::mark_started();

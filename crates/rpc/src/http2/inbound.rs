@@ -11,6 +11,9 @@ use crate::request_budget::{RequestPermit, Reservation};
 use crate::status::{Code, Status};
 use crate::thread_state::ThreadState;
 
+/// Message of a unary call, and its memory if it is large.
+type UnaryRequest = (Bytes, Option<Box<Reservation>>);
+
 /// Reader of the messages of one stream. The flow-control window opens only as they are read.
 #[derive(Debug)]
 pub(crate) struct MessageStream {
@@ -64,7 +67,7 @@ impl MessageStream {
     pub(crate) fn poll_unary(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<(Bytes, Option<Box<Reservation>>), Status>> {
+    ) -> Poll<Result<UnaryRequest, Status>> {
         let message = ready!(self.poll_next(cx))?;
         let message = message.ok_or(Status::fixed(Code::Unknown, "EOF"))?;
         Poll::Ready(Ok((message, self.permit.finish())))

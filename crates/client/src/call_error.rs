@@ -26,6 +26,20 @@ impl CallError {
     pub fn is(&self, message: &str) -> bool {
         matches!(self, CallError::Status(status) if status.message() == message)
     }
+
+    /// Returns the text that etcd's client logs for a failed attempt.
+    pub(crate) fn log_text(&self) -> String {
+        match self {
+            CallError::DeadlineExceeded => {
+                rpc_text(&Status::deadline_exceeded("no endpoint answered in time"))
+            }
+            CallError::NotConnected(error) => rpc_text(&Status::deadline_exceeded(format!(
+                "latest balancer error: last connection error: connection error: desc = \"{error}\""
+            ))),
+            CallError::Status(status) => rpc_text(status),
+            CallError::NoEndpoints => self.to_string(),
+        }
+    }
 }
 
 impl std::fmt::Display for CallError {

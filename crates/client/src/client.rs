@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::call_error::{CallError, is_unreached, is_unsent, rpc_text};
+use crate::call_error::{CallError, is_unreached, is_unsent};
 use crate::channel::{self, ConnectError, Opened, Reconnect};
 use crate::deadline::{Deadline, with_deadline};
 use crate::endpoint::Endpoint;
@@ -464,23 +464,13 @@ impl Client {
 
     /// Logs a failed attempt of a call through the settings' `warn` function, in the words of etcd's client.
     fn warn(&self, method: &str, attempt: u32, error: &CallError) {
-        let text = match error {
-            CallError::DeadlineExceeded => {
-                rpc_text(&Status::deadline_exceeded("no endpoint answered in time"))
-            }
-            CallError::NotConnected(error) => rpc_text(&Status::deadline_exceeded(format!(
-                "latest balancer error: last connection error: connection error: desc = \"{error}\""
-            ))),
-            CallError::Status(status) => rpc_text(status),
-            CallError::NoEndpoints => error.to_string(),
-        };
         (self.settings.warn)(&Warning {
             message: "retrying of unary invoker failed",
             fields: &[
                 ("target", &self.settings.endpoints.join(",")),
                 ("method", path(method).as_str()),
                 ("attempt", &attempt.to_string()),
-                ("error", &text),
+                ("error", &error.log_text()),
             ],
         });
     }

@@ -123,6 +123,17 @@ async fn set_up(admin: &Client, grants: &[Grant; 3]) {
     admin.must("auth/enable", json!({})).await;
 }
 
+/// Returns true for the combinations that would only take time. `token` is the index of the token, and 0 stands for none.
+fn is_left_out(name: Option<&str>, token: usize, route: Route) -> bool {
+    match (name, route) {
+        (None, Route::Gateway | Route::ForeignGateway) => true,
+        (Some("root"), Route::Grpc) | (None, _) | (Some(""), Route::Gateway) => false,
+        (Some("root"), Route::Gateway) => token > 3,
+        (Some("root"), _) => !matches!(token, 0 | 2),
+        _ => token > 0 || route != Route::Grpc,
+    }
+}
+
 /// Sets a member up, and returns clients with all kinds of credentials, each with the caller that it must be taken for.
 async fn clients(
     member: &TestMember,
@@ -169,16 +180,8 @@ async fn clients(
     for (name, http) in connections {
         for (at, token) in tokens.iter().enumerate() {
             for route in [Route::Grpc, Route::ForeignGateway, Route::Gateway] {
-                // These combinations would only take time.
-                let is_left_out = match (name, route) {
-                    (None, Route::Gateway | Route::ForeignGateway) => true,
-                    (Some("root"), Route::Grpc) | (None, _) | (Some(""), Route::Gateway) => false,
-                    (Some("root"), Route::Gateway) => at > 3,
-                    (Some("root"), _) => !matches!(at, 0 | 2),
-                    _ => token.is_some() || route != Route::Grpc,
-                };
                 let caller = match (token, name, route) {
-                    _ if is_left_out => continue,
+                    _ if is_left_out(name, at, route) => continue,
                     (None, Some(name), Route::Gateway) if !name.is_empty() => {
                         Caller::NamedAtGateway
                     }

@@ -1,9 +1,10 @@
 //! Key files of signed tokens, and their rotation.
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::{AuthReader, JwtKeys, JwtOptions};
+use quorate_go_std::pem;
 use quorate_tls::{Files, Watched};
 
 use crate::config::JwtConfig;
@@ -91,7 +92,10 @@ fn options(config: &JwtConfig, files: &Files) -> Result<JwtOptions, quorate_tls:
             "{} is empty",
             file.display()
         ))),
-        Some((_, bytes)) => Ok(bytes.to_vec()),
+        Some((file, bytes)) => {
+            warn_about_unused_keys(file, bytes);
+            Ok(bytes.to_vec())
+        }
         None => Ok(Vec::new()),
     };
     let mut options = JwtOptions::default();
@@ -100,4 +104,40 @@ fn options(config: &JwtConfig, files: &Files) -> Result<JwtOptions, quorate_tls:
     options.private_key = bytes(&config.private_key_file)?;
     options.ttl_ms = config.ttl.map_or(options.ttl_ms, ms);
     Ok(options)
+}
+
+/// Warns about the blocks of a key file that an operator may expect to be used.
+fn warn_about_unused_keys(file: &Path, bytes: &[u8]) {
+    if let Some(line) = first_unused_line(bytes) {
+        tracing::warn!(
+            file = %file.display(),
+            line,
+            "ignored a PEM block; only the first private and the first public key of a file count, and none that is commented out"
+        );
+    }
+}
+
+/// Returns the line of the first block that is commented out, or that is a second private or public key.
+fn first_unused_line(bytes: &[u8]) -> Option<usize> {
+    let file = pem::read(bytes).ok()?;
+    let second = |ending: &str| {
+        let mut keys = file.blocks.iter().filter(|one| one.label.ends_with(ending));
+        keys.nth(1).map(|key| key.line)
+    };
+    let lines = ["PRIVATE KEY", "PUBLIC KEY"].into_iter().filter_map(second);
+    lines.chain(file.quoted_lines.first().copied()).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_key_of_a_kind_is_reported() {
+        let block = |label| format!("-----BEGIN {label}-----\nAQID\n-----END {label}-----\n");
+        let pair = block("EC PRIVATE KEY") + &block("PUBLIC KEY");
+        assert_eq!(first_unused_line(pair.as_bytes()), None);
+        let more = pair + &block("RSA PUBLIC KEY");
+        assert_eq!(first_unused_line(more.as_bytes()), Some(7));
+    }
 }

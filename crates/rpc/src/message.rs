@@ -105,6 +105,15 @@ impl Message {
         builder.finish()
     }
 
+    /// Creates a message from its encoded bytes. Long ones are not copied, and are dropped when they are sent.
+    #[doc(hidden)]
+    pub fn from_encoded(body: &Bytes) -> Self {
+        let mut builder = MessageBuilder::with_shared(body.len(), 0, [body.len()].into_iter());
+        builder.begin(body.len());
+        builder.append_shared(body);
+        builder.finish()
+    }
+
     /// Returns the total length with the prefixes, in bytes.
     pub fn wire_len(&self) -> usize {
         self.wire_len

@@ -8,6 +8,7 @@ mod members;
 mod message;
 mod namespace;
 mod options;
+mod response_budget;
 mod service;
 mod tls;
 mod upstream;
@@ -46,6 +47,7 @@ struct Shared {
     endpoints: RwLock<Vec<String>>,
     cache: Mutex<Cache>,
     hub: Mutex<watch::Hub>,
+    responses: response_budget::ProcessBudget,
 }
 
 /// Starts the gRPC proxy's listeners and threads, calls `on_ready`, and blocks. Returns only if the start fails or a
@@ -85,6 +87,7 @@ pub(crate) fn run(
         endpoints: RwLock::new(options.client.endpoints.clone()),
         cache: Mutex::default(),
         hub: Mutex::default(),
+        responses: response_budget::ProcessBudget::default(),
         options,
     });
     let (server, registry) = api_server(&shared, listeners);

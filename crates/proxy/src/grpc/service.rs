@@ -8,13 +8,13 @@ use quorate_go_std::GoDuration;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_rpc::{
-    Code, HttpRequest, HttpResponse, LocalBoxFuture, Metadata, Method, MethodKind, Registry,
-    RequestStream, ResponseSink, Service, Status, UnaryResponse,
+    Code, HttpRequest, HttpResponse, LocalBoxFuture, Message, Metadata, Method, MethodKind,
+    Registry, RequestStream, ResponseSink, Service, Status, UnaryResponse,
 };
 use tokio::time::Instant;
 
 use super::cache::KeyRange;
-use super::message::{decode, encode, response, rewrite};
+use super::message::{decode, encode, rewrite};
 use super::upstream::{Upstream, is_read};
 use super::{Shared, http, leasing, members, watch};
 
@@ -33,7 +33,7 @@ impl Service for Proxy {
             let started = proxy.shared.options.logs_calls.then(Instant::now);
             let result = proxy.respond(method, &metadata, body).await;
             log_call(started, method, result.as_ref().err());
-            Ok(response(&[&result?]))
+            Ok(Message::from_encoded(&result?))
         })
     }
 
@@ -129,8 +129,8 @@ impl Proxy {
         metadata: &Metadata,
         body: Bytes,
     ) -> Result<Bytes, Status> {
-        let response = self.upstream.unary(method, metadata, body).await?;
-        self.shared.namespace.response(method, response)
+        let (response, reservation) = self.upstream.unary(method, metadata, body).await?;
+        Ok(reservation.attach(self.shared.namespace.response(method, response)?))
     }
 
     /// Serves a prepared `Range` request. A serializable one uses the cache, unless the caller requires a leader; any
@@ -212,8 +212,8 @@ impl Proxy {
         };
         let receive = async {
             while let Some(message) = responses.next().await? {
-                let message = response(&[&self.shared.namespace.response(method, message)?]);
-                outbound.send(message).await?;
+                let message = self.shared.namespace.response(method, message)?;
+                outbound.send(Message::from_encoded(&message)).await?;
             }
             Ok::<(), Status>(())
         };

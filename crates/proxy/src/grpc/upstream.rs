@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::message::{decode, encode};
+use super::response_budget::{ConnectionBudgets, Reservation};
 
 /// Longest time for which a call waits for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,6 +48,7 @@ pub(super) struct Upstream {
     unreachable: Mutex<BTreeSet<String>>,
     streams: Rc<Cell<usize>>,
     pending_bytes: Rc<Cell<usize>>,
+    response_budgets: ConnectionBudgets,
 }
 
 struct Connection {
@@ -72,6 +74,7 @@ impl Upstream {
             unreachable: Mutex::default(),
             streams: Rc::default(),
             pending_bytes: Rc::default(),
+            response_budgets: ConnectionBudgets::default(),
         })
     }
 
@@ -81,30 +84,31 @@ impl Upstream {
         method: Method,
         request: &impl prost::Message,
     ) -> Result<A, Status> {
-        decode(
-            &self
-                .unary(method, &Metadata::default(), encode(request))
-                .await?,
-        )
+        let metadata = Metadata::default();
+        decode(&self.unary(method, &metadata, encode(request)).await?.0)
     }
 
     /// Sends a unary call to a member. It is repeated on another member only if it is a read, or if it has not been
-    /// executed. Fails at once if the request is too large, or too many bytes of requests are pending.
+    /// executed. Fails at once if the request is too large, or too many bytes of requests are pending. A large response
+    /// waits for memory, which the returned reservation holds.
     pub(super) async fn unary(
         self: &Rc<Self>,
         method: Method,
         metadata: &Metadata,
         request: Bytes,
-    ) -> Result<Bytes, Status> {
+    ) -> Result<(Bytes, Reservation), Status> {
         self.check_size(&request)?;
         let bytes = request.len() + CALL_OVERHEAD_BYTES;
         let _permit = Permit::take(&self.pending_bytes, bytes, PENDING_BYTES_MAX)
             .ok_or(Status::REQUEST_TOO_MANY_REQUESTS)?;
         let fields = fields(metadata)?;
-        self.retry(is_read(method), async |connection| {
-            connection.unary(method, &fields, request.clone()).await
-        })
-        .await
+        let (process, client) = (&self.shared.responses, Metadata::current_connection());
+        let reservation = self.response_budgets.reservation(process, client);
+        let attempt = async |connection: &Rc<Connection>| {
+            let channel = reservation.gate(&connection.channel);
+            unary(&channel, method, &fields, request.clone()).await
+        };
+        Ok((self.retry(is_read(method), attempt).await?, reservation))
     }
 
     /// Opens a streaming call with its first request. If `has_more` is true, also returns a sender for further
@@ -280,7 +284,7 @@ impl Upstream {
             if *self.shared.endpoints.read() == [connection.endpoint.as_str()] {
                 continue;
             }
-            let check = connection.unary(Method::HealthCheck, &[], Bytes::new());
+            let check = unary(&connection.channel, Method::HealthCheck, &[], Bytes::new());
             match timeout(HEALTH_TIMEOUT, check).await {
                 Ok(Ok(_) | Err(RawError::Status(..))) => {}
                 Ok(Err(error)) => drop(self.handle_error(&connection, &error)),
@@ -295,22 +299,6 @@ impl Upstream {
 }
 
 impl Connection {
-    async fn unary(
-        &self,
-        method: Method,
-        fields: &[(&'static str, &str)],
-        request: Bytes,
-    ) -> Result<Bytes, RawError> {
-        let (_, requests) = queue(request);
-        let mut responses = self.channel.call(method.path(), fields, requests).await?;
-        match responses.message().await? {
-            Some(response) if responses.message().await?.is_none() => Ok(response),
-            _ => Err(RawError::Interrupted(
-                "the call has not exactly one response".to_owned(),
-            )),
-        }
-    }
-
     /// Awaits a call, but fails it as soon as the health check finds that the member does not respond.
     async fn unless_silent<T>(
         &self,
@@ -333,6 +321,23 @@ impl Responses {
             .unless_silent(self.responses.message())
             .await;
         message.map_err(|error| self.upstream.handle_error(&self.connection, &error))
+    }
+}
+
+/// Sends a unary call once.
+async fn unary(
+    channel: &RawChannel,
+    method: Method,
+    fields: &[(&'static str, &str)],
+    request: Bytes,
+) -> Result<Bytes, RawError> {
+    let (_, requests) = queue(request);
+    let mut responses = channel.call(method.path(), fields, requests).await?;
+    match responses.message().await? {
+        Some(response) if responses.message().await?.is_none() => Ok(response),
+        _ => Err(RawError::Interrupted(
+            "the call has not exactly one response".to_owned(),
+        )),
     }
 }
 

@@ -65,6 +65,10 @@ impl Service for Proxy {
 
     /// Does nothing: the timers of the proxy are tasks.
     fn tick(&self, _now_ms: u64) {}
+
+    fn next_tick_ms(&self, _now_ms: u64) -> u64 {
+        u64::MAX
+    }
 }
 
 impl Proxy {

@@ -8,7 +8,6 @@ use quorate_dns::Resolver;
 use quorate_go_std::split_host_port;
 use quorate_log::{Level, Logger, Record};
 use quorate_tls::{ClientTls, TlsOptions, go_error_text};
-use tokio::net::TcpStream;
 
 use crate::flags::Flags;
 
@@ -160,7 +159,7 @@ async fn verify(tls: &ClientTls, address: &str, domain: &str) -> Result<(), Stri
     let host = split_host_port(address).map_or(address, |(host, _)| host);
     let mut reason = String::new();
     for name in [domain, host] {
-        let socket = TcpStream::connect(address)
+        let socket = quorate_net::dial(address, None)
             .await
             .map_err(|error| error.to_string())?;
         match tls.connect(name.trim_end_matches('.'), socket).await {

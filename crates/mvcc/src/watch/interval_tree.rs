@@ -272,12 +272,6 @@ mod tests {
 
     type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
-    impl Ranges for Vec<PackedRange> {
-        fn range(&self, number: u32) -> &PackedRange {
-            &self[number as usize]
-        }
-    }
-
     fn check(tree: &IntervalTree, ranges: &impl Ranges, model: &BTreeMap<Bounds, u32>) {
         for key in 0..=40u8 {
             let mut found = Vec::new();

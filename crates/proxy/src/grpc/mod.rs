@@ -50,6 +50,23 @@ struct Shared {
     responses: response_budget::ProcessBudget,
 }
 
+impl Shared {
+    fn new(options: Options) -> Self {
+        Self {
+            namespace: Namespace(options.namespace.clone().unwrap_or_default().into()),
+            leasing_prefix: options
+                .leasing_prefix
+                .clone()
+                .map(|prefix| Namespace(prefix.into())),
+            endpoints: RwLock::new(options.client.endpoints.clone()),
+            cache: Mutex::default(),
+            hub: Mutex::default(),
+            responses: response_budget::ProcessBudget::default(),
+            options,
+        }
+    }
+}
+
 /// Starts the gRPC proxy's listeners and threads, calls `on_ready`, and blocks. Returns only if the start fails or a
 /// thread ends. `args` is the command line that the profiling endpoint shows.
 pub(crate) fn run(
@@ -78,18 +95,7 @@ pub(crate) fn run(
         quorate_profile::enable_heap_sampling();
         tracing::info!(path = "/debug/pprof", "gRPC proxy enabled pprof");
     }
-    let shared = Arc::new(Shared {
-        namespace: Namespace(options.namespace.clone().unwrap_or_default().into()),
-        leasing_prefix: options
-            .leasing_prefix
-            .clone()
-            .map(|prefix| Namespace(prefix.into())),
-        endpoints: RwLock::new(options.client.endpoints.clone()),
-        cache: Mutex::default(),
-        hub: Mutex::default(),
-        responses: response_budget::ProcessBudget::default(),
-        options,
-    });
+    let shared = Arc::new(Shared::new(options));
     let (server, registry) = api_server(&shared, listeners);
     let first_endpoint = process::random().index(shared.options.client.endpoints.len());
     let (report_end, ended) = mpsc::sync_channel(THREADS_MAX);

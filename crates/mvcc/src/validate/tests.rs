@@ -33,15 +33,19 @@ fn nested(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> RequestOp {
 }
 
 fn check(success: Vec<RequestOp>) -> Result<(), Error> {
+    let compare = vec![Compare {
+        key: "k".into(),
+        ..Default::default()
+    }];
     let request = TxnRequest {
-        compare: Vec::new(),
+        compare: compare.clone(),
         success: success.clone(),
         failure: Vec::new(),
     };
     let result = txn(&request, &Limits::default());
     // Both branches have the same checks.
     let swapped = TxnRequest {
-        compare: Vec::new(),
+        compare,
         success: Vec::new(),
         failure: success,
     };

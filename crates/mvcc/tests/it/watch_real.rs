@@ -33,6 +33,7 @@ impl Pair {
             outbox_bytes_per_watcher: 2000,
             stretch_rows: if seed < 40 { 4 } else { 1 },
             fragment_bytes: 200,
+            watchers_per_step: if seed % 4 == 1 { 1 } else { 4096 },
             stretches_kept: usize::from(seed.is_multiple_of(2)),
             ..WatchOptions::default()
         };

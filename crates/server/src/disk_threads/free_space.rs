@@ -143,7 +143,9 @@ impl Reserve {
     fn release_if_needed(&mut self) {
         // This comes before the first refusal.
         if free_bytes(&*self.disk, &self.dir) < RESERVE_BYTES + LOG_BYTES_MIN {
-            let _ = self.disk.remove_file(&self.path);
+            // A file system may hand out the blocks only when the removal is durable.
+            let removed = self.disk.remove_file(&self.path);
+            let _ = removed.and_then(|()| self.disk.sync_dir(&self.dir));
             self.is_made = false;
         }
     }

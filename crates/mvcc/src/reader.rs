@@ -366,15 +366,32 @@ impl History for Reader {
         if from >= to {
             return Ok(Vec::new());
         }
-        let txn = self.shared.backend.read()?;
-        let rows = txn.revisions(from, to, rows_max.max(1), bytes_max)?;
+        let read = || {
+            let txn = self.shared.backend.read()?;
+            Ok(txn.revisions(from, to, rows_max.max(1), bytes_max)?)
+        };
+        // A damaged value also fails the transactions that others have open at that moment.
+        let rows = match read() {
+            Err(error) if self.is_damaged_value(&error) => read(),
+            rows => rows,
+        }?;
         rows.into_iter()
             .map(|row| event_of(row.rev, row.tombstone, row.record))
             .collect()
     }
 
     fn value_before(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, Error> {
-        Reader::value_before(self, key, revision)
+        match Reader::value_before(self, key, revision) {
+            Err(error) if self.is_damaged_value(&error) => Ok(None),
+            other => other,
+        }
+    }
+
+    fn is_damaged_value(&self, error: &Error) -> bool {
+        matches!(
+            error,
+            Error::Backend(quorate_backend::Error::Corrupt { .. })
+        ) && !self.shared.backend.is_unreadable()
     }
 }
 

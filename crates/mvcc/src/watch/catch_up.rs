@@ -75,7 +75,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Cancels up to `watchers_per_step` unsynced watchers whose next revision is compacted and no longer in the log, which
-    /// begins at `log_first`. A watcher whose stream is full becomes a victim instead.
+    /// begins at `log_first`.
     fn cancel_compacted(&mut self, log_first: i64) {
         let compact_revision = self.source.compact_revision();
         let oldest_available = compact_revision.min(log_first);
@@ -85,6 +85,27 @@ impl<H: History> WatchHub<H> {
             .take(self.options.watchers_per_step)
             .copied()
             .collect();
+        self.cancel_unsynced(overtaken, compact_revision);
+    }
+
+    /// Cancels the unsynced watchers that need revision `from` next, if `error` means that a damaged value lies ahead of them.
+    /// Their clients read the current state again, as after a compaction. Returns any other error.
+    pub(super) fn cancel_at_damage(&mut self, from: i64, error: Error) -> Result<(), Error> {
+        if !self.source.is_damaged_value(&error) {
+            return Err(error);
+        }
+        let stuck = self.unsynced.range((from, 0)..(from + 1, 0));
+        let stuck = stuck
+            .take(self.options.watchers_per_step)
+            .copied()
+            .collect();
+        self.cancel_unsynced(stuck, self.synced_revision + 1);
+        Ok(())
+    }
+
+    /// Cancels unsynced watchers, each given after its next revision, as compacted. A watcher whose stream is full becomes a
+    /// victim instead.
+    fn cancel_unsynced(&mut self, overtaken: Vec<(i64, u32)>, compact_revision: i64) {
         for (next, watcher) in overtaken {
             if self.streams.at(self.watchers[watcher].stream).has_room() {
                 self.cancel_as_compacted(watcher, compact_revision);
@@ -100,12 +121,13 @@ impl<H: History> WatchHub<H> {
         let to = self.synced_revision + 1;
         let event_range = match self.find_event_range(from, to) {
             Some(event_range) => event_range,
-            None => match self.read_history(from, to)? {
+            None => match self.read_history(from, to) {
+                Err(error) => return self.cancel_at_damage(from, error).map(|()| from + 1),
                 // Rows may have been removed during the read, but the compact revision moves before that. The next step cancels
                 // the watchers whose history is compacted.
                 _ if from < self.source.compact_revision() => return Ok(from),
-                HistoryRead::Large { main } => return Ok(self.catch_up_large(from, main)),
-                HistoryRead::Revisions(revisions) => {
+                Ok(HistoryRead::Large { main }) => return Ok(self.catch_up_large(from, main)),
+                Ok(HistoryRead::Revisions(revisions)) => {
                     let event_range = Arc::new(EventRange::new(from, to, revisions));
                     self.event_ranges
                         .insert(&event_range, self.options.stretches_kept);

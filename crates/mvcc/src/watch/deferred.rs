@@ -26,6 +26,8 @@ pub struct DeferredResponse {
     /// Events that were read and not returned yet.
     builder: BatchBuilder,
     stage: Stage,
+    /// True if one of the events cannot be read.
+    is_damaged: bool,
 }
 
 /// Result of [`WatchHub::read_deferred`].
@@ -118,6 +120,7 @@ impl DeferredResponse {
             accepts_parts,
             builder: BatchBuilder::default(),
             stage: Stage::Collecting,
+            is_damaged: false,
         })
     }
 
@@ -269,13 +272,21 @@ impl<H: History> WatchHub<H> {
     /// measured first and then returned in parts.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if a compaction has overtaken the response: call [`cancel_deferred`](WatchHub::cancel_deferred).
+    /// [`Error::Compacted`] if a compaction has overtaken the response, or one of its values is damaged: call
+    /// [`cancel_deferred`](WatchHub::cancel_deferred).
     /// After an error of the backend, the stream must be closed, since its client would miss events.
     pub fn read_deferred(
         &mut self,
         response: &mut DeferredResponse,
     ) -> Result<ResponsePart, Error> {
-        let is_end = response.is_done() || response.read(&self.source, &self.options)?;
+        let is_end = response.is_done()
+            || match response.read(&self.source, &self.options) {
+                Err(error) if self.source.is_damaged_value(&error) => {
+                    response.is_damaged = true;
+                    return Err(Error::Compacted);
+                }
+                read => read?,
+            };
         // Any number of streams may be reading, so each keeps little.
         let bytes_max = self.response_bytes_max.unwrap_or(usize::MAX);
         let bytes_max = bytes_max.min(self.options.stretch_bytes);
@@ -310,7 +321,10 @@ impl<H: History> WatchHub<H> {
             self.make_compacted(watcher);
         }
         self.resume_victims(at);
-        let compact_revision = self.source.compact_revision();
+        let compact_revision = match response.is_damaged {
+            true => self.synced_revision + 1,
+            false => self.source.compact_revision(),
+        };
         Some(WatchResponse::compacted(watch_id, compact_revision))
     }
 }

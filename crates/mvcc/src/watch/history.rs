@@ -64,6 +64,12 @@ pub trait History {
     /// # Errors
     /// The backend fails or a record is damaged.
     fn value_before(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, Error>;
+
+    /// Returns true if an error of a read means that only some values are damaged, and that all others can still be read.
+    #[doc(hidden)]
+    fn is_damaged_value(&self, _error: &Error) -> bool {
+        false
+    }
 }
 
 /// All events from one revision to another.

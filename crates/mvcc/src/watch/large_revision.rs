@@ -139,7 +139,10 @@ impl<H: History> WatchHub<H> {
             return Ok(false);
         };
         let main = search.spans.next.main;
-        let events = self.read_events(search.spans.next..start_of(main + 1))?;
+        let events = match self.read_events(search.spans.next..start_of(main + 1)) {
+            Ok(events) => events,
+            Err(error) => return self.cancel_at_damage(search.from, error).map(|()| true),
+        };
         if search.from < self.source.compact_revision() {
             // The next step cancels the watchers whose history is compacted.
             return Ok(true);

@@ -421,3 +421,66 @@ fn watch_hub_can_be_sent_to_another_thread() {
     fn is_send<T: Send>() {}
     is_send::<WatchHub>();
 }
+
+/// Returns a store whose value of `big` at revision 2 is damaged, and a hub for it that defers above `bytes_max`.
+fn with_damaged_value(bytes_max: usize) -> (Db, WatchHub) {
+    let mut db = Db::new(Options::default());
+    let put = |key: &str, value: String| op(Request::RequestPut(crate::harness::put(key, &value)));
+    let mut puts: Vec<_> = (0..10).map(|n| put(&format!("a{n}"), "v".into())).collect();
+    puts.push(put("big", format!("{0}MARK{0}", " ".repeat(50_000))));
+    db.txn(&txn(puts)).unwrap();
+    let db = db.reopen(None);
+    let path = std::path::Path::new("/data/db");
+    let mut bytes = db.disk.peek(path).unwrap();
+    let at = bytes.windows(4).position(|found| found == b"MARK").unwrap();
+    bytes[at] ^= 1;
+    db.disk.poke(path, bytes).unwrap();
+    let options = WatchOptions {
+        stretch_rows: 2,
+        ..WatchOptions::default()
+    };
+    let hub = WatchHub::new(db.reader(), options).with_deferred_events(bytes_max);
+    (db, hub)
+}
+
+#[test]
+fn damaged_previous_value_is_left_out_of_its_event() {
+    let (mut db, mut hub) = with_damaged_value(1 << 20);
+    let stream = hub.open_stream(0);
+    let create = WatchCreate {
+        prev_kv: true,
+        ..watch_key("big", 0)
+    };
+    hub.create(stream, create);
+    let put = crate::harness::put("big", "new");
+    db.apply(|store, txn| store.put_within(txn, &put, |_| false, None))
+        .unwrap();
+    while hub.advance().unwrap() {}
+    assert_eq!(decode(&hub.take(stream, usize::MAX)[1])[0].prev_kv, None);
+}
+
+#[test]
+fn watchers_of_history_with_a_damaged_value_are_cancelled_as_compacted() {
+    // The damage is met by a catch-up, by the reader of a deferred response, or by a search for many watchers.
+    for (bytes_max, watchers) in [(1 << 20, 1), (100, 1), (100, 6)] {
+        let (_db, mut hub) = with_damaged_value(bytes_max);
+        let stream = hub.open_stream(0);
+        for _ in 0..watchers {
+            let create = WatchCreate {
+                start_revision: 2,
+                ..watch_key("big", 0)
+            };
+            hub.create(stream, create);
+        }
+        while hub.advance().unwrap() {}
+        let mut responses = hub.take(stream, usize::MAX).split_off(watchers);
+        if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
+            let mut deferred = DeferredResponse::new(last, true).unwrap();
+            let parts = read_all(&mut hub, &mut deferred);
+            assert!(matches!(parts, Err(Error::Compacted)), "{parts:?}");
+            responses.extend(hub.cancel_deferred(stream, &mut deferred));
+        }
+        let compacted: Vec<i64> = responses.iter().map(|one| one.compact_revision).collect();
+        assert_eq!(compacted, vec![3; watchers]);
+    }
+}

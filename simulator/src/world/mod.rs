@@ -1,14 +1,11 @@
 //! World of the simulated members: the event queue, and everything that happens to them.
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
-use bytes::Bytes;
-use prost::Message as _;
-use quorate_core::{AdmissionLimits, Cluster, ClusterMember, MemberChange, SubmitResult, Token};
+use quorate_core::{AdmissionLimits, ClusterMember, MemberChange, SubmitResult, Token};
 use quorate_mvcc::StreamId;
 use quorate_proto::MemberId;
-use quorate_proto::raftpb::{ConfChange, Message};
+use quorate_proto::raftpb::Message;
 use quorate_server::bootstrap::Start;
-use quorate_wal::Entry;
 
 use crate::check::{Invariants, Violation};
 use crate::coverage::Coverage;
@@ -20,6 +17,7 @@ use crate::{Canary, Random, Trace};
 mod actions;
 mod admission;
 mod client_api;
+mod committed_entry;
 mod configuration;
 mod corruption_check;
 mod coverage_hits;
@@ -41,6 +39,7 @@ mod trace_format;
 
 use admission::MemberAdmission;
 pub(crate) use client_api::RequestDelivery;
+pub use committed_entry::CommittedEntry;
 use configuration::Configuration;
 use corruption_check::ComparisonStep;
 use digest::Digest;
@@ -49,45 +48,6 @@ use lost_disks::DiskCopy;
 use member_lists::MemberList;
 use nemesis::Nemesis;
 use operator::Operator;
-
-/// Entry of the replicated log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommittedEntry {
-    /// Index of the entry.
-    pub index: u64,
-    /// Term of the leader that appended it.
-    pub term: u64,
-    /// Entry type of raft: 0 for a request, 1 for a membership change.
-    pub kind: u8,
-    /// Encoded `InternalRaftRequest` or `ConfChange`, or no data.
-    pub data: Bytes,
-}
-
-impl CommittedEntry {
-    /// Converts an entry of the WAL, and returns it with its index.
-    pub(crate) fn of(entry: &Entry) -> (u64, Self) {
-        let committed = Self {
-            index: entry.index,
-            term: entry.term,
-            kind: entry.kind,
-            data: without_name(entry).unwrap_or_else(|| entry.data.clone()),
-        };
-        (entry.index, committed)
-    }
-}
-
-/// Returns the data of an entry that creates the cluster without the name in it, which differs between the initial members.
-/// Returns `None` for any other entry.
-fn without_name(entry: &Entry) -> Option<Bytes> {
-    if entry.term != 1 {
-        return None;
-    }
-    let mut change = ConfChange::decode(entry.data.clone()).ok()?;
-    let mut member: ClusterMember = serde_json::from_slice(change.context.as_ref()?).ok()?;
-    member.name.clear();
-    change.context = Some(Cluster::member_context(&member));
-    Some(change.encode_to_vec().into())
-}
 
 /// Origin of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -156,7 +156,7 @@ impl RaftLoop {
     }
 }
 
-fn config(quota_bytes: i64) -> Config {
+fn config(setup: &Setup) -> Config {
     Config {
         member_id: MemberId(MEMBER),
         cluster_id: ClusterId(7),
@@ -171,7 +171,7 @@ fn config(quota_bytes: i64) -> Config {
         catchup_entries: 5_000,
         flush_interval_ms: 100,
         flush_bytes: 1 << 20,
-        quota_bytes,
+        quota_bytes: setup.quota_bytes,
         lease_checkpoint: false,
         auto_compaction: quorate_core::AutoCompaction::Off,
         seed: 1,
@@ -179,7 +179,7 @@ fn config(quota_bytes: i64) -> Config {
         batch_bytes: 1 << 20,
         downgrade_check_ms: 5_000,
         strict_reconfig_check: true,
-        cluster_version: "3.7.0".to_owned(),
+        cluster_version: setup.version.unwrap_or("3.7.0").to_owned(),
         bounds: Bounds::default(),
     }
 }
@@ -272,11 +272,7 @@ fn bootstrap(setup: &Setup, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let stores = restore(&backend, setup.token_provider);
-    let mut config = config(setup.quota_bytes);
-    if let Some(version) = setup.version {
-        version.clone_into(&mut config.cluster_version);
-    }
-    let member = Member::new(config, log, stores, &logger, now_ms).unwrap();
+    let member = Member::new(config(setup), log, stores, &logger, now_ms).unwrap();
     RaftLoop {
         member,
         wal,

@@ -4,6 +4,7 @@ mod auth;
 mod cluster;
 mod import;
 mod limits;
+mod old_members;
 mod recordings;
 
 use std::process::Command;

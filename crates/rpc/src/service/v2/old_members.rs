@@ -24,8 +24,9 @@ const WITHOUT_V2_STORE: Version = Version { major: 3, minor: 6 };
 /// Source: etcd v3.7.1 api/version/version.go `MinClusterVersion`.
 const UNDECIDED: Version = Version { major: 3, minor: 0 };
 
-/// Time for which a request waits until the versions of the members are known, in milliseconds.
-const VERSIONS_WAIT_MS: u64 = 2_000;
+/// Time for which a request waits until the versions of the members are known, in milliseconds. The leader asks for
+/// them every four seconds.
+const VERSIONS_WAIT_MS: u64 = 5_000;
 const VERSIONS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Interval at which the versions are checked for the log and for open watches.
@@ -43,6 +44,8 @@ const CAUSE: &str =
 pub(super) enum OldMembers {
     None,
     Unknown,
+    /// All have been replaced, and the cluster version is about to rise.
+    JustReplaced,
     Possible,
 }
 
@@ -51,6 +54,7 @@ impl OldMembers {
     /// founder has never started, decides by the other members: their versions, and whether they have served clients.
     fn new(
         cluster: Option<Version>,
+        is_downgrading: bool,
         others: impl FnOnce() -> Vec<(Option<Version>, bool)>,
     ) -> Self {
         let of_version = |version| match version < WITHOUT_V2_STORE {
@@ -58,7 +62,13 @@ impl OldMembers {
             false => Self::None,
         };
         if let Some(version) = cluster.filter(|version| *version != UNDECIDED) {
-            return of_version(version);
+            let is_new = |(version, _)| version >= Some(WITHOUT_V2_STORE);
+            return match of_version(version) {
+                Self::Possible if !is_downgrading && others().into_iter().all(is_new) => {
+                    Self::JustReplaced
+                }
+                verdict => verdict,
+            };
         }
         let of_member = |(version, has_started)| match version {
             Some(version) => of_version(version),
@@ -74,11 +84,13 @@ impl Api {
     /// Returns whether members with another tree are in the cluster, as far as this member knows now.
     pub(super) fn old_members(&self) -> OldMembers {
         let view = &self.context.handles.view;
-        OldMembers::new(Version::parse(&view.cluster_version()), || {
+        let cluster = Version::parse(&view.cluster_version());
+        OldMembers::new(cluster, view.downgrade_target().is_some(), || {
             let members = view.members();
             let others = members.iter().filter(|m| m.id != view.member_id().0);
-            // A member publishes its name before it serves clients.
-            let known = others.map(|member| (self.version_of(member), !member.name.is_empty()));
+            // A member publishes its client URLs before it serves clients.
+            let known =
+                others.map(|member| (self.version_of(member), !member.client_ur_ls.is_empty()));
             known.collect()
         })
     }
@@ -88,7 +100,7 @@ impl Api {
         let mut deadline_ms = None;
         loop {
             let verdict = self.old_members();
-            if verdict != OldMembers::Unknown {
+            if matches!(verdict, OldMembers::None | OldMembers::Possible) {
                 return verdict == OldMembers::None;
             }
             let now_ms = self.context.now_ms();
@@ -108,7 +120,7 @@ impl Api {
     ) -> Reply {
         if self.has_only_tree().await {
             let reply = respond().await;
-            if self.old_members() != OldMembers::Possible {
+            if self.has_only_tree().await {
                 return reply;
             }
         }
@@ -189,14 +201,16 @@ mod tests {
 
     #[test]
     fn cluster_version_decides_and_otherwise_the_members_that_have_started() {
-        use OldMembers::{None, Possible, Unknown};
+        use OldMembers::{JustReplaced, None, Possible, Unknown};
         let (new, old) = (("3.7.1", true), ("3.5.24", true));
         let (unreached, never_started) = (("", true), ("", false));
         for (cluster, others, expected) in [
             ("3.7.0", &[unreached][..], None),
             ("3.6.0", &[new], None),
-            ("3.5.0", &[new], Possible),
-            ("3.4.0", &[], Possible),
+            ("3.5.0", &[new, old], Possible),
+            ("3.5.0", &[new, unreached], Possible),
+            ("3.5.0", &[new, new], JustReplaced),
+            ("3.4.0", &[], JustReplaced),
             ("", &[], None),
             ("", &[new, new], None),
             ("", &[new, unreached], Unknown),
@@ -206,7 +220,7 @@ mod tests {
             ("3.0.0", &[new, ("3.4.16", false)], Possible),
         ] {
             let known = others.iter().map(|(v, has)| (Version::parse(v), *has));
-            let verdict = OldMembers::new(Version::parse(cluster), || known.collect());
+            let verdict = OldMembers::new(Version::parse(cluster), false, || known.collect());
             assert_eq!(verdict, expected, "{cluster} {others:?}");
         }
     }

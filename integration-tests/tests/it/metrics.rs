@@ -169,6 +169,12 @@ pub(crate) async fn run_sample_load(client: &Client) {
     let _: AlarmResponse = client.call("Maintenance/Alarm", list).await.unwrap();
 }
 
+/// Metrics that etcd shows only after its first snapshot of the log.
+const AFTER_SNAPSHOT: [&str; 2] = [
+    "etcd_debugging_store_reads_total",
+    "etcd_debugging_store_writes_total",
+];
+
 /// Compares metrics with the lists and returns the differences.
 pub(crate) fn differences(ours: &Families, lists: &[&str]) -> Vec<String> {
     let mut differences = Vec::new();
@@ -178,7 +184,9 @@ pub(crate) fn differences(ours: &Families, lists: &[&str]) -> Vec<String> {
             line.split('\t').collect::<Vec<_>>().try_into().unwrap();
         known.insert(name);
         let Some(family) = ours.get(name) else {
-            differences.push(format!("{name} is missing"));
+            if !AFTER_SNAPSHOT.contains(&name) {
+                differences.push(format!("{name} is missing"));
+            }
             continue;
         };
         let our_labels = family.labels.iter().cloned().collect::<Vec<_>>().join(",");

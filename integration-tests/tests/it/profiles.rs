@@ -165,3 +165,13 @@ fn second_cpu_profile_is_rejected_and_first_does_not_delay_shutdown() {
     server.terminate().unwrap();
     assert_eq!(responses.recv().unwrap(), "The server is stopping\n");
 }
+
+#[test]
+fn memory_of_the_symbols_is_returned_after_a_profile() {
+    const KEPT_BYTES_MAX: u64 = 20 << 20;
+    let (setup, server) = start(&["--enable-pprof"]);
+    let before = server.resident_bytes().unwrap();
+    assert!(text(&setup, "/heap?debug=1").starts_with("HTTP/1.0 200 "));
+    let after = server.resident_bytes().unwrap();
+    assert!(after < before + KEPT_BYTES_MAX, "{before} to {after}");
+}

@@ -36,13 +36,10 @@ static BASE64: [[GeneralPurpose; 2]; 2] = {
 };
 
 /// Maximum number of objects and lists within one another. Only unknown fields can have that many: they are skipped
-/// without recursion, while the JSON library limits all others to 128.
-///
-/// Source: Go 1.26 encoding/json/scanner.go `maxNestingDepth`.
+/// without recursion, while the JSON library limits all others to 128. Source: Go 1.26 encoding/json/scanner.go `maxNestingDepth`.
 const DEPTH_MAX: usize = 10_000;
 
 /// Name of the time to live of a lease, the only field that is also taken in lower case.
-///
 /// Differs from etcd, which ignores `ttl` as an unknown field, and grants a lease that ends within seconds. Other names are
 /// not guessed: a request that works with etcd could get another effect, such as a key that expires.
 const TTL: &str = "TTL";

@@ -39,7 +39,7 @@ const AGENTS_THAT_IGNORE_STATUS: [&str; 2] = ["python-urllib3/", "Patroni/"];
 const CAUSE: &str =
     "members of etcd 3.5 or older may be in the cluster, and have another v2 tree; use one of them";
 
-/// Whether members with a v2 store of their own are in the cluster.
+/// Presence of members with a v2 store of their own in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum OldMembers {
     None,

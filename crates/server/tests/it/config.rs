@@ -40,8 +40,8 @@ fn invalid_flags_exit_with_status_2_and_print_usage() {
         (&["--nope"][..], "flag provided but not defined: -nope"),
         (&["--name"], "flag needs an argument: -name"),
         (
-            &["--v2-deprecation", "not-yet"],
-            "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\"",
+            &["--v2-deprecation", "never"],
+            "invalid value \"never\" for flag -v2-deprecation: invalid value \"never\"",
         ),
     ] {
         let output = quorate(args, &[]);

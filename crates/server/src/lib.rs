@@ -22,6 +22,8 @@
 //! | `profile` | records and encodes a profile; it exists only while needed |
 //! | `mlock` | keeps the database file in RAM, with `--memory-mlock` |
 //! | `start-progress` | extends the time limit of the service manager while the start works; it ends when the member is ready |
+//! | `free-space` | measures the free space of the disks, and keeps the reserve |
+//! | `summary` | reads all keys for a comparison of states; it exists only while needed |
 //! | `signals` | waits for SIGTERM and SIGINT |
 //! | main | starts and stops the others, and chooses their scheduling policy |
 

@@ -34,12 +34,37 @@ impl BudgetLimits {
 /// Number of unsent bytes up to which a connection stays open although its thread exceeds the hard limit.
 const FAIR_SHARE_BYTES: usize = 256 * 1024;
 
+thread_local! {
+    /// True while a call is polled whose connection holds calls back.
+    static IS_HELD_BACK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `poll`, which polls a call. If `is_held_back` is true, the caller must poll the call again when that has ended.
+pub(crate) fn with_held_back<T>(is_held_back: bool, poll: impl FnOnce() -> T) -> T {
+    let before = IS_HELD_BACK.replace(is_held_back);
+    let result = poll();
+    IS_HELD_BACK.set(before);
+    result
+}
+
+/// Waits while the connection of the call that is being polled holds calls back. Reads that have waited for the same read
+/// index would otherwise all respond at once, and exceed the hard limit.
+pub(crate) async fn wait_for_reader() {
+    std::future::poll_fn(|_| match IS_HELD_BACK.get() {
+        true => Poll::Pending,
+        false => Poll::Ready(()),
+    })
+    .await;
+}
+
 /// Counts bytes that wait for a reader. The parent counts them too.
 #[derive(Debug)]
 pub(crate) struct ByteBudget {
     bytes: Cell<usize>,
     /// Number of `bytes` without reserved memory.
     unreserved: Cell<usize>,
+    /// Number of `bytes` that children count.
+    of_children: Cell<usize>,
     /// Total number of bytes sent so far, by which a stalled reader is detected.
     sent: Cell<u64>,
     limits: BudgetLimits,
@@ -95,6 +120,7 @@ impl ByteBudget {
             shared: None,
             bytes: Cell::new(0),
             unreserved: Cell::new(0),
+            of_children: Cell::new(0),
             sent: Cell::new(0),
             limits,
             is_over_hard_limit: Cell::new(false),
@@ -166,6 +192,14 @@ impl ByteBudget {
         is_over(self) || (bytes > 0 && self.parent.as_deref().is_some_and(is_over))
     }
 
+    /// Returns true if the calls of a paused connection must wait. Streams that are not read stop at half of the hard limit,
+    /// and hold no calls back.
+    pub(crate) fn holds_calls_back(&self) -> bool {
+        self.is_paused()
+            && (self.bytes.get() > self.of_children.get()
+                || self.unreserved.get() >= self.limits.hard_limit_bytes / 4 * 3)
+    }
+
     /// Becomes ready when fewer than `max` bytes are counted here and the parent is not paused. Only one task may wait.
     pub(crate) fn poll_below(self: &Rc<Self>, cx: &mut Context<'_>, max: usize) -> Poll<()> {
         if self.bytes.get() >= max {
@@ -220,6 +254,7 @@ impl ByteBudget {
         }
         self.publish();
         if let Some(parent) = &self.parent {
+            parent.of_children.set(parent.of_children.get() + bytes);
             parent.add(bytes, is_reserved);
         }
         if self.exceeds(self.limits.hard_limit_bytes) {
@@ -252,6 +287,7 @@ impl ByteBudget {
             waker.wake();
         }
         if let Some(parent) = &self.parent {
+            decrease(&parent.of_children);
             parent.sub(bytes, is_reserved);
         }
         self.wake_paused_children();
@@ -281,7 +317,7 @@ impl ByteBudget {
     /// Wakes all tasks that wait for this budget, unless it is paused. This is needed because a pause can also end
     /// through the parent, which does not wake them.
     pub(crate) fn wake_if_resumed(&self) {
-        if !self.is_paused() {
+        if !self.holds_calls_back() {
             let waker = self.waker.borrow_mut().take();
             waker.into_iter().for_each(Waker::wake);
             self.wake_children();

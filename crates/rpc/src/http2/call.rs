@@ -19,7 +19,7 @@ use crate::metadata::Metadata;
 use crate::method::{Method, MethodKind};
 use crate::metrics::CallStart;
 use crate::request_budget::Reservation;
-use crate::send_buffer::ByteBudget;
+use crate::send_buffer::{ByteBudget, with_held_back};
 use crate::service_api::{LocalBoxFuture, Service, UnaryResponse};
 use crate::status::Status;
 use crate::thread_state::{StreamGuard, ThreadState};
@@ -167,7 +167,19 @@ impl<S: Service> Unary<S> {
             Step::Done => return Poll::Ready(()),
         };
         let answer = match &mut self.step {
-            Step::Handling(future) => self.context.enter(|| future.as_mut().poll(cx)),
+            Step::Handling(future) => {
+                let is_held_back = self.unsent.holds_calls_back();
+                let poll = || self.context.enter(|| future.as_mut().poll(cx));
+                let answer = with_held_back(is_held_back, poll);
+                if is_held_back && answer.is_pending() {
+                    let stream = || ByteBudget::for_stream(&self.unsent);
+                    let paused = self.paused.get_or_insert_with(stream);
+                    if paused.poll_below(cx, usize::MAX).is_ready() {
+                        cx.waker().wake_by_ref();
+                    }
+                }
+                answer
+            }
             _ => answer,
         };
         match answer {
@@ -217,7 +229,7 @@ impl<S: Service> Unary<S> {
         let Step::Receiving(inbound) = &mut self.step else {
             return Poll::Pending;
         };
-        if self.unsent.is_paused() && !inbound.has_reservation() {
+        if self.unsent.holds_calls_back() && !inbound.has_reservation() {
             let stream = || ByteBudget::for_stream(&self.unsent);
             let paused = self.paused.get_or_insert_with(stream);
             ready!(paused.poll_below(cx, usize::MAX));

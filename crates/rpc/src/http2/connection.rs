@@ -270,7 +270,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                     break;
                 }
             }
-            let may_start = !self.unsent.is_paused();
+            let may_start = !self.unsent.holds_calls_back();
             if may_start && let Some(incoming) = self.held_back.pop_front() {
                 self.held_back_bytes -= held_back_bytes(&incoming);
                 self.start(cx, incoming);

@@ -26,6 +26,7 @@ use crate::blocking::{SMALL_READ, read_with_growing_budget, step_on_pool};
 use crate::encode;
 use crate::memory_budget::{MemoryPermit, kib};
 use crate::message::Message;
+use crate::send_buffer::wait_for_reader;
 use crate::service_api::UnaryResponse;
 use crate::status::Status;
 
@@ -62,6 +63,7 @@ pub(super) fn range(
         if !request.serializable {
             context.read_index().await?;
         }
+        wait_for_reader().await;
         let identity = context.identity(&credentials).await?;
         read_range(&context, begun, identity, request).wait().await
     })
@@ -401,6 +403,7 @@ fn read_only_txn(
         if !is_local {
             context.read_index().await?;
         }
+        wait_for_reader().await;
         let identity = context.identity(&credentials).await?;
         read_txn(&context, begun, identity, request).wait().await
     })

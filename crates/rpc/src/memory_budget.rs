@@ -83,7 +83,7 @@ impl Pool {
 }
 
 /// Lowers the memory for the large responses of the process to `bytes`, and a quarter more for whole responses. Call it before
-/// an API server runs. A response that needs more waits until it has all of it.
+/// an API server runs. A response that needs more counts as three quarters of it.
 pub fn limit_large_responses(bytes: usize) {
     BUDGET.shrink(kib(bytes));
     SPARE.shrink(kib(bytes / 4));
@@ -224,7 +224,8 @@ pub(crate) fn kib(bytes: usize) -> u32 {
 /// of its connection. Then waits for free memory in the process; slow readers are disconnected meanwhile.
 pub(crate) async fn reserve(kib: u32) -> Result<MemoryPermit, Status> {
     let usage = CURRENT.with_borrow(Clone::clone).unwrap_or_default();
-    let kib = kib.min(BUDGET.kib());
+    // With all of the budget, it would wait for every slow reader, and every other read would wait for it.
+    let kib = kib.min((BUDGET.kib() / 4 * 3).max(1));
     let mut waiting = None;
     loop {
         if usage.allows(kib) {

@@ -8,6 +8,7 @@
 //! | a connection gets at most a quarter of the budget | one client does not hold back the others |
 //! | small requests have a budget of their own | they do not wait behind large ones |
 //! | a request that exceeds a budget takes all of it | any request that is allowed passes |
+//! | a request that arrives slowly moves to a second budget if others wait | slow links do not hold back fast ones |
 //! | a request whose client has stopped sending is refused if others wait | otherwise they would wait forever |
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -49,6 +50,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// have got none of it either, and if any request waits.
 const BLOCKING_CHECKS_MAX: u32 = 6;
 const SILENT_CHECKS_MAX: u32 = 60;
+
+/// Size of the budget for requests that arrive slowly, as a multiple of that for large ones.
+const SLOW_FACTOR: usize = 4;
 
 /// Memory that requests get in the order in which they ask.
 #[derive(Debug)]
@@ -94,6 +98,7 @@ impl Pool {
 pub(crate) struct RequestBudget {
     small: Pool,
     large: Pool,
+    slow: Pool,
 }
 
 impl RequestBudget {
@@ -102,6 +107,7 @@ impl RequestBudget {
         Self {
             small: Pool::new(bytes / SMALL_DIVISOR),
             large: Pool::new(bytes),
+            slow: Pool::new(bytes.saturating_mul(SLOW_FACTOR)),
         }
     }
 
@@ -189,6 +195,19 @@ impl Standstill {
 }
 
 impl Reservation {
+    /// Exchanges the memory of the process for that of slow requests, if others wait and there is room.
+    fn give_way(&mut self, process: &RequestBudget) {
+        let (pool, slow) = (process.pool(self.bytes), &process.slow.free_kib);
+        if let Some([_, permit]) = &mut self.permits
+            && pool.has_waiters()
+            && Arc::ptr_eq(permit.semaphore(), &pool.free_kib)
+            && let Ok(kib) = u32::try_from(permit.num_permits())
+            && let Ok(other) = slow.clone().try_acquire_many_owned(kib)
+        {
+            *permit = other;
+        }
+    }
+
     /// Counts a check. Returns true if the client has sent nothing for too many of them, and others wait for the memory.
     fn check_is_in_the_way(&mut self, quota: &RequestQuota) -> bool {
         let (own, process) = (quota.own.pool(self.bytes), quota.process.pool(self.bytes));
@@ -269,6 +288,7 @@ impl RequestPermit {
             let next_check = next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
             ready!(next_check.as_mut().poll(cx));
             next_check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+            reservation.give_way(&self.quota.process);
             if reservation.check_is_in_the_way(&self.quota) {
                 return Poll::Ready(self.quota.refuse("incomplete"));
             }

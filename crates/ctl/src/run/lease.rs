@@ -134,7 +134,15 @@ pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
             // Another thread prints, so that the lease stays alive while nobody reads the output.
             let (sender, mut lines) = mpsc::channel::<Outcome<Vec<u8>>>(UNPRINTED_MAX);
             let mut printing = tokio::task::spawn_blocking(move || {
-                std::iter::from_fn(|| lines.blocking_recv()).try_for_each(|line| try_print(&line?))
+                if let Some(first) = lines.blocking_recv() {
+                    try_print(&first?)?;
+                }
+                // A terminal that is closed later, or a disk that fills, must not end the lease.
+                let mut printed = Ok(());
+                while let Some(line) = lines.blocking_recv() {
+                    printed = printed.and(try_print(&line?));
+                }
+                printed
             });
             let show = |response| drop(sender.try_send(s.printer.lease_keep_alive(&response)));
             let joined = |result: Result<Outcome, JoinError>| {

@@ -28,7 +28,7 @@ use super::invocation::{
 };
 use super::{Invocation, retry};
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::terminal::print;
+use crate::terminal::try_print;
 
 /// Time between two lines with the number of copied keys.
 const COUNT_INTERVAL: Duration = Duration::from_secs(30);
@@ -67,7 +67,8 @@ pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
     let count = async {
         loop {
             tokio::time::sleep(COUNT_INTERVAL).await;
-            print(format!("{}\n", mirror.copied.get()).as_bytes());
+            // A closed terminal or a full disk must not end the mirror.
+            let _ = try_print(format!("{}\n", mirror.copied.get()).as_bytes());
         }
     };
     let Err(failure) = tokio::select! {

@@ -475,6 +475,13 @@ impl<O: ReplySink> RaftLoop<O> {
         self.log_damage();
         self.disk_threads.join();
         if let ExitReason::Fatal(why) = exit_reason {
+            // After a salvage, acknowledged entries that depend on a lost key would have another result if they were applied again.
+            if !backend.damaged_values().is_empty()
+                && let Some(job) = backend.freeze()
+                && let Err(error) = job.run()
+            {
+                tracing::warn!(%error, "cannot flush the backend at the end");
+            }
             return ExitReason::Fatal(with_damage(why, &backend));
         }
         if exit_reason == ExitReason::Stopped

@@ -263,9 +263,8 @@ impl CompactionJob {
         };
         drop(txn);
         match read {
-            Err(quorate_backend::Error::Corrupt { .. })
-                if self.keeps_hash && !self.shared.backend.is_unreadable() =>
-            {
+            // A damaged value that another reader finds fails this transaction too, even if it reads only heads.
+            Err(quorate_backend::Error::Corrupt { .. }) if !self.shared.backend.is_unreadable() => {
                 self.keeps_hash = false;
                 if last.is_none() {
                     return Ok(());

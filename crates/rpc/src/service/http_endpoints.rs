@@ -180,7 +180,7 @@ async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<St
         .first()
         .is_some_and(|v| v == "true");
     // Liveness probes ask for a serializable check, and a restart would not help.
-    if !is_serializable && !context.stores().damaged_keys().is_empty() {
+    if !is_serializable && is_worse_than_others(context) {
         report_health(context, HealthReport::ReadFailed(DAMAGED_VALUE.to_owned()));
         return Some(format!("RANGE ERROR:{DAMAGED_VALUE}"));
     }
@@ -272,7 +272,7 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
                 .any(|a| a.alarm == corrupt);
             if is_corrupt {
                 Err("alarm activated: CORRUPT".to_owned())
-            } else if !context.stores().damaged_keys().is_empty() {
+            } else if is_worse_than_others(context) {
                 Err(DAMAGED_VALUE.to_owned())
             } else {
                 Ok(())
@@ -283,6 +283,13 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
         }
         HealthCheck::NonLearner => Ok(()),
     }
+}
+
+/// Returns true if a current value is damaged, and clients have another voter. A sole one must stay reachable for the remedy.
+fn is_worse_than_others(context: &Context) -> bool {
+    let members = context.handles.view.members();
+    members.iter().filter(|member| !member.is_learner).count() > 1
+        && !context.stores().damaged_keys().is_empty()
 }
 
 fn query_pairs(request: &HttpRequest) -> impl Iterator<Item = (&str, &str)> {

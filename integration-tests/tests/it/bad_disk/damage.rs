@@ -109,13 +109,13 @@ fn damaged_value_is_named_and_remembered_until_its_key_is_overwritten() {
     fails(&setup, "get marked", &REPORT);
     server.kill().unwrap();
 
-    // The member is not ready, which `start` would wait for.
     let mut server = setup.spawn().unwrap();
     wait_for_log(&server, "ready to serve client requests");
     wait_for_log(&server, "the database is damaged");
     assert_has(&server.log_since_start(), &REPORT);
     ok(&setup, "get k00");
-    assert_has(&readiness(&setup), &[" 503 ", "data_corruption failed"]);
+    // Clients of a sole voter have no other member to turn to.
+    assert_has(&readiness(&setup), &[" 200 "]);
     assert_ne!(ctl(&setup, &save).0, 0);
     ok(&setup, "put marked new");
     assert_has(&readiness(&setup), &[" 200 "]);

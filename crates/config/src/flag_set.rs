@@ -139,6 +139,9 @@ impl FlagSet {
                         .text("variable-name", key.as_str())
                         .text("variable-value", redact::redact(name, text)),
                 ),
+                Err(error) if flag_table::old().any(|old| old.name == name) => {
+                    notices.push(crate::old_flags::unreadable(&format!("{key}: {error}")));
+                }
                 Err(error) => {
                     failure = Err(Error::Invalid(format!(
                         "invalid value {text:?} for {key}: {error}"

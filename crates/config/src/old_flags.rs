@@ -131,14 +131,11 @@ pub(crate) fn has_only_v2_discovery(flags: &FlagSet) -> bool {
 /// Rejects the modes of the v2 proxy. A member in its place would serve an empty store to the clients of a cluster.
 fn check_proxy(mode: &str) -> Result<(), Error> {
     match mode {
-        "" | "off" => Ok(()),
         "on" | "readonly" => Err(Error::Invalid(format!(
             "--proxy={mode} asks for the v2 proxy, which etcd removed in 3.6; run `quorate gateway start` or \
              `quorate grpc-proxy start` in its place, or remove the setting to run a member"
         ))),
-        _ => Err(Error::Invalid(format!(
-            "invalid value {mode:?} for --proxy: only \"off\" is possible"
-        ))),
+        _ => Ok(()),
     }
 }
 
@@ -193,6 +190,11 @@ impl OldFlag {
             Successor::None(reason) => format!("No effect here: {reason}."),
         }
     }
+}
+
+/// Returns the warning about an old key or variable with an invalid value. etcd 3.7 starts with it.
+pub(crate) fn unreadable(error: &str) -> Record {
+    Record::new(Level::Warn, "ignored an invalid setting of an older etcd").text("error", error)
 }
 
 fn no_effect(name: &str, reason: &str) -> Record {

@@ -81,7 +81,13 @@ pub(crate) fn read(
                     Value::List(Vec::from_iter((!item.is_empty()).then(|| item.clone())))
                 }
                 Yaml::Null => continue,
-                _ => value_of(flag, path, entry, &default)?,
+                _ => match value_of(flag, path, entry, &default) {
+                    Err(error) if flag_table::old().any(|old| old.name == flag.name) => {
+                        notices.push(crate::old_flags::unreadable(&error.to_string()));
+                        continue;
+                    }
+                    value => value?,
+                },
             };
             flags.put(flag.name, value);
         }

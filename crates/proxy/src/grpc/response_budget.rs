@@ -23,6 +23,11 @@ const CONNECTION_MIB: u32 = 128;
 /// Time after which a response no longer counts for the process.
 const COUNTED_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// Size up to which a member may hold a response whole, in bytes, and the longest wait of such a response. While they are
+/// unread, the member starts no call of the connection, which other clients share.
+const WHOLE_BYTES_MAX: usize = 64 << 20;
+const WHOLE_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Budget that all threads share.
 #[derive(Clone)]
 pub(super) struct ProcessBudget {
@@ -95,7 +100,15 @@ impl Reservation {
         // An earlier attempt of the call may have room, for which this one must not wait.
         *self.room.lock() = None;
         let reservation = self.clone();
-        channel.with_gate(move |len| (len > SMALL_BYTES_MAX).then(|| reservation.clone().fill(len)))
+        channel.with_gate(move |len| (len > SMALL_BYTES_MAX).then(|| reservation.clone().wait(len)))
+    }
+
+    /// Waits until a response of `len` bytes may be read, with or without room.
+    async fn wait(self, len: usize) {
+        if len > WHOLE_BYTES_MAX {
+            return self.fill(len).await;
+        }
+        let _ = timeout(WHOLE_WAIT_MAX, self.fill(len)).await;
     }
 
     /// Returns the same bytes, which keep the room until they and all their clones are dropped.

@@ -92,6 +92,7 @@ mod hash;
 mod reader;
 mod restore;
 mod store;
+mod write_results;
 mod write_set;
 
 mod event_log;
@@ -122,10 +123,11 @@ pub use reader::Reader;
 pub use renamed::*;
 pub use response_limit::{WriteResult, may_read_much};
 pub use restore::KeyIndexBuilder;
-pub use store::{DeleteResult, LeaseChanges, PutResult, Store};
+pub use store::Store;
 pub use txn::{OpResult, TxnResult, is_read_only, is_serializable};
 pub use view::ReadLimit;
 pub use watch::{
     DeferredResponse, EventBatch, History, ResponsePart, StreamId, WatchCreate, WatchHub,
     WatchOptions, WatchResponse, WatchStats,
 };
+pub use write_results::{DeleteResult, LeaseChanges, PutResult};

@@ -1,6 +1,7 @@
 //! Errors of the log.
 
 use crate::Identity;
+use crate::log_extent::OutOfOrder;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -194,4 +195,14 @@ impl std::error::Error for Error {
             _ => None,
         }
     }
+}
+
+impl From<OutOfOrder> for Error {
+    fn from(error: OutOfOrder) -> Error {
+        out_of_order(error.what, error.bound, error.found)
+    }
+}
+
+pub(crate) fn out_of_order(what: &'static str, bound: u64, found: u64) -> Error {
+    Error::OutOfOrder { what, bound, found }
 }

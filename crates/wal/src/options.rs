@@ -24,3 +24,12 @@ impl Default for Options {
         }
     }
 }
+
+/// Size in bytes of a segment that is created while an append waits. It is small, because filling it with zeros takes
+/// milliseconds.
+const INLINE_SEGMENT_BYTES: u64 = 8 << 20;
+
+/// Returns the size of a segment that is created while an append waits.
+pub(crate) fn inline_len(options: &Options) -> u64 {
+    options.segment_bytes.min(INLINE_SEGMENT_BYTES)
+}

@@ -1,9 +1,11 @@
 //! Writer of the log.
 
 use crate::encoder::{Encoder, Item};
+use crate::error::out_of_order;
 use crate::fields::file_len;
 use crate::io_context::io_context;
-use crate::log_extent::{LogExtent, OutOfOrder};
+use crate::log_extent::LogExtent;
+use crate::options::inline_len;
 use crate::record::PAYLOAD_BYTES_MAX;
 use crate::recovery::{self, Listing, Opened};
 use crate::segment::{PrepareJob, PreparedSegment, recycled_name, segment_len, segment_name};
@@ -19,9 +21,6 @@ use std::sync::{Arc, Weak};
 const PREPARE_AT_PART: u64 = 4;
 /// Maximum size of a preallocated segment in bytes.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
-/// Size in bytes of a segment that is created while an append waits. It is small, because filling it with zeros takes
-/// milliseconds.
-const INLINE_SEGMENT_BYTES: u64 = 8 << 20;
 /// Divisor of the disk's free space. The quotient is the largest size of a new segment, unless it is below
 /// [`TIGHT_SEGMENT_BYTES`].
 const FREE_SPACE_DIVISOR: u64 = 8;
@@ -595,19 +594,4 @@ impl<'a> Plan<'a> {
         self.items.push((Item::HardState(state), false));
         Ok(())
     }
-}
-
-impl From<OutOfOrder> for Error {
-    fn from(error: OutOfOrder) -> Error {
-        out_of_order(error.what, error.bound, error.found)
-    }
-}
-
-fn out_of_order(what: &'static str, bound: u64, found: u64) -> Error {
-    Error::OutOfOrder { what, bound, found }
-}
-
-/// Returns the size of a segment that is created while an append waits.
-fn inline_len(options: &Options) -> u64 {
-    options.segment_bytes.min(INLINE_SEGMENT_BYTES)
 }

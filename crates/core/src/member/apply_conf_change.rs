@@ -26,6 +26,7 @@ impl Member {
         if rejection == Some(ChangeError::UnknownType) {
             return Err("it is a configuration change of a newer version".to_owned());
         }
+        self.data_loss.has_rejected_learner |= rejection == Some(ChangeError::TooManyLearners);
         let own = self.config.member_id;
         let peer = if let Some(error) = rejection {
             let why = error.to_string();

@@ -65,6 +65,8 @@ pub(super) struct DataLossDetector {
     has_no_history: bool,
     /// True if this history was restarted on purpose.
     is_new_history: bool,
+    /// True if this member has rejected a learner for the limit. The others may have added it, and promoted it since.
+    pub(super) has_rejected_learner: bool,
     /// Ids of ignored members, which have another history.
     ignored_members: BTreeSet<u64>,
     /// Ids of members that are known to have this history.
@@ -140,6 +142,7 @@ impl DataLossDetector {
             is_unpublished: term <= INITIAL_TERM,
             has_no_history: term <= INITIAL_TERM,
             is_new_history: false,
+            has_rejected_learner: false,
             ignored_members: BTreeSet::new(),
             confirmed_members: BTreeSet::new(),
             confirmed_only_until_ms: 0,
@@ -438,7 +441,10 @@ impl Member {
     /// Stops this member because it has lost data: at once if it is the only voter or has never published itself with
     /// its current data, otherwise after half an election timeout. `what` describes the evidence.
     fn schedule_failure(&mut self, what: &str) {
-        let why = format!("{what}: {ADVICE}");
+        let mut why = format!("{what}: {ADVICE}");
+        if self.data_loss.has_rejected_learner {
+            why.push_str(", with the highest --max-learners that the cluster has had");
+        }
         if self.is_sole_voter() || self.data_loss.is_unpublished {
             return self.fail_member(why);
         }

@@ -173,7 +173,7 @@ async fn parse_request(line: &Line) -> Outcome<Request> {
     let mut flags = Flags::new(chosen.flags());
     let mut args = flags.parse(&chosen.args).map_err(|_| invalid())?;
     // etcdctl ignores all words after the second argument, so scripts may have a comment there.
-    if args.get(2).is_some_and(|word| word == b"#") {
+    if args.get(2).is_some_and(|word| word.starts_with(b"#")) {
         args.truncate(2);
     }
     if args.len() > 2 {

@@ -165,8 +165,8 @@ pub(crate) struct ClientConnection {
     /// `None` if the owner of the connection notices its end, and then drops the calls.
     io: Option<Rc<dyn PollEnd>>,
     info: Rc<ConnectionInfo>,
-    /// Response bytes that the client has not read.
     requests: Rc<RequestQuota>,
+    /// Response bytes that the client has not read.
     unsent: Rc<ByteBudget>,
 }
 

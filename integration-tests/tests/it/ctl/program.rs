@@ -144,6 +144,12 @@ impl Running {
         rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     }
 
+    /// Sends SIGTERM. Unlike SIGINT, it is not ignored if a shell has started the tests in the background.
+    pub(super) fn terminate(&self) {
+        let pid = rustix::process::Pid::from_child(&self.0);
+        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+    }
+
     pub(super) fn first_error_line(&mut self) -> String {
         let lines = BufReader::new(self.0.stderr.take().unwrap()).lines();
         let (sender, receiver) = std::sync::mpsc::channel();

@@ -58,7 +58,7 @@ fn snapshot_save_takes_an_endpoint_that_responds_and_leaves_no_part_file() {
         "snapshot save b --endpoints {silent} --dial-timeout 0"
     ));
     let _connection = listener.accept().unwrap();
-    waiting.interrupt();
+    waiting.terminate();
     assert_ends(&waiting.finish(), "Error: context canceled\nexit 5");
     assert_no_file();
 

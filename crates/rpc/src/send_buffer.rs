@@ -65,6 +65,8 @@ pub(crate) struct ByteBudget {
     unreserved: Cell<usize>,
     /// Number of `bytes` that children count.
     of_children: Cell<usize>,
+    /// True if a call may have been held back since the tasks were last woken.
+    has_held_calls: Cell<bool>,
     /// Total number of bytes sent so far, by which a stalled reader is detected.
     sent: Cell<u64>,
     limits: BudgetLimits,
@@ -121,6 +123,7 @@ impl ByteBudget {
             bytes: Cell::new(0),
             unreserved: Cell::new(0),
             of_children: Cell::new(0),
+            has_held_calls: Cell::new(false),
             sent: Cell::new(0),
             limits,
             is_over_hard_limit: Cell::new(false),
@@ -195,9 +198,11 @@ impl ByteBudget {
     /// Returns true if the calls of a paused connection must wait. Streams that are not read stop at half of the hard limit,
     /// and hold no calls back.
     pub(crate) fn holds_calls_back(&self) -> bool {
-        self.is_paused()
+        let holds = self.is_paused()
             && (self.bytes.get() > self.of_children.get()
-                || self.unreserved.get() >= self.limits.hard_limit_bytes / 4 * 3)
+                || self.unreserved.get() >= self.limits.hard_limit_bytes / 4 * 3);
+        self.has_held_calls.set(self.has_held_calls.get() || holds);
+        holds
     }
 
     /// Becomes ready when fewer than `max` bytes are counted here and the parent is not paused. Only one task may wait.
@@ -314,10 +319,10 @@ impl ByteBudget {
         }
     }
 
-    /// Wakes all tasks that wait for this budget, unless it is paused. This is needed because a pause can also end
+    /// Wakes all tasks that wait for this budget, unless it is paused and has no calls to let go. This is needed because a pause can also end
     /// through the parent, which does not wake them.
     pub(crate) fn wake_if_resumed(&self) {
-        if !self.holds_calls_back() {
+        if !self.is_paused() || (self.has_held_calls.take() && !self.holds_calls_back()) {
             let waker = self.waker.borrow_mut().take();
             waker.into_iter().for_each(Waker::wake);
             self.wake_children();

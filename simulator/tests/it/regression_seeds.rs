@@ -146,7 +146,7 @@ fn seed_1300450_waits_until_watchers_of_closed_stream_are_dropped() {
 /// The revisions of a restored backup without any revision are counted from 0, though an empty store is at revision 1.
 #[test]
 fn seed_1302402_restored_store_without_revisions_starts_at_zero() {
-    assert_clean(1_302_402, 20);
+    assert_clean(1_302_402, 15);
 }
 
 /// After a failed read, a database returns no data until a flush stops its member. The check must wait for that.

@@ -110,7 +110,7 @@ fn purged_segments_are_missed_only_if_no_snapshot_covers_them() {
     etcd.flush();
     etcd.disk.remove_file(&etcd.segments[0]).unwrap();
     let error = read(&etcd).unwrap_err().to_string();
-    assert!(error.ends_with("lacks the entries 1 to 4"), "{error}");
+    assert!(error.contains("lacks the entries 1 to 4;"), "{error}");
     etcd.snapshot(4, 1);
     assert_eq!(terms(&etcd), (4, vec![1, 1]));
 }

@@ -154,7 +154,7 @@ fn committed_entries_must_exist() {
     let mut etcd = member(&rows(3, 2));
     etcd.commit(12, 2);
     etcd.flush();
-    assert!(rejection(&etcd).ends_with("lacks the entries 11 to 12"));
+    assert!(rejection(&etcd).contains("lacks the entries 11 to 12;"));
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn database_may_be_far_ahead_of_the_log_only_after_a_received_snapshot() {
     let mut etcd = member(&rows(65_547, 2));
     etcd.snapshot(5, 2);
     etcd.flush();
-    assert!(rejection(&etcd).ends_with("lacks the entries 11 to 65547"));
+    assert!(rejection(&etcd).contains("lacks the entries 11 to 65547;"));
 
     let mut etcd = member(&rows(100_050, 2));
     etcd.snapshot(50, 2);

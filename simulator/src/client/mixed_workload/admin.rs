@@ -224,6 +224,7 @@ impl MixedWorkload {
                     steps.any(|s| s.outcome.as_ref() == Err(&refused))
                         || !is_decided_by_log(change, error)
                         || refused == Refusal::PeerUrlExists && self.was_peer_url_taken(change)
+                        || refused == Refusal::TooManyLearners && self.may_exceed_learners(change)
                 }
                 None => true,
             },
@@ -250,6 +251,13 @@ impl MixedWorkload {
             let mut others = members.iter().filter(|peer| peer.id != own);
             others.any(|peer| peer.peer_urls.iter().any(|url| urls.contains(url)))
         })
+    }
+
+    /// Returns true if the change adds a learner, and there ever was one. A member whose list has reached its limit rejects the
+    /// change before it is in the log.
+    fn may_exceed_learners(&self, change: &MemberChange) -> bool {
+        matches!(change, MemberChange::Add { is_learner, .. } if *is_learner)
+            && self.was_ever_true(0, |cluster| cluster.members().iter().any(|m| m.is_learner))
     }
 
     /// Returns true if `holds` is true for the model's cluster after the entry `applied_index` or any later one.

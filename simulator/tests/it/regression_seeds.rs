@@ -403,3 +403,10 @@ fn seed_5798_only_initial_member_without_data_follows_nobody() {
     let losses = "initial member started again without its data";
     assert!(report.coverage.count(losses) > 0);
 }
+
+/// A leader whose machine stood still must not take a newer member list for a loss of its own data.
+#[test]
+fn seed_77100983_replaced_leader_keeps_running() {
+    let report = run_seed(77_100_983, &ShrinkOptions::default(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+}

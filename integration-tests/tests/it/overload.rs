@@ -8,7 +8,8 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place}
 use quorate_integration_tests::{Binary, Client};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse, RangeRequest,
+    RangeResponse,
 };
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
@@ -212,4 +213,34 @@ fn members_stay_within_their_memory_limit_under_large_writes() {
     }
     // On a busy machine, some may time out.
     assert!(written >= 200, "{written}");
+}
+
+/// They all get their read index at the same moment, and their responses together exceed the limit of the connection.
+#[test]
+fn concurrent_large_reads_of_one_connection_are_served_with_little_memory() {
+    let _machine_lock = lock_machine();
+    let binaries = vec![Binary::quorate().unwrap()];
+    let setup = ClusterSetup::three_members(binaries, &[ARGS[0], ARGS[1], "--memory-limit=256MiB"]);
+    let cluster = Cluster::start(&setup).unwrap();
+    let runtime = background_runtime();
+    let client = client(&runtime, &cluster, cluster.wait_leader().unwrap());
+    let put = PutRequest {
+        key: "large".into(),
+        value: vec![b'x'; 1_400_000].into(),
+        ..PutRequest::default()
+    };
+    let _: PutResponse = runtime.block_on(client.call("KV/Put", put)).unwrap();
+    let mut reads = JoinSet::new();
+    for _ in 0..100 {
+        let (client, key) = (client.clone(), "large".into());
+        let request = RangeRequest {
+            key,
+            ..RangeRequest::default()
+        };
+        let read = async move { client.call::<_, RangeResponse>("KV/Range", request).await };
+        reads.spawn_on(read, runtime.handle());
+    }
+    while let Some(read) = runtime.block_on(reads.join_next()) {
+        assert_eq!(read.unwrap().unwrap().count, 1);
+    }
 }

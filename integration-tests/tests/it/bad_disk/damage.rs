@@ -149,6 +149,33 @@ fn salvage_lists_the_lost_key_and_keeps_writes_that_only_the_log_has() {
 }
 
 #[test]
+fn salvage_keeps_a_transaction_that_depended_on_the_lost_key() {
+    let setup = stopped_member(30_000);
+    flip_marks(&database(&setup));
+    let mut server = setup.start().unwrap();
+    let txn = |compare: &str, key: &str| {
+        let script = format!(
+            "printf '{compare}\\n\\nput {key} 1\\n\\n\\n' | {} --endpoints {} txn",
+            quoratectl().display(),
+            setup.endpoint()
+        );
+        run(Path::new("sh"), &["-c", &script]).1
+    };
+    assert_has(&txn("mod(\"marked\") = \"12\"", "kept"), &["SUCCESS"]);
+    txn("value(\"marked\") = \"x\"", "never");
+    wait_for_log(&server, "data salvage");
+    while server.poll().unwrap().is_none() {
+        thread::sleep(Duration::from_millis(20));
+    }
+    ok(
+        &setup,
+        &format!("data salvage {}", setup.data_dir().display()),
+    );
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get kept"), "kept\n1\n");
+}
+
+#[test]
 fn damaged_small_value_fails_inspection_and_start_until_it_is_salvaged() {
     let setup = stopped_member(1);
     flip_marks(&database(&setup));

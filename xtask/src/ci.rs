@@ -11,6 +11,7 @@ use crate::{Outcome, dependencies, fuzz, layers, sim, tidy, upgrade};
 const PACKAGES: &[&str] = &[
     "quorate-random",
     "quorate-proto",
+    "quorate-go-std",
     "quorate-disk",
     "quorate-wal",
     "quorate-snap",

@@ -91,7 +91,6 @@ const STEPS: &[Step] = &[
         name: "clients",
         run: clients,
     },
-    // This reads what the steps before have downloaded.
     Step {
         name: "dependencies",
         run: |_| dependencies::run(&[]),

@@ -67,7 +67,7 @@ pub(crate) fn run(_: &[String]) -> Outcome {
 
 fn metadata(manifest: &str) -> Result<Json, Box<dyn std::error::Error>> {
     let output = cargo()
-        .args(["metadata", "--format-version", "1", "--locked", "--offline"])
+        .args(["metadata", "--format-version", "1", "--locked"])
         .arg("--manifest-path")
         .arg(root().join(manifest))
         .output()?;

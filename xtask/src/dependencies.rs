@@ -42,7 +42,7 @@ struct Dependency {
     license: Option<String>,
 }
 
-/// Runs both checks, without the network: the dependencies must have been downloaded.
+/// Runs both checks.
 pub(crate) fn run(_: &[String]) -> Outcome {
     let mut dependencies = Vec::new();
     for manifest in MANIFESTS {
@@ -96,7 +96,9 @@ fn read_metadata(metadata: &Json) -> Result<Vec<Dependency>, Box<dyn std::error:
                 .as_str()
                 .ok_or("a package without a version")?
                 .parse()?,
-            license: package["license"].as_str().map(str::to_owned),
+            license: (package["license"].as_str())
+                .or((package["license_file"] == "LICENSE-MIT").then_some("MIT"))
+                .map(str::to_owned),
         })
     };
     foreign.map(dependency).collect()

@@ -92,7 +92,7 @@ pub struct Bounds {
     pub backlog_bytes: usize,
     /// Maximum number of entries in a batch when the member applies the backlog of a snapshot installation.
     pub backlog_entries: usize,
-    /// Size of the entries in memory above which the log is compacted despite snapshots that are being sent, in bytes.
+    /// Size of the entries in memory above which the log is compacted despite snapshots and entries that are being sent, in bytes.
     pub held_bytes: usize,
     /// Number of applied entries between compactions of the log in memory.
     pub trim_entries: u64,

@@ -3,6 +3,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_wal::{Batch, SnapshotMark};
+use raft::ProgressState;
 
 use super::Member;
 use super::pending_syncs::PendingSync;
@@ -181,6 +182,7 @@ impl Member {
         }
         self.log_snapshots.compacted_at = self.applied.index;
         let point = self.default_compact_index().min(self.max_compact_index());
+        let point = self.spare_replicating_followers(point);
         self.node.mut_store().compact(point);
     }
 
@@ -197,6 +199,28 @@ impl Member {
             return u64::MAX;
         }
         self.outgoing_snapshots.first_index().unwrap_or(u64::MAX)
+    }
+
+    /// Lowers `point`, so that followers which are receiving entries find their next ones, within `catchup_entries` and
+    /// `held_bytes`. Under large writes, the entries on their way to a follower may exceed what is kept for an absent one.
+    fn spare_replicating_followers(&self, point: u64) -> u64 {
+        let followers = self.node.raft.prs().iter();
+        let slowest = followers
+            .filter(|(id, progress)| {
+                **id != self.config.member_id.0 && progress.state == ProgressState::Replicate
+            })
+            .map(|(_, progress)| progress.matched)
+            .min();
+        let Some(matched) = slowest.filter(|matched| self.is_leader() && *matched < point) else {
+            return point;
+        };
+        let (entries, bytes) = (self.config.catchup_entries, self.config.bounds.held_bytes);
+        let log = self.node.store();
+        // A follower that is beyond these limits needs a snapshot anyway.
+        match log.compact_point(self.applied.index, entries, bytes) <= matched {
+            true => matched,
+            false => point,
+        }
     }
 
     /// Returns the maximum size of the entries kept for followers that lag behind, in bytes. A follower that needs an

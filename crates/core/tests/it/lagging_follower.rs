@@ -117,6 +117,37 @@ fn log_for_lagging_follower_may_grow_to_database_size() {
     assert_eq!(reconnect(&mut leading).r#type(), MessageType::MsgSnap);
 }
 
+/// Returns the kind of the message that a follower gets which took all entries until `count` writes ago.
+fn sent_to_slow_follower(count: usize) -> MessageType {
+    let mut leading = LeaderHarness::elected_with(Config {
+        catchup_entries: 5_000,
+        bounds: Bounds {
+            catchup_bytes: VALUE_BYTES,
+            held_bytes: 40 * VALUE_BYTES,
+            inflight_messages: 2,
+            ..Bounds::default()
+        },
+        ..config()
+    });
+    let stored = Message {
+        r#type: Some(MessageType::MsgAppResp.into()),
+        from: Some(AWAY),
+        to: Some(MEMBER),
+        term: Some(leading.member.status().term()),
+        index: Some(leading.member.status().appended()),
+        ..Message::default()
+    };
+    leading.member.handle_messages(vec![stored]);
+    write(&mut leading, count);
+    reconnect(&mut leading).r#type()
+}
+
+#[test]
+fn slow_follower_gets_entries_until_they_exceed_the_memory_limit() {
+    assert_eq!(sent_to_slow_follower(30), MessageType::MsgApp);
+    assert_eq!(sent_to_slow_follower(50), MessageType::MsgSnap);
+}
+
 /// Members of etcd before 3.7 crash without this data, at every start.
 #[test]
 fn snapshot_contains_member_list_for_older_etcd_members() {

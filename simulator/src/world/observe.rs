@@ -19,6 +19,7 @@ impl World {
         let status = running.member.status();
         let leads = running.member.leads();
         let (began, ended) = (leads && !running.was_leader, !leads && running.was_leader);
+        let is_far_behind = running.member.is_flush_far_behind();
         let committed = status.committed();
         let in_flight = status.proposals_pending() > 0 && status.appended() > committed;
         self.configuration.update(&status);
@@ -61,6 +62,12 @@ impl World {
         }
         if ended && in_flight {
             self.hit("leader deposed with writes in flight");
+        }
+        if is_far_behind {
+            self.hit(match leads {
+                true => "leader's flush was far behind",
+                false => "follower's flush was far behind",
+            });
         }
         self.publish_committed(number, fresh);
         if let Some(violation) = violation {

@@ -82,16 +82,19 @@ impl PendingProposals {
     }
 }
 
-/// Smallest size of the unflushed data from which on entries of other members are held back, in bytes.
+/// Smallest size of the unflushed data from which on entries of other members are held back, in bytes, unless
+/// [`Bounds::backlog_bytes`](crate::Bounds::backlog_bytes) is lower.
 const FAR_BEHIND_BYTES_MIN: u64 = 16 << 20;
 
 impl Member {
     /// Returns true if twice as much is unflushed as makes this member's own writes wait. It then takes no entries from other
     /// members either: they would be applied faster than they are flushed, and fill its memory.
-    pub(super) fn is_flush_far_behind(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_flush_far_behind(&self) -> bool {
         let flushes = self.config.bounds.unflushed_flushes.saturating_mul(2);
         let bytes_max = flushes.saturating_mul(self.config.flush_bytes);
-        self.stores.backend.pending_bytes() > bytes_max.max(FAR_BEHIND_BYTES_MIN)
+        let bytes_min = FAR_BEHIND_BYTES_MIN.min(self.config.bounds.backlog_bytes as u64);
+        self.stores.backend.pending_bytes() > bytes_max.max(bytes_min)
     }
 
     /// Keeps proposals of another member for the next leader or until a flush has ended, up to the limit of uncommitted entries.

@@ -223,11 +223,13 @@ enum MemberListVerdict {
 }
 
 /// Returns true if a message shows that the log of its sender has no entry of a leader: it is a vote request with such
-/// a log, or grants a vote to this member, whose log has none.
-fn shows_no_history(message: &Message) -> bool {
+/// a log, or grants a vote to this member, whose log has none. A vote for a later term than this member in `own_term` has
+/// asked for was meant for the process that had the lost data.
+fn shows_no_history(message: &Message, own_term: u64) -> bool {
     match message.r#type() {
         MessageType::MsgPreVote | MessageType::MsgVote => message.log_term() <= INITIAL_TERM,
-        MessageType::MsgPreVoteResp | MessageType::MsgVoteResp => !message.reject(),
+        MessageType::MsgPreVoteResp => !message.reject() && message.term() <= own_term + 1,
+        MessageType::MsgVoteResp => !message.reject() && message.term() <= own_term,
         _ => false,
     }
 }
@@ -287,7 +289,8 @@ impl Member {
         };
         let gap_ms = SILENT_ELECTIONS_MAX * self.config.election_timeout_ms();
         let series = MessageSeries::extended(previous, now_ms, self.config.tick_ms, gap_ms);
-        let is_accepted = shows_no_history(message) || series.has_lasted(now_ms, LIST_WAIT_MS);
+        let is_accepted =
+            shows_no_history(message, self.node.raft.term) || series.has_lasted(now_ms, LIST_WAIT_MS);
         let sender = match is_accepted {
             true => Sender::Accepted,
             false => Sender::Unchecked(series),

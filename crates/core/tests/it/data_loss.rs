@@ -342,6 +342,19 @@ fn initial_member_votes_for_candidate_with_history_only_after_its_list() {
 }
 
 #[test]
+fn late_vote_for_the_member_that_had_the_data_does_not_replace_the_list() {
+    for kind in [MessageType::MsgPreVoteResp, MessageType::MsgVoteResp] {
+        let (mut member, _wal) = founding_member();
+        let late_vote = Message {
+            term: Some(3),
+            ..from_leader(kind)
+        };
+        member.handle_messages(vec![late_vote, heartbeat(LEADER, 4, 0)]);
+        assert_eq!(member_leader(&member), 0);
+    }
+}
+
+#[test]
 fn first_election_and_joining_member_wait_for_no_list() {
     let (mut member, mut wal) = founding_member();
     assert!(request_vote(&mut member, &mut wal, 1));

@@ -19,6 +19,7 @@
 //! # }
 //! ```
 
+mod clock;
 mod dial;
 mod incoming;
 mod listener;
@@ -30,6 +31,8 @@ mod tls_acceptor;
 // Public signatures contain types of this crate.
 pub use quorate_tls;
 
+#[doc(hidden)]
+pub use clock::Clock;
 #[doc(hidden)]
 pub use dial::dial;
 pub use incoming::Incoming;

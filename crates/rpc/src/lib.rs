@@ -94,7 +94,6 @@ mod background;
 mod blocking;
 mod client_certificate;
 mod client_http;
-mod clock;
 mod coarse_clock;
 mod connection_info;
 mod deadline;
@@ -132,12 +131,13 @@ mod trace_headers;
 mod traced_service;
 mod watch_merge;
 
+use quorate_net as clock;
+
 // Public signatures use types of these crates.
 pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
 pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX};
 pub use client_http::HttpOptions;
-pub use clock::Clock;
 pub use connection_info::Traffic;
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
 #[doc(hidden)]
@@ -152,6 +152,8 @@ pub use metrics::{
 pub use metrics_listener::MetricsListener;
 pub use options::{GRPC_OVERHEAD_BYTES, Options, STREAMS_MAX};
 pub use pprof_endpoints::ProfiledService;
+#[doc(inline)]
+pub use quorate_net::Clock;
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 pub use service::{

@@ -9,6 +9,10 @@ pub struct Clock {
 
 impl Clock {
     /// Starts a clock at zero.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this clock is the source of the time that others get as an argument"
+    )]
     pub fn start() -> Self {
         Self {
             base: Instant::now(),

@@ -221,6 +221,13 @@ impl ApiServer {
         }
     }
 
+    /// Lowers the memory for large responses to `bytes`, and a quarter more for whole responses. A response that needs more
+    /// counts as three quarters of it.
+    #[doc(hidden)]
+    pub fn set_response_budget(&mut self, bytes: usize) {
+        crate::memory_budget::limit_large_responses(bytes);
+    }
+
     /// Sets the options for HTTP requests other than gRPC. By default, the JSON gateway is served, for all origins and
     /// hosts.
     pub fn set_http_options(&mut self, options: HttpOptions) {

@@ -162,13 +162,13 @@ use Step::{
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "calm",
-        rows: "2.22, 2.23, 2.24, 2.27, 2.28: what nobody disturbs but compaction",
+        rows: "22, 23, 24, 27, 28: what nobody disturbs but compaction",
         steps: &[Writes(200), Wait(200, 400)],
         ..PLAIN
     },
     Scenario {
         name: "kill",
-        rows: "C1, C6, 2.1, 2.2, 2.3, 2.25, 2.26",
+        rows: "C1, C6, 1, 2, 3, 25, 26",
         steps: &[
             Kill(Any),
             Wait(0, 1_500),
@@ -180,7 +180,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "kill-leader",
-        rows: "C1, N7, 2.29, 2.30, 2.32: the leader killed every few seconds",
+        rows: "C1, N7, 29, 30, 32: the leader killed every few seconds",
         steps: &[Kill(Leader), Writes(20), Start(Same), Wait(500, 2_000)],
         ..PLAIN
     },
@@ -203,7 +203,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "pause",
-        rows: "T3, 2.29, 2.31",
+        rows: "T3, 29, 31",
         steps: &[
             Pause(Leader),
             Wait(100, 4_000),
@@ -390,7 +390,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-full",
-        rows: "D7, 2.8",
+        rows: "D7, 8",
         disk: DiskKind::Small,
         may_end: true,
         steps: &[
@@ -409,7 +409,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "slow-disk",
-        rows: "D11, D12, 2.31: syncs that take long, and syncs that do not end",
+        rows: "D11, D12, 31: syncs that take long, and syncs that do not end",
         disk: DiskKind::Slow,
         steps: &[
             Step::Stall(Follower, SLOW),
@@ -453,7 +453,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "replace",
-        rows: "N5, N9, 2.37: members removed and added under load",
+        rows: "N5, N9, 37: members removed and added under load",
         steps: &[Replace(Follower), Writes(100), Replace(Leader), Writes(100)],
         ..PLAIN
     },
@@ -465,7 +465,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "learner",
-        rows: "N5, 2.36, 2.37: a learner is added, promoted, removed",
+        rows: "N5, 36, 37: a learner is added, promoted, removed",
         steps: &[
             AddLearner,
             Writes(50),
@@ -483,7 +483,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "snapshot",
-        rows: "N6, C7, 2.9, 2.10, 2.18, 2.19, 2.20, 2.21: a member so far behind that it needs a snapshot",
+        rows: "N6, C7, 9, 10, 18, 19, 20, 21: a member so far behind that it needs a snapshot",
         args: SMALL_LOG,
         logged: Some("applied snapshot"),
         steps: &[
@@ -503,7 +503,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "snapshot-storm",
-        rows: "C7, 2.6, 2.9, 2.10, 2.12, 2.13, 2.18: kills, cuts, defragmentation and backups while snapshots are under way",
+        rows: "C7, 6, 9, 10, 12, 13, 18: kills, cuts, defragmentation and backups while snapshots are under way",
         args: SMALL_LOG,
         steps: &[
             Kill(Follower),

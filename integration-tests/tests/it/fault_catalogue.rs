@@ -8,13 +8,10 @@ use quorate_integration_tests::cluster::Scenario;
 
 const TABLE: &str = include_str!("../../faults.md");
 
-/// Rows that no test in this repository can cover. The table names the reasons.
-const LEFT_OUT: [&str; 1] = ["O4"];
-
-/// Returns the rows that must exist: those of the second section, and those of the groups in the third.
+/// Returns the rows that must exist: the bugs of etcd, and the faults of each group.
 fn expected_rows() -> BTreeSet<String> {
     let groups = [
-        ("2.", 40),
+        ("", 40),
         ("C", 7),
         ("D", 12),
         ("T", 3),
@@ -26,7 +23,7 @@ fn expected_rows() -> BTreeSet<String> {
     let rows = groups
         .iter()
         .flat_map(|(name, count)| (1..=*count).map(move |number| format!("{name}{number}")));
-    rows.filter(|row| !LEFT_OUT.contains(&&row[..])).collect()
+    rows.collect()
 }
 
 /// Returns the rows of the table, each with the tests in its last column.
@@ -136,7 +133,7 @@ fn every_expected_row_exists_exactly_once() {
 fn only_functions_with_test_attribute_are_found() {
     let source = "#[test]\n#[ignore]\nfn one() {\n}\nfn two() {}\n#[tokio::test(start_paused = true)]\nasync fn three() {}";
     assert_eq!(names_of_tests_in(source), ["one", "three"]);
-    assert!(contains_row("C1, 2.1: words, 2.2", "2.1"));
-    assert!(!contains_row("C1, 2.1: words, 2.2", "2.2"));
-    assert!(!contains_row("C1, 2.10", "2.1"));
+    assert!(contains_row("C1, 1: words, 2", "1"));
+    assert!(!contains_row("C1, 1: words, 2", "2"));
+    assert!(!contains_row("C1, 10", "1"));
 }

@@ -2,8 +2,7 @@
 //!
 //! Only the member's thread writes them; any thread may read them. They never influence the member: with a stopped
 //! stopwatch it counts the same, and all durations are 0.
-use std::sync::atomic::{AtomicU64, Ordering};
-
+use quorate_metrics::{Histogram, OneThread};
 use quorate_mvcc::{OpResult, TxnResult};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
@@ -29,69 +28,56 @@ pub const TTL_BOUNDS: usize = 24;
 
 /// A counter with a single writer, so that it needs no atomic read-modify-write instruction.
 #[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
+pub struct Counter(quorate_metrics::Counter<OneThread>);
 
 impl Counter {
     /// Adds to the counter. Only the member's thread may call it.
     pub(crate) fn add(&self, amount: u64) {
-        let sum = self.0.load(Ordering::Relaxed).wrapping_add(amount);
-        self.0.store(sum, Ordering::Relaxed);
+        self.0.add(amount);
     }
 
     /// Returns the current value.
     pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.0.get()
     }
 }
 
 /// Histogram whose upper bounds double from bucket to bucket.
 ///
-/// Only the member's thread writes to it, for each applied entry, so it needs no locked operation, unlike that of
-/// `quorate-rpc`.
+/// Only the member's thread writes to it, for each applied entry, so it needs no locked operation.
 #[derive(Debug)]
-pub struct ExponentialHistogram<const BOUNDS: usize> {
-    first_bound: u64,
-    buckets: [Counter; BOUNDS],
-    count: Counter,
-    sum: Counter,
-}
+pub struct ExponentialHistogram<const BOUNDS: usize>(Histogram<OneThread>);
 
 impl<const BOUNDS: usize> ExponentialHistogram<BOUNDS> {
     /// Creates an empty histogram whose first bucket has the upper bound `first`.
     fn new(first: u64) -> Self {
-        Self {
-            first_bound: first,
-            buckets: std::array::from_fn(|_| Counter::default()),
-            count: Counter::default(),
-            sum: Counter::default(),
-        }
+        Self(Histogram::doubling(first, BOUNDS))
     }
 
     fn observe(&self, value: u64) {
-        // The index of the bucket is the number of times that the first bound must double to reach the value.
-        let multiple = value.div_ceil(self.first_bound).max(1);
-        let doublings = u64::BITS - (multiple - 1).leading_zeros();
-        let bucket = usize::try_from(doublings).unwrap_or(BOUNDS);
-        if let Some(bucket) = self.buckets.get(bucket) {
-            bucket.add(1);
-        }
-        self.count.add(1);
-        self.sum.add(value);
+        self.0.record(value, 1);
     }
 
     /// Returns the number of observations in each bucket, not cumulative. Those above the last bound are in no bucket.
     pub fn buckets(&self) -> [u64; BOUNDS] {
-        std::array::from_fn(|at| self.buckets[at].get())
+        let counts = self.0.snapshot_as_recorded().counts;
+        std::array::from_fn(|at| counts[at])
+    }
+
+    /// Returns the histogram for a scrape.
+    #[doc(hidden)]
+    pub fn histogram(&self) -> &Histogram<OneThread> {
+        &self.0
     }
 
     /// Returns the number of observations.
     pub fn count(&self) -> u64 {
-        self.count.get()
+        self.0.count()
     }
 
     /// Returns the sum of all observations.
     pub fn sum(&self) -> u64 {
-        self.sum.get()
+        self.0.sum()
     }
 }
 

@@ -117,15 +117,3 @@ impl ResponseSink {
         self.poll_ready(cx)
     }
 }
-
-impl TextEncoder {
-    /// Former name of [`etcd_metric`](Self::etcd_metric).
-    ///
-    /// # Panics
-    ///
-    /// If etcd has no such metric.
-    #[deprecated(note = "renamed to `etcd_metric`")]
-    pub fn known(&mut self, name: &str) -> &mut Self {
-        self.etcd_metric(name)
-    }
-}

@@ -1,10 +1,10 @@
 //! Metrics of the connections to peers.
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use quorate_metrics::{Counter, HistogramSnapshot};
 use quorate_proto::MemberId;
 
 /// Upper bound of the first bucket in seconds, and number of buckets, for round-trip times. Each bound is twice the previous one.
@@ -34,23 +34,24 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Creates an empty histogram with `count` buckets. The first ends at `first` seconds, and each further bound
-    /// doubles.
-    fn new((first, count): (f64, usize)) -> Self {
-        let bounds = std::iter::successors(Some(first), |bound| Some(bound * 2.0));
+    fn copy_of(times: &HistogramSnapshot) -> Self {
+        let bounds = times.bounds.iter().copied();
         Self {
-            buckets: bounds.take(count).map(|bound| (bound, 0)).collect(),
-            sum_s: 0.0,
-            count: 0,
+            buckets: bounds.zip(times.counts.iter().copied()).collect(),
+            sum_s: times.sum,
+            count: times.count,
         }
     }
 
-    fn observe(&mut self, time: Duration) {
-        let seconds = time.as_secs_f64();
-        self.sum_s += seconds;
-        self.count += 1;
-        if let Some((_, hits)) = self.buckets.iter_mut().find(|(bound, _)| seconds <= *bound) {
-            *hits += 1;
+    /// Returns the histogram for a scrape.
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> HistogramSnapshot {
+        let (bounds, counts) = self.buckets.iter().copied().unzip();
+        HistogramSnapshot {
+            bounds,
+            counts,
+            sum: self.sum_s,
+            count: self.count,
         }
     }
 }
@@ -129,31 +130,17 @@ pub(crate) struct Counters {
 
 #[derive(Debug)]
 struct Times {
-    round_trip: Histogram,
-    snapshot_send: Histogram,
-    snapshot_receive: Histogram,
+    round_trip: HistogramSnapshot,
+    snapshot_send: HistogramSnapshot,
+    snapshot_receive: HistogramSnapshot,
     smoothed_round_trip: Option<Duration>,
     clock_difference_ns: Option<i64>,
     probe_is_healthy: bool,
 }
 
-/// Counter that never decreases.
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(crate) fn add(&self, count: usize) {
-        self.0.fetch_add(count as u64, Ordering::Relaxed);
-    }
-
-    fn value(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
 /// Number of operations in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Gauge(AtomicU64);
+pub(crate) struct Gauge(Counter);
 
 impl Gauge {
     /// Increments the gauge that `which` selects from `counters`, until the guard is dropped.
@@ -161,7 +148,7 @@ impl Gauge {
         counters: &Arc<Counters>,
         which: fn(&Counters) -> &Gauge,
     ) -> GaugeGuard {
-        which(counters).0.fetch_add(1, Ordering::Relaxed);
+        which(counters).0.add(1);
         GaugeGuard(Arc::clone(counters), which)
     }
 }
@@ -172,12 +159,13 @@ pub(crate) struct GaugeGuard(Arc<Counters>, fn(&Counters) -> &Gauge);
 
 impl Drop for GaugeGuard {
     fn drop(&mut self) {
-        (self.1)(&self.0).0.fetch_sub(1, Ordering::Relaxed);
+        (self.1)(&self.0).0.subtract(1);
     }
 }
 
 impl Counters {
     fn new() -> Self {
+        let empty = |(first, count)| HistogramSnapshot::empty(first, 2.0, count);
         Self {
             disconnected: Counter::default(),
             sent_bytes: Counter::default(),
@@ -191,9 +179,9 @@ impl Counters {
             snapshot_receive_failures: Counter::default(),
             snapshots_being_received: Gauge::default(),
             times: Mutex::new(Times {
-                round_trip: Histogram::new(ROUND_TRIP_BUCKETS),
-                snapshot_send: Histogram::new(SNAPSHOT_BUCKETS),
-                snapshot_receive: Histogram::new(SNAPSHOT_BUCKETS),
+                round_trip: empty(ROUND_TRIP_BUCKETS),
+                snapshot_send: empty(SNAPSHOT_BUCKETS),
+                snapshot_receive: empty(SNAPSHOT_BUCKETS),
                 smoothed_round_trip: None,
                 clock_difference_ns: None,
                 probe_is_healthy: false,
@@ -203,12 +191,15 @@ impl Counters {
 
     pub(crate) fn record_snapshot_sent(&self, took: Duration) {
         self.snapshots_sent.add(1);
-        self.times.lock().snapshot_send.observe(took);
+        self.times.lock().snapshot_send.observe(took.as_secs_f64());
     }
 
     pub(crate) fn record_snapshot_received(&self, took: Duration) {
         self.snapshots_received.add(1);
-        self.times.lock().snapshot_receive.observe(took);
+        self.times
+            .lock()
+            .snapshot_receive
+            .observe(took.as_secs_f64());
     }
 
     /// Records the round-trip time and the clock difference of a probe; `None` for a failed probe.
@@ -220,7 +211,7 @@ impl Counters {
         let Some((round_trip, clock_difference_ns)) = result else {
             return;
         };
-        times.round_trip.observe(round_trip);
+        times.round_trip.observe(round_trip.as_secs_f64());
         let smoothed = times.smoothed_round_trip;
         times.smoothed_round_trip =
             Some(smoothed.map_or(round_trip, |old| (old * 7 + round_trip) / 8));
@@ -235,20 +226,20 @@ impl Counters {
             known: status.known,
             active: status.active,
             streams_open: status.streams_open,
-            disconnected: self.disconnected.value(),
-            sent_bytes: self.sent_bytes.value(),
-            received_bytes: self.received_bytes.value(),
-            sent_failures: self.sent_failures.value(),
-            received_failures: self.received_failures.value(),
-            round_trip_time: times.round_trip.clone(),
-            snapshots_sent: self.snapshots_sent.value(),
-            snapshot_send_failures: self.snapshot_send_failures.value(),
-            snapshots_being_sent: self.snapshots_being_sent.0.load(Ordering::Relaxed),
-            snapshot_send_time: times.snapshot_send.clone(),
-            snapshots_received: self.snapshots_received.value(),
-            snapshot_receive_failures: self.snapshot_receive_failures.value(),
-            snapshots_being_received: self.snapshots_being_received.0.load(Ordering::Relaxed),
-            snapshot_receive_time: times.snapshot_receive.clone(),
+            disconnected: self.disconnected.get(),
+            sent_bytes: self.sent_bytes.get(),
+            received_bytes: self.received_bytes.get(),
+            sent_failures: self.sent_failures.get(),
+            received_failures: self.received_failures.get(),
+            round_trip_time: Histogram::copy_of(&times.round_trip),
+            snapshots_sent: self.snapshots_sent.get(),
+            snapshot_send_failures: self.snapshot_send_failures.get(),
+            snapshots_being_sent: self.snapshots_being_sent.0.get(),
+            snapshot_send_time: Histogram::copy_of(&times.snapshot_send),
+            snapshots_received: self.snapshots_received.get(),
+            snapshot_receive_failures: self.snapshot_receive_failures.get(),
+            snapshots_being_received: self.snapshots_being_received.0.get(),
+            snapshot_receive_time: Histogram::copy_of(&times.snapshot_receive),
             smoothed_round_trip: times.smoothed_round_trip,
             clock_difference_ns: times.clock_difference_ns,
             probe_is_healthy: times.probe_is_healthy,

@@ -174,7 +174,7 @@ impl PeerState {
 
     /// Counts `count` messages as lost, and reports the peer to raft as unreachable.
     pub(crate) fn report_lost(&self, count: usize) {
-        self.counters.sent_failures.add(count);
+        self.counters.sent_failures.add(count as u64);
         self.receiver.unreachable(self.id);
     }
 }

@@ -163,7 +163,7 @@ impl StreamWriter {
             (None, messages) => Err(messages.unwrap_or_default()),
             (Some((bytes, is_done)), _) => {
                 writer.was_used = true;
-                self.peer.counters.sent_bytes.add(bytes);
+                self.peer.counters.sent_bytes.add(bytes as u64);
                 Ok(if is_done { None } else { state.waker.take() })
             }
         }
@@ -442,7 +442,11 @@ impl Body for StreamBody {
         } else {
             chunks
         };
-        writer.peer.counters.sent_bytes.add(chunks.remaining());
+        writer
+            .peer
+            .counters
+            .sent_bytes
+            .add(chunks.remaining() as u64);
         Poll::Ready(Some(Ok(Frame::data(chunks))))
     }
 }

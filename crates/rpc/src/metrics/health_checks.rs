@@ -1,7 +1,5 @@
 //! Health checks and their metrics.
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use super::TextEncoder;
+use quorate_metrics::{Counter, TextEncoder};
 
 /// A single check of `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,40 +59,39 @@ impl HealthCheck {
 /// Counters of health checks; any thread may count.
 #[derive(Debug, Default)]
 pub(super) struct HealthCounters {
-    health: [AtomicU64; 2],
+    health: [Counter; 2],
     /// Numbers of failed and of successful runs.
-    runs: [[AtomicU64; 2]; COUNT],
-    last: [AtomicU64; COUNT],
+    runs: [[Counter; 2]; COUNT],
+    last: [Counter; COUNT],
 }
 
 impl HealthCounters {
     /// Counts a request to `/health` as a success or a failure.
     pub(super) fn count_health(&self, is_ok: bool) {
-        self.health[usize::from(is_ok)].fetch_add(1, Ordering::Relaxed);
+        self.health[usize::from(is_ok)].add(1);
     }
 
     /// Counts a run of a check, and stores its result as the latest one.
     pub(super) fn count_check(&self, check: HealthCheck, is_ok: bool) {
         let at = usize::from(check as u8);
-        self.runs[at][usize::from(is_ok)].fetch_add(1, Ordering::Relaxed);
-        self.last[at].store(u64::from(is_ok), Ordering::Relaxed);
+        self.runs[at][usize::from(is_ok)].add(1);
+        self.last[at].set(u64::from(is_ok));
     }
 
     pub(super) fn write(&self, text: &mut TextEncoder) {
-        let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let [failures, successes] = &self.health;
         text.etcd_metric("etcd_server_health_failures")
-            .sample(&[], get(failures));
+            .sample(&[], failures.get());
         text.etcd_metric("etcd_server_health_success")
-            .sample(&[], get(successes));
+            .sample(&[], successes.get());
         text.etcd_metric("etcd_server_healthcheck");
-        let was_run = |at: usize| self.runs[at].iter().any(|c| get(c) > 0);
+        let was_run = |at: usize| self.runs[at].iter().any(|c| c.get() > 0);
         for check in HealthCheck::all() {
             let at = usize::from(check as u8);
             if was_run(at) {
                 text.sample(
                     &[("name", check.name()), ("type", check.page())],
-                    get(&self.last[at]),
+                    self.last[at].get(),
                 );
             }
         }
@@ -102,13 +99,13 @@ impl HealthCounters {
         for check in HealthCheck::all() {
             let at = usize::from(check as u8);
             for (status, count) in ["error", "success"].iter().zip(&self.runs[at]) {
-                if get(count) > 0 {
+                if count.get() > 0 {
                     let labels = [
                         ("name", check.name()),
                         ("status", *status),
                         ("type", check.page()),
                     ];
-                    text.sample(&labels, get(count));
+                    text.sample(&labels, count.get());
                 }
             }
         }

@@ -1,9 +1,7 @@
 //! Metrics of store maintenance: hashes, defragmentations and snapshots.
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use super::histogram::Histogram;
-use super::text_format::TextEncoder;
+use quorate_metrics::{Counter, Histogram, TextEncoder};
 
 /// Durations of maintenance work; any thread may measure.
 #[derive(Debug)]
@@ -12,7 +10,7 @@ pub struct MaintenanceMetrics {
     hash_kv: Histogram,
     defragment: Histogram,
     snapshot: Histogram,
-    defragmenting: AtomicU64,
+    defragmenting: Counter,
 }
 
 impl Default for MaintenanceMetrics {
@@ -25,7 +23,7 @@ impl Default for MaintenanceMetrics {
             hash_kv: Histogram::exponential(0.01, 2.0, 15),
             defragment: Histogram::exponential(0.1, 2.0, 13),
             snapshot: Histogram::exponential(0.01, 2.0, 17),
-            defragmenting: AtomicU64::new(0),
+            defragmenting: Counter::default(),
         }
     }
 }
@@ -44,7 +42,7 @@ impl Drop for DefragmentGuard<'_> {
             defragmenting,
             ..
         } = self.maintenance;
-        defragmenting.fetch_sub(1, Ordering::Relaxed);
+        defragmenting.subtract(1);
         defragment.observe(self.started.elapsed().as_secs_f64());
     }
 }
@@ -67,7 +65,7 @@ impl MaintenanceMetrics {
 
     /// Reports a defragmentation as in progress until the returned guard is dropped.
     pub fn begin_defragment(&self) -> DefragmentGuard<'_> {
-        self.defragmenting.fetch_add(1, Ordering::Relaxed);
+        self.defragmenting.add(1);
         DefragmentGuard {
             maintenance: self,
             started: Instant::now(),
@@ -76,7 +74,7 @@ impl MaintenanceMetrics {
 
     /// Returns true if a defragmentation is in progress.
     pub(crate) fn is_defragmenting(&self) -> bool {
-        self.defragmenting.load(Ordering::Relaxed) > 0
+        self.defragmenting.get() > 0
     }
 
     pub(super) fn write(&self, text: &mut TextEncoder) {
@@ -94,7 +92,7 @@ impl MaintenanceMetrics {
         ] {
             text.etcd_metric(name).histogram(&[], &histogram.snapshot());
         }
-        let defragmenting = self.defragmenting.load(Ordering::Relaxed);
+        let defragmenting = self.defragmenting.get();
         text.etcd_metric("etcd_disk_defrag_inflight")
             .sample(&[], defragmenting);
     }

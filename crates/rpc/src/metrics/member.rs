@@ -1,12 +1,7 @@
 //! Metrics of the member: raft, store, backend and leases.
-use quorate_core::{
-    ExponentialHistogram, FIRST_APPLY_BOUND_NS, FIRST_REQUEST_BOUND_NS, Handles, Request,
-    TTL_BOUNDS,
-};
+use quorate_core::{Handles, Request};
+use quorate_metrics::{MetricKind, TextEncoder};
 
-use super::histogram::seconds;
-use super::text_format::to_f64;
-use super::{HistogramSnapshot, MetricKind, TextEncoder};
 use crate::alarm_text::alarm_name;
 
 /// Creates a source for [`Registry::add_source`](super::Registry::add_source) from a member's handles.
@@ -168,7 +163,7 @@ fn write_applies(handles: &Handles, text: &mut TextEncoder) {
                     ("success", success),
                     ("version", "v3"),
                 ];
-                text.histogram(&labels, &time_snapshot(times, FIRST_APPLY_BOUND_NS));
+                text.histogram(&labels, &times.histogram().snapshot_in_seconds());
             }
         }
     }
@@ -185,34 +180,9 @@ fn write_own_requests(handles: &Handles, text: &mut TextEncoder) {
                 .own_request_durations(op, was_accepted);
             if times.count() > 0 {
                 let labels = [("success", success), ("type", Request::op_name(op))];
-                text.histogram(&labels, &time_snapshot(times, FIRST_REQUEST_BOUND_NS));
+                text.histogram(&labels, &times.histogram().snapshot_in_seconds());
             }
         }
-    }
-}
-
-/// Converts a histogram of nanoseconds, whose bounds double from `first_bound_ns` on, to a snapshot in seconds.
-fn time_snapshot<const N: usize>(
-    times: &ExponentialHistogram<N>,
-    first_bound_ns: u64,
-) -> HistogramSnapshot {
-    let bound = |at| seconds(first_bound_ns << at);
-    snapshot(times, bound, seconds(times.sum()))
-}
-
-/// Converts a histogram to a snapshot with the given `sum`. `bound` returns the upper bound for a bucket's index.
-fn snapshot<const N: usize>(
-    values: &ExponentialHistogram<N>,
-    bound: impl Fn(usize) -> f64,
-    sum: f64,
-) -> HistogramSnapshot {
-    let counts = values.buckets();
-    HistogramSnapshot {
-        bounds: (0..N).map(bound).collect(),
-        // The count must not be below the sum of the buckets, even while other threads observe.
-        count: values.count().max(counts.iter().sum()),
-        counts: counts.to_vec(),
-        sum,
     }
 }
 
@@ -238,8 +208,7 @@ fn write_leases(handles: &Handles, text: &mut TextEncoder) {
     ] {
         text.etcd_metric(name).sample(&[], count.get());
     }
-    let ttls: &ExponentialHistogram<TTL_BOUNDS> = &metrics.lease_ttls;
-    let bound = |at| to_f64(1u64 << at);
+    let ttls = metrics.lease_ttls.histogram();
     text.etcd_metric("etcd_debugging_lease_ttl_total")
-        .histogram(&[], &snapshot(ttls, bound, to_f64(ttls.sum())));
+        .histogram(&[], &ttls.snapshot_as_recorded());
 }

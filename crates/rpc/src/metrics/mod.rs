@@ -1,29 +1,24 @@
-//! Metrics of the API server, and their Prometheus text format.
+//! Metrics of the API server.
 //!
 //! Each connection thread writes its own counters, and a scrape sums them. Requests never look up a metric by name:
 //! kinds, methods and codes are numbers. The clock is read only where a histogram needs it, twice per request.
-mod families;
 mod health_checks;
-mod histogram;
 mod log_events;
 mod maintenance;
 mod member;
 mod negotiate;
-mod placeholders;
 mod refusals;
 mod registry;
-mod text_format;
 mod thread_metrics;
 mod v2_store;
 
 pub(crate) use health_checks::HealthCheck;
-pub use histogram::{Histogram, HistogramSnapshot};
 pub use log_events::{HealthReport, MetricsOptions, Report, Reporter};
 pub use maintenance::{DefragmentGuard, MaintenanceMetrics};
 pub use member::member_source;
 pub(crate) use negotiate::content_type;
+pub use quorate_metrics::{Histogram, HistogramSnapshot, MetricKind, TextEncoder};
 pub(crate) use refusals::RefusedCall;
 pub use registry::Registry;
-pub use text_format::{MetricKind, TextEncoder};
 pub use thread_metrics::ThreadMetrics;
 pub(crate) use thread_metrics::{CallStart, ReadKind, StreamApi, WatchSendCounts};

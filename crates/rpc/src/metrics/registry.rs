@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::health_checks::{HealthCheck, HealthCounters};
-use super::histogram::DurationHistogram;
 use super::log_events::MetricsOptions;
 use super::maintenance::MaintenanceMetrics;
-use super::thread_metrics::{REQUEST_KINDS, StreamApi, ThreadGauges, request_kind_name};
+use super::thread_metrics::{
+    DurationHistogram, REQUEST_KINDS, StreamApi, ThreadGauges, request_kind_name,
+};
 use super::v2_store::V2StoreCounters;
-use super::{TextEncoder, ThreadMetrics, placeholders, refusals};
+use super::{TextEncoder, ThreadMetrics, refusals};
 use crate::method::Method;
 use crate::status::Code;
 
@@ -133,7 +134,7 @@ impl Registry {
         for source in &self.sources {
             source(&mut text);
         }
-        placeholders::write(&mut text);
+        quorate_metrics::write_placeholders(&mut text);
         text.etcd_metric("promhttp_metric_handler_requests_in_flight")
             .sample(&[], 1);
         text.etcd_metric("promhttp_metric_handler_requests_total")
@@ -159,11 +160,11 @@ impl Registry {
     }
 
     /// Returns the sum of a histogram over all threads.
-    fn sum_durations<'a, const N: usize>(
+    fn sum_durations<'a>(
         &'a self,
-        of: impl Fn(&'a ThreadMetrics) -> &'a DurationHistogram<N>,
+        of: impl Fn(&'a ThreadMetrics) -> &'a DurationHistogram,
     ) -> super::HistogramSnapshot {
-        DurationHistogram::sum(self.threads.iter().map(|thread| of(thread)))
+        DurationHistogram::sum_in_seconds(self.threads.iter().map(|thread| of(thread)))
     }
 
     fn write_grpc(&self, text: &mut TextEncoder) {

@@ -1,12 +1,11 @@
 //! Metrics of one connection thread.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::{OpCounts, Request};
+use quorate_metrics::OneThread;
 
-use super::histogram::{DEFAULT_BOUNDS, DurationHistogram, FINE_BOUNDS, MILLISECOND_BOUNDS};
 use super::log_events::{MetricsOptions, Report};
 use super::refusals::Refusals;
 use crate::clock::Clock;
@@ -26,26 +25,36 @@ const API_VERSION_MAX_BYTES: usize = 64;
 /// Shortest limit for slow calls that the coarse clock can measure, in milliseconds.
 const COARSE_LIMIT_MS: u64 = 5 * TICK_MS;
 
-/// Counter with one writing thread and any number of reading ones.
-#[derive(Debug, Default)]
-pub(super) struct Counter(AtomicU64);
+/// Default upper bounds of the Prometheus client library, in nanoseconds.
+const DEFAULT_BOUNDS: [u64; 11] = [
+    5_000_000,
+    10_000_000,
+    25_000_000,
+    50_000_000,
+    100_000_000,
+    250_000_000,
+    500_000_000,
+    1_000_000_000,
+    2_500_000_000,
+    5_000_000_000,
+    10_000_000_000,
+];
 
-impl Counter {
-    /// Adds without an atomic read-modify-write instruction, since there is only one writer.
-    pub(super) fn add(&self, count: u64) {
-        self.0.store(
-            self.0.load(Ordering::Relaxed).wrapping_add(count),
-            Ordering::Relaxed,
-        );
-    }
+type Counter = quorate_metrics::Counter<OneThread>;
+pub(super) type DurationHistogram = quorate_metrics::Histogram<OneThread>;
 
-    pub(super) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
+/// Creates a histogram with bounds from 1 ms on, each twice the one before.
+///
+/// Source: etcd v3.7.1 server/etcdserver/metrics.go, v3rpc/metrics.go.
+fn millis() -> DurationHistogram {
+    DurationHistogram::doubling(1_000_000, 14)
+}
 
-    fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
-    }
+/// Creates a histogram with bounds from 0.1 ms on, each twice the one before.
+///
+/// Source: etcd v3.7.1 server/etcdserver/txn/metrics.go.
+fn fine() -> DurationHistogram {
+    DurationHistogram::doubling(100_000, 20)
 }
 
 /// Counters of one gRPC method.
@@ -55,7 +64,7 @@ struct MethodCounters {
     handled: [Counter; Code::ALL.len()],
     received: Counter,
     sent: Counter,
-    durations: DurationHistogram<11>,
+    durations: DurationHistogram,
 }
 
 impl MethodCounters {
@@ -65,7 +74,7 @@ impl MethodCounters {
             handled: Default::default(),
             received: Counter::default(),
             sent: Counter::default(),
-            durations: DurationHistogram::new(&DEFAULT_BOUNDS),
+            durations: DurationHistogram::with_bounds(&DEFAULT_BOUNDS),
         }
     }
 }
@@ -126,10 +135,10 @@ pub(crate) enum StreamApi {
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/metrics.go.
 #[derive(Debug)]
 pub(super) struct WatchSendMetrics {
-    pub(super) control: DurationHistogram<14>,
-    pub(super) progress: DurationHistogram<14>,
-    pub(super) events: DurationHistogram<14>,
-    pub(super) per_event: DurationHistogram<14>,
+    pub(super) control: DurationHistogram,
+    pub(super) progress: DurationHistogram,
+    pub(super) events: DurationHistogram,
+    pub(super) per_event: DurationHistogram,
 }
 
 /// Numbers of messages and events in one send on a watch stream.
@@ -161,9 +170,9 @@ pub struct ThreadMetrics {
     sent_bytes: Counter,
     versions: Mutex<Vec<VersionCount>>,
     /// Durations of requests by kind: failures, then successes.
-    requests: Box<[[DurationHistogram<14>; 2]]>,
+    requests: Box<[[DurationHistogram; 2]]>,
     /// Durations of ranges: failures, then successes.
-    pub(super) ranges: [DurationHistogram<20>; 2],
+    pub(super) ranges: [DurationHistogram; 2],
     key_ranges: Counter,
     read_txns: Counter,
     slow_reads: Counter,
@@ -187,7 +196,6 @@ fn to_u64(len: usize) -> u64 {
 
 impl ThreadMetrics {
     pub(super) fn new(options: Arc<MetricsOptions>) -> Self {
-        let millis = || DurationHistogram::new(&MILLISECOND_BOUNDS);
         Self {
             options,
             methods: Method::ALL.iter().map(MethodCounters::new).collect(),
@@ -195,10 +203,7 @@ impl ThreadMetrics {
             sent_bytes: Counter::default(),
             versions: Mutex::default(),
             requests: (0..REQUEST_KINDS).map(|_| [millis(), millis()]).collect(),
-            ranges: [
-                DurationHistogram::new(&FINE_BOUNDS),
-                DurationHistogram::new(&FINE_BOUNDS),
-            ],
+            ranges: [fine(), fine()],
             key_ranges: Counter::default(),
             read_txns: Counter::default(),
             slow_reads: Counter::default(),
@@ -270,7 +275,7 @@ impl ThreadMetrics {
             }
         };
         if options.times_calls {
-            self.methods[method.index()].durations.observe(took);
+            self.methods[method.index()].durations.record_duration(took);
         }
         (took > options.slow_call || options.reports_calls).then_some(took)
     }
@@ -293,7 +298,7 @@ impl ThreadMetrics {
     /// Records the duration of a replicated request whose kind has the index `op`. If raft accepted the request, it
     /// counts as a success, whatever its result.
     pub(crate) fn replicated(&self, op: usize, was_accepted: bool, took: Duration) {
-        self.requests[op][usize::from(was_accepted)].observe(took);
+        self.requests[op][usize::from(was_accepted)].record_duration(took);
     }
 
     /// Records a read from the store: the duration of the whole call and its operations. Returns true if it was slow.
@@ -304,7 +309,7 @@ impl ThreadMetrics {
         took: Duration,
         work: OpCounts,
     ) -> bool {
-        self.requests[read.kind()][usize::from(is_ok)].observe(took);
+        self.requests[read.kind()][usize::from(is_ok)].record_duration(took);
         self.key_ranges.add(work.ranges);
         self.read_txns.add(u64::from(work.is_txn()));
         let is_slow = took > self.options.slow_read;
@@ -316,7 +321,7 @@ impl ThreadMetrics {
 
     /// Records the duration of a range.
     pub(crate) fn record_range(&self, is_ok: bool, took: Duration) {
-        self.ranges[usize::from(is_ok)].observe(took);
+        self.ranges[usize::from(is_ok)].record_duration(took);
     }
 
     /// Counts a stream that failed while sending (`is_send`) or receiving. Must not be called for a stream whose caller left.
@@ -329,25 +334,23 @@ impl ThreadMetrics {
     pub(crate) fn watch_sent(&self, sent: WatchSendCounts, took: Duration) {
         let sends = &self.watch_sends;
         let all = (sent.control + sent.progress + sent.responses).max(1);
-        let share = |count: u64| {
-            took.mul_f64(super::text_format::to_f64(count) / super::text_format::to_f64(all))
-        };
+        let share = |count: u64| took.mul_f64(count as f64 / all as f64);
         for (times, count) in [
             (&sends.control, sent.control),
             (&sends.progress, sent.progress),
             (&sends.events, sent.responses),
         ] {
             if count > 0 {
-                times.observe_each(share(count), count);
+                times.record_durations(share(count), count);
             }
         }
         if sent.events > 0 {
             // Like etcd, records one observation per response: the mean duration of its events.
-            let per_response = share(sent.responses).mul_f64(
-                super::text_format::to_f64(sent.responses)
-                    / super::text_format::to_f64(sent.events),
-            );
-            sends.per_event.observe_each(per_response, sent.responses);
+            let per_response =
+                share(sent.responses).mul_f64(sent.responses as f64 / sent.events as f64);
+            sends
+                .per_event
+                .record_durations(per_response, sent.responses);
         }
     }
 
@@ -441,11 +444,11 @@ impl ThreadMetrics {
         self.versions.lock().clone()
     }
 
-    pub(super) fn call_durations(&self, method: Method) -> &DurationHistogram<11> {
+    pub(super) fn call_durations(&self, method: Method) -> &DurationHistogram {
         &self.methods[method.index()].durations
     }
 
-    pub(super) fn request_durations(&self, kind: usize, is_ok: bool) -> &DurationHistogram<14> {
+    pub(super) fn request_durations(&self, kind: usize, is_ok: bool) -> &DurationHistogram {
         &self.requests[kind][usize::from(is_ok)]
     }
 
@@ -496,7 +499,7 @@ mod tests {
         assert!(start.exact.is_none());
         assert_eq!(metrics.call_ended(Method::KvPut, start, 1_280, clock), None);
         assert_eq!(
-            DurationHistogram::sum([metrics.call_durations(Method::KvPut)]).count,
+            DurationHistogram::sum_in_seconds([metrics.call_durations(Method::KvPut)]).count,
             0
         );
     }
@@ -513,7 +516,7 @@ mod tests {
         let took = metrics.call_ended(Method::KvPut, start, 1_000, Clock::start());
         assert!(took.is_some_and(|took| took > Duration::from_nanos(1)));
         assert_eq!(
-            DurationHistogram::sum([metrics.call_durations(Method::KvPut)]).count,
+            DurationHistogram::sum_in_seconds([metrics.call_durations(Method::KvPut)]).count,
             1
         );
     }
@@ -529,11 +532,11 @@ mod tests {
         };
         metrics.watch_sent(sent, Duration::from_millis(8));
         let sends = &metrics.watch_sends;
-        let sum = |times: &DurationHistogram<14>| DurationHistogram::sum([times]).sum;
+        let sum = |times: &DurationHistogram| DurationHistogram::sum_in_seconds([times]).sum;
         assert!((sum(&sends.control) - 0.002).abs() < 1e-9);
         assert!((sum(&sends.events) - 0.006).abs() < 1e-9);
         assert!((sum(&sends.per_event) - 0.003).abs() < 1e-9);
-        let count = |times: &DurationHistogram<14>| DurationHistogram::sum([times]).count;
+        let count = |times: &DurationHistogram| DurationHistogram::sum_in_seconds([times]).count;
         assert_eq!((count(&sends.events), count(&sends.progress)), (3, 0));
     }
 }

@@ -1,11 +1,8 @@
 //! Counters of the requests for keys of the v2 API.
 //!
 //! Differs from etcd 3.7, which counts the steps by which it writes the list of members into a snapshot.
-use std::sync::atomic::{AtomicU64, Ordering};
-
+use quorate_metrics::{Counter, TextEncoder};
 use quorate_v2::Action;
-
-use super::TextEncoder;
 
 /// Actions that a client can ask for, apart from reads.
 const WRITES: [Action; 6] = [
@@ -23,29 +20,29 @@ const WRITES: [Action; 6] = [
 #[derive(Debug, Default)]
 pub(crate) struct V2StoreCounters {
     /// Plain and recursive reads.
-    reads: [AtomicU64; 2],
-    writes: [AtomicU64; WRITES.len()],
+    reads: [Counter; 2],
+    writes: [Counter; WRITES.len()],
 }
 
 impl V2StoreCounters {
     pub(crate) fn count_read(&self, is_recursive: bool) {
-        self.reads[usize::from(is_recursive)].fetch_add(1, Ordering::Relaxed);
+        self.reads[usize::from(is_recursive)].add(1);
     }
 
     pub(crate) fn count_write(&self, action: Action) {
         if let Some(at) = WRITES.iter().position(|counted| *counted == action) {
-            self.writes[at].fetch_add(1, Ordering::Relaxed);
+            self.writes[at].add(1);
         }
     }
 
     pub(super) fn write(&self, text: &mut TextEncoder) {
         text.etcd_metric("etcd_debugging_store_reads_total");
         for (action, count) in ["get", "getRecursive"].into_iter().zip(&self.reads) {
-            text.sample(&[("action", action)], count.load(Ordering::Relaxed));
+            text.sample(&[("action", action)], count.get());
         }
         text.etcd_metric("etcd_debugging_store_writes_total");
         for (action, count) in WRITES.into_iter().zip(&self.writes) {
-            text.sample(&[("action", action.name())], count.load(Ordering::Relaxed));
+            text.sample(&[("action", action.name())], count.get());
         }
     }
 }

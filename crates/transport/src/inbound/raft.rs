@@ -78,7 +78,7 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
     };
     let from = MemberId(message.from());
     let counters = shared.registry.of_sender(Some(from));
-    counters.received_bytes.add(body.len());
+    counters.received_bytes.add(body.len() as u64);
     if check_message(shared, &message).is_ok() {
         // Only unknown senders are passed to `contacted` here. For peers this happens when they open a stream.
         if sender_in_header == Some(from) && !shared.peers.read().contains_key(&from) {

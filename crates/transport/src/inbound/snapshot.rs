@@ -271,7 +271,7 @@ async fn store(
     let transfer = async move {
         let mut data = Some(rest);
         while let Some(piece) = data {
-            counters.received_bytes.add(piece.len());
+            counters.received_bytes.add(piece.len() as u64);
             // The channel is closed only if the writing thread failed. That thread returns the error.
             if !piece.is_empty() && pieces.send(WriteCommand::Data(piece)).await.is_err() {
                 return Ok(());

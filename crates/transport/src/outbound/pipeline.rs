@@ -77,7 +77,7 @@ pub(crate) async fn run_pipeline(
         match post(&shared, &peer, &message).await {
             Ok(bytes) => {
                 peer.activate();
-                peer.counters.sent_bytes.add(bytes);
+                peer.counters.sent_bytes.add(bytes as u64);
             }
             Err(error) => {
                 peer.deactivate("write", "pipeline", &error);

@@ -119,9 +119,7 @@ async fn transfer(shared: Arc<Shared>, peer: Arc<PeerState>, message: Message, u
                 bytes,
                 "sent database snapshot"
             );
-            peer.counters
-                .sent_bytes
-                .add(usize::try_from(bytes).unwrap_or(usize::MAX));
+            peer.counters.sent_bytes.add(bytes);
             peer.counters.record_snapshot_sent(began.elapsed());
             peer.receiver.snapshot_sent(peer.id, true);
         }

@@ -228,7 +228,7 @@ async fn read_stream(
             }
             Err(error) => return error,
         };
-        peer.counters.received_bytes.add(frame.len());
+        peer.counters.received_bytes.add(frame.len() as u64);
         mark_active(shared, peer);
         let decoded = if checksummed {
             batch_decoder.push(&frame);
@@ -383,7 +383,7 @@ fn deliver(
     if !messages.is_empty() && !peer.is_paused() {
         let dropped = peer.receiver.messages(messages);
         if dropped > 0 {
-            peer.counters.received_failures.add(dropped);
+            peer.counters.received_failures.add(dropped as u64);
             tracing::warn!(
                 "remote-peer-id" = %peer.id,
                 dropped,

@@ -1,8 +1,8 @@
 //! Prometheus text exposition format.
 use std::fmt::Write as _;
 
-use super::families;
-use super::histogram::HistogramSnapshot;
+use crate::families;
+use crate::histogram::HistogramSnapshot;
 
 /// Type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl TextEncoder {
     /// # Panics
     ///
     /// If etcd has no such metric.
-    pub(super) fn placeholder(&mut self, name: &str) -> &mut Self {
+    pub(crate) fn placeholder(&mut self, name: &str) -> &mut Self {
         self.etcd_metric(name);
         self.last_family().is_placeholder = true;
         self
@@ -128,7 +128,7 @@ impl TextEncoder {
     }
 
     /// Adds the sum and count of a summary.
-    pub(super) fn summary_end(&mut self, sum: f64, count: u64) {
+    pub(crate) fn summary_end(&mut self, sum: f64, count: u64) {
         self.line("_sum", &[], sum);
         self.line("_count", &[], to_f64(count));
     }
@@ -237,7 +237,7 @@ fn write_histogram(out: &mut String, name: &str, labels: &str, histogram: &Histo
 }
 
 /// Converts an integer to the format's number type. As everywhere in Prometheus, numbers above 2^53 are rounded.
-pub(super) fn to_f64(value: u64) -> f64 {
+pub(crate) fn to_f64(value: u64) -> f64 {
     value as f64
 }
 
@@ -275,8 +275,8 @@ fn format_number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::histogram::Histogram;
     use super::*;
+    use crate::Histogram;
 
     #[test]
     fn metrics_are_written_in_prometheus_text_format() {

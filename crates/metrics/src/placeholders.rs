@@ -11,8 +11,7 @@
 //! | `etcd_mvcc_db_open_read_transactions` | no read keeps a transaction of the database open between two of its steps |
 //! | `go_gc_*`, `go_memstats_gc_*`, `_mcache_*`, `_mspan_*`, `_buck_hash_*`, `_next_gc_*`, `_last_gc_*` | no garbage collector |
 //! | `go_memstats_mallocs_total`, `_frees_total`, `_heap_objects`, `_alloc_bytes_total` | the allocator does not count calls |
-use super::TextEncoder;
-use super::histogram::HistogramSnapshot;
+use crate::{HistogramSnapshot, TextEncoder};
 
 /// Metrics with one sample, 0.
 const ZEROS: &[&str] = &[
@@ -61,7 +60,7 @@ const EMPTY: &[(&str, f64, usize)] = &[
 ];
 
 /// Writes all placeholders.
-pub(super) fn write(text: &mut TextEncoder) {
+pub fn write_placeholders(text: &mut TextEncoder) {
     for name in ZEROS {
         text.placeholder(name).sample(&[], 0);
     }

@@ -1,12 +1,12 @@
 //! Metrics that a single etcd member shows, with their types and help texts.
-use super::MetricKind::{self, Counter, Gauge, Histogram, Summary};
+use crate::MetricKind::{self, Counter, Gauge, Histogram, Summary};
 
 /// Names, types and help texts, sorted by name.
 ///
 /// Source: a scrape of etcd v3.7.1 with `--metrics=extensive`, and server/etcdserver/metrics.go for metrics that had no
 /// samples in it.
 #[rustfmt::skip]
-pub(super) const FAMILIES: &[(&str, MetricKind, &str)] = &[
+pub(crate) const FAMILIES: &[(&str, MetricKind, &str)] = &[
     ("etcd_cluster_version", Gauge, "Which version is running. 1 for 'cluster_version' label with current cluster version"),
     ("etcd_debugging_auth_revision", Gauge, "The current revision of auth store."),
     ("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", Histogram, "The latency distributions of commit.rebalance called by bboltdb backend."),
@@ -149,7 +149,7 @@ pub(super) const FAMILIES: &[(&str, MetricKind, &str)] = &[
 ];
 
 /// Returns the type and help text of an etcd metric.
-pub(super) fn find(name: &str) -> Option<(MetricKind, &'static str)> {
+pub(crate) fn find(name: &str) -> Option<(MetricKind, &'static str)> {
     let at = FAMILIES
         .binary_search_by(|(known, ..)| (*known).cmp(name))
         .ok()?;

@@ -1,0 +1,29 @@
+//! Counters, histograms, the Prometheus text format, and the table of all metrics that Quorate serves.
+//!
+//! This crate is internal and not offered: its interface may change in any release, apart from the types that
+//! `quorate-rpc` exports.
+//!
+//! The type of a [`Counter`] or [`Histogram`] says who writes it: [`AnyThread`], or [`OneThread`], which is cheaper and
+//! is used on the way of a request. At a scrape, each source writes its values into a [`TextEncoder`].
+//!
+//! ```
+//! use quorate_metrics::{Counter, OneThread, TextEncoder};
+//!
+//! let puts = Counter::<OneThread>::default();
+//! puts.add(2);
+//! let mut text = TextEncoder::default();
+//! text.etcd_metric("etcd_mvcc_put_total").sample(&[], puts.get());
+//! assert!(text.finish().ends_with("etcd_mvcc_put_total 2\n"));
+//! ```
+
+mod counter;
+mod families;
+mod histogram;
+mod placeholders;
+mod renamed;
+mod text_format;
+
+pub use counter::{AnyThread, Counter, OneThread};
+pub use histogram::{Histogram, HistogramSnapshot};
+pub use placeholders::write_placeholders;
+pub use text_format::{MetricKind, TextEncoder};

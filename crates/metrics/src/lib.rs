@@ -6,6 +6,9 @@
 //! The type of a [`Counter`] or [`Histogram`] says who writes it: [`AnyThread`], or [`OneThread`], which is cheaper and
 //! is used on the way of a request. At a scrape, each source writes its values into a [`TextEncoder`].
 //!
+//! A new metric is a row in `families.rs`, with its name, type, labels and help text. A source begins it by its name, and
+//! gives the values of its labels.
+//!
 //! ```
 //! use quorate_metrics::{Counter, OneThread, TextEncoder};
 //!
@@ -18,12 +21,15 @@
 
 mod counter;
 mod families;
+mod family;
 mod histogram;
 mod placeholders;
+mod reference_page;
 mod renamed;
 mod text_format;
 
 pub use counter::{AnyThread, Counter, OneThread};
 pub use histogram::{Histogram, HistogramSnapshot};
 pub use placeholders::write_placeholders;
+pub use reference_page::reference_page;
 pub use text_format::{MetricKind, TextEncoder};

@@ -2,6 +2,7 @@
 use std::fmt::Write as _;
 
 use crate::families;
+use crate::family::{Family, Origin};
 use crate::histogram::HistogramSnapshot;
 
 /// Type of a metric.
@@ -18,7 +19,7 @@ pub enum MetricKind {
 }
 
 impl MetricKind {
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
             Self::Gauge => "gauge",
@@ -30,10 +31,12 @@ impl MetricKind {
 
 /// Metric with its samples.
 #[derive(Debug)]
-struct Family {
+struct Metric {
     name: String,
     kind: MetricKind,
     help: String,
+    /// Names of the labels, if the metric is in the table.
+    labels: &'static [&'static str],
     samples: String,
     /// Histograms with their labels as text. Those of several sources with the same labels are summed.
     histograms: Vec<(String, HistogramSnapshot)>,
@@ -49,16 +52,17 @@ struct Family {
 /// line per sample: name, labels in braces, value as Go prints a floating point number.
 #[derive(Debug, Default)]
 pub struct TextEncoder {
-    families: Vec<Family>,
+    families: Vec<Metric>,
 }
 
 impl TextEncoder {
     /// Begins a metric, or continues it if another source has begun it. The samples that follow belong to it.
     pub fn metric(&mut self, name: &str, kind: MetricKind, help: &str) -> &mut Self {
-        self.families.push(Family {
+        self.families.push(Metric {
             name: name.to_owned(),
             kind,
             help: help.to_owned(),
+            labels: &[],
             samples: String::new(),
             histograms: Vec::new(),
             total: None,
@@ -73,8 +77,19 @@ impl TextEncoder {
     ///
     /// If etcd has no such metric.
     pub fn etcd_metric(&mut self, name: &str) -> &mut Self {
-        let (kind, help) = families::find(name).unwrap_or_else(|| panic!("etcd has {name}"));
-        self.metric(name, kind, help)
+        let family = families::find(name).filter(|family| family.origin != Origin::Own);
+        self.begin(family.unwrap_or_else(|| panic!("etcd has {name}")))
+    }
+
+    /// Begins a metric that only Quorate has, with the type and help text from the table of metrics.
+    ///
+    /// # Panics
+    ///
+    /// If the table has no such metric.
+    #[doc(hidden)]
+    pub fn own_metric(&mut self, name: &str) -> &mut Self {
+        let family = families::find(name).filter(|family| family.origin == Origin::Own);
+        self.begin(family.unwrap_or_else(|| panic!("the table of metrics has {name}")))
     }
 
     /// Begins a metric of etcd that is only shown if no other source writes it.
@@ -127,6 +142,30 @@ impl TextEncoder {
         self
     }
 
+    /// Adds a sample with an unsigned integer to a metric of the table. `values` are those of its labels.
+    #[doc(hidden)]
+    pub fn labelled_sample(&mut self, values: &[&str], value: u64) -> &mut Self {
+        self.labelled_float_sample(values, to_f64(value))
+    }
+
+    /// Adds a sample with a floating point number to a metric of the table. `values` are those of its labels.
+    #[doc(hidden)]
+    pub fn labelled_float_sample(&mut self, values: &[&str], value: f64) -> &mut Self {
+        let labels = self.name_labels(values);
+        self.float_sample(&labels, value)
+    }
+
+    /// Adds the samples of a histogram to a metric of the table. `values` are those of its labels.
+    #[doc(hidden)]
+    pub fn labelled_histogram(
+        &mut self,
+        values: &[&str],
+        histogram: &HistogramSnapshot,
+    ) -> &mut Self {
+        let labels = self.name_labels(values);
+        self.histogram(&labels, histogram)
+    }
+
     /// Adds the sum and count of a summary.
     pub(crate) fn summary_end(&mut self, sum: f64, count: u64) {
         self.line("_sum", &[], sum);
@@ -143,17 +182,17 @@ impl TextEncoder {
         self.families.sort_by(|a, b| a.name.cmp(&b.name));
         let mut out = String::new();
         for group in self.families.chunk_by(|a, b| a.name == b.name) {
-            let is_shown = |family: &&Family| {
+            let is_shown = |family: &&Metric| {
                 !family.is_placeholder || group.iter().all(|other| other.is_placeholder)
             };
-            let shown: Vec<&Family> = group.iter().filter(is_shown).collect();
+            let shown: Vec<&Metric> = group.iter().filter(is_shown).collect();
             let totals: Vec<u64> = shown.iter().filter_map(|f| f.total).collect();
             let histograms = sum_histograms(&shown);
             let is_empty = histograms.is_empty() && shown.iter().all(|f| f.samples.is_empty());
             if totals.is_empty() && is_empty {
                 continue;
             }
-            let Family {
+            let Metric {
                 name, kind, help, ..
             } = shown[0];
             let kind = kind.name();
@@ -171,7 +210,20 @@ impl TextEncoder {
         out
     }
 
-    fn last_family(&mut self) -> &mut Family {
+    fn begin(&mut self, family: &Family) -> &mut Self {
+        self.metric(family.name, family.kind, family.help);
+        self.last_family().labels = family.labels;
+        self
+    }
+
+    /// Pairs the names of the current metric's labels with their values.
+    fn name_labels<'a>(&mut self, values: &[&'a str]) -> Vec<(&'static str, &'a str)> {
+        let Metric { name, labels, .. } = self.last_family();
+        debug_assert_eq!(labels.len(), values.len(), "labels of {name}");
+        labels.iter().copied().zip(values.iter().copied()).collect()
+    }
+
+    fn last_family(&mut self) -> &mut Metric {
         self.families
             .last_mut()
             .expect("a metric is started before its samples")
@@ -206,7 +258,7 @@ fn write_line(out: &mut String, name: &str, labels: &str, value: f64) {
 }
 
 /// Sums histograms with the same labels. Each sum stands at the place of its first histogram.
-fn sum_histograms(families: &[&Family]) -> Vec<(String, HistogramSnapshot)> {
+fn sum_histograms(families: &[&Metric]) -> Vec<(String, HistogramSnapshot)> {
     let mut merged: Vec<(String, HistogramSnapshot)> = Vec::new();
     for (labels, histogram) in families.iter().flat_map(|family| &family.histograms) {
         match merged.iter_mut().find(|(known, _)| known == labels) {
@@ -326,6 +378,21 @@ mod tests {
         ];
         assert_eq!(samples, expected);
         assert_eq!(text.matches("# TYPE").count(), 4);
+    }
+
+    #[test]
+    fn names_of_labels_come_from_the_table() {
+        let mut text = TextEncoder::default();
+        text.own_metric("quorate_refused_writes_total")
+            .labelled_sample(&["other", "late"], 3);
+        let sample = "quorate_refused_writes_total{client=\"other\",reason=\"late\"} 3\n";
+        assert!(text.finish().ends_with(sample));
+    }
+
+    #[test]
+    #[should_panic(expected = "the table of metrics has quorate_unlisted")]
+    fn own_metric_must_be_in_the_table() {
+        TextEncoder::default().own_metric("quorate_unlisted");
     }
 
     #[test]

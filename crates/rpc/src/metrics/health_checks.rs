@@ -89,10 +89,7 @@ impl HealthCounters {
         for check in HealthCheck::all() {
             let at = usize::from(check as u8);
             if was_run(at) {
-                text.sample(
-                    &[("name", check.name()), ("type", check.page())],
-                    self.last[at].get(),
-                );
+                text.labelled_sample(&[check.name(), check.page()], self.last[at].get());
             }
         }
         text.etcd_metric("etcd_server_healthchecks_total");
@@ -100,12 +97,8 @@ impl HealthCounters {
             let at = usize::from(check as u8);
             for (status, count) in ["error", "success"].iter().zip(&self.runs[at]) {
                 if count.get() > 0 {
-                    let labels = [
-                        ("name", check.name()),
-                        ("status", *status),
-                        ("type", check.page()),
-                    ];
-                    text.sample(&labels, count.get());
+                    let labels = [check.name(), *status, check.page()];
+                    text.labelled_sample(&labels, count.get());
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Metrics of the member: raft, store, backend and leases.
 use quorate_core::{Handles, Request};
-use quorate_metrics::{MetricKind, TextEncoder};
+use quorate_metrics::TextEncoder;
 
 use crate::alarm_text::alarm_name;
 
@@ -64,7 +64,7 @@ fn write_raft(handles: &Handles, text: &mut TextEncoder) {
     }
     text.etcd_metric("etcd_server_learner_promote_failures");
     for (reason, count) in view.promotions().failed() {
-        text.sample(&[("Reason", &reason)], count);
+        text.labelled_sample(&[&reason], count);
     }
 }
 
@@ -73,25 +73,25 @@ fn write_identity(handles: &Handles, server_version: &str, text: &mut TextEncode
     let view = &handles.view;
     let own = view.member_id().to_string();
     text.etcd_metric("etcd_server_id")
-        .sample(&[("server_id", &own)], 1);
+        .labelled_sample(&[&own], 1);
     text.etcd_metric("etcd_server_version")
-        .sample(&[("server_version", server_version)], 1);
+        .labelled_sample(&[server_version], 1);
     let version = view.cluster_version();
     if let Some((minor, _)) = version.rsplit_once('.') {
         text.etcd_metric("etcd_cluster_version")
-            .sample(&[("cluster_version", minor)], 1);
+            .labelled_sample(&[minor], 1);
     }
     let hex = |id: u64| format!("{id:x}");
     text.etcd_metric("etcd_network_known_peers");
     for member in &*view.members() {
-        text.sample(&[("Local", &own), ("Remote", &hex(member.id))], 1);
+        text.labelled_sample(&[&own, &hex(member.id)], 1);
     }
     text.etcd_metric("etcd_debugging_server_alarms");
     // Like etcd, a member keeps showing alarms that have ended since it started, with the value 0.
     for (alarms, value) in [(&*view.alarms(), 1), (&view.ended_alarms(), 0)] {
         for alarm in alarms {
             let (kind, id) = (alarm_name(alarm.alarm), hex(alarm.member_id));
-            text.sample(&[("alarm_type", &kind), ("server_id", &id)], value);
+            text.labelled_sample(&[&kind, &id], value);
         }
     }
 }
@@ -138,12 +138,8 @@ fn write_store(handles: &Handles, text: &mut TextEncoder) {
     ] {
         text.etcd_metric(name).signed_sample(&[], value);
     }
-    text.simple(
-        "quorate_server_quota_nearly_full",
-        MetricKind::Gauge,
-        "Whether the database uses 90% of its quota or more. 1 if it does, 0 otherwise.",
-        current.quota.is_nearly_full().into(),
-    );
+    text.own_metric("quorate_server_quota_nearly_full")
+        .sample(&[], current.quota.is_nearly_full().into());
     text.add("etcd_mvcc_range_total", metrics.ranges.get());
     text.add("etcd_mvcc_txn_total", metrics.txns.get());
     text.add("etcd_mvcc_put_total", metrics.puts.get());
@@ -158,12 +154,8 @@ fn write_applies(handles: &Handles, text: &mut TextEncoder) {
         for (succeeded, success) in [(false, "false"), (true, "true")] {
             let times = handles.view.metrics().apply_durations(op, succeeded);
             if times.count() > 0 {
-                let labels = [
-                    ("op", Request::op_name(op)),
-                    ("success", success),
-                    ("version", "v3"),
-                ];
-                text.histogram(&labels, &times.histogram().snapshot_in_seconds());
+                let labels = [Request::op_name(op), success, "v3"];
+                text.labelled_histogram(&labels, &times.histogram().snapshot_in_seconds());
             }
         }
     }
@@ -179,8 +171,8 @@ fn write_own_requests(handles: &Handles, text: &mut TextEncoder) {
                 .metrics()
                 .own_request_durations(op, was_accepted);
             if times.count() > 0 {
-                let labels = [("success", success), ("type", Request::op_name(op))];
-                text.histogram(&labels, &times.histogram().snapshot_in_seconds());
+                let labels = [success, Request::op_name(op)];
+                text.labelled_histogram(&labels, &times.histogram().snapshot_in_seconds());
             }
         }
     }

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use super::{MetricKind, Report, TextEncoder, ThreadMetrics};
+use super::{Report, TextEncoder, ThreadMetrics};
 use crate::blocking::unserved_calls;
 
 /// Most counters with the address of a client, for each thread. Further clients count as `other`.
@@ -72,11 +72,9 @@ impl ThreadMetrics {
 pub(super) fn write_unserved(text: &mut TextEncoder) {
     let totals = unserved_calls();
     if totals.iter().any(|(_, count)| *count > 0) {
-        let help =
-            "The total number of calls that ended while they waited for a processor, by work.";
-        text.metric("quorate_unserved_calls_total", MetricKind::Counter, help);
+        text.own_metric("quorate_unserved_calls_total");
         for (work, count) in totals {
-            text.sample(&[("work", work)], count);
+            text.labelled_sample(&[work], count);
         }
     }
 }
@@ -90,12 +88,9 @@ pub(super) fn write(text: &mut TextEncoder, threads: &[Arc<ThreadMetrics>]) {
             *totals.entry((client, *reason)).or_default() += count;
         }
     }
-    if !totals.is_empty() {
-        let help = "The total number of writes that were not admitted, by client and reason.";
-        text.metric("quorate_refused_writes_total", MetricKind::Counter, help);
-    }
+    text.own_metric("quorate_refused_writes_total");
     for ((client, reason), count) in totals {
-        text.sample(&[("client", &client), ("reason", reason)], count);
+        text.labelled_sample(&[&client, reason], count);
     }
 }
 

@@ -43,12 +43,8 @@ impl std::fmt::Debug for Registry {
     }
 }
 
-fn labels(method: Method) -> [(&'static str, &'static str); 3] {
-    [
-        ("grpc_method", method.name()),
-        ("grpc_service", method.service()),
-        ("grpc_type", method.kind().label()),
-    ]
+fn labels(method: Method) -> [&'static str; 3] {
+    [method.name(), method.service(), method.kind().label()]
 }
 
 /// Returns the methods with metrics. Reflection has none, since etcd does not offer it.
@@ -138,9 +134,9 @@ impl Registry {
         text.etcd_metric("promhttp_metric_handler_requests_in_flight")
             .sample(&[], 1);
         text.etcd_metric("promhttp_metric_handler_requests_total")
-            .sample(&[("code", "200")], scrapes)
-            .sample(&[("code", "500")], 0)
-            .sample(&[("code", "503")], 0);
+            .labelled_sample(&["200"], scrapes)
+            .labelled_sample(&["500"], 0)
+            .labelled_sample(&["503"], 0);
         text.finish()
     }
 
@@ -173,25 +169,25 @@ impl Registry {
             for code in Code::ALL {
                 let [name, service, kind] = labels(method);
                 let value = self.sum(|t| t.handled_total(method, code));
-                text.sample(&[("grpc_code", code.name()), name, service, kind], value);
+                text.labelled_sample(&[code.name(), name, service, kind], value);
             }
         }
         text.etcd_metric("grpc_server_msg_received_total");
         for method in methods() {
-            text.sample(&labels(method), self.sum(|t| t.received_total(method)));
+            text.labelled_sample(&labels(method), self.sum(|t| t.received_total(method)));
         }
         text.etcd_metric("grpc_server_msg_sent_total");
         for method in methods() {
-            text.sample(&labels(method), self.sum(|t| t.sent_total(method)));
+            text.labelled_sample(&labels(method), self.sum(|t| t.sent_total(method)));
         }
         text.etcd_metric("grpc_server_started_total");
         for method in methods() {
-            text.sample(&labels(method), self.sum(|t| t.started_total(method)));
+            text.labelled_sample(&labels(method), self.sum(|t| t.started_total(method)));
         }
         if self.options.times_calls {
             text.etcd_metric("grpc_server_handling_seconds");
             for method in methods() {
-                text.histogram(
+                text.labelled_histogram(
                     &labels(method),
                     &self.sum_durations(|t| t.call_durations(method)),
                 );
@@ -208,8 +204,8 @@ impl Registry {
                 let times = self.sum_durations(|t| t.request_durations(kind, is_ok));
                 if times.count > 0 {
                     let success = if is_ok { "true" } else { "false" };
-                    let labels = [("success", success), ("type", request_kind_name(kind))];
-                    text.histogram(&labels, &times);
+                    let labels = [success, request_kind_name(kind)];
+                    text.labelled_histogram(&labels, &times);
                 }
             }
         }
@@ -217,7 +213,7 @@ impl Registry {
         for (at, success) in ["false", "true"].iter().enumerate() {
             let times = self.sum_durations(|t| &t.ranges[at]);
             if times.count > 0 {
-                text.histogram(&[("success", success)], &times);
+                text.labelled_histogram(&[success], &times);
             }
         }
         let [ranges, txns, slow] = [0, 1, 2].map(|at| self.sum(|t| t.reads_total()[at]));
@@ -232,7 +228,7 @@ impl Registry {
             for (is_send, kind) in [(false, "receive"), (true, "send")] {
                 let failures = self.sum(|t| t.stream_failures_of(api, is_send));
                 if failures > 0 {
-                    text.sample(&[("API", name), ("Type", kind)], failures);
+                    text.labelled_sample(&[name, kind], failures);
                 }
             }
         }
@@ -301,7 +297,7 @@ impl Registry {
         for (version, [unary, stream]) in &versions {
             for (kind, count) in [("stream", stream), ("unary", unary)] {
                 if *count > 0 {
-                    text.sample(&[("client_api_version", version), ("type", kind)], *count);
+                    text.labelled_sample(&[version, kind], *count);
                 }
             }
         }

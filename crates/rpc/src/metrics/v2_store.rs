@@ -38,11 +38,11 @@ impl V2StoreCounters {
     pub(super) fn write(&self, text: &mut TextEncoder) {
         text.etcd_metric("etcd_debugging_store_reads_total");
         for (action, count) in ["get", "getRecursive"].into_iter().zip(&self.reads) {
-            text.sample(&[("action", action)], count.get());
+            text.labelled_sample(&[action], count.get());
         }
         text.etcd_metric("etcd_debugging_store_writes_total");
         for (action, count) in WRITES.into_iter().zip(&self.writes) {
-            text.sample(&[("action", action.name())], count.get());
+            text.labelled_sample(&[action.name()], count.get());
         }
     }
 }

@@ -83,6 +83,33 @@ pub fn fold_digest(digest: u64, entry: &Entry, effect: u64) -> u64 {
     mix(before, entry, effect).clamp(1, KNOWN_MAX)
 }
 
+/// Effect of an entry on the stores, which is the same on all members.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EntryEffect {
+    /// Revision after the entry.
+    pub(crate) revision: i64,
+    pub(crate) is_rejected: bool,
+    /// Checksum of the records that the entry wrote. The branch that a transaction took may be visible only in them.
+    pub(crate) records_crc: u32,
+}
+
+impl EntryEffect {
+    /// Returns the effect as one number, for [`fold_digest`]. All releases must compute the same one.
+    ///
+    /// **Shape:** the upper half is the revision, followed by one bit for a rejection. The lower half is the checksum.
+    /// Bits of the revision that do not fit into the upper half are added to the lower one by exclusive or.
+    pub(crate) fn to_bits(self) -> u64 {
+        let revision_and_rejection =
+            (self.revision.cast_unsigned() << 1) | u64::from(self.is_rejected);
+        revision_and_rejection.rotate_left(32) ^ u64::from(self.records_crc)
+    }
+}
+
+/// Returns the digest, or `None` if it is unknown.
+pub(crate) fn known(digest: u64) -> Option<u64> {
+    (1..=KNOWN_MAX).contains(&digest).then_some(digest)
+}
+
 /// Mixes the entry's index, term, data and effect into the digest.
 fn mix(digest: u64, entry: &Entry, effect: u64) -> u64 {
     // Each initial member writes the first entries itself, with its own names for the others.
@@ -131,8 +158,7 @@ impl RecentDigests {
     /// Returns the digest after an entry. Returns `None` if the entry is too old or not applied yet, or if its digest is unknown.
     pub(crate) fn at(&self, index: u64) -> Option<u64> {
         let is_kept = (self.first..self.next).contains(&index);
-        let digest = is_kept.then(|| self.by_index[slot(index)])?;
-        (1..=KNOWN_MAX).contains(&digest).then_some(digest)
+        known(is_kept.then(|| self.by_index[slot(index)])?)
     }
 }
 
@@ -201,6 +227,16 @@ mod tests {
         };
         assert_eq!(digest(1, "m3"), digest(1, "third"));
         assert_ne!(digest(2, "m3"), digest(2, "third"));
+    }
+
+    #[test]
+    fn an_effect_has_the_bits_of_all_releases() {
+        let effect = EntryEffect {
+            revision: 0x1_0000_0005,
+            is_rejected: true,
+            records_crc: 0xabcd_0003,
+        };
+        assert_eq!(effect.to_bits(), 0x0000_000b_abcd_0001);
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! | guarantee | where |
 //! |---|---|
 //! | a request is answered only after its entry is durable and applied | [`Member::handle_synced`] needs a [`quorate_wal::Synced`], which only the log creates |
-//! | data, leases, auth, members, alarms, applied index and digest commit together | `apply_committed` |
+//! | data, leases, auth, members, alarms, applied index and digest commit together | `ApplyBatch`, which needs no raft |
 //! | configuration changes keep etcd's bytes and are translated in one place | `apply_conf_change` |
 //! | no message from another member can crash the process or break a guarantee | `message_validation` and `check_against_log`, before raft gets the message |
 //! | acknowledgements of entries, and votes, are sent only after the log has synced them; nothing else waits for the disk | `send`, `persist` |
@@ -137,6 +137,7 @@ mod actions;
 mod admission;
 mod alarms;
 mod api;
+mod applier;
 mod auth_operation;
 mod auto_compaction;
 mod cluster;
@@ -193,6 +194,8 @@ pub use api::{
     ApplyResult, AuthResponse, DowngradeAction, MemberChange, Proposal, Request, Submission,
     SubmitResult, Token,
 };
+#[doc(hidden)]
+pub use applier::{Applier, ApplyError, CommittedEntry};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
 pub use config::{Bounds, Config, request_timeout_ms};

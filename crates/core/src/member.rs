@@ -45,7 +45,6 @@ use crate::waiters::Waiters;
 use crate::{Error, SubmitResult, Token};
 
 mod apply;
-mod apply_auth;
 mod apply_conf_change;
 mod apply_wait;
 mod cluster_version;

@@ -78,6 +78,15 @@ impl Stores {
             .authorize(identity, Stage::Apply, &request.operation(), keys_of)?)
     }
 
+    /// Returns true if the cluster version is 3.6 or higher. All members then store lease checkpoints, whatever their
+    /// settings.
+    ///
+    /// Source: etcd v3.7.1 server/lease/lessor.go shouldPersistCheckpoints.
+    pub(crate) fn stores_checkpoints(&self) -> bool {
+        let version = self.cluster.parsed_version();
+        version.is_some_and(|version| (version.major, version.minor) >= (3, 6))
+    }
+
     /// Returns all active alarms, for clients.
     pub(crate) fn alarm_list(&self) -> Vec<pb::AlarmMember> {
         self.alarms.list(AlarmType::None as i32)

@@ -78,6 +78,14 @@ impl Waiter {
         }
     }
 
+    /// Returns the request of a client, if it was kept decoded.
+    pub(crate) fn request(&self) -> Option<&Request> {
+        match self {
+            Self::Client { request, .. } => request.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns the caller's deadline, if there is one.
     pub(crate) fn ends_ms(&self) -> Option<u64> {
         match self {

@@ -1,64 +1,28 @@
-//! Applying of committed entries to the stores, and the replies to their callers.
+//! Applying of committed entries by a member, and the replies to their callers.
 //!
-//! 1. `apply_committed` gets the entries from raft's `Ready` (`replication.rs`), and opens one transaction for all of them.
-//! 2. `Stores::apply` checks alarms, permissions and quota, and calls the store of each request: for a put, `Store::put_within`
-//!    (`mvcc/src/store.rs`).
+//! 1. `apply_committed` gets the entries from raft's `Ready` (`replication.rs`), and opens one [`ApplyBatch`] for all of them.
+//! 2. `Stores::apply` (`applier/request.rs`) checks alarms, permissions and quota, and calls the store of each request: for a put,
+//!    `Store::put_within` (`mvcc/src/store.rs`).
 //! 3. The transaction is committed to the backend's memtable, which is flushed later, and the stores publish their new state.
 //! 4. `finish_replies` puts the result of each waiter into `Actions::replies`. The server delivers them by their tokens.
-use quorate_auth::Identity;
-use quorate_backend::{Applied as AppliedPoint, ApplyTxn};
-use quorate_lease::Lessor;
-use quorate_mvcc::{CompactionJob, LeaseChanges, ReadLimit, WriteResult};
-use quorate_proto::LeaseId;
-use quorate_proto::etcdserverpb::AlarmType;
+use quorate_proto::etcdserverpb::{AlarmType, RequestHeader};
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
 use crate::actions::LogEvent;
-use crate::internal_raft_request::{self, Content};
+use crate::applier::{ApplyBatch, ApplyError, Effects, EntryOutcome, LocalContext};
+use crate::internal_raft_request;
 use crate::memory_log::EntryId;
-use crate::quota::{self, Quota};
-use crate::stores::{Stores, response_limit};
+use crate::stores::response_limit;
 use crate::waiters::Waiter;
-use crate::{ApplyResult, Error, Request, StateCapture, SubmitResult, Token, digest};
+use crate::{ApplyResult, Error, Request, SubmitResult, Token};
 
-/// A batch of entries that is being applied.
-pub(super) struct ApplyBatch {
-    pub(super) txn: ApplyTxn,
-    effects: Effects,
-    replies: Vec<(Waiter, Result<ApplyResult, Error>)>,
-    /// Results of configuration changes.
-    pub(super) changes: Vec<(Token, SubmitResult)>,
-    /// True if a request exceeded the quota.
-    out_of_space: bool,
-    /// True if members or their roles changed. The configuration is stored and shown once per batch, because a new
-    /// cluster adds each initial member with its own entry.
-    pub(super) is_reconfigured: bool,
-}
-
-/// Context in which an entry is applied.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ApplyContext {
-    pub(super) index: u64,
-    pub(super) now_ms: u64,
-    pub(super) persist_checkpoints: bool,
-    /// Limit of the response; `None` if no client of this member waits for it.
-    pub(super) response_limit: Option<ReadLimit>,
-}
-
-/// Effects of a batch of applied entries that the member must handle.
+/// Results of a batch. Their callers get them after the batch is published.
 #[derive(Default)]
-pub(super) struct Effects {
-    pub(super) compaction: Option<CompactionJob>,
-    pub(super) revoked: Vec<LeaseId>,
-    /// Number of keys that were deleted with their leases. During a NOSPACE alarm, also of those with a lease that a client deleted.
-    pub(super) revoked_keys: u64,
-    /// True if a client deleted keys without a lease during a NOSPACE alarm.
-    pub(super) deleted_while_full: bool,
-    pub(super) cluster_changed: bool,
-    /// Index of the first entry that concerned alarms.
-    pub(super) alarms_index: Option<u64>,
-    state_capture: Option<StateCapture>,
+struct BatchResults {
+    requests: Vec<(Waiter, Result<ApplyResult, Error>)>,
+    /// Results of configuration changes.
+    changes: Vec<(Token, SubmitResult)>,
 }
 
 impl Member {
@@ -68,40 +32,26 @@ impl Member {
     pub(super) fn apply_committed(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         self.node.mut_store().set_snapshot_at(None);
-        let mut batch = ApplyBatch {
-            txn: self.stores.backend.begin_apply(last.index, last.term),
-            effects: Effects::default(),
-            replies: Vec::new(),
-            changes: Vec::new(),
-            out_of_space: false,
-            is_reconfigured: false,
-        };
+        let mut batch = ApplyBatch::begin(&self.stores, self.applied, last);
+        let mut results = BatchResults::default();
         // Kept to find out after the batch whether the cluster version has changed.
         let version_before = self.shared_status.cluster_version();
         self.request_timer.start();
         for entry in entries {
-            if let Err(why) = self.apply_entry(&mut batch, entry) {
+            if let Err(error) = self.apply_entry(&mut batch, entry, &mut results) {
                 // Half of the batch is in memory, and nothing of it on disk. Only a restart makes the two consistent again.
-                return self.fail_member(format!("cannot apply entry {}: {why}", entry.index));
+                return self.fail_member(error.to_string());
             }
         }
-        if batch.is_reconfigured {
-            self.store_conf_state(&mut batch.txn);
-        }
-        batch.effects.cluster_changed |= self.update_storage_version(&mut batch.txn);
-        let ApplyBatch {
-            txn,
-            effects,
-            replies,
-            changes,
-            out_of_space,
-            is_reconfigured,
-        } = batch;
-        txn.commit(self.applied.digest);
         // Readers and watchers see the batch from here on. The server then wakes the threads that have watchers.
-        self.stores.auth.publish();
-        self.stores.kv.publish();
+        let conf_state = self.node.store().conf_state();
+        let required = self.version_monitor.required_version();
+        let (mut effects, storage_version) = batch.commit(&mut self.stores, conf_state, required);
         self.actions.published = true;
+        if effects.is_reconfigured {
+            self.log_conf_state();
+        }
+        self.log_storage_version(storage_version);
         if let Some(capture) = effects.state_capture {
             self.shared_status.set_state_capture(capture);
         }
@@ -112,12 +62,12 @@ impl Member {
         }));
         // Only now may raft accept the next configuration change, and only then do callers get the result of this one.
         self.node.advance_apply_to(last.index);
-        self.finish_effects(effects, &version_before);
-        if is_reconfigured {
+        self.finish_effects(&mut effects, &version_before);
+        if effects.is_reconfigured {
             self.update_cluster_status();
         }
-        self.actions.replies.extend(changes);
-        self.finish_replies(replies, out_of_space);
+        self.actions.replies.extend(results.changes);
+        self.finish_replies(results.requests, effects.out_of_space);
         self.continue_revoking();
         self.compact_log();
         if self.stores.backend.pending_bytes() >= self.config.flush_bytes {
@@ -125,123 +75,53 @@ impl Member {
         }
     }
 
-    /// Applies one entry in the batch's transaction, and advances the applied index and the digest. An error is fatal.
-    fn apply_entry(&mut self, batch: &mut ApplyBatch, entry: &Entry) -> Result<(), String> {
-        let expected = self.applied.index + 1;
-        assert_eq!(
-            entry.index, expected,
-            "committed entries come in order without a gap"
-        );
-        let is_rejected = match entry.get_entry_type() {
-            EntryType::EntryNormal => self.apply_normal(batch, entry)?,
-            EntryType::EntryConfChange => self.apply_conf_change(batch, entry)?,
-            EntryType::EntryConfChangeV2 => {
-                return Err("joint configuration changes are not supported".to_owned());
+    /// Applies one entry in the batch, does what follows from it for raft, and adds the result for its waiter to
+    /// `results`. An error is fatal.
+    fn apply_entry(
+        &mut self,
+        batch: &mut ApplyBatch,
+        entry: &Entry,
+        results: &mut BatchResults,
+    ) -> Result<(), ApplyError> {
+        let (header, waiter) = self.take_waiter(entry).unzip();
+        let id = header.as_ref().map_or(0, |header| header.id);
+        // The request was decoded when it was proposed.
+        let request = waiter.as_ref().and_then(Waiter::request);
+        let local = LocalContext {
+            now_ms: self.now_ms,
+            lease_checkpoint: self.config.lease_checkpoint,
+            quota: &self.quota,
+            response_limit: matches!(waiter, Some(Waiter::Client { .. }))
+                .then(|| response_limit(self.config.max_request_bytes)),
+        };
+        let identity = header.map(internal_raft_request::identity_of);
+        let outcome = batch.execute(&mut self.stores, local, entry, identity.zip(request))?;
+        match &outcome {
+            EntryOutcome::Empty => self.apply_empty_entry(entry.term),
+            EntryOutcome::NoOp => self.record_required_version(entry.index, &entry.data),
+            EntryOutcome::Request(request, result) => self.measure_apply(request, result),
+            EntryOutcome::ConfChange(applied) => {
+                let reply = self.apply_conf_change(entry.index, applied)?;
+                results.changes.extend(reply);
             }
-        };
-        let revision = self.stores.kv.current_revision().cast_unsigned();
-        // The branch that a transaction took may be visible only in its writes.
-        let content = u64::from(batch.txn.take_content());
-        let effect = (revision << 1 | u64::from(is_rejected)).rotate_left(32) ^ content;
-        let digest = digest::fold_digest(self.applied.digest, entry, effect);
-        self.digests.push(entry.index, digest);
-        self.applied = AppliedPoint {
-            index: entry.index,
-            term: entry.term,
-            digest,
-        };
+        }
+        self.applied = batch.finish_entry(&self.stores, entry, &outcome)?;
+        self.digests.push(entry.index, self.applied.digest);
+        if let Some((result, waiter)) = outcome.into_result().zip(waiter) {
+            self.finish_own_request_timer(id, true);
+            results.requests.push((waiter, result));
+        }
         Ok(())
     }
 
-    /// Applies a normal entry, and adds the result for its waiter to the batch. Returns true if it was rejected for a
-    /// reason that is the same on every member. An error is fatal: the request is damaged or unknown, or a store has
-    /// failed.
-    fn apply_normal(&mut self, batch: &mut ApplyBatch, entry: &Entry) -> Result<bool, String> {
-        if entry.data.is_empty() {
-            self.apply_empty_entry(entry.term);
-            return Ok(false);
+    /// Removes and returns the waiter for a normal entry of this member, with the header of its request.
+    fn take_waiter(&mut self, entry: &Entry) -> Option<(RequestHeader, Waiter)> {
+        if entry.get_entry_type() != EntryType::EntryNormal {
+            return None;
         }
-        let header = internal_raft_request::header(&entry.data);
-        let waiter = header
-            .as_ref()
-            .and_then(|h| self.waiters.take_for_entry(h.id, &entry.data));
-        let id = header.as_ref().map_or(0, |h| h.id);
-        let decoded;
-        let (identity, request) = match (&waiter, header) {
-            // The request was decoded when it was proposed.
-            (
-                Some(Waiter::Client {
-                    request: Some(request),
-                    ..
-                }),
-                Some(header),
-            ) => (internal_raft_request::identity_of(header), request),
-            _ => {
-                let envelope = internal_raft_request::decode(&entry.data).map_err(|why| {
-                    format!("{why}; added to its cluster anew, the member gets the state instead")
-                })?;
-                match envelope.content {
-                    Content::NoOp => {
-                        self.record_required_version(entry.index, &entry.data);
-                        return Ok(false);
-                    }
-                    // If this member skipped the request, its state would diverge from the others.
-                    Content::Unknown => {
-                        return Err(
-                            "it holds a request of a newer version; run that one".to_owned()
-                        );
-                    }
-                    Content::Request(request) => decoded = request,
-                }
-                (envelope.identity, &*decoded)
-            }
-        };
-        let ctx = self.apply_context(entry.index, request, waiter.as_ref());
-        let effects = &mut batch.effects;
-        let result = self.stores.apply(
-            &mut batch.txn,
-            ctx,
-            &identity,
-            request,
-            &self.quota,
-            effects,
-        );
-        self.measure_apply(request, &result);
-        // Members may have different token settings, so a login may fail on only some. That must not change the digest.
-        let is_login = matches!(request, Request::Authenticate(_));
-        if let Err(error) = &result
-            && error.is_fatal()
-        {
-            return Err(error.to_string());
-        }
-        if let Some(job) = effects.compaction.take() {
-            self.compactions.schedule(entry.index, job);
-        }
-        // The quota and the size of the response are checked per member, and such a request is applied anyway.
-        let is_rejected = matches!(&result, Err(e) if !e.is_rejection_after_apply());
-        batch.out_of_space |= matches!(result, Err(Error::NoSpace));
-        if let Some(waiter) = waiter {
-            self.finish_own_request_timer(id, true);
-            batch.replies.push((waiter, result));
-        }
-        Ok(is_rejected && !is_login)
-    }
-
-    /// Returns the context in which a request is applied.
-    fn apply_context(
-        &self,
-        index: u64,
-        request: &Request,
-        waiter: Option<&Waiter>,
-    ) -> ApplyContext {
-        ApplyContext {
-            index,
-            now_ms: self.now_ms,
-            persist_checkpoints: self.config.lease_checkpoint
-                || matches!(request, Request::LeaseCheckpoint(_)) && self.stores_checkpoints(),
-            response_limit: matches!(waiter, Some(Waiter::Client { .. }))
-                .then(|| response_limit(self.config.max_request_bytes)),
-        }
+        let header = internal_raft_request::header(&entry.data)?;
+        let waiter = self.waiters.take_for_entry(header.id, &entry.data)?;
+        Some((header, waiter))
     }
 
     /// Applies an empty entry, and makes pending member changes and the current ReadIndex request be sent again. The
@@ -263,12 +143,12 @@ impl Member {
 
     /// Acts on the effects of an applied batch: updates metrics and status, replies to renewals of revoked leases, and
     /// starts a compaction. `version_before` is the cluster version before the batch.
-    fn finish_effects(&mut self, effects: Effects, version_before: &str) {
+    fn finish_effects(&mut self, effects: &mut Effects, version_before: &str) {
         self.shared_status
             .metrics()
             .deletes
             .add(effects.revoked_keys);
-        self.record_deletions(&effects);
+        self.record_deletions(effects);
         if effects.cluster_changed {
             self.update_cluster_status();
             if version_before != self.stores.cluster.version() {
@@ -281,6 +161,9 @@ impl Member {
         }
         for token in self.lease_renewals.take_revoked(&effects.revoked) {
             self.reply(token, SubmitResult::LeaseRenewed { ttl_s: 0 });
+        }
+        for (index, job) in effects.compactions.drain(..) {
+            self.compactions.schedule(index, job);
         }
         self.start_compaction();
     }
@@ -335,156 +218,5 @@ impl Member {
             }
             _ => self.reply(token, outcome),
         }
-    }
-}
-
-impl Stores {
-    /// Applies one request. The checks have the same order as in etcd's chain of appliers: corrupt alarm, capped
-    /// (NOSPACE alarm), auth, quota, backend. A request that only exceeds the quota is applied, and returns `NoSpace`.
-    ///
-    /// Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go.
-    fn apply(
-        &mut self,
-        txn: &mut ApplyTxn,
-        ctx: ApplyContext,
-        identity: &Identity,
-        request: &Request,
-        quota: &Quota,
-        effects: &mut Effects,
-    ) -> Result<ApplyResult, Error> {
-        match request {
-            Request::ClusterVersionSet(r) => {
-                self.cluster.apply_version(txn, &r.ver);
-                effects.cluster_changed = true;
-                return Ok(ApplyResult::Done);
-            }
-            Request::ClusterMemberAttrSet(r) => {
-                self.cluster.apply_attributes(txn, r);
-                effects.cluster_changed = true;
-                return Ok(ApplyResult::Done);
-            }
-            Request::DowngradeInfoSet(r) => {
-                self.cluster.apply_downgrade(txn, r.enabled, &r.ver);
-                effects.cluster_changed = true;
-                return Ok(ApplyResult::Done);
-            }
-            _ => {}
-        }
-        self.check_alarms(request)?;
-        self.check_auth(identity, request)?;
-        let cost = quota::cost(request);
-        let fits = cost == 0 || quota.check_room(cost);
-        let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
-            && self.alarms.is_active(AlarmType::Nospace);
-        let before = may_free_space.then(|| self.key_counts());
-        let applied = self.apply_to_backend(txn, ctx, request, effects);
-        if let Some((keys_before, leased_before)) = before {
-            let (keys, leased) = self.key_counts();
-            let deleted_leased = leased_before.saturating_sub(leased);
-            effects.revoked_keys += deleted_leased as u64;
-            effects.deleted_while_full |= keys_before.saturating_sub(keys) > deleted_leased;
-        }
-        match applied {
-            Ok(_) | Err(Error::AnswerTooLarge) if !fits => Err(Error::NoSpace),
-            applied => applied,
-        }
-    }
-
-    /// Executes a request that has passed the checks of alarms and permissions.
-    fn apply_to_backend(
-        &mut self,
-        txn: &mut ApplyTxn,
-        ctx: ApplyContext,
-        request: &Request,
-        effects: &mut Effects,
-    ) -> Result<ApplyResult, Error> {
-        let Self { kv, lessor, .. } = self;
-        Ok(match request {
-            Request::Put(r) => {
-                let written =
-                    kv.put_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
-                update_lease_attachments(lessor, &written.result.changes);
-                ApplyResult::Put(into_response(written)?)
-            }
-            Request::DeleteRange(r) => {
-                let written = kv.delete_range_within(txn, r, ctx.response_limit)?;
-                update_lease_attachments(lessor, &written.result.changes);
-                ApplyResult::DeleteRange(into_response(written)?)
-            }
-            Request::Txn(r) => {
-                let written =
-                    kv.txn_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
-                update_lease_attachments(lessor, &written.result.changes);
-                ApplyResult::Txn(into_response(written)?)
-            }
-            Request::Compaction(r) => {
-                effects.compaction = Some(kv.compact(txn, r.revision)?);
-                ApplyResult::Compaction {
-                    revision: kv.current_revision(),
-                }
-            }
-            Request::LeaseGrant(r) => {
-                let granted = lessor.grant(txn, LeaseId(r.id), r.ttl, ctx.now_ms)?;
-                ApplyResult::LeaseGrant {
-                    id: granted.id,
-                    ttl_s: granted.ttl_s,
-                }
-            }
-            Request::LeaseRevoke(r) => self.revoke(txn, LeaseId(r.id), effects)?,
-            Request::LeaseCheckpoint(r) => {
-                for checkpoint in &r.checkpoints {
-                    let id = LeaseId(checkpoint.id);
-                    lessor.checkpoint(txn, id, checkpoint.remaining_ttl, ctx.persist_checkpoints);
-                }
-                ApplyResult::Done
-            }
-            Request::Alarm(r) => {
-                effects.alarms_index.get_or_insert(ctx.index);
-                let capture = StateCapture::if_requested(request, ctx.index, self);
-                effects.state_capture = capture.or(effects.state_capture);
-                ApplyResult::Alarm(self.alarms.apply(txn, r))
-            }
-            _ => ApplyResult::Auth {
-                answer: self.apply_auth(txn, ctx, request)?,
-                revision: self.kv.current_revision(),
-            },
-        })
-    }
-
-    /// Revokes a lease and deletes its keys.
-    fn revoke(
-        &mut self,
-        txn: &mut ApplyTxn,
-        id: LeaseId,
-        effects: &mut Effects,
-    ) -> Result<ApplyResult, Error> {
-        let keys = self.lessor.keys(id).ok_or(quorate_lease::Error::NotFound)?;
-        let changes = self.kv.delete_keys(txn, &keys)?;
-        self.lessor.revoke(txn, id)?;
-        update_lease_attachments(&mut self.lessor, &changes);
-        effects.revoked.push(id);
-        effects.revoked_keys += keys.len() as u64;
-        Ok(ApplyResult::LeaseRevoke {
-            revision: self.kv.current_revision(),
-        })
-    }
-}
-
-/// Returns the result of a write, or an error if its response was too large.
-fn into_response<R>(written: WriteResult<R>) -> Result<R, Error> {
-    if written.is_answer_too_large {
-        Err(Error::AnswerTooLarge)
-    } else {
-        Ok(written.result)
-    }
-}
-
-/// Updates the lessor's record of which keys are attached to which leases.
-fn update_lease_attachments(lessor: &mut Lessor, changes: &LeaseChanges) {
-    for (key, lease) in &changes.attached {
-        lessor.attach(key.clone(), LeaseId(*lease));
-    }
-    for key in &changes.deleted {
-        lessor.detach(key);
     }
 }

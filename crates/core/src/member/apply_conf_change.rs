@@ -1,53 +1,42 @@
-//! Applying of committed configuration changes, to the cluster and to raft.
-use prost::Message as _;
-use quorate_backend::{ApplyTxn, Table};
+//! Applying of committed configuration changes to raft and to the connections between members.
 use quorate_proto::raftpb;
-use raft::eraftpb::{ConfChange, ConfChangeType, Entry};
+use raft::eraftpb::{ConfChange, ConfChangeType};
 
 use super::Member;
-use super::apply::ApplyBatch;
 use crate::actions::{LogEvent, MemberChangeKind, PeerChange};
-use crate::raft_conversion::{CONF_STATE_KEY, conf_change_to_raft, conf_state_json};
-use crate::{ChangeError, ClusterMember, Error, SubmitResult};
+use crate::applier::{AppliedChange, ApplyError};
+use crate::raft_conversion::conf_change_to_raft;
+use crate::{ChangeError, ClusterMember, Error, SubmitResult, Token};
 
 impl Member {
-    /// Applies a configuration change to the cluster and to raft, and adds the result for its caller to the batch.
-    /// Returns true if it was rejected and would have added a voter. Members may rightly decide differently about learners,
-    /// if a member of etcd has proposed one. An error is fatal.
+    /// Passes the configuration change at `index` to raft, after the stores have applied or rejected it. Returns the
+    /// result for its caller, if that waits here. An error is fatal.
     ///
     /// The log keeps etcd's bytes. Only this function translates them for raft.
     pub(super) fn apply_conf_change(
         &mut self,
-        batch: &mut ApplyBatch,
-        entry: &Entry,
-    ) -> Result<bool, String> {
-        let change = raftpb::ConfChange::decode(entry.data.clone()).map_err(|e| e.to_string())?;
-        let rejection = self.stores.cluster.validate(&change).err();
-        if rejection == Some(ChangeError::UnknownType) {
-            return Err("it is a configuration change of a newer version".to_owned());
-        }
+        index: u64,
+        applied: &AppliedChange,
+    ) -> Result<Option<(Token, SubmitResult)>, ApplyError> {
+        let change = &applied.change;
+        let rejection = applied.result.as_ref().err().copied();
         self.data_loss.has_rejected_learner |= rejection == Some(ChangeError::TooManyLearners);
         let own = self.config.member_id;
-        let peer = if let Some(error) = rejection {
+        if let Some(error) = rejection {
             let why = error.to_string();
             self.actions
                 .notices
                 .push(LogEvent::ConfigurationRefused(why));
-            None
         } else {
-            let before = self.stores.cluster.member(change.node_id()).cloned();
-            let applied = self.stores.cluster.apply_change(&mut batch.txn, &change);
-            self.log_member_change(&change, before);
-            Some(applied)
-        };
-        batch.is_reconfigured |= rejection.is_none();
-        if let Some(translated) = conf_change_to_raft(&change, rejection.is_some())
+            self.log_member_change(change, applied.before.clone());
+        }
+        if let Some(translated) = conf_change_to_raft(change, rejection.is_some())
             && !self.adds_known_voter(&translated)
         {
             let conf = self
                 .node
                 .apply_conf_change(&translated)
-                .map_err(|e| e.to_string())?;
+                .map_err(|source| ApplyError::Raft { index, source })?;
             let is_voter = conf.voters.contains(&own.0);
             self.node.mut_store().set_conf_state(conf);
             if self.is_leader() && !is_voter {
@@ -57,30 +46,28 @@ impl Member {
                 self.node.raft.become_follower(term, 0);
             }
         }
-        match peer {
+        match applied.result.clone().ok() {
             Some(PeerChange::Remove { id }) if id == own => self.actions.removed = true,
             Some(PeerChange::Add { id, .. } | PeerChange::Update { id, .. }) if id == own => {}
             Some(peer) => self.actions.peers.push(peer),
             None => {}
         }
-        self.log_snapshots.set_conf_index(entry.index);
+        self.log_snapshots.set_conf_index(index);
         self.mark_conf_changes_lost();
-        if let Some((token, id)) = self.waiters.take_change(change.id.unwrap_or(0)) {
-            let outcome = match rejection {
-                Some(error) => SubmitResult::Failed(Error::Membership(error)),
-                None => {
-                    let kind = change.r#type().as_str_name();
-                    let notice = LogEvent::ChangeApplied { kind, id: id.0 };
-                    self.actions.notices.push(notice);
-                    SubmitResult::Members {
-                        id,
-                        members: self.stores.cluster.to_wire(),
-                    }
-                }
-            };
-            batch.changes.push((token, outcome));
+        let Some((token, id)) = self.waiters.take_change(change.id.unwrap_or(0)) else {
+            return Ok(None);
+        };
+        if let Some(error) = rejection {
+            return Ok(Some((
+                token,
+                SubmitResult::Failed(Error::Membership(error)),
+            )));
         }
-        Ok(rejection.is_some() && change.r#type() == raftpb::ConfChangeType::ConfChangeAddNode)
+        let kind = change.r#type().as_str_name();
+        let notice = LogEvent::ChangeApplied { kind, id: id.0 };
+        self.actions.notices.push(notice);
+        let members = self.stores.cluster.to_wire();
+        Ok(Some((token, SubmitResult::Members { id, members })))
     }
 
     /// Returns true if this member does not lead and the change adds a voter that raft already has, so raft need not
@@ -96,11 +83,9 @@ impl Member {
                 .contains(&change.node_id)
     }
 
-    /// Writes raft's configuration to the `meta` table, and logs it. As in etcd, this also follows a mere update of
-    /// URLs: the old row may belong to another cluster, and hashes cover it.
-    pub(super) fn store_conf_state(&mut self, txn: &mut ApplyTxn) {
+    /// Logs raft's configuration.
+    pub(super) fn log_conf_state(&mut self) {
         let conf = self.node.store().conf_state().clone();
-        txn.put(Table::Meta, CONF_STATE_KEY, conf_state_json(&conf).into());
         self.actions.notices.push(LogEvent::ConfigurationChanged {
             voters: conf.voters,
             learners: conf.learners,

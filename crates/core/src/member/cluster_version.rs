@@ -1,11 +1,11 @@
 //! The cluster version: the leader's version checks, downgrades, and the storage version.
-use quorate_backend::ApplyTxn;
 use quorate_proto::MemberId;
 use quorate_proto::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use raft::eraftpb::Entry;
 
 use super::Member;
 use crate::actions::LogEvent;
+use crate::applier::StorageVersion;
 use crate::internal_raft_request;
 use crate::read_index::AfterRead;
 use crate::versions::{self, Version};
@@ -75,6 +75,11 @@ impl VersionMonitor {
     fn require(&mut self, version: Version, index: u64) {
         let before = self.required.map(|(version, _)| version);
         self.required = Some((before.map_or(version, |b| b.max(version)), index));
+    }
+
+    /// Returns the version that an entry after the last snapshot needs.
+    pub(super) fn required_version(&self) -> Option<Version> {
+        self.required.map(|(version, _)| version)
     }
 
     /// Discards the required version if the snapshot covers its entry.
@@ -254,35 +259,22 @@ impl Member {
         }
     }
 
-    /// Sets the storage version to the cluster version. Returns true if it changed. It stays if an entry after the last
-    /// snapshot needs a higher version, and the next batch tries again.
-    ///
-    /// Source: etcd v3.7.1 server/etcdserver/version/monitor.go, server/storage/schema/schema.go UnsafeMigrate. Differs
-    /// from etcd: it changes with a batch of entries, not separately every four seconds.
-    pub(super) fn update_storage_version(&mut self, txn: &mut ApplyTxn) -> bool {
-        let Some(due) = self.stores.cluster.next_storage_version() else {
-            return false;
+    /// Logs that a batch has changed the storage version, or, once in an interval, that it could not.
+    pub(super) fn log_storage_version(&mut self, update: StorageVersion) {
+        let notice = match update {
+            StorageVersion::Changed { before, version } => {
+                LogEvent::StorageVersion { before, version }
+            }
+            StorageVersion::Kept { version, needed }
+                if self.now_ms >= self.version_monitor.next_log_ms =>
+            {
+                self.version_monitor.next_log_ms = self.now_ms + VERSION_POLL_INTERVAL_MS;
+                let needed = needed.to_string();
+                LogEvent::StorageVersionKept { version, needed }
+            }
+            StorageVersion::Kept { .. } | StorageVersion::Current => return,
         };
-        let version = due.to_owned();
-        let is_too_low = |needed| Version::parse(&version).is_none_or(|version| version < needed);
-        match self.version_monitor.required {
-            Some((needed, _)) if is_too_low(needed) => {
-                if self.now_ms >= self.version_monitor.next_log_ms {
-                    self.version_monitor.next_log_ms = self.now_ms + VERSION_POLL_INTERVAL_MS;
-                    let needed = needed.to_string();
-                    let notice = LogEvent::StorageVersionKept { version, needed };
-                    self.actions.notices.push(notice);
-                }
-                false
-            }
-            _ => {
-                let cluster = &mut self.stores.cluster;
-                let before = cluster.set_storage_version(txn, &version);
-                let notice = LogEvent::StorageVersion { before, version };
-                self.actions.notices.push(notice);
-                true
-            }
-        }
+        self.actions.notices.push(notice);
     }
 
     /// Handles a new cluster version: logs it, forces a snapshot of the log if it is lower than `before`, and stops the

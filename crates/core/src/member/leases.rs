@@ -8,7 +8,6 @@ use super::Member;
 use super::apply_wait::WaitingRequest;
 use crate::actions::LogEvent;
 use crate::read_index::AfterRead;
-use crate::versions::Version;
 use crate::waiters::{Caller, Waiter};
 use crate::{Error, Request, SubmitResult, Token};
 
@@ -271,15 +270,6 @@ impl Member {
                 return id;
             }
         }
-    }
-
-    /// Returns true if the cluster version is 3.6 or higher. All members then store lease checkpoints, whatever their
-    /// settings.
-    ///
-    /// Source: etcd v3.7.1 server/lease/lessor.go shouldPersistCheckpoints.
-    pub(super) fn stores_checkpoints(&self) -> bool {
-        let version = Version::parse(self.stores.cluster.version());
-        version.is_some_and(|version| (version.major, version.minor) >= (3, 6))
     }
 }
 

@@ -19,8 +19,8 @@ use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 
 use super::Member;
-use super::apply::Effects;
 use crate::actions::LogEvent;
+use crate::applier::Effects;
 use crate::quota::{QuotaUsage, Space};
 use crate::waiters::Waiter;
 use crate::{Alarms, AutoCompaction, Request};

@@ -1,7 +1,7 @@
 //! Applying of committed requests about authentication, users and roles.
 use quorate_backend::ApplyTxn;
 
-use super::apply::ApplyContext;
+use super::request::ApplyContext;
 use crate::{AuthResponse, Error, Request, Stores};
 
 impl Stores {

@@ -1,0 +1,189 @@
+//! Turns committed entries into state, without raft.
+//!
+//! [`ApplyBatch`] is the only way of an entry into the [`Stores`]. A [`Member`](crate::Member) adds raft, callers and
+//! threads for the disk to it (`member/apply.rs`). An [`Applier`] has none of these.
+use std::collections::VecDeque;
+
+use quorate_backend::Applied;
+use quorate_mvcc::{CompactionJob, CompactionProgress};
+use raft::eraftpb::Entry;
+
+use crate::raft_conversion::{conf_state_to_raft, wal_entry_to_raft};
+use crate::{Quota, Stores, digest};
+
+mod auth;
+mod batch;
+mod error;
+mod request;
+
+pub(crate) use batch::{AppliedChange, ApplyBatch, EntryOutcome, LocalContext, StorageVersion};
+pub use error::ApplyError;
+pub(crate) use request::Effects;
+
+/// Number of unflushed bytes from which an [`Applier`] flushes.
+const FLUSH_BYTES: u64 = 8 << 20;
+/// Setting that disables a [`Quota`].
+const NO_QUOTA: i64 = -1;
+
+/// A committed entry, with the running digest after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedEntry {
+    /// Index, term, type and data.
+    pub entry: quorate_wal::Entry,
+    /// Digest after the entry; `None` if its source does not know it.
+    pub digest: Option<u64>,
+}
+
+/// Applies committed entries to stores that belong to no member, such as those of a restored image. It flushes and
+/// compacts on the caller's thread.
+pub struct Applier {
+    stores: Stores,
+    quota: Quota,
+    lease_checkpoint: bool,
+    /// Unfinished compactions, oldest first. One stays here only while a reader holds it up.
+    compactions: VecDeque<CompactionJob>,
+    is_poisoned: bool,
+}
+
+impl Applier {
+    /// Creates an applier that continues after the applied index of the stores. `lease_checkpoint` is the members'
+    /// [`Config::lease_checkpoint`](crate::Config::lease_checkpoint), which matters below cluster version 3.6.
+    pub fn new(stores: Stores, lease_checkpoint: bool) -> Self {
+        Self {
+            // A request that exceeds a quota is applied anyway. Only the alarm, which is an entry, rejects requests.
+            quota: Quota::new(stores.backend.clone(), NO_QUOTA),
+            compactions: stores.kv.pending_compaction().into_iter().collect(),
+            stores,
+            lease_checkpoint,
+            is_poisoned: false,
+        }
+    }
+
+    /// Applies the next entries in one transaction, and runs their compactions. `now_ms` only dates the tokens of
+    /// logins, which are not stored.
+    ///
+    /// # Errors
+    /// [`ApplyError::OutOfOrder`] changes nothing. After any other error all calls fail, and the backend has either all
+    /// of these entries or none. It has none if a digest differs from that of the stores, and both are known.
+    ///
+    /// # Durability
+    /// None before [`Self::flush`].
+    pub fn apply(&mut self, now_ms: u64, entries: &[CommittedEntry]) -> Result<(), ApplyError> {
+        check_order(self.applied(), entries)?;
+        self.poison_on_error(|applier| {
+            applier.apply_batch(now_ms, entries)?;
+            let is_large = applier.stores.backend.pending_bytes() >= FLUSH_BYTES;
+            if is_large || !applier.compactions.is_empty() {
+                applier.flush_and_compact()?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Makes all applied entries durable, and continues unfinished compactions.
+    ///
+    /// # Errors
+    /// [`ApplyError::Flush`], [`ApplyError::Compaction`], [`ApplyError::Poisoned`]. All further calls fail.
+    pub fn flush(&mut self) -> Result<(), ApplyError> {
+        self.poison_on_error(Self::flush_and_compact)
+    }
+
+    /// Returns index, term and digest of the last applied entry.
+    pub fn applied(&self) -> Applied {
+        self.stores.backend.applied()
+    }
+
+    /// Returns the stores.
+    pub fn stores(&self) -> &Stores {
+        &self.stores
+    }
+
+    /// Runs `work`, unless earlier work has failed.
+    fn poison_on_error(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<(), ApplyError>,
+    ) -> Result<(), ApplyError> {
+        if self.is_poisoned {
+            return Err(ApplyError::Poisoned);
+        }
+        let result = work(self);
+        self.is_poisoned = result.is_err();
+        result
+    }
+
+    /// Applies entries that are in order, checks their digests, and queues their compactions.
+    fn apply_batch(&mut self, now_ms: u64, entries: &[CommittedEntry]) -> Result<(), ApplyError> {
+        let Some(last) = entries.last() else {
+            return Ok(());
+        };
+        let mut batch = ApplyBatch::begin(&self.stores, self.applied(), &last.to_raft());
+        let local = LocalContext {
+            now_ms,
+            lease_checkpoint: self.lease_checkpoint,
+            quota: &self.quota,
+            response_limit: None,
+        };
+        for committed in entries {
+            let entry = committed.to_raft();
+            let outcome = batch.execute(&mut self.stores, local, &entry, None)?;
+            let applied = batch.finish_entry(&self.stores, &entry, &outcome)?;
+            committed.check_digest(applied.digest)?;
+        }
+        let conf_state = conf_state_to_raft(&self.stores.cluster.conf_state());
+        // There is no log whose entries could need a higher storage version.
+        let (effects, _) = batch.commit(&mut self.stores, &conf_state, None);
+        let jobs = effects.compactions.into_iter().map(|(_, job)| job);
+        self.compactions.extend(jobs);
+        Ok(())
+    }
+
+    /// Flushes, and then compacts, because a compaction deletes only rows on disk.
+    fn flush_and_compact(&mut self) -> Result<(), ApplyError> {
+        if let Some(job) = self.stores.backend.freeze() {
+            job.run().map_err(ApplyError::Flush)?;
+        }
+        while let Some(job) = self.compactions.front_mut() {
+            match job.run().map_err(ApplyError::Compaction)? {
+                CompactionProgress::Done(_) => self.compactions.pop_front(),
+                CompactionProgress::More | CompactionProgress::Blocked => break,
+            };
+        }
+        Ok(())
+    }
+}
+
+impl CommittedEntry {
+    fn to_raft(&self) -> Entry {
+        wal_entry_to_raft(self.entry.clone())
+    }
+
+    /// Fails if the digest after this entry differs from `found`, and both are known.
+    fn check_digest(&self, found: u64) -> Result<(), ApplyError> {
+        match self.digest.zip(digest::known(found)) {
+            Some((expected, found)) if expected != found => Err(ApplyError::Diverged {
+                index: self.entry.index,
+                expected,
+                found,
+            }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that the entries follow `applied` without a gap, and that their terms never decrease.
+fn check_order(applied: Applied, entries: &[CommittedEntry]) -> Result<(), ApplyError> {
+    let (mut after_index, mut after_term) = (applied.index, applied.term);
+    for CommittedEntry { entry, .. } in entries {
+        let (index, term) = (entry.index, entry.term);
+        if after_index.checked_add(1) != Some(index) || term < after_term {
+            return Err(ApplyError::OutOfOrder {
+                index,
+                term,
+                after_index,
+                after_term,
+            });
+        }
+        (after_index, after_term) = (index, term);
+    }
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! Applying of one committed request to the stores.
+use quorate_auth::Identity;
+use quorate_backend::ApplyTxn;
+use quorate_lease::Lessor;
+use quorate_mvcc::{CompactionJob, LeaseChanges, ReadLimit, WriteResult};
+use quorate_proto::LeaseId;
+use quorate_proto::etcdserverpb::AlarmType;
+
+use crate::quota::{self, Quota};
+use crate::{ApplyResult, Error, Request, StateCapture, Stores};
+
+/// Context in which an entry is applied.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ApplyContext {
+    pub(super) index: u64,
+    pub(super) now_ms: u64,
+    pub(super) persist_checkpoints: bool,
+    /// Limit of the response; `None` if no client of this member waits for it.
+    pub(super) response_limit: Option<ReadLimit>,
+}
+
+/// Effects of a batch of applied entries that the member must handle.
+#[derive(Default)]
+pub(crate) struct Effects {
+    /// Compactions to run once the batch is durable, with the indexes of their entries.
+    pub(crate) compactions: Vec<(u64, CompactionJob)>,
+    pub(crate) revoked: Vec<LeaseId>,
+    /// Number of keys that were deleted with their leases. During a NOSPACE alarm, also of those with a lease that a client deleted.
+    pub(crate) revoked_keys: u64,
+    /// True if a client deleted keys without a lease during a NOSPACE alarm.
+    pub(crate) deleted_while_full: bool,
+    /// True if a request exceeded the quota.
+    pub(crate) out_of_space: bool,
+    pub(crate) cluster_changed: bool,
+    /// True if members or their roles changed. The configuration is stored and shown once per batch, because a new
+    /// cluster adds each initial member with its own entry.
+    pub(crate) is_reconfigured: bool,
+    /// Index of the first entry that concerned alarms.
+    pub(crate) alarms_index: Option<u64>,
+    pub(crate) state_capture: Option<StateCapture>,
+}
+
+impl Stores {
+    /// Applies one request. The checks have the same order as in etcd's chain of appliers: corrupt alarm, capped
+    /// (NOSPACE alarm), auth, quota, backend. A request that only exceeds the quota is applied, and returns `NoSpace`.
+    ///
+    /// Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go.
+    pub(super) fn apply(
+        &mut self,
+        txn: &mut ApplyTxn,
+        ctx: ApplyContext,
+        identity: &Identity,
+        request: &Request,
+        quota: &Quota,
+        effects: &mut Effects,
+    ) -> Result<ApplyResult, Error> {
+        match request {
+            Request::ClusterVersionSet(r) => {
+                self.cluster.apply_version(txn, &r.ver);
+                effects.cluster_changed = true;
+                return Ok(ApplyResult::Done);
+            }
+            Request::ClusterMemberAttrSet(r) => {
+                self.cluster.apply_attributes(txn, r);
+                effects.cluster_changed = true;
+                return Ok(ApplyResult::Done);
+            }
+            Request::DowngradeInfoSet(r) => {
+                self.cluster.apply_downgrade(txn, r.enabled, &r.ver);
+                effects.cluster_changed = true;
+                return Ok(ApplyResult::Done);
+            }
+            _ => {}
+        }
+        self.check_alarms(request)?;
+        self.check_auth(identity, request)?;
+        let cost = quota::cost(request);
+        let fits = cost == 0 || quota.check_room(cost);
+        let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
+            && self.alarms.is_active(AlarmType::Nospace);
+        let before = may_free_space.then(|| self.key_counts());
+        let applied = self.apply_to_backend(txn, ctx, request, effects);
+        if let Some((keys_before, leased_before)) = before {
+            let (keys, leased) = self.key_counts();
+            let deleted_leased = leased_before.saturating_sub(leased);
+            effects.revoked_keys += deleted_leased as u64;
+            effects.deleted_while_full |= keys_before.saturating_sub(keys) > deleted_leased;
+        }
+        match applied {
+            Ok(_) | Err(Error::AnswerTooLarge) if !fits => Err(Error::NoSpace),
+            applied => applied,
+        }
+    }
+
+    /// Executes a request that has passed the checks of alarms and permissions.
+    fn apply_to_backend(
+        &mut self,
+        txn: &mut ApplyTxn,
+        ctx: ApplyContext,
+        request: &Request,
+        effects: &mut Effects,
+    ) -> Result<ApplyResult, Error> {
+        let Self { kv, lessor, .. } = self;
+        Ok(match request {
+            Request::Put(r) => {
+                let written =
+                    kv.put_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
+                update_lease_attachments(lessor, &written.result.changes);
+                ApplyResult::Put(into_response(written)?)
+            }
+            Request::DeleteRange(r) => {
+                let written = kv.delete_range_within(txn, r, ctx.response_limit)?;
+                update_lease_attachments(lessor, &written.result.changes);
+                ApplyResult::DeleteRange(into_response(written)?)
+            }
+            Request::Txn(r) => {
+                let written =
+                    kv.txn_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
+                update_lease_attachments(lessor, &written.result.changes);
+                ApplyResult::Txn(into_response(written)?)
+            }
+            Request::Compaction(r) => {
+                let job = kv.compact(txn, r.revision)?;
+                effects.compactions.push((ctx.index, job));
+                ApplyResult::Compaction {
+                    revision: kv.current_revision(),
+                }
+            }
+            Request::LeaseGrant(r) => {
+                let granted = lessor.grant(txn, LeaseId(r.id), r.ttl, ctx.now_ms)?;
+                ApplyResult::LeaseGrant {
+                    id: granted.id,
+                    ttl_s: granted.ttl_s,
+                }
+            }
+            Request::LeaseRevoke(r) => self.revoke(txn, LeaseId(r.id), effects)?,
+            Request::LeaseCheckpoint(r) => {
+                for checkpoint in &r.checkpoints {
+                    let id = LeaseId(checkpoint.id);
+                    lessor.checkpoint(txn, id, checkpoint.remaining_ttl, ctx.persist_checkpoints);
+                }
+                ApplyResult::Done
+            }
+            Request::Alarm(r) => {
+                effects.alarms_index.get_or_insert(ctx.index);
+                let capture = StateCapture::if_requested(request, ctx.index, self);
+                effects.state_capture = capture.or(effects.state_capture);
+                ApplyResult::Alarm(self.alarms.apply(txn, r))
+            }
+            _ => ApplyResult::Auth {
+                answer: self.apply_auth(txn, ctx, request)?,
+                revision: self.kv.current_revision(),
+            },
+        })
+    }
+
+    /// Revokes a lease and deletes its keys.
+    fn revoke(
+        &mut self,
+        txn: &mut ApplyTxn,
+        id: LeaseId,
+        effects: &mut Effects,
+    ) -> Result<ApplyResult, Error> {
+        let keys = self.lessor.keys(id).ok_or(quorate_lease::Error::NotFound)?;
+        let changes = self.kv.delete_keys(txn, &keys)?;
+        self.lessor.revoke(txn, id)?;
+        update_lease_attachments(&mut self.lessor, &changes);
+        effects.revoked.push(id);
+        effects.revoked_keys += keys.len() as u64;
+        Ok(ApplyResult::LeaseRevoke {
+            revision: self.kv.current_revision(),
+        })
+    }
+}
+
+/// Returns the result of a write, or an error if its response was too large.
+fn into_response<R>(written: WriteResult<R>) -> Result<R, Error> {
+    if written.is_answer_too_large {
+        Err(Error::AnswerTooLarge)
+    } else {
+        Ok(written.result)
+    }
+}
+
+/// Updates the lessor's record of which keys are attached to which leases.
+fn update_lease_attachments(lessor: &mut Lessor, changes: &LeaseChanges) {
+    for (key, lease) in &changes.attached {
+        lessor.attach(key.clone(), LeaseId(*lease));
+    }
+    for key in &changes.deleted {
+        lessor.detach(key);
+    }
+}

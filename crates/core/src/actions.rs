@@ -57,6 +57,23 @@ impl Actions {
     }
 }
 
+/// Cause of [`Actions::fatal`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureKind {
+    /// Other members know of data that this member had, and no longer has.
+    DataLost,
+    /// The database cannot be read any more.
+    Unreadable,
+    /// A committed entry cannot be applied.
+    Apply,
+    /// An installed snapshot has another state than its message said.
+    Snapshot,
+    /// The cluster or the stored data has a newer version than this member.
+    Version,
+}
+
 /// A change of the connections to other members. Learners are peers too; this member itself never is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerChange {

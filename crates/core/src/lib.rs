@@ -182,6 +182,8 @@ pub use {
     quorate_snap, quorate_wal,
 };
 
+#[doc(hidden)]
+pub use actions::FailureKind;
 pub use actions::{
     Actions, LogEvent, MemberChangeKind, PeerChange, SnapshotInstall, SnapshotSource,
     SnapshotToSave,

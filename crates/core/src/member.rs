@@ -27,7 +27,7 @@ use self::raft_start::{raft_config, start_raft};
 use self::received_snapshot::ReceivedSnapshot;
 use self::removal::PendingRemovals;
 use self::stalled_writes::StalledWrites;
-use crate::actions::Actions;
+use crate::actions::{Actions, FailureKind};
 use crate::auto_compaction::AutoCompactor;
 use crate::config::Config;
 use crate::digest::RecentDigests;
@@ -136,8 +136,8 @@ pub struct Member {
     auto_compactor: AutoCompactor,
     actions: Actions,
     request_timer: metrics::RequestTimer,
-    /// True after a fatal error. The member then does nothing more, and a restart recovers it.
-    has_failed: bool,
+    /// Cause of the first fatal error. The member then does nothing more, and a restart recovers it.
+    failure: Option<FailureKind>,
 }
 
 impl Member {
@@ -239,7 +239,7 @@ impl Member {
             log_snapshots: LogSnapshots::new(base.index, log_bytes),
             actions: Actions::default(),
             request_timer: metrics::RequestTimer::default(),
-            has_failed: false,
+            failure: None,
         };
         member.start();
         Ok(member)
@@ -262,7 +262,7 @@ impl Member {
             self.election_advance_until_ms = None;
         }
         let is_hurried = self.config.initial_election_tick_advance || self.is_single_member();
-        if is_hurried && self.is_sole_voter() && !self.has_failed {
+        if is_hurried && self.is_sole_voter() && !self.has_failed() {
             // No other member can lead, so there is nothing to wait for.
             let _ = self.node.campaign();
         }
@@ -332,7 +332,7 @@ impl Member {
         self.handle_time(now_ms);
         self.fail_if_database_unreadable();
         self.run_scheduled_failure();
-        if self.has_failed {
+        if self.has_failed() {
             return;
         }
         self.record_tick();
@@ -351,7 +351,7 @@ impl Member {
         self.propose_periodic_requests();
         self.monitor_quota();
         self.process_ready();
-        if self.has_failed {
+        if self.has_failed() {
             return;
         }
         self.flush_when_due();
@@ -360,9 +360,19 @@ impl Member {
 
     /// Stops the member with a fatal error. Only the first reason is kept. Raft is driven no further, and
     /// [`Self::stop`] replies to the waiting callers. Actions that were requested before are still executed.
-    pub(super) fn fail_member(&mut self, why: String) {
-        self.has_failed = true;
+    pub(super) fn fail_member(&mut self, kind: FailureKind, why: String) {
+        self.failure.get_or_insert(kind);
         self.actions.fatal.get_or_insert(why);
+    }
+
+    /// Returns the cause of the first fatal error, or `None` if there was none.
+    #[doc(hidden)]
+    pub fn failure_kind(&self) -> Option<FailureKind> {
+        self.failure
+    }
+
+    fn has_failed(&self) -> bool {
+        self.failure.is_some()
     }
 
     /// Stops the member. Every waiting caller gets a result. Afterwards, only [`Self::take_actions`] may be called.

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{AlarmType, RequestHeader};
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
-use crate::actions::LogEvent;
+use crate::actions::{FailureKind, LogEvent};
 use crate::applier::{ApplyBatch, ApplyError, Effects, EntryOutcome, LocalContext};
 use crate::internal_raft_request;
 use crate::memory_log::EntryId;
@@ -40,7 +40,7 @@ impl Member {
         for entry in entries {
             if let Err(error) = self.apply_entry(&mut batch, entry, &mut results) {
                 // Half of the batch is in memory, and nothing of it on disk. Only a restart makes the two consistent again.
-                return self.fail_member(error.to_string());
+                return self.fail_member(FailureKind::Apply, error.to_string());
             }
         }
         // Readers and watchers see the batch from here on. The server then wakes the threads that have watchers.

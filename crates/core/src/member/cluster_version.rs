@@ -4,7 +4,7 @@ use quorate_proto::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequ
 use raft::eraftpb::Entry;
 
 use super::Member;
-use crate::actions::LogEvent;
+use crate::actions::{FailureKind, LogEvent};
 use crate::applier::StorageVersion;
 use crate::internal_raft_request;
 use crate::read_index::AfterRead;
@@ -151,7 +151,7 @@ impl Member {
     /// they call for it. A version is `None` if the member did not respond. Does nothing unless this member leads and
     /// has applied all entries of earlier terms.
     pub fn handle_member_versions(&mut self, responses: &[(MemberId, Option<String>)]) {
-        if self.has_failed || !self.is_caught_up_leader() {
+        if self.has_failed() || !self.is_caught_up_leader() {
             return;
         }
         let own = self.config.member_id;
@@ -299,15 +299,18 @@ impl Member {
         let own = Version::parse(&self.config.cluster_version);
         let storage = Version::parse(self.stores.cluster.storage_version());
         if storage > own {
-            return self.fail_member(format!(
-                "storage version {} is newer than what server version {} can read",
-                self.stores.cluster.storage_version(),
-                self.config.cluster_version,
-            ));
+            return self.fail_member(
+                FailureKind::Version,
+                format!(
+                    "storage version {} is newer than what server version {} can read",
+                    self.stores.cluster.storage_version(),
+                    self.config.cluster_version,
+                ),
+            );
         }
         let cluster = self.stores.cluster.parsed_version();
         if cluster.is_some() && own < cluster {
-            self.fail_member(format!(
+            self.fail_member(FailureKind::Version, format!(
                 "invalid downgrade; server version {} is lower than determined cluster version {}",
                 self.config.cluster_version,
                 self.stores.cluster.version()

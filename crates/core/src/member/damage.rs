@@ -1,5 +1,6 @@
 //! A member whose database is damaged: it stops if nothing can be read, and avoids leading if a value cannot.
 use super::Member;
+use crate::actions::FailureKind;
 
 /// Milliseconds between two attempts to pass on leadership. If the others are damaged too, it changes hands this often.
 const TRANSFER_INTERVAL_MS: u64 = 60_000;
@@ -8,8 +9,11 @@ impl Member {
     /// Stops the member after a failed read of the database, if all further reads would fail. Clients can use the
     /// other members.
     pub(super) fn fail_if_database_unreadable(&mut self) {
-        if !self.has_failed && self.stores.backend.is_unreadable() {
-            self.fail_member("the database cannot be read any more".to_owned());
+        if !self.has_failed() && self.stores.backend.is_unreadable() {
+            self.fail_member(
+                FailureKind::Unreadable,
+                "the database cannot be read any more".to_owned(),
+            );
         }
     }
 

@@ -34,7 +34,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
 use super::publish_attributes::PublishState;
-use crate::actions::LogEvent;
+use crate::actions::{FailureKind, LogEvent};
 use crate::digest::INITIAL_TERM;
 use crate::message_validation::RejectReason;
 
@@ -314,7 +314,7 @@ impl Member {
         members: &[pb::Member],
         is_read_since: bool,
     ) {
-        if self.has_failed {
+        if self.has_failed() {
             return;
         }
         let is_read_since = is_read_since || self.has_applied_all() && self.is_sole_voter();
@@ -437,7 +437,7 @@ impl Member {
             .data_loss
             .add_evidence(why, self.now_ms, tick_ms, forget_ms)
         {
-            self.fail_member(format!("{what}: {ADVICE}"));
+            self.fail_member(FailureKind::DataLost, format!("{what}: {ADVICE}"));
         }
     }
 
@@ -449,7 +449,7 @@ impl Member {
             why.push_str(", with the highest --max-learners that the cluster has had");
         }
         if self.is_sole_voter() || self.data_loss.is_unpublished {
-            return self.fail_member(why);
+            return self.fail_member(FailureKind::DataLost, why);
         }
         let at_ms = self.now_ms + self.config.election_timeout_ms() / 2;
         self.data_loss.scheduled_failure.get_or_insert((at_ms, why));
@@ -463,7 +463,7 @@ impl Member {
             .scheduled_failure
             .take_if(|(at_ms, _)| now_ms >= *at_ms);
         if let Some((_, why)) = failure {
-            self.fail_member(why);
+            self.fail_member(FailureKind::DataLost, why);
         }
     }
 }

@@ -23,7 +23,7 @@ impl Member {
     /// Before a `MsgSnap` is passed here, its image or the database loaded from it must be durable. Messages that no
     /// member should send are dropped.
     pub fn handle_messages(&mut self, mut messages: Vec<raftpb::Message>) {
-        if self.has_failed {
+        if self.has_failed() {
             return;
         }
         message_validation::sort_appends(&mut messages);

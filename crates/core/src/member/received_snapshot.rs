@@ -31,7 +31,7 @@ use raft::eraftpb::Snapshot;
 
 use super::log_snapshots::snapshot_body;
 use super::{Member, Stores};
-use crate::actions::{LogEvent, PeerChange, SnapshotInstall, SnapshotToSave};
+use crate::actions::{FailureKind, LogEvent, PeerChange, SnapshotInstall, SnapshotToSave};
 use crate::digest::RecentDigests;
 use crate::handles::StoreHandles;
 use crate::memory_log::EntryId;
@@ -166,10 +166,13 @@ impl Member {
             .expect("installing was asked for");
         let applied = stores.backend.applied();
         if applied.index != position.index {
-            self.fail_member(format!(
-                "what was received for snapshot {} holds the state of entry {}",
-                position.index, applied.index
-            ));
+            self.fail_member(
+                FailureKind::Snapshot,
+                format!(
+                    "what was received for snapshot {} holds the state of entry {}",
+                    position.index, applied.index
+                ),
+            );
             return stores;
         }
         self.received_snapshot.installing = None;

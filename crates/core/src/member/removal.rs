@@ -126,7 +126,7 @@ impl Member {
         }
         let batch_entries = self.config.bounds.backlog_entries;
         for entries in std::mem::take(&mut self.backlog).chunks(batch_entries) {
-            if !self.has_failed {
+            if !self.has_failed() {
                 self.apply_committed(entries);
             }
         }

@@ -240,7 +240,7 @@ impl Member {
     /// transfers and other requests that waited for them. After a fatal error, only updates the status.
     pub(super) fn process_ready(&mut self) {
         loop {
-            if self.has_failed {
+            if self.has_failed() {
                 // The applied state may be newer than the published one, so no read may be released.
                 return self.update_raft_status();
             }

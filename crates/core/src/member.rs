@@ -6,15 +6,11 @@ use quorate_proto::MemberId;
 use raft::RawNode;
 use raft::eraftpb::{Entry, HardState, Message};
 
-use self::apply_wait::ApplyWaits;
+use self::callers::Callers;
 use self::cluster_version::VersionMonitor;
-use self::compaction::Compactions;
 use self::data_loss::DataLossDetector;
 use self::flush::FlushState;
-use self::leader_transfer::LeaderTransfers;
 use self::leadership::Leadership;
-use self::lease_lists::ListJobs;
-use self::leases::LeaseRenewals;
 use self::log_snapshots::LogSnapshots;
 use self::outgoing_snapshots::OutgoingSnapshots;
 use self::pause_detection::PauseDetector;
@@ -36,17 +32,16 @@ use crate::ids::RequestIds;
 use crate::memory_log::{EntryId, MemoryLog};
 use crate::quota::Quota;
 use crate::raft_conversion::{conf_state_to_raft, wal_entry_to_raft};
-use crate::read_index::{OWN_READ, ReadIndexQueue};
 use crate::reconfig_check::ActivePeers;
 use crate::rng::SplitMix64;
 use crate::status::MemberStatus;
 use crate::stores::Stores;
-use crate::waiters::Waiters;
-use crate::{Error, SubmitResult, Token};
+use crate::{SubmitResult, Token};
 
 mod apply;
 mod apply_conf_change;
 mod apply_wait;
+mod callers;
 mod cluster_version;
 mod compaction;
 mod damage;
@@ -100,7 +95,6 @@ pub struct Member {
     started_ms: u64,
     pause_detector: PauseDetector,
     leadership: Leadership,
-    leader_transfers: LeaderTransfers,
     /// Time before which leadership is not passed on again because of a damaged value.
     next_damage_transfer_ms: u64,
     /// Time until which the first election may be advanced.
@@ -108,17 +102,13 @@ pub struct Member {
     active_peers: ActivePeers,
     last_rejection: LastRejection,
     data_loss: DataLossDetector,
-    waiters: Waiters,
+    callers: Callers,
     pending_proposals: PendingProposals,
     stalled_writes: StalledWrites,
     /// True if lease revocations are accepted up to a larger gap of unapplied entries.
     has_priority_requests: bool,
-    read_index_queue: ReadIndexQueue,
     /// ReadIndex requests of followers that arrived before this leader committed an entry in its term.
     pending_read_index: Vec<Message>,
-    lease_renewals: LeaseRenewals,
-    list_jobs: ListJobs,
-    apply_waits: ApplyWaits,
     version_monitor: VersionMonitor,
     pending_removals: PendingRemovals,
     pending_syncs: PendingSyncs,
@@ -131,7 +121,6 @@ pub struct Member {
     digests: RecentDigests,
     publish_state: PublishState,
     flush: FlushState,
-    compactions: Compactions,
     log_snapshots: LogSnapshots,
     auto_compactor: AutoCompactor,
     actions: Actions,
@@ -211,21 +200,16 @@ impl Member {
             started_ms: now_ms,
             pause_detector: PauseDetector::new(now_ms),
             leadership: Leadership::new(now_ms),
-            leader_transfers: LeaderTransfers::default(),
             next_damage_transfer_ms: 0,
             election_advance_until_ms: Some(now_ms + elections::ELECTION_ADVANCE_WAIT_MS),
             active_peers: ActivePeers::default(),
             last_rejection: LastRejection::default(),
             data_loss: DataLossDetector::new(log.hard_state.term),
-            waiters: Waiters::default(),
+            callers: Callers::default(),
             pending_proposals: PendingProposals::default(),
             stalled_writes: StalledWrites::default(),
             has_priority_requests: false,
-            read_index_queue: ReadIndexQueue::default(),
             pending_read_index: Vec::new(),
-            lease_renewals: LeaseRenewals::default(),
-            list_jobs: ListJobs::default(),
-            apply_waits: ApplyWaits::default(),
             pending_removals: PendingRemovals::new(durable_commit),
             pending_syncs: PendingSyncs::new(voted),
             received_snapshot: ReceivedSnapshot::default(),
@@ -235,7 +219,6 @@ impl Member {
             digests: RecentDigests::new(applied.index, applied.digest),
             publish_state: PublishState::NotYet,
             flush: FlushState::new(now_ms),
-            compactions: Compactions::default(),
             log_snapshots: LogSnapshots::new(base.index, log_bytes),
             actions: Actions::default(),
             request_timer: metrics::RequestTimer::default(),
@@ -343,9 +326,7 @@ impl Member {
         self.transfer_when_damaged();
         self.expire_outgoing_snapshots();
         if !self.is_resuming() {
-            self.expire_waiters();
-            self.expire_renewals();
-            self.expire_reads();
+            self.expire_callers();
         }
         self.retry_conf_change();
         self.propose_periodic_requests();
@@ -379,22 +360,7 @@ impl Member {
     pub fn stop(&mut self) {
         self.shared_status.set_stopping();
         self.shared_status.set_linearizable_reads(false);
-        for waiter in self.waiters.drain() {
-            self.fail_waiter(waiter, Error::Stopped);
-        }
-        self.actions
-            .replies
-            .extend(self.compactions.drain_callers());
-        let mut reads = self.read_index_queue.drain();
-        reads.retain(|read| read.token != OWN_READ);
-        let mut tokens: Vec<Token> = reads.iter().map(|w| w.token).collect();
-        tokens.extend(self.leader_transfers.drain());
-        tokens.extend(self.apply_waits.drain());
-        tokens.extend(self.list_jobs.drain());
-        tokens.extend(self.lease_renewals.step_down());
-        for token in tokens {
-            self.reply(token, SubmitResult::Failed(Error::Stopped));
-        }
+        self.stop_callers();
     }
 
     /// Copies term, leader and log indexes from raft to the status that other threads read.
@@ -419,17 +385,6 @@ impl Member {
     /// Copies the members and versions to the status that other threads read.
     fn update_cluster_status(&self) {
         self.shared_status.set_cluster(&self.stores.cluster);
-    }
-
-    /// Removes a disconnected caller from all queues.
-    fn cancel(&mut self, token: Token) {
-        self.waiters.cancel(token);
-        self.read_index_queue.cancel(token);
-        self.leader_transfers.cancel(token);
-        self.apply_waits.cancel(token);
-        self.lease_renewals.cancel(token);
-        self.compactions.cancel(token);
-        self.list_jobs.cancel(token);
     }
 
     fn reply(&mut self, token: Token, outcome: SubmitResult) {

@@ -120,7 +120,10 @@ impl Member {
             return None;
         }
         let header = internal_raft_request::header(&entry.data)?;
-        let waiter = self.waiters.take_for_entry(header.id, &entry.data)?;
+        let waiter = self
+            .callers
+            .waiters
+            .take_for_entry(header.id, &entry.data)?;
         Some((header, waiter))
     }
 
@@ -159,11 +162,11 @@ impl Member {
         if effects.alarms_index.is_some() {
             self.shared_status.set_alarms(self.stores.alarm_list());
         }
-        for token in self.lease_renewals.take_revoked(&effects.revoked) {
+        for token in self.callers.renewals.take_revoked(&effects.revoked) {
             self.reply(token, SubmitResult::LeaseRenewed { ttl_s: 0 });
         }
         for (index, job) in effects.compactions.drain(..) {
-            self.compactions.schedule(index, job);
+            self.callers.compactions.schedule(index, job);
         }
         self.start_compaction();
     }
@@ -202,7 +205,8 @@ impl Member {
                 Waiter::Internal | Waiter::Change { .. } | Waiter::AwaitingNospaceAlarm(_) => {}
             }
         }
-        self.shared_status.set_pending(self.waiters.len() as u64);
+        self.shared_status
+            .set_pending(self.callers.waiters.len() as u64);
         let alarm_is_due = out_of_space && !self.stores.alarms.is_active(AlarmType::Nospace);
         if alarm_is_due || !over_quota.is_empty() {
             self.raise_nospace_alarm(over_quota);
@@ -214,7 +218,7 @@ impl Member {
         let outcome = SubmitResult::Applied(applied);
         match request {
             Some(Request::Compaction(r)) if r.physical => {
-                self.compactions.delay_reply(token, outcome);
+                self.callers.compactions.delay_reply(token, outcome);
             }
             _ => self.reply(token, outcome),
         }

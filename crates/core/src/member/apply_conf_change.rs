@@ -54,7 +54,7 @@ impl Member {
         }
         self.log_snapshots.set_conf_index(index);
         self.mark_conf_changes_lost();
-        let Some((token, id)) = self.waiters.take_change(change.id.unwrap_or(0)) else {
+        let Some((token, id)) = self.callers.waiters.take_change(change.id.unwrap_or(0)) else {
             return Ok(None);
         };
         if let Some(error) = rejection {

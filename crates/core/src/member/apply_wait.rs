@@ -91,18 +91,20 @@ impl Member {
     /// Queues a request until all entries are applied that are committed now. Rejects the caller if too many requests
     /// wait.
     pub(super) fn wait_applied(&mut self, caller: Caller, request: WaitingRequest) {
-        if self.apply_waits.len() >= self.config.bounds.parked {
+        if self.callers.apply_waits.len() >= self.config.bounds.parked {
             return self.reply(caller.token, SubmitResult::Failed(Error::TooManyRequests));
         }
         let committed = self.node.raft.raft_log.committed;
-        self.apply_waits
+        self.callers
+            .apply_waits
             .add(caller, request, committed, self.now_ms);
     }
 
     /// Executes the requests whose entries are applied now, and fails those that waited too long.
     pub(super) fn finish_apply_waits(&mut self) {
         let mut entries = Vec::new();
-        while let Some((caller, request)) = self.apply_waits.pop_applied(self.applied.index) {
+        while let Some((caller, request)) = self.callers.apply_waits.pop_applied(self.applied.index)
+        {
             let token = caller.token;
             match request {
                 WaitingRequest::Renew(id) => self.renew_now(caller, id),
@@ -113,7 +115,7 @@ impl Member {
             }
         }
         if !self.is_resuming() {
-            for token in self.apply_waits.take_expired(self.now_ms) {
+            for token in self.callers.apply_waits.take_expired(self.now_ms) {
                 self.reply(token, SubmitResult::Failed(Error::TimeoutWaitApplied));
             }
         }

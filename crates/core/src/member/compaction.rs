@@ -119,7 +119,7 @@ impl Member {
     /// Continues a compaction that a crash or a snapshot has interrupted.
     pub(super) fn resume_compaction(&mut self) {
         if let Some(job) = self.stores.kv.pending_compaction() {
-            self.compactions.schedule(0, job);
+            self.callers.compactions.schedule(0, job);
         }
         self.start_compaction();
     }
@@ -127,10 +127,11 @@ impl Member {
     /// Starts the next compaction if the entry that scheduled it is durable in the backend, because a compaction
     /// deletes only rows on disk. Otherwise starts a flush.
     pub(super) fn start_compaction(&mut self) {
-        let under_way = self.compactions.is_running || self.compactions.has_waiting();
+        let under_way =
+            self.callers.compactions.is_running || self.callers.compactions.has_waiting();
         self.shared_status.set_compacting(under_way);
         let durable = self.stores.backend.durable();
-        match self.compactions.take_next(durable.index) {
+        match self.callers.compactions.take_next(durable.index) {
             NextCompaction::None => {}
             NextCompaction::AfterFlush => self.start_flush(),
             NextCompaction::Run(job) => self.actions.compact = Some(job),
@@ -139,7 +140,7 @@ impl Member {
 
     /// Handles the end of a compaction: replies to the callers that waited for it, and starts the next one.
     pub fn handle_compacted(&mut self) {
-        let results = self.compactions.finish();
+        let results = self.callers.compactions.finish();
         self.actions.replies.extend(results);
         self.start_compaction();
     }
@@ -147,7 +148,7 @@ impl Member {
     /// Drops the compactions of replaced stores, and replies to the callers that wait for them. Continues an unfinished
     /// compaction of the new stores.
     pub(super) fn reset_compactions(&mut self) {
-        let results = self.compactions.reset();
+        let results = self.callers.compactions.reset();
         self.actions.replies.extend(results);
         self.resume_compaction();
     }

@@ -32,7 +32,7 @@ impl Member {
         let backend = &self.stores.backend;
         let pending = backend.pending_bytes();
         let interval_ms = self.config.flush_interval_ms;
-        let interval_ms = if pending >= FLUSH_SOON_BYTES || self.compactions.has_waiting() {
+        let interval_ms = if pending >= FLUSH_SOON_BYTES || self.callers.compactions.has_waiting() {
             interval_ms
         } else if pending > 0 {
             interval_ms.max(SMALL_FLUSH_MS)

@@ -65,7 +65,7 @@ impl Member {
         let notice = LogEvent::TransferStarted { to: target.0 };
         self.actions.notices.push(notice);
         self.node.transfer_leader(target.0);
-        self.leader_transfers.waiting.push(LeaderTransfer {
+        self.callers.transfers.waiting.push(LeaderTransfer {
             token,
             target,
             started_ms: self.now_ms,
@@ -77,7 +77,8 @@ impl Member {
         let (now_ms, leader) = (self.now_ms, self.node.raft.leader_id);
         let limit_ms = self.config.request_timeout_ms();
         let finished = self
-            .leader_transfers
+            .callers
+            .transfers
             .take_finished(leader, now_ms, limit_ms);
         for transfer in finished {
             let outcome = if transfer.target.0 == leader {

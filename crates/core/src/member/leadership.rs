@@ -117,13 +117,13 @@ impl Member {
         } else {
             self.stores.lessor.demote();
             let leader = MemberId(leader);
-            for token in self.lease_renewals.step_down() {
+            for token in self.callers.renewals.step_down() {
                 self.reply(token, SubmitResult::Failed(Error::NotLeader { leader }));
             }
         }
         // If the leader is lost, it may still come back and answer the current reads. Only another leader fails them.
         if self.leadership.set_leader(leader, self.now_ms) {
-            let failed = self.read_index_queue.fail_current();
+            let failed = self.callers.reads.fail_current();
             let is_failed = u64::from(!failed.is_empty());
             self.shared_status
                 .metrics()

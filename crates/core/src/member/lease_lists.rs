@@ -52,7 +52,7 @@ impl Member {
     ///
     /// A driver that never calls this gets all lists from the member itself.
     pub fn take_list_job(&mut self) -> Option<ListJob> {
-        let jobs = &mut self.list_jobs;
+        let jobs = &mut self.callers.list_jobs;
         jobs.is_enabled = true;
         if jobs.is_running || jobs.waiting.is_empty() {
             return None;
@@ -64,8 +64,8 @@ impl Member {
 
     /// Replies with the result of [`ListJob::run`], unless its caller has left. The next job can then be taken.
     pub fn handle_listed(&mut self, token: Token, result: SubmitResult) {
-        self.list_jobs.is_running = false;
-        if self.list_jobs.caller.take() == Some(token) {
+        self.callers.list_jobs.is_running = false;
+        if self.callers.list_jobs.caller.take() == Some(token) {
             self.reply(token, result);
         }
     }
@@ -112,7 +112,7 @@ impl Member {
         count: usize,
         build: impl FnOnce() -> SubmitResult + Send + 'static,
     ) {
-        let jobs = &mut self.list_jobs;
+        let jobs = &mut self.callers.list_jobs;
         if count <= SHORT_LIST_ITEMS_MAX || !jobs.is_enabled {
             self.reply(token, build());
         } else if jobs.waiting.len() + usize::from(jobs.is_running) >= LIST_JOBS_MAX {

@@ -9,7 +9,7 @@ use super::apply_wait::WaitingRequest;
 use crate::actions::LogEvent;
 use crate::read_index::AfterRead;
 use crate::waiters::{Caller, Waiter};
-use crate::{Error, Request, SubmitResult, Token};
+use crate::{Request, SubmitResult, Token};
 
 /// Number of expired leases in a batch of revocations while the leader keeps up. A write waits for about one batch.
 const REVOKES_MIN: usize = 64;
@@ -46,8 +46,11 @@ impl LeaseRenewals {
         self.take(|id, _| revoked.contains(&id))
     }
 
-    /// Removes and returns the callers whose deadline is over.
-    fn take_expired(&mut self, now_ms: u64) -> Vec<Token> {
+    /// Removes and returns the callers whose deadline is over before their expired lease is revoked.
+    ///
+    /// Differs from etcd, where they wait until a leader revokes the lease. No leader can do that while a CORRUPT alarm
+    /// blocks all writes.
+    pub(super) fn take_expired(&mut self, now_ms: u64) -> Vec<Token> {
         self.take(|_, caller| caller.ends_ms <= now_ms)
     }
 
@@ -113,7 +116,8 @@ impl Member {
     /// or if the lease has expired and waits for its revocation.
     pub(super) fn renew_now(&mut self, caller: Caller, id: LeaseId) {
         if self
-            .lease_renewals
+            .callers
+            .renewals
             .is_checkpoint_under_way(id, self.applied.index)
         {
             return self.clear_checkpoint(caller, id);
@@ -125,7 +129,7 @@ impl Member {
             }
             Err(quorate_lease::Error::NotFound) => SubmitResult::LeaseRenewed { ttl_s: 0 },
             Err(quorate_lease::Error::Expired) => {
-                self.lease_renewals.of_expired.push((id, caller));
+                self.callers.renewals.of_expired.push((id, caller));
                 return;
             }
             Err(quorate_lease::Error::CheckpointStored) => {
@@ -134,16 +138,6 @@ impl Member {
             Err(_) => SubmitResult::Failed(self.not_leader()),
         };
         self.reply(caller.token, outcome);
-    }
-
-    /// Fails the renewals whose deadline is over before their expired lease is revoked.
-    ///
-    /// Differs from etcd, where they wait until a leader revokes the lease. No leader can do that while a CORRUPT alarm
-    /// blocks all writes.
-    pub(super) fn expire_renewals(&mut self) {
-        for token in self.lease_renewals.take_expired(self.now_ms) {
-            self.reply(token, SubmitResult::Failed(Error::Timeout));
-        }
     }
 
     /// Proposes a checkpoint that clears a lease's stored remaining TTL, and renews the lease once that is applied.
@@ -190,7 +184,7 @@ impl Member {
     ///
     /// Differs from etcd, which revokes at most 1,000 leases per second.
     pub(super) fn continue_revoking(&mut self) {
-        let backlog = self.lease_renewals.revoke_backlog;
+        let backlog = self.callers.renewals.revoke_backlog;
         if backlog.is_some_and(|backlog| backlog.index <= self.applied.index)
             && self.is_caught_up_leader()
             && !self.is_leadership_moving()
@@ -206,7 +200,7 @@ impl Member {
         if !self.has_recent_quorum() {
             return;
         }
-        let backlog = &mut self.lease_renewals.revoke_backlog;
+        let backlog = &mut self.callers.renewals.revoke_backlog;
         let delay_ms = backlog.map_or(0, |backlog| backlog.delay_ms);
         let max = revoke_batch_len(delay_ms).min(self.config.bounds.revokes);
         let lessor = &mut self.stores.lessor;
@@ -239,7 +233,7 @@ impl Member {
         if due.is_empty() {
             return;
         }
-        let renewals = self.waiters.renewals();
+        let renewals = self.callers.waiters.renewals();
         due.retain(|(id, _)| !renewals.contains(id));
         if due.is_empty() {
             return;
@@ -259,7 +253,7 @@ impl Member {
         // The entry is in the leader's log now, or raft has dropped it.
         let last = self.node.raft.raft_log.last_index();
         let applied = self.applied.index;
-        self.lease_renewals.add_checkpoints(ids, last, applied);
+        self.callers.renewals.add_checkpoints(ids, last, applied);
     }
 
     /// Returns an unused positive lease id. Source: etcd v3.7.1 v3_server.go LeaseGrant.

@@ -54,7 +54,9 @@ impl Member {
             id,
             data: (!is_update).then(|| data.clone()),
         };
-        self.waiters.register_without_deadline(request_id, waiter);
+        self.callers
+            .waiters
+            .register_without_deadline(request_id, waiter);
         entries.push(conf_change_entry(data));
     }
 
@@ -140,7 +142,7 @@ impl Member {
 
     /// Marks the pending member changes as possibly lost.
     pub(super) fn mark_conf_changes_lost(&mut self) {
-        self.waiters.mark_conf_changes_lost(self.ids.last());
+        self.callers.waiters.mark_conf_changes_lost(self.ids.last());
     }
 
     /// Proposes the oldest pending member change again if it may have been lost: on the way to a leader, with the
@@ -157,7 +159,7 @@ impl Member {
         if self.node.raft.leader_id == 0 {
             return;
         }
-        let Some((id, data)) = self.waiters.take_retry() else {
+        let Some((id, data)) = self.callers.waiters.take_retry() else {
             return;
         };
         self.pending_proposals

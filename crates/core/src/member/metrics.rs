@@ -58,8 +58,16 @@ impl Member {
     ///
     /// Tests use it to check that nothing remains.
     pub fn pending_counts(&self) -> [(&'static str, usize); 13] {
+        let [
+            proposals,
+            reads,
+            renewals,
+            transfers,
+            apply_waits,
+            compactions,
+        ] = self.callers.counts();
         [
-            ("proposals", self.waiters.len()),
+            proposals,
             (
                 "proposals that no leader has taken",
                 self.pending_proposals.own_len() + self.stalled_writes.len(),
@@ -68,12 +76,12 @@ impl Member {
                 "proposals of others",
                 self.pending_proposals.forwarded_len(),
             ),
-            ("reads", self.read_index_queue.len()),
+            reads,
             ("reads of others", self.pending_read_index.len()),
-            ("renewals", self.lease_renewals.len()),
-            ("moves of leadership", self.leader_transfers.len()),
-            ("requests for entries to be applied", self.apply_waits.len()),
-            ("compactions", self.compactions.callers()),
+            renewals,
+            transfers,
+            apply_waits,
+            compactions,
             ("writes of the log", self.pending_syncs.len()),
             ("entries behind a snapshot", self.backlog.len()),
             ("snapshots being sent", self.outgoing_snapshots.len()),
@@ -142,7 +150,7 @@ impl Member {
 
     /// Drops the start times of this member's own requests that were cancelled. Their durations are not recorded.
     pub(super) fn drop_cancelled_timers(&mut self) {
-        let waiters = &self.waiters;
+        let waiters = &self.callers.waiters;
         self.request_timer
             .own_requests
             .retain(|id, _| waiters.contains(*id));
@@ -151,7 +159,7 @@ impl Member {
     /// Logs that a ReadIndex request had no response in time and was sent again. Logs nothing for a first request, or
     /// for a retry that was forced (`at_once`).
     pub(super) fn log_read_index_retry(&mut self, at_once: bool) {
-        if let Some(request_id) = self.read_index_queue.previous_request_id()
+        if let Some(request_id) = self.callers.reads.previous_request_id()
             && !at_once
         {
             let retry_ms = RETRY_MS;

@@ -29,7 +29,7 @@ impl Member {
     /// Replies `NoSpace` to the callers with these request ids, which were waiting for the NOSPACE alarm.
     pub(super) fn reply_no_space(&mut self, ids: Vec<u64>) {
         for id in ids {
-            if let Some(Waiter::AwaitingNospaceAlarm(caller)) = self.waiters.take(id) {
+            if let Some(Waiter::AwaitingNospaceAlarm(caller)) = self.callers.waiters.take(id) {
                 self.reply(caller.token, SubmitResult::Failed(Error::NoSpace));
             }
         }

@@ -123,7 +123,7 @@ impl Member {
             }
         }
         // Proposals that already have a result must not be applied later.
-        let entries = self.pending_proposals.take_awaited(&self.waiters);
+        let entries = self.pending_proposals.take_awaited(&self.callers.waiters);
         self.propose(entries);
     }
 }

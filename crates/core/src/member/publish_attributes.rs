@@ -33,7 +33,8 @@ impl Member {
         self.data_loss.record_publishing();
         if self.is_published() {
             let caller = self.caller(OWN_READ);
-            self.read_index_queue
+            self.callers
+                .reads
                 .enqueue(caller.token, AfterRead::Publish, caller.ends_ms);
             return;
         }

@@ -11,10 +11,11 @@ impl Member {
     /// Queues a linearizable read; `then` runs once its read index is applied. Rejects the caller if too many reads
     /// wait.
     pub(super) fn enqueue_read(&mut self, caller: Caller, then: AfterRead) {
-        if self.read_index_queue.len() >= self.config.bounds.reads {
+        if self.callers.reads.len() >= self.config.bounds.reads {
             return self.reply(caller.token, SubmitResult::Failed(Error::TooManyRequests));
         }
-        self.read_index_queue
+        self.callers
+            .reads
             .enqueue(caller.token, then, caller.ends_ms);
     }
 
@@ -23,12 +24,12 @@ impl Member {
     ///
     /// Callers of the next batch wait for [`Self::handle_reads_due`], or for any other event of the member.
     pub fn set_read_interval(&mut self, interval_ms: u64) {
-        self.read_index_queue.interval_ms = interval_ms;
+        self.callers.reads.interval_ms = interval_ms;
     }
 
     /// Starts the next batch of linearizable reads if it is due.
     pub fn handle_reads_due(&mut self) {
-        if self.read_index_queue.is_due(self.now_ms) {
+        if self.callers.reads.is_due(self.now_ms) {
             self.process_ready();
         }
     }
@@ -44,7 +45,8 @@ impl Member {
         }
         let ids = &mut self.ids;
         if let Some(id) = self
-            .read_index_queue
+            .callers
+            .reads
             .begin_or_retry(self.now_ms, at_once, || ids.next())
         {
             self.node.read_index(id.to_be_bytes().to_vec());
@@ -54,7 +56,7 @@ impl Member {
 
     /// Runs the `AfterRead` action of each linearizable read whose read index is applied.
     pub(super) fn release_reads(&mut self) {
-        for read in self.read_index_queue.take_ready(self.applied.index) {
+        for read in self.callers.reads.take_ready(self.applied.index) {
             let caller = read.caller();
             match read.then {
                 AfterRead::Reply => self.reply(caller.token, SubmitResult::ReadReady),
@@ -62,15 +64,6 @@ impl Member {
                 AfterRead::Downgrade(action, target) => self.downgrade_now(caller, action, target),
                 AfterRead::Publish => self.finish_publishing_by_read(),
             }
-        }
-    }
-
-    /// Fails the reads whose deadline is over.
-    pub(super) fn expire_reads(&mut self) {
-        let expired = self.read_index_queue.expire(self.now_ms);
-        self.record_read_timeouts(expired.len());
-        for waiting in expired {
-            self.fail_read(waiting, Error::Timeout);
         }
     }
 

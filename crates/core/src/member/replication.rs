@@ -84,7 +84,7 @@ impl Member {
                 } => self.downgrade(token, action, &version),
                 Submission::Digest { token, index } => self.reply_digest(token, index),
                 Submission::MoveLeader { token, target } => self.move_leader(token, target),
-                Submission::Cancel { token } => self.cancel(token),
+                Submission::Cancel { token } => self.callers.cancel(token),
             }
         }
         self.propose(entries);
@@ -121,7 +121,7 @@ impl Member {
             }
             _ => bounds.apply_gap,
         };
-        let is_full = gap > gap_max || self.waiters.len() >= bounds.waiters;
+        let is_full = gap > gap_max || self.callers.waiters.len() >= bounds.waiters;
         // These requests are small, and free space or report its lack.
         let is_relief = matches!(
             request,
@@ -176,7 +176,7 @@ impl Member {
         }
         if self.is_leadership_moving() {
             // The next leader gets the proposals with waiting callers. This leader's internal proposals are not for the next one.
-            let is_awaited = |e: &mut Entry| self.waiters.has_caller(entry_id(e));
+            let is_awaited = |e: &mut Entry| self.callers.waiters.has_caller(entry_id(e));
             self.pending_proposals
                 .add(entries.extract_if(.., is_awaited));
         }
@@ -195,7 +195,7 @@ impl Member {
             for (kind, data) in proposed {
                 let id = request_id(kind, &data);
                 self.finish_own_request_timer(id, false);
-                if let Some(waiter) = self.waiters.take(id) {
+                if let Some(waiter) = self.callers.waiters.take(id) {
                     let error = if is_full {
                         Error::TooManyRequests
                     } else {
@@ -276,7 +276,7 @@ impl Member {
             if let Ok(id) = <[u8; 8]>::try_from(&state.request_ctx[..]) {
                 let id = u64::from_be_bytes(id);
                 self.confirm_leadership(id);
-                self.read_index_queue.confirm(id, state.index);
+                self.callers.reads.confirm(id, state.index);
             }
         }
         let entries = ready.take_entries();

@@ -67,7 +67,9 @@ impl Member {
     pub(super) fn propose_stalled(&mut self) {
         if !self.stalled_writes.is_empty() && !self.is_flush_behind() {
             let bytes_max = self.config.bounds.proposed_bytes;
-            let entries = self.stalled_writes.take_awaited(&self.waiters, bytes_max);
+            let entries = self
+                .stalled_writes
+                .take_awaited(&self.callers.waiters, bytes_max);
             self.propose(entries);
         }
     }

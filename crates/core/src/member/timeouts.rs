@@ -21,7 +21,7 @@ impl Member {
     pub(super) fn register(&mut self, id: u64, waiter: Waiter) {
         let timeout_ms = self.config.request_timeout_ms();
         let ends_ms = waiter.ends_ms().unwrap_or(self.now_ms + timeout_ms);
-        self.waiters.register(
+        self.callers.waiters.register(
             Deadline {
                 id,
                 started_ms: ends_ms.saturating_sub(timeout_ms),
@@ -29,7 +29,8 @@ impl Member {
             },
             waiter,
         );
-        self.shared_status.set_pending(self.waiters.len() as u64);
+        self.shared_status
+            .set_pending(self.callers.waiters.len() as u64);
     }
 
     /// Ends a waiter whose entry will not be applied, or not in time. Most callers get `error`; a request of this
@@ -64,10 +65,9 @@ impl Member {
         }
     }
 
-    /// Fails all waiters whose deadline is over, and drops the queued proposals that nobody waits for. Source: etcd
+    /// Fails the waiters whose deadline is over, and drops the queued proposals that nobody waits for. Source: etcd
     /// v3.7.1 server.go parseProposeCtxErr.
-    pub(super) fn expire_waiters(&mut self) {
-        let expired = self.waiters.expire(self.now_ms);
+    pub(super) fn fail_expired_waiters(&mut self, expired: Vec<(Deadline, Waiter)>) {
         if !expired.is_empty() {
             let pending = self.pending_proposals.ids();
             let unproposed: BTreeSet<u64> = pending.chain(self.stalled_writes.ids()).collect();
@@ -84,9 +84,10 @@ impl Member {
         }
         self.drop_cancelled_timers();
         // Cancelled proposals are no longer pending.
-        self.shared_status.set_pending(self.waiters.len() as u64);
-        self.pending_proposals.retain_awaited(&self.waiters);
-        self.stalled_writes.retain_awaited(&self.waiters);
+        self.shared_status
+            .set_pending(self.callers.waiters.len() as u64);
+        self.pending_proposals.retain_awaited(&self.callers.waiters);
+        self.stalled_writes.retain_awaited(&self.callers.waiters);
     }
 
     /// Returns the timeout error of a request. It tells whether the request may have been lost with the previous leader

@@ -149,6 +149,7 @@ mod error;
 pub mod fuzz;
 mod go_json;
 mod handles;
+mod has_started;
 mod ids;
 mod image;
 mod internal_raft_request;

@@ -17,6 +17,7 @@ use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 
 use crate::corruption_check::{CorruptionMonitor, Verdict, majority_verdict};
 use crate::digest::epoch_end;
+use crate::has_started::HasStarted as _;
 use crate::state_summary::StateSummary;
 
 /// Shortest and longest pause between comparisons for the same reason, in milliseconds. It doubles each time.
@@ -170,7 +171,7 @@ impl CapturedStates<'_> {
 
     /// Returns the voters that have started.
     fn voters(&self) -> impl Iterator<Item = MemberId> {
-        let has_started = |m: &pb::Member| !m.client_ur_ls.is_empty() || m.id == self.leader.0;
+        let has_started = |m: &pb::Member| m.has_started() || m.id == self.leader.0;
         let voters = self
             .members
             .iter()

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::go_json::go_json;
+use crate::has_started::HasStarted as _;
 use crate::{Cluster, ClusterMember};
 
 /// Number of writes in the history of a store. Source: etcd v3.7.1 server/etcdserver/api/v2store/store.go `newStore`.
@@ -47,7 +48,7 @@ pub(crate) fn snapshot_data<'a>(
             &format!("{path}/raftAttributes"),
             &raft_attributes,
         );
-        if !member.client_urls.is_empty() {
+        if member.has_started() {
             let attributes = go_json(&Attributes {
                 name: &member.name,
                 client_urls: &member.client_urls,

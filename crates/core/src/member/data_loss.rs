@@ -36,6 +36,7 @@ use super::Member;
 use super::publish_attributes::PublishState;
 use crate::actions::{FailureKind, LogEvent};
 use crate::digest::INITIAL_TERM;
+use crate::has_started::HasStarted as _;
 use crate::message_validation::RejectReason;
 
 /// Number of ticks with a message that shows a loss after which the loss is certain. A contradicting message resets the count.
@@ -244,7 +245,7 @@ impl Member {
         detector.confirmed_only_until_ms = self.now_ms + CONFIRMED_ONLY_MS;
         // Members that have published themselves here have this history.
         let members = self.stores.cluster.members();
-        let published = members.filter(|m| !m.client_urls.is_empty()).map(|m| m.id);
+        let published = members.filter(|m| m.has_started()).map(|m| m.id);
         detector.confirmed_members.extend(published);
     }
 
@@ -392,7 +393,7 @@ impl Member {
     fn check_member_list(&self, members: &[pb::Member], is_read_since: bool) -> MemberListVerdict {
         let cluster = &self.stores.cluster;
         let own = self.config.member_id.0;
-        let has_run = |m: &pb::Member| m.id == own && !m.client_ur_ls.is_empty();
+        let has_run = |m: &pb::Member| m.id == own && m.has_started();
         if self.data_loss.is_unpublished && members.iter().any(has_run) {
             let what = "knows that this one has run before, and nothing of that is stored here";
             return MemberListVerdict::DataLost(what.to_owned());
@@ -406,9 +407,9 @@ impl Member {
             let id = MemberId(m.id);
             match cluster.member(m.id) {
                 None => Some(format!("knows member {id}, which was never added here")),
-                Some(known) if known.client_urls.is_empty() && !m.client_ur_ls.is_empty() => Some(
-                    format!("knows that member {id} has run, which it never did here"),
-                ),
+                Some(known) if !known.has_started() && m.has_started() => Some(format!(
+                    "knows that member {id} has run, which it never did here"
+                )),
                 Some(_) => None,
             }
         });

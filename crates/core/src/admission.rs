@@ -28,6 +28,10 @@ const CONTENTION_US: u64 = 1_000_000;
 /// otherwise keep it up forever.
 const OVERLOAD_MAX_US: u64 = 30_000_000;
 
+/// Shortest wait that starts an overload while few calls wait, as a multiple of [`AdmissionLimits::wait_us`]. So a call that is
+/// late only because its own timeout is short does not start one.
+const OVERLOAD_WAITS: u64 = 4;
+
 /// Wait after which a call goes before the turns of heavy flows, as a multiple of [`AdmissionLimits::wait_us`]. Without it, a
 /// client with large values or many open calls would time out among thousands of small clients, although there is no overload.
 const OVERDUE_WAITS: u64 = 5;
@@ -426,21 +430,32 @@ impl<T> Admission<T> {
     /// Decides whether a call that leaves the queue is admitted (`Ok`) or refused because it has waited too long. A
     /// long wait may also start an overload.
     fn judge(&mut self, call: &Waiting<T>) -> Result<(), AdmissionError> {
+        // Waits are measured without stalls, which are no overload. The caller's own deadlines pass in real time.
         let waited_us = self.service_us - call.since_us;
-        let is_long = waited_us > self.limits.wait_us;
-        let is_too_long = is_long && waited_us > call.wait_max_us;
-        // A call that is late only because its own timeout is short does not start an overload.
-        let is_overload = is_long && self.waiting_calls > self.limits.backlog_calls
-            || is_too_long && waited_us > 4 * self.limits.wait_us;
-        if is_overload && !self.is_overloaded() {
+        if !self.is_overloaded() && self.shows_overload(call, waited_us) {
             self.overloaded_until_us = self.now_us + OVERLOAD_MAX_US;
         }
+        let wait_max_us = if self.is_overloaded() {
+            self.limits.wait_us
+        } else {
+            self.limits.wait_us.max(call.wait_max_us)
+        };
         if self.now_us >= call.expires_us {
             Err(AdmissionError::Expired)
-        } else if is_too_long || is_long && self.is_overloaded() || self.now_us > call.start_by_us {
+        } else if waited_us > wait_max_us || self.now_us > call.start_by_us {
             Err(AdmissionError::Late)
         } else {
             Ok(())
+        }
+    }
+
+    /// Returns true if the wait of a call shows an overload: it is long while many calls wait, or it is longer than the
+    /// call may wait.
+    fn shows_overload(&self, call: &Waiting<T>, waited_us: u64) -> bool {
+        if self.waiting_calls > self.limits.backlog_calls {
+            waited_us > self.limits.wait_us
+        } else {
+            waited_us > call.wait_max_us.max(OVERLOAD_WAITS * self.limits.wait_us)
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::fields::{file_len, memory_len};
 use crate::io_context::io_context;
-use crate::segment_header::SEGMENT_HEADER_BYTES;
+use crate::segment_header::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use quorate_disk::{Disk, File, OpenMode};
 use std::ffi::OsStr;
 use std::fmt;
@@ -240,17 +240,11 @@ impl PrepareJob {
 }
 
 impl PreparedSegment {
-    /// Turns the file into a segment: writes and syncs the header, renames the file and syncs the directory.
+    /// Locks the file, and writes and syncs its header. An error leaves the log unchanged.
     ///
     /// The header is durable before the file gets its name. So a segment without an intact header is damaged, never unfinished.
-    /// `naming` is set once the name may have changed; errors before that leave the log unchanged.
-    pub(crate) fn activate(
-        self,
-        disk: &dyn Disk,
-        path: &Path,
-        header: &[u8],
-        naming: &mut bool,
-    ) -> Result<Box<dyn File>, Error> {
+    pub(crate) fn write_header(self, header: &SegmentHeader) -> Result<UnnamedSegment, Error> {
+        let (bytes, header_crc) = header.encode();
         let locked = self
             .file
             .try_lock()
@@ -259,20 +253,36 @@ impl PreparedSegment {
             return Err(Error::InUse { path: self.path });
         }
         // Pads the header with zeros to whole blocks, so that the write does not have to read a block first.
-        let padded_len = file_len(header.len()).next_multiple_of(self.file.block_bytes().max(1));
-        let zeros = vec![0; memory_len(padded_len.min(self.len)).saturating_sub(header.len())];
+        let padded_len = file_len(bytes.len()).next_multiple_of(self.file.block_bytes().max(1));
+        let zeros = vec![0; memory_len(padded_len.min(self.len)).saturating_sub(bytes.len())];
         self.file
-            .write_all_vectored_at(&[header, &zeros], 0)
+            .write_all_vectored_at(&[&bytes, &zeros], 0)
             .map_err(io_context("write the head of", &self.path))?;
         self.file
             .sync_data()
             .map_err(io_context("sync", &self.path))?;
-        *naming = true;
-        disk.rename(&self.path, path)
-            .map_err(io_context("rename", &self.path))?;
+        Ok(UnnamedSegment {
+            prepared: self,
+            header_crc,
+        })
+    }
+}
+
+/// Segment with a durable header that still has its temporary name.
+pub(crate) struct UnnamedSegment {
+    pub(crate) prepared: PreparedSegment,
+    pub(crate) header_crc: u32,
+}
+
+impl UnnamedSegment {
+    /// Renames the file and syncs the directory. After an error the file may have either name.
+    pub(crate) fn rename(self, disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, Error> {
+        let temporary = &self.prepared.path;
+        disk.rename(temporary, path)
+            .map_err(io_context("rename", temporary))?;
         let dir = path.parent().unwrap_or(Path::new("."));
         disk.sync_dir(dir).map_err(io_context("sync", dir))?;
-        Ok(self.file)
+        Ok(self.prepared.file)
     }
 }
 

@@ -8,7 +8,9 @@ use crate::log_extent::LogExtent;
 use crate::options::inline_len;
 use crate::record::PAYLOAD_BYTES_MAX;
 use crate::recovery::{self, Listing, Opened};
-use crate::segment::{PrepareJob, PreparedSegment, recycled_name, segment_len, segment_name};
+use crate::segment::{
+    PrepareJob, PreparedSegment, UnnamedSegment, recycled_name, segment_len, segment_name,
+};
 use crate::segment_header::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::{Batch, Error, HardState, Identity, Options, Recovered, SnapshotMark, Synced};
 use quorate_disk::{Disk, File, create_dir_durable};
@@ -136,7 +138,7 @@ impl Wal {
         };
         let len = segment_len(inline_len(&options), 0);
         let prepared = PrepareJob::plan_inline(&disk, dir, header.sequence, len).run()?;
-        let active = ActiveSegment::make(&*disk, dir, &header, prepared, &mut false)?;
+        let active = ActiveSegment::make(&*disk, dir, &header, prepared.write_header(&header)?)?;
         Ok(Wal {
             disk,
             dir: dir.to_owned(),
@@ -426,11 +428,11 @@ impl Wal {
             previous_end: self.active.position,
             previous_chain: self.active.chain,
         };
-        let mut naming = false;
-        let result = ActiveSegment::make(&*self.disk, &self.dir, &header, prepared, &mut naming);
+        let segment = prepared.write_header(&header)?;
+        let result = ActiveSegment::make(&*self.disk, &self.dir, &header, segment);
         // Once the name may have changed, the log must not continue in the old segment: two segments could then both claim to be
         // the last one.
-        self.poisoned = result.is_err() && naming;
+        self.poisoned = result.is_err();
         let old = std::mem::replace(&mut self.active, result?);
         self.is_job_pending = false;
         self.closed.push_back(ClosedSegment {
@@ -487,18 +489,16 @@ impl Wal {
 }
 
 impl ActiveSegment {
-    /// Turns a prepared file into the active segment. Sets `naming` once the file may have been renamed.
+    /// Gives a segment its name, and makes it the active one. After an error it may have that name.
     fn make(
         disk: &dyn Disk,
         dir: &Path,
         header: &SegmentHeader,
-        prepared: PreparedSegment,
-        naming: &mut bool,
+        segment: UnnamedSegment,
     ) -> Result<ActiveSegment, Error> {
-        let (bytes, crc) = header.encode();
         let path = dir.join(segment_name(header.sequence, header.next_index));
-        let capacity = prepared.len;
-        let file = prepared.activate(disk, &path, &bytes, naming)?;
+        let (capacity, crc) = (segment.prepared.len, segment.header_crc);
+        let file = segment.rename(disk, &path)?;
         Ok(ActiveSegment {
             file,
             path,

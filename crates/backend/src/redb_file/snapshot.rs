@@ -150,7 +150,8 @@ impl Snapshot {
         })
     }
 
-    /// Does the same as `visit_each`, but passes the rows as they are stored, so they may lack their large values.
+    /// Calls a function with the position in `wanted` and the stored row of each revision that exists, until the function
+    /// breaks. A stored row may lack its large value. The revisions must ascend.
     fn visit_each_stored(
         &self,
         wanted: &[Revision],
@@ -159,35 +160,44 @@ impl Snapshot {
         let are_near = |a: &Revision, b: &Revision| b.main - a.main <= NEAR_REVISIONS;
         let mut start = 0;
         for run in wanted.chunk_by(are_near) {
-            let mut flow = ControlFlow::Continue(());
-            if let [single] = run {
-                let visited = self
-                    .stored_revision(*single)
-                    .and_then(|row| row.map_or(Ok(flow), |row| found(start, row.value())));
-                flow = visited.map_err(|error| self.file.storage.convert_read_error(error))?;
-            } else {
-                let mut next = 0;
-                let end = Revision::new(run[run.len() - 1].main.saturating_add(1), 0);
-                self.visit_stored_revisions(run[0], end, |rev, _, stored| {
-                    while run.get(next).is_some_and(|wanted| *wanted < rev) {
-                        next += 1;
-                    }
-                    if run.get(next) == Some(&rev) {
-                        flow = found(start + next, stored)?;
-                        next += 1;
-                    }
-                    if next == run.len() {
-                        return Ok(ControlFlow::Break(()));
-                    }
-                    Ok(flow)
-                })?;
-            }
+            let flow = self.visit_run(run, |at, stored| found(start + at, stored));
+            let flow = flow.map_err(|error| self.file.storage.convert_read_error(error))?;
             if flow.is_break() {
                 break;
             }
             start += run.len();
         }
         Ok(())
+    }
+
+    /// Calls a function with the position in `run` and the stored row of each revision that exists. Returns a break if the
+    /// function does. Looks a single revision up, and reads several in one scan.
+    fn visit_run(
+        &self,
+        run: &[Revision],
+        mut found: impl FnMut(usize, &[u8]) -> Visited,
+    ) -> Visited {
+        if let [single] = run {
+            let row = self.stored_revision(*single)?;
+            return row.map_or(Ok(ControlFlow::Continue(())), |row| found(0, row.value()));
+        }
+        let first = run[0].table_key(false);
+        let mut missing = run.iter().enumerate().peekable();
+        for row in self.tables[Table::Key.slot()].range::<&[u8]>(first.as_bytes()..)? {
+            let (key, stored) = row?;
+            let (rev, _) = parse_revision(key.value())?;
+            // Wanted revisions before this row do not exist.
+            while missing.next_if(|(_, wanted)| **wanted < rev).is_some() {}
+            if let Some((at, _)) = missing.next_if(|(_, wanted)| **wanted == rev)
+                && found(at, stored.value())?.is_break()
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+            if missing.peek().is_none() {
+                break;
+            }
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Returns the row of a revision as it is stored, whether it is a put or a tombstone.
@@ -237,13 +247,9 @@ impl Snapshot {
         self.visit_stored(
             Table::Key,
             Bound::Included(first.as_bytes()),
-            |key, stored| match Revision::from_table_key(key) {
-                Some((rev, _)) if rev >= to => Ok(ControlFlow::Break(())),
-                Some((rev, tombstone)) => row(rev, tombstone, stored),
-                None => {
-                    let what = format!("{key:02x?} in table key is no revision");
-                    Err(redb::Error::Corrupted(what))
-                }
+            |key, stored| match parse_revision(key)? {
+                (rev, _) if rev >= to => Ok(ControlFlow::Break(())),
+                (rev, tombstone) => row(rev, tombstone, stored),
             },
         )
     }
@@ -282,6 +288,12 @@ impl Snapshot {
             )
         })
     }
+}
+
+/// Returns the revision in a key of table `key`, and true if its row is a tombstone.
+fn parse_revision(key: &[u8]) -> Result<(Revision, bool), redb::Error> {
+    let damage = || redb::Error::Corrupted(format!("{key:02x?} in table key is no revision"));
+    Revision::from_table_key(key).ok_or_else(damage)
 }
 
 /// Copies a borrowed row.

@@ -108,6 +108,7 @@ pub mod fuzz;
 mod io_context;
 mod log_extent;
 mod options;
+mod reader;
 mod record;
 mod recovery;
 mod renamed;
@@ -122,6 +123,8 @@ pub use quorate_disk;
 
 pub use error::{Corruption, Error};
 pub use options::Options;
+#[doc(hidden)]
+pub use reader::{LastCommitted, LogReader};
 pub use renamed::*;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};
 pub use types::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Synced, TornTail};

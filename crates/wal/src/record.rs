@@ -109,7 +109,7 @@ impl RecordHeader {
     }
 
     /// Decodes a header. Returns `None` if it is damaged or was written for another offset or segment.
-    fn decode(bytes: &[u8], seed: u32, offset: u64) -> Option<RecordHeader> {
+    pub(crate) fn decode(bytes: &[u8], seed: u32, offset: u64) -> Option<RecordHeader> {
         let bytes: &[u8; HEADER_LEN] = bytes.first_chunk()?;
         let mut fields = Fields(bytes);
         let crc = fields.u32()?;
@@ -161,9 +161,14 @@ pub(crate) fn next_header_offset(position: u64) -> u64 {
     }
 }
 
+/// Returns the end of a record whose payload ends at `position`.
+pub(crate) fn record_end(position: u64) -> u64 {
+    (position + 1).next_multiple_of(ALIGNMENT_BYTES)
+}
+
 /// Appends the end mark and the padding after a payload that ends at `position`. Returns the end of the record.
 pub(crate) fn encode_end(out: &mut Vec<u8>, position: u64) -> u64 {
-    let end = (position + 1).next_multiple_of(ALIGNMENT_BYTES);
+    let end = record_end(position);
     out.push(END_MARK);
     fill_zeros(out, end - position - 1);
     end
@@ -278,7 +283,7 @@ fn read_payload(bytes: &[u8], offset: u64, header: RecordHeader) -> ParsedRecord
         return ParsedRecord::Record(Record {
             header,
             payload: range,
-            end: (stop + 1).next_multiple_of(ALIGNMENT_BYTES),
+            end: record_end(stop),
         });
     }
     // The last byte of a record is an end mark that no single flipped bit makes zero. If it is zero, the end was never written.

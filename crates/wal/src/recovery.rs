@@ -193,8 +193,13 @@ fn read_segment_header(disk: &dyn Disk, path: &Path) -> Result<(SegmentHeader, u
     let file = disk
         .open(path, OpenMode::Read)
         .map_err(io_context("open", path))?;
+    read_header_of(&*file, path)
+}
+
+/// Does the same as [`read_segment_header`], for a file that is open.
+pub(crate) fn read_header_of(file: &dyn File, path: &Path) -> Result<(SegmentHeader, u32), Error> {
     let mut bytes = vec![0; memory_len(SEGMENT_HEADER_BYTES)];
-    match read_exact_at(&*file, &mut bytes, 0) {
+    match read_exact_at(file, &mut bytes, 0) {
         Ok(()) => {}
         // A file that is too short for a segment header counts as damaged, like one with a bad header.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => bytes.clear(),
@@ -586,7 +591,7 @@ fn repair(
     }))
 }
 
-fn corrupt(
+pub(crate) fn corrupt(
     path: &Path,
     offset: u64,
     index: u64,

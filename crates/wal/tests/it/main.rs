@@ -9,6 +9,8 @@ mod harness;
 #[cfg(test)]
 mod history;
 #[cfg(test)]
+mod reader;
+#[cfg(test)]
 mod recovery_decisions;
 #[cfg(test)]
 mod renamed;

@@ -1,0 +1,264 @@
+//! Reader of committed entries, which changes nothing and may run beside the writer.
+//!
+//! The files also hold entries that were overwritten, or that a received snapshot made void. So the reader first reads
+//! the record headers up to the end of the log, and notes where the last version of each entry lies. By raft's log
+//! matching, these versions are the committed ones if they lead up to an entry that is known to be committed.
+//!
+//! | the writer meanwhile | the reader |
+//! |---|---|
+//! | appends | stops at the first incomplete record. It needs none of them: the committed entry was written before |
+//! | starts a new segment | does not need it, for the same reason |
+//! | releases a segment, and reuses its file | fails with [`Error::MissingEntries`]: the checksums include the segment's number |
+
+use crate::record::{RecordHeader, RecordType};
+use crate::recovery::Listing;
+use crate::{Entry, Error};
+use quorate_disk::Disk;
+use segment_file::{Position, SegmentFile};
+use std::collections::VecDeque;
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+mod segment_file;
+
+/// Index and term of an entry that is committed, and that the writer has made durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LastCommitted {
+    /// Index of the entry.
+    pub index: u64,
+    /// Its term.
+    pub term: u64,
+}
+
+/// Reads committed entries from the files of a log. It takes no lock, and keeps no file open between calls.
+pub struct LogReader {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// Committed entries that were found and not read yet. **Invariant:** their indexes ascend without a gap.
+    runs: VecDeque<Run>,
+    /// Index and position after the last entry that was read. All later entries lie after that position.
+    read_until: Option<(u64, Position)>,
+}
+
+/// Entries of one term that follow each other in one segment.
+struct Run {
+    path: PathBuf,
+    /// Position at or before the record of entry `first`, with no other entry between them.
+    position: Position,
+    first: u64,
+    last: u64,
+    term: u64,
+}
+
+impl LogReader {
+    /// Creates a reader for the log in `dir`. Reads nothing yet.
+    pub fn new(disk: Arc<dyn Disk>, dir: &Path) -> LogReader {
+        LogReader {
+            disk,
+            dir: dir.to_owned(),
+            runs: VecDeque::new(),
+            read_until: None,
+        }
+    }
+
+    /// Returns the first entries of `indexes`: at least one, and no further one once they have `bytes_max` of data.
+    /// Returns none only if `indexes` has none up to `committed`. It is fastest if each call continues the one before.
+    ///
+    /// # Errors
+    /// - [`Error::MissingEntries`]: the first entry was released or cannot be found, or a received snapshot has
+    ///   replaced it or a later one.
+    /// - [`Error::Corrupt`], also if the log lacks `committed`; [`Error::Io`]; the errors of a bad segment header.
+    pub fn read(
+        &mut self,
+        indexes: RangeInclusive<u64>,
+        bytes_max: usize,
+        committed: LastCommitted,
+    ) -> Result<Vec<Entry>, Error> {
+        let (first, last) = (*indexes.start(), committed.index.min(*indexes.end()));
+        if first > last {
+            return Ok(Vec::new());
+        }
+        let result = self
+            .locate(first, committed)
+            .and_then(|()| self.read_run(last, bytes_max));
+        result.map_err(|error| {
+            self.runs.clear();
+            if self.is_released(&error) {
+                missing(&self.dir, first, committed.index)
+            } else {
+                error
+            }
+        })
+    }
+
+    /// Finds the entries from `first` on, unless the known runs begin there.
+    fn locate(&mut self, first: u64, committed: LastCommitted) -> Result<(), Error> {
+        if self.runs.front().is_some_and(|run| run.first == first) {
+            return Ok(());
+        }
+        let mut search = Search {
+            dir: &self.dir,
+            first,
+            committed,
+            runs: VecDeque::new(),
+        };
+        let segments = self.segments_from(first)?;
+        let resume = self.read_until.filter(|(next, _)| *next <= first);
+        let mut end: Option<(PathBuf, Position)> = None;
+        for path in &segments {
+            let mut segment = SegmentFile::open(&*self.disk, path)?;
+            let start = segment.start();
+            // A damaged record ends the scan of a segment, and may hide an entry that overwrites others.
+            if let Some((path, end)) = &end {
+                segment.check_follows(path, *end, search.next())?;
+            }
+            let start = match resume {
+                Some((_, position)) if position.sequence > start.sequence => continue,
+                Some((_, position)) if position.sequence == start.sequence => position,
+                _ => start,
+            };
+            end = Some((path.clone(), search.scan(&mut segment, start)?));
+        }
+        self.runs = search.finish(end)?;
+        Ok(())
+    }
+
+    /// Returns the segments from the newest one that began without the entry `first` on, or all if there is no such
+    /// one. The last version of the entry cannot lie before that segment.
+    fn segments_from(&self, first: u64) -> Result<VecDeque<PathBuf>, Error> {
+        let listing = Listing::read(&*self.disk, &self.dir)?;
+        let mut segments = VecDeque::new();
+        for (_, path) in listing.segments.into_iter().rev() {
+            let next_index = SegmentFile::open(&*self.disk, &path)?.next_index();
+            segments.push_front(path);
+            if next_index <= first {
+                break;
+            }
+        }
+        Ok(segments)
+    }
+
+    /// Reads entries of the first run, up to `last` and about `bytes_max`.
+    fn read_run(&mut self, last: u64, bytes_max: usize) -> Result<Vec<Entry>, Error> {
+        let mut entries = Vec::new();
+        let Some(run) = self.runs.front_mut() else {
+            return Ok(entries);
+        };
+        let mut segment = SegmentFile::open(&*self.disk, &run.path)?;
+        let mut bytes = 0;
+        while run.first <= last.min(run.last) && (entries.is_empty() || bytes < bytes_max) {
+            let entry = segment.read_entry(&mut run.position, run.first)?;
+            run.first += 1;
+            bytes += entry.data.len();
+            entries.push(entry);
+        }
+        self.read_until = Some((run.first, run.position));
+        self.runs.pop_front_if(|run| run.first > run.last);
+        Ok(entries)
+    }
+
+    /// Returns true if the error concerns a segment that the writer has released.
+    fn is_released(&self, error: &Error) -> bool {
+        let path = match error {
+            Error::Io { path, .. } | Error::NotALog { path } => path,
+            Error::Corrupt(corruption) => &corruption.path,
+            _ => return false,
+        };
+        let opened = self.disk.open(path, quorate_disk::OpenMode::Read);
+        opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    }
+}
+
+/// Search for the last versions of the entries from `first` to `committed`.
+struct Search<'a> {
+    dir: &'a Path,
+    first: u64,
+    committed: LastCommitted,
+    /// **Invariant:** empty, or from `first` on without a gap.
+    runs: VecDeque<Run>,
+}
+
+impl Search<'_> {
+    /// Returns the index of the first entry that was not found yet.
+    fn next(&self) -> u64 {
+        self.runs.back().map_or(self.first, |run| run.last + 1)
+    }
+
+    /// Takes in the records of a segment from `position` on. Returns the position after the last valid one.
+    fn scan(
+        &mut self,
+        segment: &mut SegmentFile,
+        mut position: Position,
+    ) -> Result<Position, Error> {
+        while let Some(header) = segment.header_at(position)? {
+            match header.record_type {
+                _ if header.index > self.committed.index => {}
+                RecordType::Entry => self.add_entry(segment.path(), position, &header),
+                RecordType::Snapshot => self.check_mark(&header)?,
+                RecordType::HardState => {}
+            }
+            position = position.after(&header);
+        }
+        Ok(position)
+    }
+
+    /// Adds an entry, which replaces the one at the same index and all later ones.
+    fn add_entry(&mut self, path: &Path, position: Position, header: &RecordHeader) {
+        let (index, term) = (header.index, header.term);
+        if let Some(run) = self.runs.back_mut()
+            && (run.last + 1, run.term, run.position.sequence) == (index, term, position.sequence)
+        {
+            run.last = index;
+            return;
+        }
+        while self.runs.pop_back_if(|run| run.first >= index).is_some() {}
+        if let Some(run) = self.runs.back_mut() {
+            run.last = run.last.min(index - 1);
+        }
+        if index == self.next() {
+            self.runs.push_back(Run {
+                path: path.to_owned(),
+                position,
+                first: index,
+                last: index,
+                term,
+            });
+        }
+    }
+
+    /// Fails if a snapshot mark is not that of an entry in the log. The entries before it may never have been committed.
+    fn check_mark(&self, mark: &RecordHeader) -> Result<(), Error> {
+        if mark.index < self.first || self.has(mark.index, mark.term) {
+            return Ok(());
+        }
+        Err(missing(self.dir, self.first, mark.index))
+    }
+
+    fn has(&self, index: u64, term: u64) -> bool {
+        let has_entry = |run: &Run| run.term == term && (run.first..=run.last).contains(&index);
+        self.runs.iter().any(has_entry)
+    }
+
+    /// Returns the runs, if they lead up to the committed entry. `end` is the end of the last segment.
+    fn finish(self, end: Option<(PathBuf, Position)>) -> Result<VecDeque<Run>, Error> {
+        let LastCommitted { index, term } = self.committed;
+        match end {
+            _ if self.has(index, term) => Ok(self.runs),
+            Some((path, end)) if !self.runs.is_empty() => {
+                let (what, next) = ("log ends before a committed entry", self.next());
+                Err(end.corrupt(&path, next, what, index, next - 1))
+            }
+            _ => Err(missing(self.dir, self.first, index)),
+        }
+    }
+}
+
+fn missing(dir: &Path, first_index: u64, last_index: u64) -> Error {
+    Error::MissingEntries {
+        dir: dir.to_owned(),
+        first_index,
+        last_index,
+    }
+}

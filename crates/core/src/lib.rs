@@ -145,6 +145,7 @@ mod config;
 mod corruption_check;
 mod digest;
 mod error;
+mod feed;
 #[doc(hidden)]
 pub mod fuzz;
 mod go_json;
@@ -205,6 +206,8 @@ pub use config::{Bounds, Config, request_timeout_ms};
 pub use corruption_check::{CorruptionMonitor, DIVERGED_MESSAGE, DigestComparison, Verdict};
 pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_digest_until};
 pub use error::Error;
+#[doc(hidden)]
+pub use feed::{FEEDS_MAX, FeedError, FeedId, FeedReply};
 pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles};
 pub use ids::{cluster_id, member_id};
 pub use image::{

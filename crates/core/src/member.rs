@@ -27,6 +27,7 @@ use crate::actions::{Actions, FailureKind};
 use crate::auto_compaction::AutoCompactor;
 use crate::config::Config;
 use crate::digest::RecentDigests;
+use crate::feed::Subscriptions;
 use crate::handles::{CurrentStores, StoreHandles};
 use crate::ids::RequestIds;
 use crate::memory_log::{EntryId, MemoryLog};
@@ -48,6 +49,7 @@ mod damage;
 mod data_loss;
 mod duplicate_members;
 mod elections;
+mod feeds;
 mod flush;
 mod leader_transfer;
 mod leadership;
@@ -119,6 +121,7 @@ pub struct Member {
     backlog: Vec<Entry>,
     applied: AppliedPoint,
     digests: RecentDigests,
+    feeds: Subscriptions,
     publish_state: PublishState,
     flush: FlushState,
     log_snapshots: LogSnapshots,
@@ -217,6 +220,7 @@ impl Member {
             backlog: Vec::new(),
             applied,
             digests: RecentDigests::new(applied.index, applied.digest),
+            feeds: Subscriptions::default(),
             publish_state: PublishState::NotYet,
             flush: FlushState::new(now_ms),
             log_snapshots: LogSnapshots::new(base.index, log_bytes),
@@ -300,6 +304,7 @@ impl Member {
         // The same snapshot may have arrived again, and raft may have accepted it. Its files are then still needed.
         let unused = &mut actions.unused_images;
         unused.retain(|index| !self.is_snapshot_wanted(*index));
+        actions.release_log = self.feeds.hold_back(actions.release_log);
         actions
     }
 
@@ -343,6 +348,7 @@ impl Member {
     /// [`Self::stop`] replies to the waiting callers. Actions that were requested before are still executed.
     pub(super) fn fail_member(&mut self, kind: FailureKind, why: String) {
         self.failure.get_or_insert(kind);
+        self.feeds.stop();
         self.actions.fatal.get_or_insert(why);
     }
 
@@ -361,6 +367,7 @@ impl Member {
         self.shared_status.set_stopping();
         self.shared_status.set_linearizable_reads(false);
         self.stop_callers();
+        self.feeds.stop();
     }
 
     /// Copies term, leader and log indexes from raft to the status that other threads read.

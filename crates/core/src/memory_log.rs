@@ -143,6 +143,11 @@ impl MemoryLog {
         rest.take_while(move |e| e.index <= until)
     }
 
+    /// Returns the index of the first entry that is kept, or that will be.
+    pub(crate) fn first_kept(&self) -> u64 {
+        self.base.index + 1
+    }
+
     /// Returns the size of the data of all kept entries, in bytes.
     pub(crate) fn entry_bytes(&self) -> usize {
         self.entry_bytes

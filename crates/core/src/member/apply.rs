@@ -69,6 +69,7 @@ impl Member {
         self.actions.replies.extend(results.changes);
         self.finish_replies(results.requests, effects.out_of_space);
         self.continue_revoking();
+        self.end_lagging_feeds();
         self.compact_log();
         if self.stores.backend.pending_bytes() >= self.config.flush_bytes {
             self.start_flush();
@@ -107,6 +108,7 @@ impl Member {
         }
         self.applied = batch.finish_entry(&self.stores, entry, &outcome)?;
         self.digests.push(entry.index, self.applied.digest);
+        self.feeds.record(self.applied, entry.data.len());
         if let Some((result, waiter)) = outcome.into_result().zip(waiter) {
             self.finish_own_request_timer(id, true);
             results.requests.push((waiter, result));

@@ -95,9 +95,11 @@ impl Member {
         let entries = durable.index.saturating_sub(self.log_snapshots.last_index);
         let forced = self.log_snapshots.forced;
         let is_forced = forced.is_some_and(|index| durable.index >= index) && entries > 0;
-        // On a nearly full disk the log is kept short.
-        let room_bytes = (self.shared_status.disk_room() / DISK_ROOM_DIVISOR).max(TIGHT_LOG_BYTES);
-        let log_bytes_max = self.config.bounds.snapshot_log_bytes.min(room_bytes);
+        let log_bytes_max = self
+            .config
+            .bounds
+            .snapshot_log_bytes
+            .min(self.log_room_bytes());
         let due = is_forced
             || entries > self.config.snapshot_count
             || entries > 0 && self.log_snapshots.log_bytes > log_bytes_max;
@@ -127,6 +129,11 @@ impl Member {
             term: durable.term,
             body,
         });
+    }
+
+    /// Returns the size of the entries that the disk has room for. On a nearly full disk the log is kept short.
+    pub(super) fn log_room_bytes(&self) -> u64 {
+        (self.shared_status.disk_room() / DISK_ROOM_DIVISOR).max(TIGHT_LOG_BYTES)
     }
 
     /// Handles a snapshot file that is durable under its name: records the snapshot in the write-ahead log, so that

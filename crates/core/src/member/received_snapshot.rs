@@ -188,6 +188,7 @@ impl Member {
         old.lessor.demote();
         self.applied = applied;
         self.digests = RecentDigests::new(applied.index, applied.digest);
+        self.feeds.skip_to(applied.index);
         self.log_snapshots.skip_to(position.index);
         self.node.mut_store().set_snapshot_at(Some(position));
         self.reset_compactions();

@@ -5,6 +5,7 @@ mod deadlines;
 mod downgrade;
 mod duplicate_members;
 mod elections;
+mod feed;
 mod following;
 mod harness;
 mod lagging_follower;

@@ -1,0 +1,77 @@
+//! Replies to the readers of committed entries. `feed.rs` describes the protocol.
+use quorate_wal::LastCommitted;
+
+use super::Member;
+use crate::CommittedEntry;
+use crate::feed::{FeedError, FeedId, FeedReply, Location, REPLY_BYTES, REPLY_ENTRIES_MAX};
+use crate::raft_conversion::wal_entry_from_raft;
+
+#[doc(hidden)]
+impl Member {
+    /// Opens a feed, and keeps the write-ahead log from the entry `first` on for it.
+    ///
+    /// The feed ends if the entries that were applied since, and that its reader still needs, exceed `lag_bytes_max` or a
+    /// quarter of the room on the disk.
+    ///
+    /// # Errors
+    /// [`FeedError::TooMany`], [`FeedError::Stopped`].
+    pub fn open_feed(&mut self, first: u64, lag_bytes_max: u64) -> Result<FeedId, FeedError> {
+        self.feeds.open(first, lag_bytes_max, self.applied.index)
+    }
+
+    /// Requests the entries from `next` on, and stops keeping earlier ones for this feed. [`Self::take_feed_reply`] returns
+    /// one reply, once there is an entry or the feed has ended.
+    pub fn request_feed(&mut self, id: FeedId, next: u64) {
+        self.feeds.request(id, next);
+    }
+
+    /// Closes a feed, also one that has ended. Its last request gets no reply.
+    pub fn close_feed(&mut self, id: FeedId) {
+        self.feeds.close(id);
+    }
+
+    /// Returns the next reply to [`Self::request_feed`], if there is one. Call it whenever you take the actions.
+    pub fn take_feed_reply(&mut self) -> Option<(FeedId, Result<FeedReply, FeedError>)> {
+        let (id, first) = self.feeds.take_request(self.applied.index)?;
+        Some((id, first.map(|first| FeedReply(self.locate_entries(first)))))
+    }
+}
+
+impl Member {
+    /// Ends the feeds that hold back too much of the log.
+    pub(super) fn end_lagging_feeds(&mut self) {
+        if self.feeds.is_active() {
+            self.feeds.end_lagging(self.log_room_bytes());
+        }
+    }
+
+    /// Returns applied entries from `first` on, or what a reader needs to get them from the write-ahead log.
+    fn locate_entries(&self, first: u64) -> Location {
+        let (log, applied) = (self.node.store(), self.applied);
+        let digest_at = |index| {
+            self.digest_at(index)
+                .or_else(|| self.feeds.digest_at(index))
+        };
+        if first < log.first_kept() {
+            let indexes = (first..=applied.index).take(REPLY_ENTRIES_MAX);
+            let (index, term) = (applied.index, applied.term);
+            return Location::Log {
+                first,
+                digests: indexes.map(digest_at).collect(),
+                committed: LastCommitted { index, term },
+            };
+        }
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for entry in log.entries_between(first - 1, applied.index) {
+            if entries.len() == REPLY_ENTRIES_MAX || bytes >= REPLY_BYTES {
+                break;
+            }
+            bytes += entry.data.len();
+            entries.push(CommittedEntry {
+                entry: wal_entry_from_raft(entry.clone()),
+                digest: digest_at(entry.index),
+            });
+        }
+        Location::Memory(entries)
+    }
+}

@@ -118,7 +118,7 @@ pub(crate) const FILE_ONLY: &[Flag] = &[flag(
     Kind::List,
     "",
     FlagSupport::Supported,
-    "",
+    "Common names, one of which a client certificate must carry.",
 )];
 
 /// Returns the settings that the configuration file of etcd 3.7 may have, and the flags without a key.

@@ -63,4 +63,6 @@ pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
 
 #[cfg(test)]
+mod reference_page;
+#[cfg(test)]
 mod tests;

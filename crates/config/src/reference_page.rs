@@ -1,0 +1,134 @@
+//! Generates `docs/flags.md` from the table of flags, and checks that the stored page is current.
+
+use std::fs;
+use std::path::Path;
+
+use crate::feature_gates::FeatureGates;
+use crate::flag::{Flag, FlagSupport, Kind, YamlKey};
+use crate::flag_set::variable_name;
+use crate::{flag_table, old_flags};
+
+const COMMAND: &str = "QUORATE_REWRITE=1 cargo test -p quorate-config reference_page";
+
+const INTRODUCTION: &str = "\
+# Flags
+
+These are the flags of a member, as `quorate --help` lists them. `gateway` and `grpc-proxy` have [their own](proxies.md).
+
+A setting comes from the command line or from its environment variable. With `--config-file`, all settings come from a YAML file
+instead. The key in the file is the flag's name without the leading dashes, unless the table names another. Dots in a key
+separate the sections of the file.
+";
+
+fn page() -> String {
+    let mut page = format!(
+        "<!-- Generated from crates/config/src/flag_table.rs by `{COMMAND}`. -->\n{INTRODUCTION}"
+    );
+    for section in flag_table::SECTIONS {
+        page += &format!(
+            "\n## {}\n\n| flag | variable | default | meaning |\n|---|---|---|---|\n",
+            section.title
+        );
+        page.extend(section.flags.iter().map(row));
+    }
+    page += "\n## Only in the file\n\n| key | meaning |\n|---|---|\n";
+    for flag in flag_table::FILE_ONLY {
+        page += &format!("| `{}` | {} |\n", flag.name, flag.help);
+    }
+    page + &feature_gates() + &old_names()
+}
+
+fn row(flag: &Flag) -> String {
+    let variable = match flag.name {
+        "version" => String::new(),
+        name => code(&variable_name(name)),
+    };
+    let mut meaning = prose(flag.help);
+    if let Kind::OneOf(words) | Kind::ManyOf(words) = flag.kind {
+        meaning += &format!(" Values: {}.", code_list(words.iter().copied()));
+    }
+    if let FlagSupport::Ignored(reason) = flag.support {
+        meaning += &format!(" **No effect here**: {}.", prose(reason));
+    }
+    match flag.yaml_key {
+        YamlKey::Same => {}
+        YamlKey::CommaString => meaning += " In the configuration file it is one string with commas.",
+        YamlKey::At(key) => meaning += &format!(" Key: `{key}`."),
+        YamlKey::Absent => meaning += " Not in the configuration file.",
+    }
+    format!(
+        "| `--{}` | {variable} | {} | {meaning} |\n",
+        flag.name,
+        code(flag.default)
+    )
+}
+
+fn feature_gates() -> String {
+    let mut section = "\n## Feature gates\n\nThese are the names for `--feature-gates`.\n\n| gate | stage | default |\n|---|---|---|\n".to_owned();
+    for (name, stage, default) in FeatureGates::default().stages() {
+        section += &format!("| `{name}` | {} | `{default}` |\n", stage.to_lowercase());
+    }
+    section
+}
+
+fn old_names() -> String {
+    let mut section = "\n## Flags of older versions\n\n\
+        Flags of etcd 3.4 to 3.6 are accepted, each with a warning. They have variables and keys by the same rules.\n\n\
+        | old flag | successor |\n|---|---|\n".to_owned();
+    for old in old_flags::FLAGS {
+        section += &format!("| `--{}` | {} |\n", old.flag.name, prose(&old.help()));
+    }
+    let legacy = flag_table::LEGACY
+        .iter()
+        .map(|flag| format!("`--{}`", flag.name));
+    let legacy = legacy.collect::<Vec<_>>().join(", ");
+    section + &format!("\nAs in etcd, these are accepted and have no effect: {legacy}.\n")
+}
+
+/// Returns a text as code; nothing for an empty text.
+fn code(text: &str) -> String {
+    if text.is_empty() {
+        return String::new();
+    }
+    format!("`{text}`")
+}
+
+fn code_list<'a>(words: impl Iterator<Item = &'a str>) -> String {
+    words.map(code).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns a help text in Markdown. Flags, settings with `=` and the wildcard are set as code.
+fn prose(text: &str) -> String {
+    let words = text.split(' ').map(|word| {
+        if !word.starts_with("--") && !word.contains(['=', '*']) {
+            return word.to_owned();
+        }
+        let end = word
+            .strip_suffix(['.', ',', ';'])
+            .filter(|_| !word.ends_with("..."));
+        let (setting, punctuation) = word.split_at(end.map_or(word.len(), str::len));
+        code(setting) + punctuation
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the page is no data of a member")]
+fn stored_page_is_current() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/flags.md");
+    if std::env::var_os("QUORATE_REWRITE").is_some() {
+        fs::write(&path, page()).unwrap();
+    }
+    assert!(
+        fs::read_to_string(&path).is_ok_and(|stored| stored == page()),
+        "docs/flags.md is stale; run `{COMMAND}`"
+    );
+}
+
+#[test]
+fn every_flag_is_named() {
+    let page = page();
+    for Flag { name, .. } in flag_table::all() {
+        assert!(page.contains(&format!("`--{name}`")), "{name}");
+    }
+}

@@ -1,8 +1,9 @@
 //! Tests of members that lost stored data, and of members that only seem to have lost some.
-use quorate_core::{LogEvent, Member};
+use prost::Message as _;
+use quorate_core::{Cluster, ClusterMember, LogEvent, Member};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::raftpb::{Entry, EntryType, Message, MessageType};
+use quorate_proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use quorate_wal::Wal;
 
 use crate::following::{LEADER, follower, follower_with_entries, from_leader};
@@ -87,6 +88,50 @@ fn member_stops_if_peer_lists_member_that_was_never_added() {
     let mut harness = initial_member();
     deliver_member_list(&mut harness.member, &members, false);
     assert_lost(&mut harness.member);
+}
+
+/// Returns an entry that adds a learner. Like those of etcd, it has no limit of learners.
+fn learner_entry(index: u64) -> Entry {
+    let learner = ClusterMember {
+        id: 0x90 + index,
+        peer_urls: vec![format!("http://learner:{index}")],
+        is_learner: true,
+        ..ClusterMember::default()
+    };
+    let change = ConfChange {
+        id: None,
+        r#type: Some(ConfChangeType::ConfChangeAddLearnerNode.into()),
+        node_id: Some(learner.id),
+        context: Some(Cluster::member_context(&learner)),
+    };
+    Entry {
+        r#type: Some(EntryType::EntryConfChange.into()),
+        term: Some(1),
+        index: Some(index),
+        data: Some(change.encode_to_vec().into()),
+    }
+}
+
+/// Added anew with the same flag, it would refuse the same learner again.
+#[test]
+fn member_that_has_refused_a_learner_names_the_flag_when_it_stops() {
+    for learners in [1, 2] {
+        let (mut member, mut wal) = follower();
+        member.handle_messages(vec![Message {
+            index: Some(0),
+            log_term: Some(0),
+            entries: (1..=learners).map(learner_entry).collect(),
+            commit: Some(learners),
+            ..from_leader(MessageType::MsgApp)
+        }]);
+        let persist = member.take_actions().persist;
+        member.handle_synced(&wal.append(&persist).unwrap());
+        assert_eq!(take_fatal(&mut member), None);
+        deliver_member_list(&mut member, &[listed_member(OTHER, true)], true);
+        let why = take_fatal(&mut member).expect("it ends");
+        assert!(why.contains(LOST), "{why}");
+        assert_eq!(why.contains("--max-learners"), learners == 2, "{why}");
+    }
 }
 
 #[test]

@@ -1,9 +1,14 @@
 //! Tests of compactions, also interrupted ones.
 
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_backend::{Backend, Revision};
 use quorate_disk::{CrashPolicy, OperationKind};
-use quorate_mvcc::{CompactionProgress, CompactionSummary, Error, Options};
+use quorate_mvcc::{CompactionProgress, CompactionSummary, Error, Options, Store};
 
 use crate::harness::{Db, small_options};
+use crate::hooked_disk::{Hook, HookedDisk};
 
 /// Returns a store at revision 20, after puts, updates and deletions of a few keys. Revision 20 is a deletion.
 fn busy_store() -> Db {
@@ -27,12 +32,7 @@ fn busy_store() -> Db {
 
 fn rows(db: &Db) -> Vec<(i64, i64, bool)> {
     let read = db.backend.read().unwrap();
-    let rows = read.revisions(
-        quorate_backend::Revision::MIN,
-        quorate_backend::Revision::MAX,
-        usize::MAX,
-        usize::MAX,
-    );
+    let rows = read.revisions(Revision::MIN, Revision::MAX, usize::MAX, usize::MAX);
     rows.unwrap()
         .into_iter()
         .map(|row| (row.rev.main, row.rev.sub, row.tombstone))
@@ -289,7 +289,7 @@ fn store_with_damaged_history() -> Db {
     db.put("big", "new");
     db.put("other", "x");
     let db = db.reopen(None);
-    let path = std::path::Path::new("/data/db");
+    let path = Path::new("/data/db");
     let mut bytes = db.disk.peek(path).unwrap();
     let at = bytes.windows(4).position(|found| found == b"MARK").unwrap();
     bytes[at] ^= 1;
@@ -319,4 +319,32 @@ fn compaction_drops_a_damaged_value_and_stores_no_hash() {
         assert_eq!(db.backend.damaged_values(), []);
         db.reader().hash_kv(0).unwrap();
     }
+}
+
+/// A compaction that a restart has interrupted reads no large values, but its transaction fails with that of the reader.
+#[test]
+fn compaction_goes_on_when_another_reader_finds_a_damaged_value() {
+    let mut db = store_with_damaged_history();
+    drop(db.compact(4).unwrap());
+    db.flush();
+    let hook = Hook::default();
+    let disk = Arc::new(HookedDisk(db.disk.kill(), hook.clone()));
+    let options = quorate_backend::Options {
+        page_cache_bytes: 0,
+        ..quorate_backend::Options::default()
+    };
+    let backend = Backend::open(disk, Path::new("/data/db"), options).unwrap();
+    let (store, _) = Store::restore(&backend, small_options()).unwrap();
+    let mut job = store.pending_compaction().unwrap();
+    let reader = backend.read().unwrap();
+    let find_damage = move || assert!(reader.value(Revision::new(2, 0)).is_err());
+    *hook.lock() = Some(Box::new(find_damage));
+    let summary = CompactionSummary {
+        revision: 4,
+        deleted_rows: 1,
+        hash: None,
+    };
+    assert_eq!(job.run().unwrap(), CompactionProgress::Done(summary));
+    assert!(hook.lock().is_none());
+    store.reader().hash_kv(0).unwrap();
 }

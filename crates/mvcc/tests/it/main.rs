@@ -11,6 +11,7 @@ mod concurrency;
 mod etcd_hashes;
 mod growth;
 mod harness;
+mod hooked_disk;
 mod limits;
 mod model;
 mod pinned;

@@ -31,7 +31,17 @@ pub(crate) enum Difference {
     Names,
     /// The last member has a lower `--max-learners`.
     MaxLearners,
+    /// Each member has its own [`LOCAL_FLAGS`].
+    LocalFlags,
 }
+
+/// Flags of each member that concern leases and writes. The election timeouts give a shortest lease of 2, 3 and 5 seconds.
+const LOCAL_FLAGS: [&str; 3] = [
+    "--heartbeat-interval=50 --election-timeout=1000 --quota-backend-bytes=16000000",
+    "--heartbeat-interval=100 --election-timeout=2000 --feature-gates=LeaseCheckpoint=true",
+    "--heartbeat-interval=150 --election-timeout=3000 --quota-backend-bytes=64000000 \
+     --feature-gates=LeaseCheckpoint=true,LeaseCheckpointPersist=true",
+];
 
 impl Members {
     pub(crate) fn start(programs: [&Binary; 3], difference: Difference) -> Self {
@@ -40,17 +50,20 @@ impl Members {
         let urls = setups
             .each_ref()
             .map(|setup| format!("http://{}", setup.peer_endpoint()));
-        let with_flags = |(own, setup)| {
+        let with_flags = |(own, setup): (usize, _)| {
             let member = |n| match difference == Difference::Names && n != own {
                 true => format!("{n}-of-{own}={}", urls[n]),
                 false => format!("m{n}={}", urls[n]),
             };
             let max_learners = 1 + usize::from(difference == Difference::MaxLearners && own < 2);
-            let args = [
+            let mut args = vec![
                 format!("--name=m{own}"),
                 format!("--initial-cluster={}", [0, 1, 2].map(member).join(",")),
                 format!("--max-learners={max_learners}"),
             ];
+            if difference == Difference::LocalFlags {
+                args.extend(LOCAL_FLAGS[own].split(' ').map(str::to_owned));
+            }
             with_args(setup, &args)
         };
         let setups: Vec<_> = setups.into_iter().enumerate().map(with_flags).collect();
@@ -74,6 +87,27 @@ impl Members {
             let url = format!("http://127.0.0.1:{}", free_port());
             self.ctl(0, &format!("member add {name} --learner --peer-urls {url}"));
         }
+    }
+
+    /// Makes member `n` the leader.
+    fn move_leader(&self, n: usize) {
+        let list = self.ctl(n, "member list");
+        let line = list.lines().find(|line| line.contains(&format!(", m{n},")));
+        let (id, _) = line.unwrap().split_once(',').unwrap();
+        let all: Vec<_> = self.setups.iter().map(ServerSetup::endpoint).collect();
+        eventually("a change of the leader", || {
+            ctl(&all.join(","), None, &format!("move-leader {id}")).map_err(Failure::new)
+        });
+    }
+
+    /// Grants a lease through member `n`, and puts a key with it. Both are repeated if the lease has expired in between.
+    fn put_with_lease(&self, n: usize, key: &str, ttl_s: u32) {
+        eventually(key, || {
+            let granted = self.ctl(n, &format!("lease grant {ttl_s}"));
+            let id = granted.split(' ').nth(1).unwrap();
+            let put = format!("put {key} v --lease {id}");
+            ctl(&self.setups[n].endpoint(), None, &put).map_err(Failure::new)
+        });
     }
 
     /// Stops member `n`, and starts it with another program.
@@ -136,6 +170,33 @@ fn members_with_different_limits_of_learners_have_one_list() {
     let list = members.ctl(0, "member list");
     assert_eq!(list.lines().count(), 5);
     assert_eq!(members.ctl(2, "member list"), list);
+    assert_eq!(
+        members.count_logged("compared states"),
+        0,
+        "the digests are equal"
+    );
+}
+
+#[test]
+fn members_with_different_timeouts_checkpoints_and_quotas_have_one_state() {
+    let _machine_lock = lock_machine();
+    let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::LocalFlags);
+    for leader in [2, 1, 0] {
+        for n in 0..3 {
+            members.put_with_lease(n, &format!("short/{leader}/{n}"), 1);
+            members.put_with_lease(n, &format!("long/{leader}/{n}"), 3600);
+        }
+        members.move_leader(leader);
+    }
+    members.assert_healthy();
+    for n in 0..3 {
+        let keys = |prefix| members.ctl(n, &format!("get {prefix} --prefix --keys-only"));
+        eventually("the end of the short leases", || match keys("short/") {
+            left if left.is_empty() => Ok(()),
+            left => Err(Failure::new(left)),
+        });
+        assert_eq!(keys("long/").split_whitespace().count(), 9);
+    }
     assert_eq!(
         members.count_logged("compared states"),
         0,

@@ -3,10 +3,15 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
 
-use quorate_integration_tests::free_port;
+use quorate_integration_tests::{Failure, free_port};
 
 use super::program::{Program, assert_ends, server};
+use crate::membership::eventually;
+use crate::metrics::http_get;
 
 #[test]
 fn failed_write_to_the_output_fails_the_command_unless_a_pipe_is_closed() {
@@ -27,6 +32,45 @@ fn failed_write_to_the_output_fails_the_command_unless_a_pipe_is_closed() {
         let (_, closed) = io::pipe().unwrap();
         assert_eq!(ctl.spawn_into(line, closed).finish(), "exit 0");
     }
+}
+
+#[test]
+fn lease_stays_alive_if_the_output_fails_after_its_first_line() {
+    let (setup, _server) = server(&[]);
+    let ctl = Program::etcdctl(&setup);
+    let renewals = || -> u64 {
+        let metrics = http_get(&setup.endpoint(), "/metrics");
+        let count = |line: &str| {
+            line.strip_prefix("etcd_debugging_lease_renewed_total ")?
+                .parse()
+                .ok()
+        };
+        metrics.lines().find_map(count).unwrap()
+    };
+    let granted = ctl.ok("lease grant 6");
+    let id = granted.split(' ').nth(1).unwrap();
+    // Like a terminal, and unlike a pipe, this socket fails with an error of its own once its reader is gone.
+    let (reader, output) = UnixDatagram::pair().unwrap();
+    let keeping = ctl.spawn_into(&format!("lease keep-alive {id}"), OwnedFd::from(output));
+    reader
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    reader.recv(&mut [0; 100]).unwrap();
+    drop(reader);
+    let before = renewals();
+    eventually("a renewal after the one that was not printed", || {
+        match renewals() - before {
+            count @ 0..2 => Err(Failure::new(format!("{count} renewals"))),
+            _ => Ok(()),
+        }
+    });
+    ctl.ok(&format!("lease revoke {id}"));
+    let output = keeping.finish();
+    assert!(
+        output.contains("cannot write to standard output"),
+        "{output}"
+    );
+    assert_ends(&output, "exit 1");
 }
 
 #[test]

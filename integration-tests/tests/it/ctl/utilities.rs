@@ -1,8 +1,16 @@
 //! Commands `make-mirror`, `check`, `top` and `completion`.
 
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Command;
+use std::time::Duration;
+
+use quorate_integration_tests::{Binary, ServerSetup, free_port};
+use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
 use super::program::{Program, assert_ends, server};
+use super::wait;
+use crate::proxy::Proxy;
 
 #[test]
 fn mirror_copies_keys_and_follows_changes_across_a_restart() {
@@ -115,6 +123,45 @@ fn top_shows_the_member_with_its_metrics() {
             && cells.len() == 15
             && [cells[2], cells[4], cells[9]] == ["leader", "0", "1"]
     });
+}
+
+#[test]
+fn top_shows_the_member_behind_a_proxy_that_advertises_another_address() {
+    let (setup, _server) = server(&[]);
+    let flags = format!("--advertise-client-url 127.0.0.1:{}", free_port());
+    let proxy = Proxy::grpc(&setup.endpoint(), &flags);
+    let ctl = Program::new("quoratectl").with("ENDPOINTS", &proxy.endpoint);
+    ctl.until("top -n 1 --interval 100ms", |output| {
+        output.contains("revision 1") && !output.contains("no response")
+    });
+}
+
+#[test]
+fn top_in_a_terminal_keeps_a_name_on_its_line_and_ends_with_q() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let cluster = format!("--initial-cluster=a\nb=http://{}", setup.peer_endpoint());
+    let setup = setup.with_args(&["--name=a\nb", &cluster]);
+    let _server = setup.start().unwrap();
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    let mut user = File::from(openpt(flags).unwrap());
+    unlockpt(&user).unwrap();
+    let terminal = || ioctl_tiocgptpeer(&user, flags).unwrap();
+    let ctl = Program::new("quoratectl");
+    // The number of frames only ends a run that fails.
+    let mut top = Command::new("setsid")
+        .args(["--ctty", "--wait"])
+        .arg(&ctl.path)
+        .args(["top", "-n", "120", "--endpoints", &setup.endpoint()])
+        .stdin(terminal())
+        .stdout(terminal())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(&user).lines().map(Result::unwrap);
+    let summary = lines.find(|line| line.contains(", leader ")).unwrap();
+    user.write_all(b"q").unwrap();
+    let end = wait(&mut top, Duration::from_secs(30));
+    let is_escaped = summary.contains(r"leader a\nb, term");
+    assert_eq!((is_escaped, &*end), (true, "exit 0"), "{summary}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use quorate_integration_tests::v2::Request;
 use serde_json::Value;
@@ -88,6 +89,23 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
         ])
         .unwrap();
     assert_eq!(export(&third)["nodes"], export(&first)["nodes"]);
+}
+
+#[test]
+fn export_that_powershell_has_saved_is_imported_from_standard_input() {
+    let json = r#"{"index":1,"nodes":[{"key":"/a","value":"é"}]}"#;
+    let utf16 = format!("\u{feff}{json}\r\n");
+    let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, utf16).unwrap();
+    let member = Member::start(&[]);
+    let output = Command::new(crate::backups::quoratectl())
+        .args(["v2", "import", "-", "--endpoints", &member.setup.endpoint()])
+        .stdin(file.reopen().unwrap())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(member.call("GET /v2/keys/a").json()["node"]["value"], "é");
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(crate) fn smoke() -> Outcome {
         "--quiet",
         "--workspace",
         "--features",
-        "xtask/fuzz",
+        "xtask/dist,xtask/fuzz",
         "--bin",
         "fuzz",
     ]);

@@ -107,8 +107,8 @@ const COMMANDS: &[Command] = &[
 fn dist(args: &[String]) -> Outcome {
     let mut command = cargo();
     command.current_dir(std::env::current_dir()?);
-    command.args(["run", "--quiet", "--package=xtask", "--bin=dist", "--"]);
-    run_command(command.args(args))
+    command.args(["run", "--quiet", "--package=xtask", "--bin=dist"]);
+    run_command(command.args(["--features=dist", "--"]).args(args))
 }
 
 /// Builds the server and runs a program of another package, both as release builds.

@@ -1,11 +1,10 @@
-//! Writers of the formats tar and ar. Their bytes depend only on the entries and on one time.
+//! Archives in the formats tar and ar. Their bytes depend only on the entries and on one time.
 
 use std::collections::BTreeMap;
 
-use crate::Result;
+use tar::EntryType;
 
-/// Size of a header of tar, and the unit of its contents.
-const BLOCK_BYTES: usize = 512;
+use crate::Result;
 
 /// Files, folders and symbolic links, by relative path. Each folder sorts before its contents.
 #[derive(Default)]
@@ -24,6 +23,15 @@ enum Content {
     File(Vec<u8>),
     Folder,
     Link(String),
+}
+
+impl Entry {
+    fn bytes(&self) -> &[u8] {
+        match &self.content {
+            Content::File(bytes) => bytes,
+            Content::Folder | Content::Link(_) => &[],
+        }
+    }
 }
 
 impl Tree {
@@ -53,19 +61,14 @@ impl Tree {
     }
 
     /// Returns a tar archive in which all entries have the time `seconds`.
-    ///
-    /// Source: POSIX.1-2017, pax, "ustar Interchange Format".
     pub(crate) fn to_tar(&self, seconds: u64) -> Result<Vec<u8>> {
-        let mut tar = Vec::new();
+        let mut tar = tar::Builder::new(Vec::new());
         for (path, entry) in &self.entries {
-            tar.extend(header(path, entry, seconds)?);
-            if let Content::File(bytes) = &entry.content {
-                tar.extend_from_slice(bytes);
-                tar.resize(tar.len().next_multiple_of(BLOCK_BYTES), 0);
-            }
+            let header =
+                header(path, entry, seconds).map_err(|error| format!("{path}: {error}"))?;
+            tar.append(&header, entry.bytes())?;
         }
-        tar.extend([0; 2 * BLOCK_BYTES]);
-        Ok(tar)
+        Ok(tar.into_inner()?)
     }
 
     /// Adds an entry, and the missing folders above it.
@@ -89,48 +92,40 @@ impl Tree {
 /// Returns an archive in the format of `ar`, which is the outer format of a Debian package.
 ///
 /// Source: deb(5).
-pub(crate) fn ar(members: &[(&str, &[u8])], seconds: u64) -> Vec<u8> {
-    let mut ar = b"!<arch>\n".to_vec();
+pub(crate) fn ar(members: &[(&str, &[u8])], seconds: u64) -> Result<Vec<u8>> {
+    let mut ar = ar::Builder::new(Vec::new());
     for (name, bytes) in members {
-        let size = bytes.len();
-        ar.extend(format!("{name:<16}{seconds:<12}0     0     100644  {size:<10}`\n").bytes());
-        ar.extend_from_slice(bytes);
-        ar.resize(ar.len().next_multiple_of(2), b'\n');
+        let mut header = ar::Header::new(name.as_bytes().to_vec(), bytes.len() as u64);
+        header.set_mtime(seconds);
+        header.set_mode(0o100_644);
+        ar.append(&header, *bytes)?;
     }
-    ar
+    Ok(ar.into_inner()?)
 }
 
-fn header(path: &str, entry: &Entry, seconds: u64) -> Result<[u8; BLOCK_BYTES]> {
-    let (kind, size, target) = match &entry.content {
-        Content::File(bytes) => ("0", bytes.len(), ""),
-        Content::Link(target) => ("2", 0, target.as_str()),
-        Content::Folder => ("5", 0, ""),
-    };
-    let owner_name = if entry.owner == 0 { "root" } else { "" };
-    // Offset, size and text of each field. The checksum at offset 148 counts as blanks.
-    let fields: [(usize, usize, &str); 13] = [
-        (0, 100, path),
-        (100, 7, &format!("{:07o}", entry.mode)),
-        (108, 7, &format!("{:07o}", entry.owner)),
-        (116, 7, &format!("{:07o}", entry.owner)),
-        (124, 11, &format!("{size:011o}")),
-        (136, 11, &format!("{seconds:011o}")),
-        (148, 8, "        "),
-        (156, 1, kind),
-        (157, 100, target),
-        (257, 6, "ustar"),
-        (263, 2, "00"),
-        (265, 32, owner_name),
-        (297, 32, owner_name),
-    ];
-    let mut header = [0; BLOCK_BYTES];
-    for (offset, size, text) in fields {
-        if text.len() > size {
-            return Err(format!("{path}: {text:?} is too long for a tar header").into());
+fn header(path: &str, entry: &Entry, seconds: u64) -> Result<tar::Header> {
+    let mut header = tar::Header::new_ustar();
+    // `set_path` would drop the leading `./`, which the paths in a Debian package have.
+    let name = header.as_old_mut().name.get_mut(..path.len());
+    name.ok_or("the path is too long for a tar header")?
+        .copy_from_slice(path.as_bytes());
+    match &entry.content {
+        Content::File(_) => header.set_entry_type(EntryType::Regular),
+        Content::Folder => header.set_entry_type(EntryType::Directory),
+        Content::Link(target) => {
+            header.set_entry_type(EntryType::Symlink);
+            header.set_link_name_literal(target)?;
         }
-        header[offset..][..text.len()].copy_from_slice(text.as_bytes());
     }
-    let checksum: u32 = header.iter().copied().map(u32::from).sum();
-    header[148..155].copy_from_slice(format!("{checksum:06o}\0").as_bytes());
+    header.set_size(entry.bytes().len() as u64);
+    header.set_mode(entry.mode);
+    header.set_mtime(seconds);
+    header.set_uid(entry.owner.into());
+    header.set_gid(entry.owner.into());
+    if entry.owner == 0 {
+        header.set_username("root")?;
+        header.set_groupname("root")?;
+    }
+    header.set_cksum();
     Ok(header)
 }

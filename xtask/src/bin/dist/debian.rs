@@ -44,7 +44,7 @@ pub(crate) fn package(release: &Release) -> Result<Vec<u8>> {
         ("control.tar.gz", &compress(&control)?),
         ("data.tar.gz", &compress(&data)?),
     ];
-    Ok(archive::ar(&members, release.seconds))
+    archive::ar(&members, release.seconds)
 }
 
 /// Returns the version in Debian's form, in which `~` sorts a pre-release before its release.

@@ -16,7 +16,7 @@ pub(crate) const ETCD_NAMES: [(&str, &str); 3] = [
 
 /// Files of the repository, with their paths below the prefix.
 #[rustfmt::skip]
-const COPIED: [(&str, &str); 9] = [
+const COPIED: [(&str, &str); 10] = [
     ("packaging/quorate.service", "lib/systemd/system/quorate.service"),
     ("packaging/quorate.sysusers", "lib/sysusers.d/quorate.conf"),
     ("packaging/etcd-override.conf", "share/quorate/etcd-override.conf"),
@@ -26,6 +26,7 @@ const COPIED: [(&str, &str); 9] = [
     ("CHANGELOG.md", "share/doc/quorate/CHANGELOG.md"),
     ("LICENSE", "share/doc/quorate/LICENSE"),
     ("README.md", "share/doc/quorate/README.md"),
+    ("SECURITY.md", "share/doc/quorate/SECURITY.md"),
 ];
 
 /// Returns the compressed tar archive.

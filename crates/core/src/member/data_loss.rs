@@ -290,8 +290,8 @@ impl Member {
         };
         let gap_ms = SILENT_ELECTIONS_MAX * self.config.election_timeout_ms();
         let series = MessageSeries::extended(previous, now_ms, self.config.tick_ms, gap_ms);
-        let is_accepted =
-            shows_no_history(message, self.node.raft.term) || series.has_lasted(now_ms, LIST_WAIT_MS);
+        let is_accepted = shows_no_history(message, self.node.raft.term)
+            || series.has_lasted(now_ms, LIST_WAIT_MS);
         let sender = match is_accepted {
             true => Sender::Accepted,
             false => Sender::Unchecked(series),

@@ -41,7 +41,8 @@ struct Shared {
     level: Level,
     format: Format,
     sampler: Sampler,
-    queue: SyncSender<Message>,
+    /// Queue of the writer; `None` if records go to `tracing`.
+    queue: Option<SyncSender<Message>>,
     backlog: Arc<Backlog>,
 }
 
@@ -112,10 +113,24 @@ impl Logger {
                 level,
                 format,
                 sampler,
-                queue,
+                queue: Some(queue),
                 backlog,
             }),
         })
+    }
+
+    /// Returns a log without a writer, whose records become events of `tracing`. It must not be installed.
+    #[doc(hidden)]
+    pub fn for_tracing() -> Logger {
+        Logger {
+            shared: Arc::new(Shared {
+                level: Level::Debug,
+                format: Format::Console,
+                sampler: Sampler::new(),
+                queue: None,
+                backlog: Arc::default(),
+            }),
+        }
     }
 
     /// Makes this the log for `tracing` and for panics of the whole process. Only the first call has an effect.
@@ -131,6 +146,9 @@ impl Logger {
         if !self.is_enabled(record.level) {
             return;
         }
+        if self.shared.queue.is_none() {
+            return record.emit();
+        }
         let mut fields = self.fields();
         record.write_fields(&mut fields);
         self.write_fields(
@@ -144,11 +162,14 @@ impl Logger {
 
     /// Waits until all earlier lines are written, at most two seconds. Returns true if they are.
     pub fn flush(&self) -> bool {
+        let Some(queue) = &self.shared.queue else {
+            return true;
+        };
         let (done, wait) = sync_channel(1);
         let deadline = Instant::now() + FLUSH_WAIT;
         let mut message = Message::Flush(done);
         loop {
-            match self.shared.queue.try_send(message) {
+            match queue.try_send(message) {
                 Ok(()) => return wait.recv_timeout(FLUSH_WAIT).is_ok(),
                 Err(TrySendError::Full(back)) if Instant::now() < deadline => message = back,
                 Err(_) => return false,
@@ -159,7 +180,10 @@ impl Logger {
 
     /// Returns true if lines of this level are logged.
     pub fn is_enabled(&self, level: Level) -> bool {
-        level >= self.shared.level
+        match self.shared.queue {
+            Some(_) => level >= self.shared.level,
+            None => level > Level::Debug || tracing::enabled!(tracing::Level::DEBUG),
+        }
     }
 
     pub(crate) fn level(&self) -> Level {
@@ -195,9 +219,12 @@ impl Logger {
 
     /// Queues an encoded line for the writer, or counts it as dropped if the queue is full.
     fn enqueue(&self, line: String) {
+        let Some(queue) = &self.shared.queue else {
+            return;
+        };
         let (backlog, len) = (&self.shared.backlog, line.len());
         if backlog.bytes.fetch_add(len, Relaxed) + len > QUEUE_BYTES_MAX
-            || self.shared.queue.try_send(Message::Line(line)).is_err()
+            || queue.try_send(Message::Line(line)).is_err()
         {
             backlog.bytes.fetch_sub(len, Relaxed);
             backlog.dropped.fetch_add(1, Relaxed);

@@ -1,6 +1,7 @@
 //! A log line that is being built.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::panic::Location;
 
 use quorate_go_std::time::push_rfc3339_micros;
@@ -123,6 +124,16 @@ impl Record {
         self
     }
 
+    /// Emits the line as an event of `tracing`.
+    pub(crate) fn emit(&self) {
+        match self.level {
+            Level::Debug => tracing::debug!("{self}"),
+            Level::Info => tracing::info!("{self}"),
+            Level::Warn => tracing::warn!("{self}"),
+            Level::Error | Level::Panic | Level::Fatal => tracing::error!("{self}"),
+        }
+    }
+
     pub(crate) fn write_fields(&self, out: &mut Fields) {
         for (key, field) in &self.fields {
             match field {
@@ -138,6 +149,18 @@ impl Record {
                     out.text(key, &text);
                 }
             }
+        }
+    }
+}
+
+/// Writes the message, and the fields as a JSON object if there are any.
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = Fields::new(Format::Console);
+        self.write_fields(&mut fields);
+        match fields.into_text().as_str() {
+            "" => f.write_str(&self.message),
+            fields => write!(f, "{} {{{fields}}}", self.message),
         }
     }
 }

@@ -33,6 +33,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-proto", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-random", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-go-std", uses: &[], tokio: Tokio::Never },
+    Layer { name: "quorate-metrics", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-disk", uses: &["quorate-random"], tokio: Tokio::Never },
     Layer { name: "quorate-http2", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-wal", uses: &["quorate-random", "quorate-disk"], tokio: Tokio::Never },
@@ -43,7 +44,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-auth", uses: &["quorate-go-std", "quorate-proto", "quorate-backend"], tokio: Tokio::Never },
     Layer { name: "quorate-v2", uses: &["quorate-go-std", "quorate-proto", "quorate-mvcc"], tokio: Tokio::Never },
     Layer { name: "quorate-core",
-        uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth"],
+        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth"],
         tokio: Tokio::Never },
     Layer { name: "quorate-etcd-data",
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-core", "quorate-v2"],
@@ -56,9 +57,9 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-discovery", uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client"], tokio: Tokio::May },
     Layer { name: "quorate-trace", uses: &["quorate-random", "quorate-proto", "quorate-net"], tokio: Tokio::May },
     Layer { name: "quorate-profile", uses: &["quorate-random", "quorate-proto"], tokio: Tokio::Never },
-    Layer { name: "quorate-transport", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-tls", "quorate-net"], tokio: Tokio::May },
+    Layer { name: "quorate-transport", uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-tls", "quorate-net"], tokio: Tokio::May },
     Layer { name: "quorate-rpc",
-        uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2"],
+        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2"],
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
@@ -69,8 +70,11 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-proxy",
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-rpc"],
         tokio: Tokio::Must },
+    Layer { name: "quorate-node",
+        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-background", "quorate-tls", "quorate-net", "quorate-transport"],
+        tokio: Tokio::Must },
     Layer { name: "quorate-server",
-        uses: &["quorate-proxy", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-background", "quorate-tls", "quorate-net", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-rpc"],
+        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc"],
         tokio: Tokio::Must },
 ];
 
@@ -86,11 +90,11 @@ const TOOLS: &[&str] = &[
 #[rustfmt::skip]
 const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("raft", &["quorate-core"]),
-    ("slog", &["quorate-core", "quorate-server"]),
+    ("slog", &["quorate-core", "quorate-node"]),
     ("redb", &["quorate-backend"]),
     ("memmap2", &["quorate-disk"]),
     ("tonic", &["quorate-client", "quorate-discovery", "quorate-ctl"]),
-    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-server"]),
+    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node"]),
 ];
 
 /// A package and the dependencies in its manifest.

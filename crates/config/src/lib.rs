@@ -14,6 +14,7 @@
 
 mod auth_token;
 mod auto_compaction;
+mod cgroup;
 mod config_dump;
 mod discovery_options;
 mod error;
@@ -28,6 +29,7 @@ mod initial_cluster;
 mod load;
 mod log_options;
 mod member_config;
+mod memory_budgets;
 mod migration;
 mod observability;
 mod old_flags;
@@ -35,6 +37,7 @@ mod peer_connections;
 mod redact;
 mod renamed;
 mod resource_limits;
+mod resources;
 mod tls_options;
 mod url;
 mod validate;
@@ -53,12 +56,16 @@ pub use go_values::GoDuration;
 pub use initial_cluster::{InitialClusterConfig, LOOKUP_TIMEOUT, same_addresses};
 pub use load::{Exit, Loaded, load};
 pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLevel};
+#[doc(hidden)]
+pub use memory_budgets::MemoryBudgets;
 pub use migration::MigrationOptions;
 pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;
 pub use redact::redact_args;
 pub use renamed::*;
 pub use resource_limits::parse_byte_count;
+#[doc(hidden)]
+pub use resources::Resources;
 pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
 

@@ -3,7 +3,8 @@
 //! Handshakes do not depend on it. Each looks at the files by itself.
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::thread;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use quorate_rpc::{Clock, MetricKind, TextEncoder};
 use quorate_tls::{ClientTls, ServerTls, Validity};
 
 use crate::config::Config;
+use crate::error::StartError;
 use crate::jwt_keys::JwtKeyFiles;
 use crate::tls::Acceptors;
 
@@ -30,6 +32,18 @@ pub(crate) struct Credentials {
     /// Certificates that were checked for a warning since `warned_at`.
     warned: BTreeSet<Validity>,
     warned_at: Instant,
+}
+
+/// The thread that follows the files, and the sender whose drop ends it. Dropping this waits for the thread.
+pub(crate) struct CredentialThread(Option<(Sender<()>, JoinHandle<()>)>);
+
+impl Drop for CredentialThread {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+    }
 }
 
 impl Credentials {
@@ -70,14 +84,18 @@ impl Credentials {
         }
     }
 
-    /// Gives the auth store its JWT keys, and starts a thread that reloads changed keys and certificates for as long as
-    /// the process runs. Without such files there is no thread.
+    /// Gives the auth store its JWT keys, and starts a thread that reloads changed keys and certificates until it is
+    /// dropped. Without such files there is no thread.
     ///
     /// # Errors
     /// Returns an error if the thread cannot be started.
-    pub(crate) fn follow(mut self, auth: AuthReader, clock: Clock) -> Result<(), String> {
+    pub(crate) fn follow(
+        mut self,
+        auth: AuthReader,
+        clock: Clock,
+    ) -> Result<Option<CredentialThread>, StartError> {
         if self.jwt.is_none() && self.validities.lock().is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let mut check = move || {
             if let Some(jwt) = &mut self.jwt {
@@ -86,18 +104,15 @@ impl Credentials {
             self.check_certificates();
         };
         check();
+        let (stop, stopped) = channel();
         let run = move || {
-            loop {
-                thread::sleep(CHECK_INTERVAL);
+            while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 check();
             }
         };
-        let spawned = thread::Builder::new()
-            .name("credentials".to_owned())
-            .spawn(run);
-        spawned
-            .map(drop)
-            .map_err(|e| format!("cannot start a thread: {e}"))
+        let builder = thread::Builder::new().name("credentials".to_owned());
+        let thread = builder.spawn(run).map_err(StartError::Thread)?;
+        Ok(Some(CredentialThread(Some((stop, thread)))))
     }
 
     /// Reloads changed certificates, records their validity for the metric, and warns about expiry, once a day for

@@ -2,8 +2,6 @@
 //! the descriptors that another one needs.
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::resources::system_threads;
-
 /// Descriptors reserved for files and for outgoing connections. Source: etcd v3.7.1 server/embed/serve.go,
 /// reservedInternalFDNum.
 const RESERVED_DESCRIPTORS: u64 = 150;
@@ -28,22 +26,21 @@ pub(crate) struct ConnectionLimits {
     pub(crate) metrics: usize,
 }
 
-impl ConnectionLimits {
-    /// Raises the limit of open files to its maximum, and divides the descriptors that are not reserved among clients,
-    /// peers and metrics.
-    pub(crate) fn raise_and_divide() -> Self {
-        Self::raise_and_divide_for(system_threads())
-    }
+/// Raises the process' limit of open files to its maximum.
+pub(crate) fn raise_open_file_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let raised = Rlimit {
+        current: maximum,
+        maximum,
+    };
+    // If this fails, the old limit is used.
+    let _ = setrlimit(Resource::Nofile, raised);
+}
 
-    /// Does the same for a process with this number of connection threads.
-    pub(crate) fn raise_and_divide_for(threads: usize) -> Self {
-        let limit = getrlimit(Resource::Nofile);
-        let raised = Rlimit {
-            current: limit.maximum,
-            maximum: limit.maximum,
-        };
-        // If this fails, the old limit is used.
-        let _ = setrlimit(Resource::Nofile, raised);
+impl ConnectionLimits {
+    /// Divides the descriptors that are not reserved among clients, peers and metrics, for a process with this number of
+    /// connection threads.
+    pub(crate) fn of_process(threads: usize) -> Self {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         Self::from_descriptor_limit(files, threads as u64)
     }

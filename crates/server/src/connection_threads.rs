@@ -12,9 +12,8 @@ use quorate_rpc::{
 };
 use quorate_trace::Tracer;
 
-use crate::config::Config;
-use crate::crate_options::{api_server_options, http_options, service_options};
-use crate::memory_budgets::MemoryBudgets;
+use crate::api_options::{api_server_options, http_options, service_options};
+use crate::config::{Config, MemoryBudgets};
 use crate::observability::Instrumentation;
 
 /// Time in which most calls finish during a shutdown. This member leads until then, so that their reads get a response. After
@@ -81,7 +80,7 @@ impl BoundServer {
         let mut server =
             ApiServer::with_listeners(listeners, &options, parts.clock, &parts.registry);
         server.set_window_budget(parts.budgets.windows);
-        quorate_rpc::limit_large_responses(parts.budgets.large_responses);
+        server.set_response_budget(parts.budgets.large_responses);
         server.set_http_options(http_options(config, &parts.handles.auth));
         Self {
             server,
@@ -91,7 +90,7 @@ impl BoundServer {
     }
 }
 
-/// The running API server.
+/// The running API server. Dropping it stops it, and waits for the connection threads.
 pub(crate) struct RunningServer {
     stop: Stop,
     threads: Vec<JoinHandle<()>>,
@@ -110,7 +109,13 @@ impl RunningServer {
         if is_open() {
             on_late();
         }
-        for thread in self.threads {
+    }
+}
+
+impl Drop for RunningServer {
+    fn drop(&mut self) {
+        self.stop.stop();
+        for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
     }

@@ -7,8 +7,9 @@ use quorate_auth::{AuthReader, JwtKeys, JwtOptions};
 use quorate_go_std::pem;
 use quorate_tls::{Files, Watched};
 
+use quorate_node::ms;
+
 use crate::config::JwtConfig;
-use crate::crate_options::ms;
 
 /// Time between accepting the tokens of new keys and signing with them, in milliseconds. Other members whose files have changed at
 /// about the same time know the keys by then.

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
         Loaded::Start { config, notices } => (config, notices),
         Loaded::Exit(exit) => return exit.run(),
     };
-    allocator::configure(quorate_server::memory_limit_bytes(&config));
+    allocator::configure(config::Resources::detect(&config).memory_bytes);
     let mut outputs = config.observability.log_outputs.clone();
     let other_socket = std::env::var_os(JOURNAL_SOCKET_VARIABLE);
     outputs.journal = outputs

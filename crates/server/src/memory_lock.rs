@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{io, ptr, thread};
 
-use quorate_core::BACKEND_FILE;
+use quorate_core::backend_path;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
@@ -85,11 +85,11 @@ fn check_limit_is_ignored(limit_bytes: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// Returns an error if the system cannot start the thread.
-pub(crate) fn lock_database(config: &Config, snap_dir: &Path) -> Result<(), String> {
+pub(crate) fn lock_database(config: &Config) -> io::Result<()> {
     if !config.memory_mlock {
         return Ok(());
     }
-    let path = snap_dir.join(BACKEND_FILE);
+    let path = backend_path(&config.data_dir);
     thread::Builder::new().name("mlock".to_owned()).spawn(move || {
         let (mut locked, mut has_failed) = (LockedFile::default(), false);
         loop {
@@ -100,7 +100,7 @@ pub(crate) fn lock_database(config: &Config, snap_dir: &Path) -> Result<(), Stri
             has_failed = result.is_err();
             thread::sleep(CHECK_INTERVAL);
         }
-    }).map_err(|e| format!("cannot start a thread: {e}"))?;
+    })?;
     Ok(())
 }
 

@@ -4,32 +4,31 @@ use std::env;
 use quorate_rpc::{ProfiledService, Service, TracedService};
 use quorate_trace::{Exporter, Tracer};
 
-use crate::config::{Config, TracingOptions, redact_args};
+use crate::config::{Config, redact_args};
+use crate::error::StartError;
 
-/// Starts the sampling of allocations and the export of traces, each if it is enabled. Returns the exporter, or `None`
-/// without tracing. Dropping the exporter sends the remaining spans.
-///
-/// # Errors
-/// Returns an error if the system cannot start a thread.
-pub(crate) fn start(config: &Config) -> Result<Option<Exporter>, String> {
+/// Starts to sample the allocations of the process, if profiles are enabled.
+pub(crate) fn start_heap_sampling(config: &Config) {
     if config.observability.has_profiles {
         quorate_profile::enable_heap_sampling();
         tracing::info!(path = "/debug/pprof", "pprof is enabled");
     }
-    config
-        .observability
-        .tracing
-        .as_ref()
-        .map(start_exporter)
-        .transpose()
 }
 
-fn start_exporter(tracing: &TracingOptions) -> Result<Exporter, String> {
+/// Starts the export of traces. Returns the exporter, or `None` without tracing. Dropping the exporter sends the remaining
+/// spans.
+///
+/// # Errors
+/// Returns an error if the system cannot start a thread.
+pub(crate) fn start_exporter(config: &Config) -> Result<Option<Exporter>, StartError> {
+    let Some(tracing) = &config.observability.tracing else {
+        return Ok(None);
+    };
     let mut options = quorate_trace::Options::new(&tracing.address, &tracing.service_name);
     options.instance_id.clone_from(&tracing.instance_id);
     options.samples_per_million = tracing.samples_per_million;
     options.resource_attributes = env::var("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
-    let exporter = Exporter::start(&options).map_err(|e| format!("cannot start a thread: {e}"))?;
+    let exporter = Exporter::start(&options).map_err(StartError::Thread)?;
     tracing::info!(
         address = options.address,
         "service-name" = options.service_name,
@@ -37,7 +36,7 @@ fn start_exporter(tracing: &TracingOptions) -> Result<Exporter, String> {
         "sampling-rate" = options.samples_per_million,
         "distributed tracing setup enabled"
     );
-    Ok(exporter)
+    Ok(Some(exporter))
 }
 
 /// Parts that a connection thread needs to trace calls and to serve profiles.

@@ -1,58 +1,15 @@
 //! Restores a member's state, at the start of the process and for an installed snapshot. Nothing else restores it.
-use std::fmt;
-
 use quorate_backend::Backend;
-use quorate_core::{Alarms, Cluster, RestoreError, Stores};
+use quorate_core::{Alarms, Cluster, Stores};
 use quorate_mvcc::{KeyIndexBuilder, Store};
+
+pub use quorate_node::recovery::{Error, Options};
 
 pub use crate::renamed::recovery::*;
 
-/// Options for restoring a state.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Options of the key-value store.
-    pub kv: quorate_mvcc::Options,
-    /// Options of the lessor.
-    pub lease: quorate_lease::Options,
-    /// Options of the auth store.
-    pub auth: quorate_auth::Options,
-    /// Largest number of learners in the cluster.
-    pub max_learners: usize,
-}
-
-/// Error of restoring a state. Nothing was changed.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum Error {
-    /// The leases cannot be restored.
-    Lease(quorate_lease::Error),
-    /// The keys cannot be restored.
-    Kv(quorate_mvcc::Error),
-    /// The alarms cannot be restored.
-    Alarms(RestoreError),
-    /// The users and roles cannot be restored.
-    Auth(quorate_auth::Error),
-    /// The members and versions cannot be restored.
-    Cluster(RestoreError),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lease(e) => write!(f, "cannot restore leases: {e}"),
-            Self::Kv(e) => write!(f, "cannot restore keys: {e}"),
-            Self::Alarms(e) => write!(f, "cannot restore alarms: {e}"),
-            Self::Auth(e) => write!(f, "cannot restore users and roles: {e}"),
-            Self::Cluster(e) => write!(f, "cannot restore members: {e}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
-
 /// Restores all replicated state from a backend.
 ///
-/// The order of the steps is fixed. The comment of each step says what breaks if it moves.
+/// The order of the steps is etcd's. Keys need their leases, and no entry is applied before all steps are done.
 ///
 /// # Errors
 /// Returns an error if a table cannot be read or is damaged. Nothing was changed in that case.
@@ -69,8 +26,8 @@ pub fn restore_with_index(
     options: &Options,
     key_index: Option<KeyIndexBuilder>,
 ) -> Result<Stores, Error> {
-    // 1. The consistent index comes with the backend itself: opening it decides which entries count as applied. If
-    //    anything were restored before, a commit in between could write the old index over the new tables.
+    let _span = tracing::info_span!("recovery", index = backend.applied().index).entered();
+    // 1. The consistent index comes with the backend itself: opening it decides which entries count as applied.
     let backend = backend.clone();
     // 2. Leases before keys: keys are attached to their leases again, and a key whose lease is missing would become
     //    permanent.

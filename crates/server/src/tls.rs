@@ -3,13 +3,11 @@ use std::path::Path;
 
 use quorate_disk::{RealDisk, create_dir_durable};
 use quorate_net::TlsAcceptor;
+use quorate_node::RuntimeThread;
 use quorate_tls::{ServerTls, TlsOptions, check_cipher_suites, self_signed};
-use tokio::runtime::Handle;
 
 use crate::config::{Config, TlsConfig, Url};
 use crate::log::{Level, Logger, Record};
-use crate::resources::Resources;
-use crate::runtime_thread::spawn_runtime;
 
 /// Largest number of threads for the handshakes of clients.
 const HANDSHAKE_THREADS_MAX: usize = 8;
@@ -76,6 +74,7 @@ pub(crate) struct Acceptors {
     pub(crate) clients: Option<TlsAcceptor>,
     pub(crate) metrics: Option<TlsAcceptor>,
     pub(crate) peers: Option<TlsAcceptor>,
+    _threads: Vec<RuntimeThread>,
 }
 
 impl Acceptors {
@@ -84,17 +83,27 @@ impl Acceptors {
     ///
     /// # Errors
     /// Returns an error with file, reason and remedy if a file cannot be used.
-    pub(crate) fn start(config: &Config, logger: &Logger) -> Result<Self, String> {
+    pub(crate) fn start(
+        config: &Config,
+        logger: &Logger,
+        connection_threads: usize,
+    ) -> Result<Self, String> {
         let (client, peer) = (&config.client_tls.options, &config.peer_tls.options);
         check_cipher_suites(&client.cipher_suites).map_err(|error| error.to_string())?;
         log_options(logger, "starting with peer TLS", peer);
         log_options(logger, "starting with client TLS", client);
-        let start = |endpoint, urls: &[Url], options: &TlsOptions, alpn: &[&[u8]], threads| {
+        let mut all_threads = Vec::new();
+        let mut start = |endpoint, urls: &[Url], options: &TlsOptions, alpn: &[&[u8]], threads| {
             if options.is_empty() || !urls.iter().any(Url::is_tls) {
                 return Ok::<_, String>(None);
             }
             let tls = ServerTls::new(options, alpn).map_err(|error| error.to_string())?;
-            let runtimes = handshake_runtimes(endpoint, threads)?;
+            let threads = handshake_threads(endpoint, threads)?;
+            let runtimes = threads
+                .iter()
+                .map(|thread| thread.handle().clone())
+                .collect();
+            all_threads.extend(threads);
             Ok(Some(TlsAcceptor::new(tls, endpoint, runtimes)))
         };
         let client_urls = [
@@ -102,12 +111,12 @@ impl Acceptors {
             &config.listen_client_http_urls,
         ]
         .concat();
-        let threads = Resources::detect(config).threads;
-        let threads = threads.div_ceil(2).min(HANDSHAKE_THREADS_MAX);
+        let threads = connection_threads.div_ceil(2).min(HANDSHAKE_THREADS_MAX);
         Ok(Self {
             peers: start("peer", &config.listen_peer_urls, peer, &[HTTP1], 1)?,
             clients: start("client", &client_urls, client, &[HTTP2, HTTP1], threads)?,
             metrics: start("metrics", &config.listen_metrics_urls, client, &[HTTP1], 1)?,
+            _threads: all_threads,
         })
     }
 
@@ -121,9 +130,10 @@ impl Acceptors {
     }
 }
 
-/// Starts `threads` threads for TLS handshakes, and returns their runtimes. `endpoint` goes into their names.
-fn handshake_runtimes(endpoint: &str, threads: usize) -> Result<Vec<Handle>, String> {
-    let runtimes = (0..threads).map(|index| spawn_runtime(format!("tls-{endpoint}-{index}")));
+/// Starts `threads` threads for TLS handshakes. `endpoint` goes into their names.
+fn handshake_threads(endpoint: &str, threads: usize) -> Result<Vec<RuntimeThread>, String> {
+    let runtimes =
+        (0..threads).map(|index| RuntimeThread::start(format!("tls-{endpoint}-{index}")));
     let runtimes: std::io::Result<_> = runtimes.collect();
     runtimes.map_err(|error| format!("cannot start a thread: {error}"))
 }

@@ -1,6 +1,7 @@
 //! Options of the v2 API.
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use quorate_node::unix_time_ns;
 use quorate_rpc::{FollowerStats, V2Options};
 use quorate_transport::{PeerMetrics, Transport};
 
@@ -31,11 +32,4 @@ fn follower_stats(peer: PeerMetrics) -> FollowerStats {
         round_trip_sum: Duration::try_from_secs_f64(peer.round_trip_time.sum_s).unwrap_or_default(),
         failures: peer.sent_failures,
     }
-}
-
-pub(crate) fn unix_time_ns() -> i64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)
 }

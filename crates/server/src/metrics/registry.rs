@@ -1,23 +1,18 @@
 //! Registry of all metrics and debug variables of a member.
-use quorate_core::{Handles, Stopwatch};
+use quorate_core::Handles;
 use quorate_disk::{Disk as _, RealDisk};
+use quorate_node::Node;
 use quorate_rpc::{MetricKind, MetricsOptions, Registry, TextEncoder};
 
+use super::process::{ProcessSource, open_file_limit};
 use super::slow_call_log::report_record;
-use super::{Metrics, ProcessSource, open_file_limit, stopwatch_ns};
 use crate::config::{self, Config, MetricsLevel as MetricsFlag};
 use crate::log::{Level, Logger};
 use crate::version;
 
 /// Creates the registry of all metrics. `threads` is the number of threads that serve requests.
-pub(crate) fn registry(
-    config: &Config,
-    logger: &Logger,
-    metrics: &Metrics,
-    handles: &Handles,
-    threads: usize,
-) -> Registry {
-    let sink = logger.clone();
+pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: usize) -> Registry {
+    let (handles, sink) = (node.handles(), logger.clone());
     let metrics_options = MetricsOptions {
         times_calls: config.metrics == MetricsFlag::Extensive,
         reports_calls: config.log.level == Level::Debug,
@@ -30,8 +25,7 @@ pub(crate) fn registry(
         }),
     };
     let mut registry = Registry::with_options(threads, metrics_options);
-    let metrics = metrics.clone();
-    registry.add_source(move |text| metrics.render(text));
+    registry.add_source(node.disk_metrics());
     let version = version::ETCD_VERSION.to_owned();
     registry.add_source(quorate_rpc::member_source(handles.clone(), version));
     let process = ProcessSource::new();
@@ -64,6 +58,7 @@ pub(crate) fn registry(
             count,
         );
     });
+    registry.add_source(node.peer_metrics());
     add_debug_vars(&mut registry, handles.clone());
     registry
 }
@@ -96,13 +91,4 @@ fn add_debug_vars(registry: &mut Registry, handles: Handles) {
         })
         .to_string()
     });
-}
-
-/// Returns the clock with which a member measures its own work.
-pub(crate) fn stopwatch(config: &Config) -> Stopwatch {
-    let slow = config.warning_apply_duration.as_nanos();
-    Stopwatch {
-        now_ns: stopwatch_ns,
-        slow_apply_ns: u64::try_from(slow).unwrap_or(u64::MAX),
-    }
 }

@@ -8,10 +8,10 @@ use quorate_rpc::{MetricsListener, ServiceOptions, Stop};
 use crate::connection_limits::ConnectionLimits;
 use crate::connection_threads::ServiceParts;
 
-/// The running metrics listeners.
+/// The running metrics listeners. Dropping this closes them, and waits for the thread.
 pub(crate) struct MetricsServer {
     stop: Stop,
-    thread: JoinHandle<()>,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl MetricsServer {
@@ -32,7 +32,7 @@ impl MetricsServer {
             tracing::info!(address = listener.address(), "serving metrics");
         }
         let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
-        listener_server.set_connections_max(ConnectionLimits::raise_and_divide().metrics);
+        listener_server.set_connections_max(ConnectionLimits::of_process(parts.threads).metrics);
         let (thread, parts) = (parts.threads, parts.clone());
         let serve = move || {
             let services = || parts.services(thread, options);
@@ -44,12 +44,16 @@ impl MetricsServer {
             .name("metrics".to_owned())
             .stack_size(TXN_STACK_BYTES)
             .spawn(serve)?;
-        Ok(Some(Self { stop, thread }))
+        Ok(Some(Self {
+            stop,
+            thread: Some(thread),
+        }))
     }
+}
 
-    /// Closes the listeners and waits for the thread.
-    pub(crate) fn close(self) {
+impl Drop for MetricsServer {
+    fn drop(&mut self) {
         self.stop.stop();
-        let _ = self.thread.join();
+        let _ = self.thread.take().map(JoinHandle::join);
     }
 }

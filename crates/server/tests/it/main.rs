@@ -1,4 +1,4 @@
-//! Tests of the server binary.
+//! Tests of the server, as a program and embedded.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod config;

@@ -2,7 +2,7 @@
 //!
 //! [`receive`] handles the leader's request. It writes the bytes to a new file of the store, makes it durable, and passes the
 //! message and the file to [`Receiver::snapshot`](crate::Receiver::snapshot). Only then does the leader get its response. In the
-//! server, all these calls end in `server/src/snapshot/receiver.rs`.
+//! server, all these calls end in `node/src/snapshot/receiver.rs`.
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Sends snapshots: a raft message, followed by the database image or its replacement, which is read while it is sent.
 //!
 //! [`Transport::send`](crate::Transport::send) passes each `MsgSnap` to [`SnapshotSender::send`]. Its task chooses the format,
-//! opens the state at the message's index with the [`ImageSource`](crate::ImageSource) (`server/src/snapshot/sender.rs`), and
+//! opens the state at the message's index with the [`ImageSource`](crate::ImageSource) (`node/src/snapshot/sender.rs`), and
 //! posts both to `/raft/snapshot`. The follower's transport receives that request (`inbound/snapshot.rs`).
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,0 +1,91 @@
+//! Shares of the memory limit.
+
+const MIB: usize = 1 << 20;
+
+/// Smallest limit from which the budgets are derived, in bytes. A member cannot work with less.
+const LIMIT_BYTES_MIN: usize = 64 * MIB;
+
+/// Memory that each call in progress counts, in bytes. A stream of etcd needs more.
+const CALL_BYTES: usize = 4 << 10;
+
+/// Memory that each connection thread counts, in bytes. It has its own stack, buffers and free memory of the allocator.
+const THREAD_BYTES: usize = 32 * MIB;
+
+/// Budgets of the whole process, in bytes. Each is a share of the memory limit, but at most the default of the part that it
+/// limits.
+///
+/// The shares leave room for the index of the keys, which has no limit, and for the free memory of the allocator. Every part
+/// takes one request or response even if that exceeds its budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct MemoryBudgets {
+    /// Largest number of connection threads.
+    pub threads: usize,
+    /// Largest number of calls in progress on a thread.
+    pub calls: usize,
+    /// Receive windows of clients. Up to three times as much may be unread.
+    pub windows: usize,
+    /// Incomplete requests, and large writes until their response.
+    pub requests: usize,
+    /// Writes that wait for admission, including the large ones of `requests`.
+    pub waiting_writes: usize,
+    /// Responses that clients have not read, from which on senders wait.
+    pub unread_responses: usize,
+    /// Large responses from before they are read from the store until they are sent.
+    pub large_responses: usize,
+    /// Entries that are not committed, and those of other members that wait for the raft loop.
+    pub uncommitted: usize,
+    /// The log in memory while a snapshot is sent or installed.
+    pub log: usize,
+    /// Applied entries that are kept for followers.
+    pub catchup: usize,
+    /// Messages on their way to one member, which share their memory with the log.
+    pub peer_messages: usize,
+    /// Applied data that is not flushed, from which on writes wait.
+    pub unflushed: usize,
+    /// Each of the caches for pages and for values.
+    pub cache: usize,
+    /// Recent events for watchers.
+    pub event_log: usize,
+}
+
+impl MemoryBudgets {
+    /// Divides `limit_bytes` for a member that takes requests of up to `request_bytes`.
+    pub fn new(limit_bytes: u64, request_bytes: usize) -> Self {
+        let limit = usize::try_from(limit_bytes)
+            .unwrap_or(usize::MAX)
+            .max(LIMIT_BYTES_MIN);
+        let share =
+            |divisor: usize, most_mib: usize| (limit / divisor).min(most_mib.saturating_mul(MIB));
+        // These budgets drop what does not fit, so they must hold some requests of the largest size.
+        let for_requests = |bytes: usize| bytes.max(request_bytes.saturating_mul(4));
+        Self {
+            threads: limit / THREAD_BYTES,
+            calls: limit / CALL_BYTES,
+            windows: share(32, 512),
+            requests: share(32, 2_048),
+            waiting_writes: share(8, 4_096),
+            unread_responses: share(8, 16_384),
+            large_responses: share(8, 1_024),
+            uncommitted: for_requests(share(8, 256)),
+            log: for_requests(share(6, 1_024)),
+            catchup: share(32, 64),
+            peer_messages: for_requests(share(16, 512)),
+            unflushed: share(32, 256),
+            cache: share(32, 32),
+            event_log: share(64, 16),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn largest_request_fits_however_low_the_limit_is() {
+        let budgets = MemoryBudgets::new(1, 100 * MIB);
+        assert!(budgets.uncommitted >= 100 * MIB && budgets.peer_messages >= 100 * MIB);
+        assert_eq!((budgets.threads, budgets.unflushed), (2, 2 * MIB));
+    }
+}

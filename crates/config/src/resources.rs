@@ -1,0 +1,102 @@
+//! Memory and processors that the process may use.
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::{env, fs, thread};
+
+use crate::cgroup;
+use crate::memory_budgets::MemoryBudgets;
+use crate::{Config, parse_byte_count};
+
+/// Largest number of connection threads. Each has a runtime of its own.
+const CONNECTION_THREADS_MAX: usize = 64;
+
+/// Resources of the process, as they are at its start.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Resources {
+    pub memory_bytes: u64,
+    /// Name of the setting that `memory_bytes` comes from.
+    memory_source: &'static str,
+    processors: usize,
+    /// Number of connection threads.
+    pub threads: usize,
+    pub budgets: MemoryBudgets,
+}
+
+impl Resources {
+    /// Finds the resources. The memory is that of `--memory-limit`, or else the least of `GOMEMLIMIT`, the control group and
+    /// the machine. The processors are those of `--max-procs`, or else of `GOMAXPROCS`, or else of the system.
+    pub fn detect(config: &Config) -> Self {
+        let (memory_bytes, memory_source) = match config.memory_limit() {
+            Some(bytes) => (bytes.get(), "--memory-limit"),
+            None => memory_of_environment(),
+        };
+        let of_go = || env::var("GOMAXPROCS").ok()?.parse().ok();
+        let processors = config.max_procs().or_else(of_go);
+        let processors = processors.map_or_else(system_processors, NonZeroUsize::get);
+        let budgets = MemoryBudgets::new(memory_bytes, config.max_request_bytes);
+        Self {
+            memory_bytes,
+            memory_source,
+            processors,
+            threads: processors.min(CONNECTION_THREADS_MAX).min(budgets.threads),
+            budgets,
+        }
+    }
+
+    /// Logs the limits and the budgets.
+    pub fn log(&self) {
+        let budgets = &self.budgets;
+        tracing::info!(
+            "memory-limit-bytes" = self.memory_bytes,
+            "memory-limit-source" = self.memory_source,
+            processors = self.processors,
+            "connection-threads" = self.threads,
+            "windows-bytes" = budgets.windows,
+            "requests-bytes" = budgets.requests,
+            "waiting-writes-bytes" = budgets.waiting_writes,
+            "unread-responses-bytes" = budgets.unread_responses,
+            "large-responses-bytes" = budgets.large_responses,
+            "uncommitted-bytes" = budgets.uncommitted,
+            "log-bytes" = budgets.log,
+            "catchup-bytes" = budgets.catchup,
+            "peer-messages-bytes" = budgets.peer_messages,
+            "unflushed-bytes" = budgets.unflushed,
+            "cache-bytes" = budgets.cache,
+            "event-log-bytes" = budgets.event_log,
+            "derived budgets from the memory limit"
+        );
+    }
+}
+
+fn system_processors() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Returns the lowest limit of memory outside the configuration in bytes, with its source.
+fn memory_of_environment() -> (u64, &'static str) {
+    let of_go = env::var("GOMEMLIMIT")
+        .ok()
+        .and_then(|text| parse_byte_count(&text));
+    let limits = [
+        (machine_memory(), "machine"),
+        (cgroup::memory_limit(Path::new("/proc/self")), "cgroup"),
+        (of_go, "GOMEMLIMIT"),
+    ];
+    let known = limits
+        .into_iter()
+        .filter_map(|(bytes, source)| Some((bytes.filter(|bytes| *bytes > 0)?, source)));
+    known
+        .min_by_key(|(bytes, _)| *bytes)
+        .unwrap_or((u64::MAX, "none"))
+}
+
+/// Returns the memory of the machine, in bytes.
+fn machine_memory() -> Option<u64> {
+    let text = fs::read_to_string("/proc/meminfo").ok()?;
+    let total = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = total.trim().strip_suffix(" kB")?.parse().ok()?;
+    kib.checked_mul(1024)
+}

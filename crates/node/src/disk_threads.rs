@@ -1,0 +1,263 @@
+//! Threads that access the disk: one for the log, one for the backend, one for slow background jobs, one for
+//! automatic defragmentations, and one that watches the free space.
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use quorate_backend::FlushJob;
+use quorate_background::Throttle;
+use quorate_core::{Handles, SnapshotToSave};
+use quorate_mvcc::{CompactionJob, CompactionProgress};
+use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
+use quorate_wal::{PrepareJob, PrepareStep, Wal};
+
+use crate::defragment::run_defragment_thread;
+use crate::error::Failure;
+use crate::metrics::{CompactionTimer, Metrics};
+use crate::queue::{Event, Queue};
+use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
+use crate::workers::Workers;
+
+pub(crate) mod free_space;
+
+/// Largest number of jobs that wait for the backend thread or for the background thread. The raft loop has at most one
+/// of each kind in progress.
+const MAX_JOBS: usize = 16;
+/// Pause between two steps of preparing a log segment. During it the disk is free for more urgent work.
+const PREPARE_PAUSE: Duration = Duration::from_millis(2);
+/// Pause of a compaction that waits for a flush or for a reader.
+const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
+
+/// Command for the backend thread.
+pub(crate) enum BackendCommand {
+    Flush(FlushJob),
+    Compact(CompactionJob),
+    Stop,
+}
+
+/// Job for the background thread.
+pub(crate) enum BackgroundJob {
+    Save(SnapshotToSave),
+    Prepare(PrepareJob),
+    Stop,
+}
+
+/// Senders of commands to the disk threads, and the handles of these threads.
+pub(crate) struct DiskThreads {
+    pub(crate) wal: WalHandle,
+    pub(crate) backend: SyncSender<BackendCommand>,
+    pub(crate) background_jobs: SyncSender<BackgroundJob>,
+    /// Dropping it stops the thread that watches the free space.
+    free_space_guard: SyncSender<()>,
+    threads: Workers,
+}
+
+/// Settings of the threads.
+#[derive(Clone, Debug)]
+pub(crate) struct DiskThreadOptions {
+    /// Fixed pause between two steps of a compaction, if the operator has set one.
+    pub(crate) compaction_pause: Option<Duration>,
+    /// Number of snapshot files to keep.
+    pub(crate) keep_snapshots: usize,
+    /// Path of the database.
+    pub(crate) database: PathBuf,
+}
+
+impl DiskThreads {
+    /// Starts the threads.
+    ///
+    /// # Errors
+    /// Returns an error if the system cannot start a thread.
+    pub(crate) fn start(
+        wal: Wal,
+        snapshotter: Snapshotter,
+        handles: &Handles,
+        queue: &Queue,
+        metrics: &Metrics,
+        options: &DiskThreadOptions,
+    ) -> std::io::Result<Self> {
+        let (backend, backend_commands) = sync_channel(MAX_JOBS);
+        let (background_jobs, jobs) = sync_channel(MAX_JOBS);
+        let threads = Workers::new(queue);
+        let (free_space_guard, stop) = sync_channel(0);
+        let member_dir = options.database.ancestors().nth(2).unwrap_or(wal.dir());
+        let (member_dir, wal_dir, member) =
+            (member_dir.to_owned(), wal.dir().to_owned(), handles.clone());
+        threads.spawn("free-space", move || {
+            free_space::watch(&member_dir, &wal_dir, &member, &stop);
+        })?;
+        let writer = WalWriter::new(wal, background_jobs.clone());
+        let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
+        let events = queue.clone();
+        threads.spawn("wal", move || {
+            run_wal_thread(&writer, &wal_commands, &events)
+        })?;
+        let (events, pause, meters) = (queue.clone(), options.compaction_pause, metrics.clone());
+        let member = handles.clone();
+        let (compacted, compactions) = sync_channel(1);
+        threads.spawn("backend", move || {
+            run_backend(
+                &backend_commands,
+                &member,
+                &events,
+                pause,
+                &meters,
+                &compacted,
+            )
+        })?;
+        let (path, member) = (options.database.clone(), handles.clone());
+        threads.spawn("defragment", move || {
+            run_defragment_thread(path, &member, &compactions);
+        })?;
+        let (events, wal_sender, keep) = (
+            queue.clone(),
+            wal_handle.command_sender(),
+            options.keep_snapshots,
+        );
+        threads.spawn("chores", move || {
+            run_background_jobs(snapshotter, &jobs, &events, &wal_sender, keep)
+        })?;
+        Ok(Self {
+            wal: wal_handle,
+            backend,
+            background_jobs,
+            free_space_guard,
+            threads,
+        })
+    }
+
+    /// Stops the threads after they have executed their queued commands, and waits for them. A compaction, a
+    /// defragmentation or the preparation of a segment that is in progress is abandoned.
+    pub(crate) fn join(mut self) {
+        // A thread that has exited has sent a fatal event, so the raft loop knows about it.
+        let _ = self.background_jobs.send(BackgroundJob::Stop);
+        let _ = self.backend.send(BackendCommand::Stop);
+        self.wal.send(WalCommand::Stop);
+        drop(self.free_space_guard);
+        self.threads.join();
+    }
+}
+
+/// Runs flushes and compactions until it is stopped, and reports their end to `queue`. Flushes come before steps of a
+/// compaction, so that a long compaction never delays a flush. `compacted` wakes the defragment thread.
+fn run_backend(
+    commands: &Receiver<BackendCommand>,
+    handles: &Handles,
+    queue: &Queue,
+    fixed_pause: Option<Duration>,
+    metrics: &Metrics,
+    compacted: &SyncSender<()>,
+) {
+    let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
+    let mut next_step = Instant::now();
+    loop {
+        let command = if compaction.is_some() {
+            commands.recv_timeout(next_step.saturating_duration_since(Instant::now()))
+        } else {
+            commands.recv().map_err(|_| RecvTimeoutError::Disconnected)
+        };
+        match command {
+            Ok(BackendCommand::Flush(job)) => {
+                let started = metrics.now();
+                match job.run() {
+                    Ok(_) => queue.push(Event::Flushed),
+                    Err(e) => {
+                        return queue.push(Event::Fatal(Failure::Flush(e)));
+                    }
+                }
+                metrics.observe_backend_commit(started);
+            }
+            Ok(BackendCommand::Compact(job)) => {
+                let throttle = Throttle::new(handles.view.clone());
+                compaction = Some((job, metrics.start_compaction(), throttle));
+                next_step = Instant::now();
+            }
+            Ok(BackendCommand::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        let started = Instant::now();
+        if started < next_step {
+            continue;
+        }
+        let Some((mut job, mut timer, mut throttle)) = compaction.take() else {
+            continue;
+        };
+        match timer.step(&mut job) {
+            Ok(CompactionProgress::Done(summary)) => {
+                timer.end(&summary, handles.live.backend().sizes());
+                queue.push(Event::Compacted);
+                // If the channel is full, the defragment thread has been woken already.
+                let _ = compacted.try_send(());
+            }
+            Ok(progress) => {
+                let pause = fixed_pause.unwrap_or_else(|| match progress {
+                    CompactionProgress::Blocked => BLOCKED_PAUSE,
+                    _ => throttle.delay_after(started.elapsed()),
+                });
+                compaction = Some((job, timer, throttle));
+                next_step = Instant::now() + pause;
+            }
+            Err(e) => return queue.push(Event::Fatal(Failure::Compaction(e))),
+        }
+    }
+}
+
+/// Saves snapshot files and prepares log segments until it is stopped. A segment is prepared in steps, so that a
+/// snapshot does not wait for it.
+fn run_background_jobs(
+    snapshotter: Snapshotter,
+    jobs: &Receiver<BackgroundJob>,
+    queue: &Queue,
+    wal_commands: &SyncSender<WalCommand>,
+    keep_snapshots: usize,
+) {
+    let mut preparing: Option<PrepareJob> = None;
+    loop {
+        let received = match preparing {
+            Some(_) => jobs.recv_timeout(PREPARE_PAUSE),
+            None => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
+        };
+        match received {
+            Ok(BackgroundJob::Save(snapshot)) => {
+                if let Err(e) = save(&snapshotter, snapshot, queue, keep_snapshots) {
+                    return queue.push(Event::Fatal(Failure::SaveSnapshot(e)));
+                }
+            }
+            Ok(BackgroundJob::Prepare(job)) => preparing = Some(job),
+            // The next start removes an unfinished segment.
+            Ok(BackgroundJob::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        preparing = match preparing.map(PrepareJob::step) {
+            None => None,
+            Some(Ok(PrepareStep::More(job))) => Some(job),
+            Some(Ok(PrepareStep::Done(segment))) => {
+                let _ = wal_commands.try_send(WalCommand::Prepared(segment));
+                None
+            }
+            Some(Err(e)) => {
+                tracing::warn!(error = %e, "failed to prepare the next log segment");
+                None
+            }
+        };
+    }
+}
+
+/// Saves a snapshot file, reports that to the raft loop, and removes all but the newest `keep_snapshots` files.
+fn save(
+    snapshotter: &Snapshotter,
+    snapshot: SnapshotToSave,
+    queue: &Queue,
+    keep_snapshots: usize,
+) -> Result<(), quorate_snap::Error> {
+    let (index, term) = (snapshot.index, snapshot.term);
+    snapshotter.save(&Snapshot {
+        id: SnapshotId { term, index },
+        body: snapshot.body,
+    })?;
+    queue.push(Event::SnapshotSaved { index, term });
+    if let Err(e) = snapshotter.release(keep_snapshots) {
+        tracing::warn!(error = %e, "failed to remove old snapshot files");
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! One running member without its API server: the raft loop, its threads, its peers and snapshots.
+//!
+//! **This crate is not offered**, and may change with any release. Programs start a member with `quorate_server::start`.
+//!
+//! [`start`] opens the data directory ([`bootstrap`]) and starts the threads. [`Node::stop`] ends them, and the node can then be
+//! started again. A node handles no signal, ends no process, and changes no setting of the process.
+//!
+//! | thread | work |
+//! |---|---|
+//! | `engine` | the raft loop: raft, proposals, applying entries |
+//! | `wal` | appends to the log and syncs it, batch after batch; the raft loop itself does a small append if nothing else waits |
+//! | `backend` | flushes to the database, and steps of compactions |
+//! | `chores` | snapshot files, and preparing the next log segment |
+//! | `defragment` | copies the database when much of its space is free, or when it has an older format |
+//! | `free-space` | measures the free space of the disks, and keeps the reserve |
+//! | `peers` | connections to other members, and their requests |
+//! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
+//! | `summary` | reads all keys for a comparison of states; it exists only while needed |
+
+pub mod bootstrap;
+mod crate_options;
+mod data_dir;
+mod data_dir_lock;
+mod defragment;
+mod disk_threads;
+mod error;
+mod force_new_cluster;
+mod found_or_join;
+mod local_client;
+mod metrics;
+mod no_sync;
+mod node;
+mod operator_log;
+mod peers;
+mod queue;
+mod raft_logger;
+mod raft_loop;
+pub mod recovery;
+mod renamed;
+mod runtime_thread;
+mod snapshot;
+mod startup_log;
+mod wal_thread;
+mod workers;
+
+pub(crate) use quorate_config as config;
+pub(crate) use quorate_config::version;
+pub(crate) use quorate_log as log;
+
+pub use crate_options::{ms, unix_time_ns};
+pub use data_dir::inspect as inspect_data_dir;
+pub use defragment::{
+    log_finished as log_defragment_finished, log_started as log_defragment_started,
+};
+pub use error::{ExitReason, Failure, StartError};
+pub use node::{Node, NodeEvent, Options, start};
+pub use runtime_thread::RuntimeThread;
+pub use startup_log::url_texts;

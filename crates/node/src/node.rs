@@ -1,0 +1,309 @@
+//! Starts and stops a node: the order of the steps, and the threads that run them.
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use quorate_core::{
+    Handles, Member, RecoveredLog, ReplySink, Stores, backend_path, has_new_history,
+};
+use quorate_disk::{File, RealDisk};
+use quorate_metrics::TextEncoder;
+use quorate_net::{Clock, Listener};
+use quorate_proto::TXN_STACK_BYTES;
+use quorate_tls::ClientTls;
+use quorate_transport::Transport;
+
+use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, MemoryBudgets};
+use crate::crate_options::member_config;
+use crate::disk_threads::{DiskThreadOptions, DiskThreads};
+use crate::error::{ExitReason, Failure, StartError};
+use crate::local_client::{LocalClient, ReplyRouter};
+use crate::log::Logger;
+use crate::metrics::{self, Metrics};
+use crate::peers;
+use crate::queue::{Event, Queue};
+use crate::raft_logger::RaftLogger;
+use crate::raft_loop::{RaftLoop, SharedRaftLoop};
+use crate::recovery::Restore;
+use crate::runtime_thread::RuntimeThread;
+use crate::snapshot::SnapshotReceiver;
+use crate::startup_log;
+use crate::workers::Workers;
+
+mod open;
+
+use open::{DataDir, open_data_dir};
+
+/// Options for [`start`].
+pub struct Options<'a, R> {
+    /// Settings of the member.
+    pub config: &'a Config,
+    /// Its shares of the memory.
+    pub budgets: MemoryBudgets,
+    /// Log for the lines that do not go through `tracing`.
+    pub logger: &'a Logger,
+    /// Open listeners for other members.
+    pub peer_listeners: Vec<Listener>,
+    /// TLS of the connections to other members.
+    pub peer_tls: ClientTls,
+    /// Largest number of connections from other members.
+    pub peer_connections_max: usize,
+    /// True if the start waits while the data directory is in use, and false if it fails.
+    pub waits_for_data_dir: bool,
+    /// Restores the state, at the start and from each received snapshot.
+    pub restore: Restore,
+    /// Takes the results of submissions.
+    pub replies: R,
+    /// Takes the events of the node, on one of its threads. It must not block.
+    pub on_event: Arc<dyn Fn(NodeEvent) + Send + Sync>,
+}
+
+/// Event of a node. Each happens at most once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeEvent {
+    /// The member has published itself, and can serve clients.
+    Ready,
+    /// The raft loop has ended. [`Node::stop`] returns the reason.
+    Exited,
+}
+
+/// A running member. Dropping it stops it.
+pub struct Node {
+    handles: Handles,
+    transport: Transport,
+    metrics: Metrics,
+    clock: Clock,
+    queue: Queue,
+    /// Thread of the raft loop, until it has been joined.
+    engine: Option<JoinHandle<ExitReason>>,
+    peers_runtime: Option<RuntimeThread>,
+    /// Threads that exist only while they are needed.
+    workers: Workers,
+    /// Lock of the data directory. It is the last field, so that all files are closed before it is released.
+    _lock: Box<dyn File>,
+}
+
+/// Opens the data directory and starts the threads of a node. Entries of the log are applied on the calling thread, which
+/// needs a stack of [`TXN_STACK_BYTES`], and must not belong to a tokio runtime.
+///
+/// # Errors
+/// Returns the reason why the node did not start.
+pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<Node, StartError> {
+    let (config, logger, metrics) = (options.config, options.logger, Metrics::new());
+    let DataDir {
+        opened,
+        recovery,
+        remotes,
+    } = open_data_dir(&options, &metrics)
+        .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))?;
+    startup_log::log_data_dir(config, logger, &opened);
+    startup_log::log_serving(config, logger, &opened);
+    let operator_log = startup_log::operator_log(config, logger, &opened);
+    let (clock, member_config) = (
+        Clock::start(),
+        member_config(config, &options.budgets, &opened),
+    );
+    let member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
+    let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
+    let handles = handles_of(&member, &queue);
+    let (workers, local_client) = (Workers::new(&queue), LocalClient::new(queue.clone()));
+    let snapshot_receiver = SnapshotReceiver::new(
+        opened.place,
+        recovery,
+        options.restore,
+        queue.clone(),
+        workers.clone(),
+        metrics.clone(),
+    );
+    let peers_runtime = RuntimeThread::start("peers".to_owned()).map_err(StartError::Thread)?;
+    let peers = peers::start(peers::StartArgs {
+        config,
+        handles: &handles,
+        local_client: &local_client,
+        snapshot_receiver: &snapshot_receiver,
+        queue: &queue,
+        clock,
+        runtime: peers_runtime.handle(),
+        workers: &workers,
+        connections_max: options.peer_connections_max,
+        listeners: options.peer_listeners,
+        tls: &options.peer_tls,
+        remotes: &remotes,
+        is_new: opened.is_new,
+    })?;
+    let transport = peers.transport.clone();
+    transport.limit_queued_bytes(options.budgets.peer_messages);
+    let disk_options = disk_thread_options(config);
+    let disk_threads = DiskThreads::start(
+        opened.wal,
+        opened.snapshotter,
+        &handles,
+        &queue,
+        &metrics,
+        &disk_options,
+    )
+    .map_err(StartError::Thread)?;
+    let on_event = Arc::clone(&options.on_event);
+    let raft_loop = SharedRaftLoop::new(RaftLoop {
+        member,
+        queue: queue.clone(),
+        disk_threads,
+        reply_sink: ReplyRouter {
+            api_sink: options.replies,
+            local_client,
+        },
+        tick: config.heartbeat_interval,
+        clock,
+        peers,
+        snapshot_receiver,
+        operator_log,
+        removed_ms: None,
+        rejected_at_ms: None,
+        read_interval: None,
+        on_ready: Some(Box::new(move || on_event(NodeEvent::Ready))),
+    });
+    let engine = spawn_engine(raft_loop, options.on_event)?;
+    Ok(Node {
+        handles,
+        transport,
+        metrics,
+        clock,
+        queue,
+        engine: Some(engine),
+        peers_runtime: Some(peers_runtime),
+        workers,
+        _lock: opened.lock,
+    })
+}
+
+/// Creates the member, which applies the committed entries of its log.
+fn start_member<R>(
+    options: &Options<'_, R>,
+    member_config: quorate_core::Config,
+    log: RecoveredLog,
+    stores: Stores,
+    clock: Clock,
+) -> Result<Member, StartError> {
+    let config = options.config;
+    let has_new_history =
+        has_new_history(&RealDisk, &config.data_dir).map_err(StartError::FindHistoryMark)?;
+    let raft_logger = RaftLogger::new_slog_logger(options.logger, member_config.member_id);
+    let mut member = Member::new(member_config, log, stores, &raft_logger, clock.now_ms())
+        .map_err(|e| StartError::Raft(e.into()))?;
+    member.set_stopwatch(metrics::stopwatch(config));
+    if config.feature_gates.is_enabled(Gate::PriorityRequest) {
+        member.enable_priority_requests();
+    }
+    member.expect_member_lists();
+    if has_new_history {
+        member.set_new_history();
+    }
+    Ok(member)
+}
+
+fn handles_of(member: &Member, queue: &Queue) -> Handles {
+    Handles {
+        intake: Arc::new(queue.clone()),
+        view: member.status(),
+        live: member.current_stores(),
+        auth: member.stores().auth.reader(),
+    }
+}
+
+fn disk_thread_options(config: &Config) -> DiskThreadOptions {
+    DiskThreadOptions {
+        // With the default, a compaction pauses only while it makes writes slower.
+        compaction_pause: Some(config.compaction_sleep_interval)
+            .filter(|pause| *pause != COMPACTION_SLEEP_INTERVAL),
+        database: backend_path(&config.data_dir),
+        keep_snapshots: config
+            .max_snapshots
+            .map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX)),
+    }
+}
+
+/// Starts the thread of the raft loop.
+fn spawn_engine<R: ReplySink + Send + 'static>(
+    raft_loop: Arc<SharedRaftLoop<R>>,
+    on_event: Arc<dyn Fn(NodeEvent) + Send + Sync>,
+) -> Result<JoinHandle<ExitReason>, StartError> {
+    let run = move || {
+        let exit_reason = catch_unwind(AssertUnwindSafe(|| raft_loop.run()));
+        on_event(NodeEvent::Exited);
+        exit_reason.unwrap_or(ExitReason::Fatal(Failure::Panic))
+    };
+    thread::Builder::new()
+        .name("engine".to_owned())
+        .stack_size(TXN_STACK_BYTES)
+        .spawn(run)
+        .map_err(StartError::Thread)
+}
+
+impl Node {
+    /// Returns the handles with which other threads submit requests and read the stores.
+    #[must_use]
+    pub fn handles(&self) -> &Handles {
+        &self.handles
+    }
+
+    /// Returns the connections to other members.
+    #[must_use]
+    pub fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    /// Returns the clock of the raft loop.
+    #[must_use]
+    pub fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    /// Returns the source of the metrics of log, snapshots, flushes and compactions.
+    pub fn disk_metrics(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+        let metrics = self.metrics.clone();
+        move |text| metrics.render(text)
+    }
+
+    /// Returns the source of the metrics of the connections to other members.
+    pub fn peer_metrics(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+        peers::metrics_source(self.transport.clone(), self.handles.view.member_id())
+    }
+
+    /// Makes batches of linearizable reads start at least this many milliseconds apart.
+    pub fn set_read_interval(&self, interval_ms: u64) {
+        self.queue.push(Event::ReadInterval(interval_ms));
+    }
+
+    /// Lets another member become leader, if this one leads, because a stop will follow.
+    pub fn transfer_leadership(&self) {
+        self.queue.push(Event::TransferLeadership);
+    }
+
+    /// Stops the node, unless it has ended by itself, and waits for its threads. A leader first passes on its leadership.
+    /// The database is closed once the clones of its handles, its transport and its sources of metrics are dropped too.
+    ///
+    /// # Durability
+    /// Everything that was applied is flushed when it returns [`ExitReason::Stopped`].
+    #[must_use]
+    pub fn stop(mut self) -> ExitReason {
+        self.stop_raft_loop()
+    }
+
+    /// Stops the raft loop and the threads that write log and database, and returns why the loop has ended. Other threads
+    /// may still work, and all files stay open until the node is dropped. That is enough for a process that will exit.
+    pub fn stop_raft_loop(&mut self) -> ExitReason {
+        let Some(engine) = self.engine.take() else {
+            return ExitReason::Stopped;
+        };
+        self.queue.push(Event::Stop);
+        engine.join().unwrap_or(ExitReason::Fatal(Failure::Panic))
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.stop_raft_loop();
+        drop(self.peers_runtime.take());
+        self.workers.join();
+    }
+}

@@ -1,0 +1,87 @@
+//! Connects the raft loop with the other members.
+mod digests;
+mod member_list_probe;
+mod message_handler;
+mod metrics;
+mod quotas;
+mod service;
+mod start;
+mod states;
+mod version_and_hash_checks;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use quorate_core::{Actions, PeerChange};
+use quorate_proto::MemberId;
+use quorate_transport::Transport;
+
+use crate::snapshot::PendingSnapshots;
+
+pub(crate) use metrics::source as metrics_source;
+pub(crate) use start::{StartArgs, start};
+pub(crate) use version_and_hash_checks::Monitor;
+
+/// Parts of the peer connections that the raft loop uses.
+pub(crate) struct PeerConnections {
+    pub(crate) transport: Transport,
+    pub(crate) pending_snapshots: PendingSnapshots,
+    pub(crate) monitor: Monitor,
+    /// Keeps the monitor for the requests of other members. Their service has only a weak reference, since the monitor
+    /// refers to it through the transport.
+    _service_monitor: Arc<OnceLock<Monitor>>,
+    /// Start of the raft loop's clock.
+    pub(crate) clock_zero: Instant,
+}
+
+impl PeerConnections {
+    /// Executes the actions that concern other members: changes peers, stores the states of snapshots, sends messages
+    /// and requests versions. Removed peers are dropped after the messages are sent.
+    pub(crate) fn perform(&self, actions: &mut Actions) {
+        let removed = actions.take_removed_peers();
+        for change in std::mem::take(&mut actions.peers) {
+            self.apply_peer_change(change);
+        }
+        for source in std::mem::take(&mut actions.images) {
+            self.pending_snapshots.insert(source);
+        }
+        if !actions.send.is_empty() {
+            self.transport.send(std::mem::take(&mut actions.send));
+        }
+        for change in removed {
+            self.apply_peer_change(change);
+        }
+        if actions.ask_versions {
+            self.monitor.ask_versions();
+        }
+    }
+
+    fn apply_peer_change(&self, change: PeerChange) {
+        let changed = match &change {
+            PeerChange::Add { id, urls } => self.transport.add_peer(*id, urls),
+            PeerChange::Update { id, urls } => self.transport.update_peer(*id, urls),
+            PeerChange::Remove { id } => {
+                // A sender that stops with its connection does not report the result of its snapshot.
+                self.transport.remove_peer(*id);
+                self.pending_snapshots.remove(*id);
+                Ok(())
+            }
+            PeerChange::Clear => {
+                self.transport.clear_peers();
+                self.pending_snapshots.clear();
+                Ok(())
+            }
+        };
+        if let Err(e) = changed {
+            // The cluster has accepted the URL without checking it. The member can be reached again after an update.
+            tracing::error!(error = %e, "cannot change the links to a member: {change:?}");
+        }
+    }
+
+    /// Returns the connected peers, each with the time at which it became connected, in milliseconds of the raft loop's
+    /// clock.
+    pub(crate) fn active_since_ms(&self) -> BTreeMap<MemberId, u64> {
+        self.monitor.active_since_ms(self.clock_zero)
+    }
+}

@@ -1,0 +1,482 @@
+//! Periodic requests to other members: for their versions, and for hashes of their data.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_auth::{AuthReader, Identity};
+use quorate_core::{CurrentStores, MemberStatus, Proposal, Request, Submission, SubmitResult};
+use quorate_mvcc::CompactionHash;
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+use quorate_transport::{Error, HashKv, Transport};
+use tokio::runtime::Handle;
+
+use super::states::LastSummary;
+use crate::config::GoDuration;
+use crate::error::StartError;
+use crate::local_client::LocalClient;
+use crate::queue::{Event, Queue};
+use crate::workers::Workers;
+
+/// Longest time for a member to respond with its version. Source: etcd v3.7.1 monitorVersionInterval, less a second.
+const VERSIONS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Sends these requests, and passes the results to the raft loop. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Monitor {
+    pub(crate) transport: Transport,
+    pub(crate) runtime: Handle,
+    pub(crate) view: Arc<MemberStatus>,
+    pub(crate) live: CurrentStores,
+    pub(crate) auth: AuthReader,
+    pub(crate) local_client: LocalClient,
+    pub(crate) queue: Queue,
+    /// Longest time for the response to a hash request.
+    pub(crate) timeout: Duration,
+    pub(crate) unanswered: UnansweredRequests,
+    pub(crate) last_summary: LastSummary,
+    pub(crate) workers: Workers,
+}
+
+/// Time between two warnings about a member that does not respond.
+const REPEAT_WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Requests without a response, by kind and member, with the time of the last warning.
+#[derive(Clone, Default)]
+pub(crate) struct UnansweredRequests(Arc<Mutex<BTreeMap<(&'static str, MemberId), Instant>>>);
+
+impl UnansweredRequests {
+    /// Records whether a member has responded. Returns true if a warning is due: for the first missing response, and
+    /// then once per `REPEAT_WARNING_INTERVAL`.
+    fn record_answer(
+        &self,
+        request_kind: &'static str,
+        id: MemberId,
+        answered: bool,
+        now: Instant,
+    ) -> bool {
+        let mut last_warnings = self.0.lock();
+        let before = last_warnings.get(&(request_kind, id));
+        if answered {
+            last_warnings.remove(&(request_kind, id));
+            return false;
+        }
+        let is_warning_due = before.is_none_or(|before| now >= *before + REPEAT_WARNING_INTERVAL);
+        if is_warning_due {
+            last_warnings.insert((request_kind, id), now);
+        }
+        is_warning_due
+    }
+}
+
+/// A peer and its hash; `None` if it did not respond.
+type PeerHash = (MemberId, Option<HashKv>);
+
+/// Result of a comparison of hashes. `corrupt` contains the id 0 if nobody knows which member is corrupt.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct HashComparison {
+    corrupt: Vec<MemberId>,
+    /// True if all members agree, and all were compared.
+    all_agree: bool,
+}
+
+impl Monitor {
+    /// Returns the id and the peer URLs of each member but this one.
+    pub(super) fn other_members(&self) -> Vec<(MemberId, Vec<String>)> {
+        let own = self.view.member_id().0;
+        let members = self.view.members();
+        let others = members.iter().filter(|m| m.id != own);
+        others
+            .map(|m| (MemberId(m.id), m.peer_ur_ls.clone()))
+            .collect()
+    }
+
+    /// Starts a task that requests the versions of all other members, and passes them to the raft loop.
+    pub(crate) fn ask_versions(&self) {
+        let this = self.clone();
+        self.runtime.spawn(async move {
+            let requests: Vec<_> = this
+                .other_members()
+                .into_iter()
+                .map(|(id, urls)| {
+                    let transport = this.transport.clone();
+                    let request = async move { transport.versions_of(urls, VERSIONS_TIMEOUT).await };
+                    (id, tokio::spawn(request))
+                })
+                .collect();
+            let mut versions = Vec::new();
+            for (id, answer) in requests {
+                let answer = answer.await.unwrap_or(Err(Error::Stopped));
+                let is_warning_due = this.record_answer("version", id, answer.is_ok());
+                if let Some(error) = answer.as_ref().err().filter(|_| is_warning_due) {
+                    tracing::warn!("remote-member-id" = %id, error = %error, "failed to get version");
+                }
+                versions.push((id, answer.ok().map(|versions| versions.server)));
+            }
+            this.queue.push(Event::MemberVersions(versions));
+        });
+    }
+
+    /// Records whether a member has responded to a request of this kind. Returns true if a warning is due.
+    fn record_answer(&self, request_kind: &'static str, id: MemberId, answered: bool) -> bool {
+        let now = Instant::now();
+        self.unanswered
+            .record_answer(request_kind, id, answered, now)
+    }
+
+    /// Returns the connected peers, each with the time at which it became connected, in milliseconds since `zero`.
+    pub(crate) fn active_since_ms(&self, zero: Instant) -> BTreeMap<MemberId, u64> {
+        let since = |id: MemberId| {
+            let active = self.transport.active_since(id)?;
+            let ms = active.saturating_duration_since(zero).as_millis();
+            Some((id, u64::try_from(ms).unwrap_or(u64::MAX)))
+        };
+        self.other_members()
+            .into_iter()
+            .filter_map(|(id, _)| since(id))
+            .collect()
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.view.leader() == self.view.member_id()
+    }
+
+    /// Requests the key-value hash at `revision` from each other member. The hash is `None` if the request failed.
+    async fn hashes_of_others(&self, revision: i64) -> Vec<PeerHash> {
+        let mut hashes = Vec::new();
+        for (id, urls) in self.other_members() {
+            let request = self.transport.hash_kv_of(urls, revision, self.timeout);
+            let answer = request.await;
+            let is_warning_due = self.record_answer("hash", id, answer.is_ok());
+            if let Some(error) = answer.as_ref().err().filter(|_| is_warning_due) {
+                tracing::warn!("remote-peer-id" = %id, "requested-revision" = revision, error = %error, "failed hash kv request");
+            }
+            hashes.push((id, answer.ok()));
+        }
+        hashes
+    }
+
+    /// Computes this member's key-value hash at its newest revision, on the blocking pool. Returns `None` if that
+    /// fails.
+    async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
+        let reader = self.live.reader();
+        tokio::task::spawn_blocking(move || reader.hash_kv(0))
+            .await
+            .ok()?
+            .ok()
+    }
+
+    /// Starts a task that compares the key-value hashes of all members at the interval `every`, while this member
+    /// leads. Source: etcd v3.7.1 server/etcdserver/corrupt.go PeriodicCheck.
+    pub(crate) fn check_periodically(&self, every: Duration) {
+        let this = self.clone();
+        let interval = GoDuration::from(every);
+        tracing::info!("local-member-id" = %self.view.member_id(), %interval, "enabled corruption checking");
+        self.runtime.spawn(async move {
+            loop {
+                tokio::time::sleep(every).await;
+                if this.leads() {
+                    this.check_now().await;
+                }
+            }
+        });
+    }
+
+    /// Compares this member's key-value hash with those of the others once, and raises a CORRUPT alarm on a mismatch.
+    async fn check_now(&self) {
+        let Some(before) = self.own_hash().await else {
+            return;
+        };
+        let others = self.hashes_of_others(before.hash_revision).await;
+        let read = self
+            .local_client
+            .request(|token| Submission::ReadIndex { token })
+            .await;
+        if !matches!(read, SubmitResult::ReadReady) {
+            return;
+        }
+        let Some(after) = self.own_hash().await else {
+            return;
+        };
+        if let Some(id) = find_corrupt_member(self.view.member_id(), &before, &after, &others) {
+            tracing::warn!("corrupt-peer-id" = %id, revision = before.hash_revision, "hashes of members must match");
+            self.raise_corrupt_alarm(id).await;
+        }
+        tracing::info!(
+            "number-of-peers-checked" = others.iter().filter(|(_, h)| h.is_some()).count(),
+            "finished peer corruption check"
+        );
+    }
+
+    /// Starts a task that compares the members' hashes of compactions at the interval `every`, while this member leads.
+    /// Source: etcd v3.7.1 server/etcdserver/corrupt.go CompactHashCheck.
+    pub(crate) fn check_compactions(&self, every: Duration) {
+        let this = self.clone();
+        self.runtime.spawn(async move {
+            let mut checked = 0;
+            loop {
+                tokio::time::sleep(every).await;
+                if this.leads() {
+                    this.check_compactions_now(&mut checked).await;
+                }
+            }
+        });
+    }
+
+    /// Compares the hashes of compactions after revision `checked` with the other members, newest first. Stops at the
+    /// first mismatch, for which it raises CORRUPT alarms, or at the first revision on which all agree, which it stores
+    /// in `checked`.
+    async fn check_compactions_now(&self, checked: &mut i64) {
+        let own = self.view.member_id();
+        let timeout = GoDuration::from(self.timeout);
+        tracing::info!("local-member-id" = %own, %timeout, "starting compact hash check");
+        let hashes = self.live.reader().compaction_hashes();
+        let known = *checked;
+        let mut count = 0;
+        for hash in hashes.iter().rev().take_while(|h| h.revision > known) {
+            let others = self.hashes_of_others(hash.revision).await;
+            if others.is_empty() {
+                continue;
+            }
+            count += 1;
+            let verdict = compare_compaction_hashes(own, hash, &others);
+            for id in &verdict.corrupt {
+                tracing::error!(
+                    "leader-id" = %own, "leader-revision" = hash.revision, "leader-hash" = hash.hash, "corrupt-peer-id" = %id,
+                    "Detected compaction hash mismatch"
+                );
+                self.raise_corrupt_alarm(*id).await;
+            }
+            if verdict.all_agree {
+                *checked = hash.revision;
+                tracing::info!(
+                    "number-of-peers-checked" = others.len(),
+                    revision = hash.revision,
+                    "successfully checked hash on whole cluster"
+                );
+            }
+            if verdict.all_agree || !verdict.corrupt.is_empty() {
+                break;
+            }
+        }
+        tracing::info!(
+            "number-of-hashes-checked" = count,
+            "finished compaction hash check"
+        );
+    }
+
+    /// Proposes a CORRUPT alarm for the member `id`; 0 means that the corrupt member is unknown. A failure is only
+    /// logged.
+    pub(super) async fn raise_corrupt_alarm(&self, id: MemberId) {
+        self.change_corrupt_alarm(AlarmAction::Activate, id).await;
+    }
+
+    /// Proposes to raise or to end a CORRUPT alarm. A failure is only logged.
+    pub(super) async fn change_corrupt_alarm(&self, action: AlarmAction, id: MemberId) {
+        let request = Request::Alarm(pb::AlarmRequest {
+            action: action.into(),
+            member_id: id.0,
+            alarm: pb::AlarmType::Corrupt.into(),
+        });
+        if let Err(error) = self.propose_as_root(request).await {
+            tracing::error!(error = %error, "cannot change the alarm of corrupt data");
+        }
+    }
+
+    /// Proposes a request of this member itself, and waits until it is applied.
+    pub(super) async fn propose_as_root(
+        &self,
+        request: Request,
+    ) -> Result<(), quorate_core::Error> {
+        let identity = if self.auth.is_enabled() {
+            Identity {
+                username: "root".to_owned(),
+                revision: self.auth.revision(),
+            }
+        } else {
+            Identity::NONE
+        };
+        let propose = |token| {
+            Submission::Propose(Proposal {
+                token,
+                request,
+                raw: None,
+                identity,
+            })
+        };
+        match self.local_client.request(propose).await {
+            SubmitResult::Failed(error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the leader (`own`) if its hashes from `before` and `after` asking the others differ at the same revision.
+/// Otherwise returns the first member that is ahead of the leader in revision or compact revision, or has another hash
+/// at the same compact revision.
+fn find_corrupt_member(
+    own: MemberId,
+    before: &quorate_mvcc::HashKv,
+    after: &quorate_mvcc::HashKv,
+    others: &[PeerHash],
+) -> Option<MemberId> {
+    let is_same_state = before.hash_revision == after.hash_revision
+        && before.compact_revision == after.compact_revision;
+    if is_same_state && before.hash != after.hash {
+        return Some(own);
+    }
+    others.iter().find_map(|(id, hash)| {
+        let hash = hash.as_ref()?;
+        let is_wrong = hash.revision > after.revision
+            || hash.compact_revision > after.compact_revision
+            || hash.compact_revision == before.compact_revision && hash.hash != before.hash;
+        is_wrong.then_some(*id)
+    })
+}
+
+/// Compares the hash of a compaction with those of the members that have the same compact revision. Members that differ
+/// from a majority are corrupt. If hashes differ and none has a majority, the id 0 is reported as corrupt.
+fn compare_compaction_hashes(
+    own: MemberId,
+    hash: &CompactionHash,
+    others: &[PeerHash],
+) -> HashComparison {
+    let mut by_hash: BTreeMap<u32, Vec<MemberId>> = BTreeMap::from([(hash.hash, vec![own])]);
+    let mut compared = 0;
+    for (id, other) in others {
+        if let Some(other) = other
+            && other.compact_revision == hash.compact_revision
+        {
+            compared += 1;
+            by_hash.entry(other.hash).or_default().push(*id);
+        }
+    }
+    if by_hash.len() == 1 {
+        return HashComparison {
+            corrupt: Vec::new(),
+            all_agree: compared == others.len(),
+        };
+    }
+    let quorum = others.len().div_ceil(2) + 1;
+    let right = by_hash.values().position(|ids| ids.len() >= quorum);
+    let corrupt = match right {
+        None => vec![MemberId(0)],
+        Some(right) => {
+            let wrong = by_hash
+                .into_values()
+                .enumerate()
+                .filter(|(n, _)| *n != right);
+            wrong.flat_map(|(_, ids)| ids).collect()
+        }
+    };
+    HashComparison {
+        corrupt,
+        all_agree: false,
+    }
+}
+
+/// Checks before a member serves clients that its data matches that of the other members.
+///
+/// # Errors
+/// Returns an error if another member has a different hash at the same revision.
+/// Source: etcd v3.7.1 server/etcdserver/corrupt.go InitialCheck.
+pub(crate) async fn check_at_start(monitor: &Monitor) -> Result<(), StartError> {
+    let own = monitor.view.member_id();
+    let timeout = GoDuration::from(monitor.timeout);
+    tracing::info!("local-member-id" = %own, %timeout, "starting initial corruption check");
+    let Some(hash) = monitor.own_hash().await else {
+        return Err(StartError::NoHash(own));
+    };
+    let others = monitor.hashes_of_others(hash.hash_revision).await;
+    let differs = |(_, other): &PeerHash| {
+        other
+            .as_ref()
+            .is_some_and(|o| o.compact_revision == hash.compact_revision && o.hash != hash.hash)
+    };
+    let differing = |other: &PeerHash| differs(other).then_some(other.0);
+    if let Some(id) = others.iter().find_map(differing) {
+        tracing::warn!(
+            "local-member-id" = %own, "local-member-revision" = hash.hash_revision, "local-member-hash" = hash.hash,
+            "remote-peer-id" = %id, "found different hash values from remote peer"
+        );
+        let why = StartError::Inconsistent(own);
+        tracing::error!(error = %why, "checkInitialHashKV failed");
+        return Err(why);
+    }
+    tracing::info!("local-member-id" = %own, "initial corruption checking passed; no corruption");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(hash: u32) -> CompactionHash {
+        CompactionHash {
+            hash,
+            compact_revision: 5,
+            revision: 9,
+        }
+    }
+
+    fn peer(id: u64, hash: u32, compact_revision: i64) -> PeerHash {
+        let hash = HashKv {
+            revision: 20,
+            hash,
+            compact_revision,
+            hash_revision: 9,
+        };
+        (MemberId(id), Some(hash))
+    }
+
+    #[test]
+    fn majority_of_members_decides_which_compaction_hash_is_corrupt() {
+        let own = MemberId(1);
+        let compare = |others: &[PeerHash]| compare_compaction_hashes(own, &stored(7), others);
+        let good = compare(&[peer(2, 7, 5), peer(3, 7, 5)]);
+        assert!(good.all_agree && good.corrupt.is_empty());
+        // A member without a response causes another check of this revision.
+        assert!(!compare(&[peer(2, 7, 5), (MemberId(3), None)]).all_agree);
+        assert!(!compare(&[peer(2, 7, 5), peer(3, 8, 4)]).all_agree);
+        assert_eq!(
+            compare(&[peer(2, 7, 5), peer(3, 8, 5)]).corrupt,
+            [MemberId(3)]
+        );
+        assert_eq!(compare(&[peer(2, 8, 5), peer(3, 8, 5)]).corrupt, [own]);
+        assert_eq!(
+            compare(&[peer(2, 8, 5), peer(3, 9, 5)]).corrupt,
+            [MemberId(0)]
+        );
+        assert_eq!(compare(&[peer(2, 8, 5)]).corrupt, [MemberId(0)]);
+    }
+
+    #[test]
+    fn unanswered_requests_are_logged_once_and_then_rarely() {
+        let (unanswered, start) = (UnansweredRequests::default(), Instant::now());
+        let is_news = |question, answered, second| {
+            let now = start + Duration::from_secs(second);
+            unanswered.record_answer(question, MemberId(4), answered, now)
+        };
+        let hour = (0..3_600).step_by(4);
+        assert_eq!(hour.filter(|s| is_news("version", false, *s)).count(), 6);
+        assert!(is_news("hash", false, 3_599) && !is_news("version", false, 3_599));
+        assert!(!is_news("version", true, 3_599) && is_news("version", false, 3_599));
+    }
+
+    #[test]
+    fn periodic_check_finds_member_whose_hash_differs_from_leader() {
+        let hash = |hash| quorate_mvcc::HashKv {
+            hash,
+            compact_revision: 5,
+            hash_revision: 20,
+            revision: 20,
+        };
+        let check =
+            |after, others: &[PeerHash]| find_corrupt_member(MemberId(1), &hash(7), &after, others);
+        assert_eq!(check(hash(7), &[peer(2, 7, 5), peer(3, 9, 4)]), None);
+        assert_eq!(check(hash(8), &[]), Some(MemberId(1)));
+        assert_eq!(check(hash(7), &[peer(2, 8, 5)]), Some(MemberId(2)));
+        assert_eq!(check(hash(7), &[peer(2, 7, 6)]), Some(MemberId(2)));
+    }
+}

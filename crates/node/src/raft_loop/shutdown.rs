@@ -1,0 +1,53 @@
+//! End of the raft loop: its threads stop, and the database is flushed.
+use quorate_backend::Backend;
+use quorate_core::ReplySink;
+
+use super::RaftLoop;
+use crate::error::{ExitReason, Failure};
+
+impl<O: ReplySink> RaftLoop<O> {
+    /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns
+    /// `exit_reason`, with the failed read of the database if there was one, or a fatal one if that flush fails.
+    pub(super) fn shut_down(mut self, exit_reason: ExitReason) -> ExitReason {
+        if let ExitReason::Fatal(Failure::Panic) = exit_reason {
+            // The member may be half changed, so nothing more of it is sent or stored.
+            self.peers.transport.stop();
+            self.disk_threads.join();
+            return exit_reason;
+        }
+        self.member.stop();
+        self.perform_all(true);
+        self.peers.transport.stop();
+        let backend = self.member.stores().backend.clone();
+        self.log_damage();
+        self.disk_threads.join();
+        if let ExitReason::Fatal(why) = exit_reason {
+            // After a salvage, acknowledged entries that depend on a lost key would have another result if they were applied again.
+            if !backend.damaged_values().is_empty()
+                && let Some(job) = backend.freeze()
+                && let Err(error) = job.run()
+            {
+                tracing::warn!(%error, "cannot flush the backend at the end");
+            }
+            return ExitReason::Fatal(with_damage(why, &backend));
+        }
+        if matches!(exit_reason, ExitReason::Stopped)
+            && let Some(job) = backend.freeze()
+            && let Err(e) = job.run()
+        {
+            return ExitReason::Fatal(Failure::LastFlush(e));
+        }
+        exit_reason
+    }
+}
+
+/// Completes the reason of a failure with the failed read of the database, or with the way out if an entry needs a damaged value.
+fn with_damage(failure: Failure, backend: &Backend) -> Failure {
+    match backend.read_failure() {
+        Some(read) if !failure.to_string().contains(&read) => {
+            Failure::Unreadable(Box::new(failure), read)
+        }
+        None if !backend.damaged_values().is_empty() => Failure::Damaged(Box::new(failure)),
+        _ => failure,
+    }
+}

@@ -1,0 +1,105 @@
+//! Converts the configuration to the options of the API server.
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use quorate_auth::AuthReader;
+use quorate_core::backend_path;
+use quorate_node::{log_defragment_finished, log_defragment_started, ms};
+use quorate_rpc::{DefragmentEvent, DefragmentLog, HttpOptions, ServiceOptions};
+
+use crate::config::{Config, Gate, MemoryBudgets};
+use crate::connection_limits::ConnectionLimits;
+use crate::version;
+
+/// Milliseconds for which a shutdown waits for running calls. Streams do not end by themselves.
+const DRAIN_MS: u64 = 1_000;
+
+/// Returns the options of the API server.
+pub(crate) fn api_server_options(
+    config: &Config,
+    budgets: &MemoryBudgets,
+    threads: usize,
+) -> quorate_rpc::Options {
+    let defaults = quorate_rpc::Options::default();
+    quorate_rpc::Options {
+        threads,
+        max_request_bytes: config.max_request_bytes,
+        max_concurrent_streams: config.max_concurrent_streams,
+        keepalive_min_ms: ms(config.grpc_keepalive_min_time),
+        // If either value is 0, the default of grpc-go stays. grpc-go never pings more often than once a second.
+        keepalive_interval_ms: config
+            .grpc_keepalive
+            .map_or(defaults.keepalive_interval_ms, |k| {
+                ms(k.interval).max(1_000)
+            }),
+        keepalive_timeout_ms: config
+            .grpc_keepalive
+            .map_or(defaults.keepalive_timeout_ms, |k| ms(k.timeout)),
+        drain_ms: DRAIN_MS,
+        max_connections: ConnectionLimits::of_process(threads).clients,
+        connection_unsent_max_bytes: defaults
+            .connection_unsent_max_bytes
+            .min(budgets.unread_responses / 2),
+        thread_unsent_max_bytes: defaults
+            .thread_unsent_max_bytes
+            .min(budgets.unread_responses / threads),
+        thread_unfinished_max_bytes: defaults
+            .thread_unfinished_max_bytes
+            .min(budgets.requests / threads),
+        thread_streams_max: defaults.thread_streams_max.min(budgets.calls),
+        ..defaults
+    }
+}
+
+/// Returns the options for HTTP requests other than gRPC.
+pub(crate) fn http_options(config: &Config, auth: &AuthReader) -> HttpOptions {
+    let mut options = HttpOptions::default();
+    options.cors.clone_from(&config.cors);
+    options.host_whitelist.clone_from(&config.host_whitelist);
+    options.has_gateway = config.enable_grpc_gateway;
+    if config.client_tls.options.client_cert_auth {
+        options.reject_common_names(auth.clone());
+    }
+    options
+}
+
+/// Returns the options of the services.
+pub(crate) fn service_options(config: &Config) -> ServiceOptions {
+    let unix = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    ServiceOptions {
+        max_txn_ops: config.max_txn_ops,
+        max_request_bytes: config.max_request_bytes,
+        election_timeout_ms: ms(config.election_timeout()),
+        quota_bytes: config.quota_backend_bytes,
+        server_version: version::ETCD_VERSION.to_owned(),
+        watch_progress_interval_ms: ms(config.watch_progress_notify_interval),
+        unhealthy_while_defragmenting: config
+            .feature_gates
+            .is_enabled(Gate::StopGRPCServiceOnDefrag),
+        defragment_log: defragment_log(&config.data_dir),
+        seed: u64::from(unix.subsec_nanos()) ^ unix.as_secs(),
+        ..ServiceOptions::default()
+    }
+}
+
+/// Returns a callback that logs defragmentations requested by clients, in etcd's words.
+///
+/// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/maintenance.go, server/storage/backend/backend.go.
+fn defragment_log(data_dir: &Path) -> DefragmentLog {
+    let path = backend_path(data_dir);
+    DefragmentLog(Some(Arc::new(move |event| match event {
+        DefragmentEvent::Started(sizes) => {
+            tracing::info!("starting defragment");
+            log_defragment_started(&path, *sizes);
+        }
+        DefragmentEvent::Finished { what, took } => {
+            log_defragment_finished(&path, *what, *took);
+            tracing::info!("finished defragment");
+        }
+        DefragmentEvent::Failed(error) => tracing::warn!(error, "failed to defragment"),
+        _ => {}
+    })))
+}

@@ -54,5 +54,6 @@ pub use defragment::{
 };
 pub use error::{ExitReason, Failure, StartError};
 pub use node::{Node, NodeEvent, Options, start};
+pub use peers::Capabilities;
 pub use runtime_thread::RuntimeThread;
 pub use startup_log::url_texts;

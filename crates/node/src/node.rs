@@ -9,7 +9,7 @@ use quorate_core::{
 use quorate_disk::{File, RealDisk};
 use quorate_metrics::TextEncoder;
 use quorate_net::{Clock, Listener};
-use quorate_proto::TXN_STACK_BYTES;
+use quorate_proto::{MemberId, TXN_STACK_BYTES};
 use quorate_tls::ClientTls;
 use quorate_transport::Transport;
 
@@ -20,7 +20,7 @@ use crate::error::{ExitReason, Failure, StartError};
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::Logger;
 use crate::metrics::{self, Metrics};
-use crate::peers;
+use crate::peers::{self, Capabilities, PeerCapabilities};
 use crate::queue::{Event, Queue};
 use crate::raft_logger::RaftLogger;
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
@@ -71,6 +71,7 @@ pub enum NodeEvent {
 pub struct Node {
     handles: Handles,
     transport: Transport,
+    capabilities: PeerCapabilities,
     metrics: Metrics,
     clock: Clock,
     queue: Queue,
@@ -131,7 +132,7 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
         remotes: &remotes,
         is_new: opened.is_new,
     })?;
-    let transport = peers.transport.clone();
+    let (transport, capabilities) = (peers.transport.clone(), peers.monitor.capabilities.clone());
     transport.limit_queued_bytes(options.budgets.peer_messages);
     let disk_options = disk_thread_options(config);
     let disk_threads = DiskThreads::start(
@@ -166,6 +167,7 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
     Ok(Node {
         handles,
         transport,
+        capabilities,
         metrics,
         clock,
         queue,
@@ -250,6 +252,13 @@ impl Node {
     #[must_use]
     pub fn transport(&self) -> &Transport {
         &self.transport
+    }
+
+    /// Returns what another member can do. Returns `None` for a member of etcd, and for one that is not connected or has
+    /// not responded yet.
+    #[must_use]
+    pub fn capabilities_of(&self, id: MemberId) -> Option<Capabilities> {
+        self.capabilities.get(id, self.transport.active_since(id)?)
     }
 
     /// Returns the clock of the raft loop.

@@ -1,4 +1,5 @@
 //! Connects the raft loop with the other members.
+mod capabilities;
 mod digests;
 mod member_list_probe;
 mod message_handler;
@@ -19,6 +20,8 @@ use quorate_transport::Transport;
 
 use crate::snapshot::PendingSnapshots;
 
+pub use capabilities::Capabilities;
+pub(crate) use capabilities::PeerCapabilities;
 pub(crate) use metrics::source as metrics_source;
 pub(crate) use start::{StartArgs, start};
 pub(crate) use version_and_hash_checks::Monitor;

@@ -11,7 +11,7 @@ use quorate_proto::{LeaseId, MemberId};
 use quorate_transport::{BoxFuture, HashKv, RejectReason, Service, TimeToLive, Versions};
 use tokio::time::Instant;
 
-use super::{Monitor, digests, quotas, states};
+use super::{Monitor, capabilities, digests, quotas, states};
 use crate::local_client::LocalClient;
 use crate::version;
 
@@ -289,6 +289,9 @@ impl Service for PeerService {
                     Ok(Bytes::new())
                 }
                 (topic, _) if digests::EARLIER_TOPICS.contains(&topic) => Ok(Bytes::new()),
+                (capabilities::CAPABILITIES_TOPIC, _) => {
+                    Ok(capabilities::handle_capabilities_request())
+                }
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),
             }

@@ -15,7 +15,7 @@ use super::message_handler::PeerMessageHandler;
 use super::service::PeerService;
 use super::states::LastSummary;
 use super::version_and_hash_checks::UnansweredRequests;
-use super::{Monitor, PeerConnections, version_and_hash_checks};
+use super::{Monitor, PeerCapabilities, PeerConnections, version_and_hash_checks};
 use crate::config::{Config, Gate, Url};
 use crate::crate_options::ms;
 use crate::error::StartError;
@@ -98,6 +98,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         timeout,
         unanswered: UnansweredRequests::default(),
         last_summary: LastSummary::default(),
+        capabilities: PeerCapabilities::default(),
         workers: args.workers.clone(),
     };
     // This cannot fail, because nothing else sets the cell.
@@ -140,6 +141,7 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
     }
     monitor.compare_digests();
     monitor.collect_quotas();
+    monitor.collect_capabilities();
     if !config.corrupt_check_time.is_zero() {
         monitor.check_periodically(config.corrupt_check_time);
     }

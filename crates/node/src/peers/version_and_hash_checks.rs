@@ -12,6 +12,7 @@ use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_transport::{Error, HashKv, Transport};
 use tokio::runtime::Handle;
 
+use super::PeerCapabilities;
 use super::states::LastSummary;
 use crate::config::GoDuration;
 use crate::error::StartError;
@@ -36,6 +37,7 @@ pub(crate) struct Monitor {
     pub(crate) timeout: Duration,
     pub(crate) unanswered: UnansweredRequests,
     pub(crate) last_summary: LastSummary,
+    pub(crate) capabilities: PeerCapabilities,
     pub(crate) workers: Workers,
 }
 

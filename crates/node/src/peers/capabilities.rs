@@ -1,0 +1,157 @@
+//! Members tell each other their release, and what they can do. Nothing of it is replicated or stored.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_proto::MemberId;
+use quorate_transport::Error;
+use serde::{Deserialize, Serialize};
+
+use super::Monitor;
+use crate::version;
+
+/// Topic of the request. It has no body.
+pub(super) const CAPABILITIES_TOPIC: &str = "capabilities";
+
+/// Capabilities of this release. A later one may add names, but keeps the meaning of each.
+const OWN: [&str; 3] = ["quota", "running-digest", "state"];
+/// Time between two looks for new connections.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Longest time for a response.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Largest response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
+
+/// Release and capabilities of a Quorate member. Both are empty for a release that does not tell them.
+///
+/// **Shape** on the wire: a JSON object with these fields. Unknown fields are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Capabilities {
+    /// Release of the member's program.
+    pub release: String,
+    /// Names of what it can do.
+    pub capabilities: BTreeSet<String>,
+}
+
+impl Capabilities {
+    fn own() -> Self {
+        Self {
+            release: version::RELEASE.to_owned(),
+            capabilities: OWN.map(str::to_owned).into(),
+        }
+    }
+
+    /// Reads the result of a request. Returns `None` if it must be repeated.
+    fn from_response(response: Result<Bytes, Error>) -> Option<Self> {
+        match response {
+            Ok(bytes) if bytes.len() > RESPONSE_BYTES_MAX => Some(Self::default()),
+            Ok(bytes) => Some(serde_json::from_slice(&bytes).unwrap_or_default()),
+            // An earlier release does not know the topic.
+            Err(Error::Refused(_)) => Some(Self::default()),
+            Err(_) => None,
+        }
+    }
+}
+
+/// Returns this member's response.
+pub(super) fn handle_capabilities_request() -> Bytes {
+    serde_json::to_vec(&Capabilities::own())
+        .unwrap_or_default()
+        .into()
+}
+
+/// Capabilities of the other members, each with the start of the connection for which they hold: a member may come back as
+/// another program. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct PeerCapabilities(Arc<Mutex<BTreeMap<MemberId, (Instant, Capabilities)>>>);
+
+impl PeerCapabilities {
+    /// Returns the capabilities that a member has told since its connection began to work, at `active_since`.
+    pub(crate) fn get(&self, id: MemberId, active_since: Instant) -> Option<Capabilities> {
+        let known = self.0.lock();
+        let (since, capabilities) = known.get(&id)?;
+        (*since == active_since).then(|| capabilities.clone())
+    }
+
+    /// Stores the capabilities of a member. Returns true if they differ from its earlier ones.
+    fn insert(&self, id: MemberId, active_since: Instant, capabilities: &Capabilities) -> bool {
+        let before = self
+            .0
+            .lock()
+            .insert(id, (active_since, capabilities.clone()));
+        before.is_none_or(|(_, before)| before != *capabilities)
+    }
+}
+
+impl Monitor {
+    /// Starts a task that asks each other Quorate member for its capabilities, once for each connection.
+    pub(super) fn collect_capabilities(&self) {
+        let this = self.clone();
+        self.runtime.spawn(async move {
+            loop {
+                tokio::time::sleep(INTERVAL).await;
+                let others = this.other_members();
+                let is_member = |id: &MemberId| others.iter().any(|(other, _)| other == id);
+                this.capabilities.0.lock().retain(|id, _| is_member(id));
+                for (id, _) in others {
+                    this.ask_capabilities(id).await;
+                }
+            }
+        });
+    }
+
+    async fn ask_capabilities(&self, id: MemberId) {
+        let Some(since) = self.transport.active_since(id) else {
+            return;
+        };
+        if !self.transport.is_quorate(id) || self.capabilities.get(id, since).is_some() {
+            return;
+        }
+        let response = self
+            .transport
+            .exchange(id, CAPABILITIES_TOPIC, Bytes::new(), TIMEOUT);
+        if let Some(told) = Capabilities::from_response(response.await)
+            && self.capabilities.insert(id, since, &told)
+        {
+            let names = Vec::from_iter(told.capabilities).join(",");
+            tracing::info!("remote-peer-id" = %id, release = told.release, capabilities = names, "peer runs Quorate");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_transport::RejectReason;
+
+    use super::*;
+
+    #[test]
+    fn responses_of_this_and_of_earlier_and_later_releases_are_read() {
+        let read = |text: &'static str| Capabilities::from_response(Ok(text.into()));
+        let own = Capabilities::from_response(Ok(handle_capabilities_request()));
+        assert_eq!(own, Some(Capabilities::own()));
+        let later = read(r#"{"release":"9.0.0","capabilities":["new"],"zone":"a"}"#).unwrap();
+        assert_eq!(later.release, "9.0.0");
+        assert!(later.capabilities.contains("new"));
+        let unknown_topic = RejectReason::Other("unknown topic".to_owned());
+        let earlier = Capabilities::from_response(Err(unknown_topic.into()));
+        assert_eq!(earlier, Some(Capabilities::default()));
+        assert_eq!(read("[1"), earlier);
+        assert_eq!(Capabilities::from_response(Err(Error::Stopped)), None);
+    }
+
+    #[test]
+    fn capabilities_hold_only_for_the_connection_on_which_they_were_told() {
+        let (known, own) = (PeerCapabilities::default(), Capabilities::own());
+        let (id, first) = (MemberId(2), Instant::now());
+        let second = first + INTERVAL;
+        assert!(known.insert(id, first, &own));
+        assert_eq!(known.get(id, first), Some(own.clone()));
+        assert_eq!(known.get(id, second), None);
+        assert!(!known.insert(id, second, &own));
+    }
+}

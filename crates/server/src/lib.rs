@@ -1,5 +1,14 @@
 //! The quorate server: a member as a program of its own, or inside another one.
 //!
+//! ```
+//! # fn main() -> Result<(), quorate_server::Error> {
+//! let server = quorate_server::start(&[])?;
+//! server.wait_until_ready(std::time::Duration::from_secs(10))?;
+//! println!("connect to {}", server.client_urls()[0]);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! [`start`] embeds a member, and [`run()`] is the program `quorate`. Both open the listeners, start a node, which restores its
 //! state through [`recovery`], and connect it with the API server. The crate `quorate-node` lists the threads of the node. These
 //! are the others:
@@ -25,6 +34,7 @@ mod certificate_reload;
 mod connection_limits;
 mod connection_threads;
 mod discovery;
+mod embed;
 mod error;
 mod jwt_keys;
 mod leader_client;
@@ -50,5 +60,7 @@ pub use quorate_config::version;
 pub use quorate_core;
 pub use quorate_log as log;
 
+pub use embed::{Server, start};
+pub use error::Error;
 pub use proxies::run_proxy;
 pub use run::run;

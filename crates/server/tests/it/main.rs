@@ -3,5 +3,6 @@
 
 mod config;
 mod data_dir_lock;
+mod embed;
 mod join;
 mod renamed;

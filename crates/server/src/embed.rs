@@ -1,0 +1,256 @@
+//! A member inside another program.
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use quorate_node::{ExitReason, Failure, url_texts};
+use quorate_proto::TXN_STACK_BYTES;
+use tempfile::TempDir;
+
+use crate::config::{self, Config, Loaded};
+use crate::error::{Cause, Error, StartError};
+use crate::log::Logger;
+use crate::member::{Host, MainEvent, RunningMember};
+
+/// Value of `--data-dir` that stands for a new temporary directory.
+const TEMPORARY: &str = "<temporary>";
+
+/// Flags that come before those of the caller.
+const DEFAULT_FLAGS: [(&str, &str); 5] = [
+    ("data-dir", TEMPORARY),
+    ("listen-client-urls", "http://127.0.0.1:0"),
+    ("advertise-client-urls", "http://127.0.0.1:0"),
+    ("listen-peer-urls", "http://127.0.0.1:0"),
+    ("initial-advertise-peer-urls", "http://127.0.0.1:0"),
+];
+
+/// Handle of a member that runs in this process. Dropping it stops the member.
+#[derive(Debug)]
+pub struct Server {
+    client_urls: Vec<String>,
+    peer_urls: Vec<String>,
+    progress: Arc<Progress>,
+    events: Sender<MainEvent>,
+    /// Thread that has started the member and will stop it, until it has been joined.
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    phase: Mutex<Phase>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+enum Phase {
+    #[default]
+    Starting,
+    Ready,
+    Ended(Result<(), Error>),
+}
+
+impl Progress {
+    fn set(&self, phase: Phase) {
+        *self.phase.lock() = phase;
+        self.changed.notify_all();
+    }
+}
+
+/// Starts a member in this process, with the flags of the program `quorate`.
+///
+/// Without flags it is a cluster of one, on free ports of `127.0.0.1`, in a temporary directory that is removed when it stops.
+///
+/// ```
+/// # fn main() -> Result<(), quorate_server::Error> {
+/// let server = quorate_server::start(&["--quota-backend-bytes=100000000"])?;
+/// server.wait_until_ready(std::time::Duration::from_secs(10))?;
+/// println!("connect to {}", server.client_urls()[0]);
+/// server.stop()
+/// # }
+/// ```
+///
+/// The member has its own threads, so the caller needs no tokio runtime, and may be in one. It differs from the program:
+///
+/// - An advertised URL with port 0, which is the default, stands for the URLs that the member listens on.
+/// - `ETCD_*` variables are not read. With `--config-file`, the defaults are those of the program.
+/// - It logs through [`tracing`], and ignores the flags of the log.
+/// - It handles no signals and changes no setting of the process, so `--memory-mlock` is an error.
+/// - A data directory that is in use is an error.
+/// - Each member divides the whole memory limit for itself. Give several busy ones a share each, with `--memory-limit`.
+///
+/// This function returns once the data directory is open. A member without data first asks the other initial members.
+///
+/// # Errors
+/// Returns an error if a flag is invalid, or if the member cannot start.
+pub fn start(flags: &[&str]) -> Result<Server, Error> {
+    let logger = Logger::for_tracing();
+    let mut config = load_config(flags, &logger).map_err(|why| Error::new(Cause::Flags(why)))?;
+    let temporary_dir =
+        create_temporary_dir(&mut config).map_err(|e| Error::new(Cause::TemporaryDir(e)))?;
+    let (events, event_receiver) = channel();
+    let (started, start_receiver) = channel();
+    let progress = Arc::new(Progress::default());
+    let thread = MemberThread {
+        config,
+        logger,
+        events: events.clone(),
+        event_receiver,
+        started,
+        progress: Arc::clone(&progress),
+    };
+    let start_error = |error| Error::new(Cause::Start(error));
+    let caller = tracing::Span::current();
+    let thread = thread::Builder::new()
+        .name("start".to_owned())
+        .stack_size(TXN_STACK_BYTES)
+        .spawn(move || {
+            caller.in_scope(|| thread.run());
+            drop(temporary_dir);
+        })
+        .map_err(|e| start_error(StartError::Thread(e)))?;
+    match start_receiver.recv().unwrap_or(Err(StartError::Panic)) {
+        Ok([client_urls, peer_urls]) => Ok(Server {
+            client_urls,
+            peer_urls,
+            progress,
+            events,
+            thread: Some(thread),
+        }),
+        Err(error) => {
+            // A panic is the error already.
+            let _ = thread.join();
+            Err(start_error(error))
+        }
+    }
+}
+
+/// Reads the flags after the defaults, and logs the warnings about them.
+fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
+    let defaults = DEFAULT_FLAGS.map(|(name, value)| format!("--{name}={value}").into());
+    let args = ["quorate".into()].into_iter().chain(defaults);
+    match config::load(args.chain(flags.iter().map(Into::into)), []) {
+        Loaded::Start { config, .. } if config.memory_mlock => {
+            Err("--memory-mlock would lock the memory of the whole program".to_owned())
+        }
+        Loaded::Start { config, notices } => {
+            notices.iter().for_each(|notice| logger.write(notice));
+            Ok(*config)
+        }
+        Loaded::Exit(exit) if exit.code == 0 => Err("these flags start no member".to_owned()),
+        // The usage follows the first line.
+        Loaded::Exit(exit) => Err(match exit.stderr.lines().next() {
+            Some(line) => line.to_owned(),
+            None => exit
+                .notices
+                .last()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        }),
+    }
+}
+
+/// Creates the data directory and puts it into the configuration, unless a flag names one.
+fn create_temporary_dir(config: &mut Config) -> std::io::Result<Option<TempDir>> {
+    if config.data_dir.as_os_str() != TEMPORARY {
+        return Ok(None);
+    }
+    let dir = TempDir::with_prefix("quorate-")?;
+    config.data_dir = dir.path().join("data");
+    Ok(Some(dir))
+}
+
+/// Parts of the thread that starts a member, and stops it in the end.
+struct MemberThread {
+    config: Config,
+    logger: Logger,
+    events: Sender<MainEvent>,
+    event_receiver: Receiver<MainEvent>,
+    /// Takes the client URLs and the peer URLs.
+    started: Sender<Result<[Vec<String>; 2], StartError>>,
+    progress: Arc<Progress>,
+}
+
+impl MemberThread {
+    fn run(self) {
+        let started = quorate_node::inspect_data_dir(&self.config.data_dir, &self.logger)
+            .map_err(StartError::from)
+            .and_then(|()| {
+                RunningMember::start(self.config, &self.logger, Host::Other, self.events)
+            });
+        // The caller of `start` waits for either result.
+        let mut member = match started {
+            Ok(member) => member,
+            Err(error) => return drop(self.started.send(Err(error))),
+        };
+        let peer_urls = url_texts(&member.config.initial_advertise_peer_urls);
+        let _ = self
+            .started
+            .send(Ok([member.client_urls.clone(), peer_urls]));
+        let result = match member.run(&self.event_receiver, || self.progress.set(Phase::Ready)) {
+            ExitReason::Stopped => Ok(()),
+            ExitReason::Removed => Err(Error::new(Cause::Removed)),
+            ExitReason::Fatal(failure) => Err(Error::new(Cause::Failed(failure))),
+        };
+        self.progress.set(Phase::Ended(result));
+    }
+}
+
+impl Server {
+    /// Returns the URLs on which the member listens for gRPC clients, with the ports that it has got.
+    #[must_use]
+    pub fn client_urls(&self) -> &[String] {
+        &self.client_urls
+    }
+
+    /// Returns the URLs that the member advertises to other members.
+    #[must_use]
+    pub fn peer_urls(&self) -> &[String] {
+        &self.peer_urls
+    }
+
+    /// Waits until the member serves clients, for which it needs a leader once. With a timeout of zero it only checks.
+    ///
+    /// # Errors
+    /// Returns an error after the timeout, and if the member has failed or was removed from its cluster.
+    pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
+        let mut phase = self.progress.phase.lock();
+        let is_starting = |phase: &mut Phase| matches!(phase, Phase::Starting);
+        self.progress
+            .changed
+            .wait_while_for(&mut phase, is_starting, timeout);
+        match &*phase {
+            Phase::Ready => Ok(()),
+            Phase::Ended(Err(error)) => Err(error.clone()),
+            Phase::Starting | Phase::Ended(Ok(())) => Err(Error::new(Cause::NotReady)),
+        }
+    }
+
+    /// Stops the member as SIGTERM stops the program, and waits until its threads have ended and its files are closed.
+    /// It can then be started again.
+    ///
+    /// # Errors
+    /// Returns an error if the member had failed or was removed, or if its last flush fails.
+    pub fn stop(mut self) -> Result<(), Error> {
+        self.join();
+        match &*self.progress.phase.lock() {
+            Phase::Ended(result) => result.clone(),
+            Phase::Starting | Phase::Ready => Err(Error::new(Cause::Failed(Failure::Panic))),
+        }
+    }
+
+    fn join(&mut self) {
+        if let Some(thread) = self.thread.take() {
+            // A member that has ended takes no event, and its phase shows a panic.
+            let _ = self.events.send(MainEvent::Stop);
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.join();
+    }
+}

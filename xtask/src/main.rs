@@ -33,7 +33,7 @@ struct Command {
 const COMMANDS: &[Command] = &[
     Command {
         name: "ci",
-        usage: "ci [--reference DIR]   everything that continuous integration runs; with the programs of etcd in DIR, also the tests that need them",
+        usage: "ci [--full] [--reference DIR]   the checks of continuous integration; also the slow ones; also the tests that need the programs of etcd in DIR",
         run: ci::run,
     },
     Command {
@@ -113,23 +113,35 @@ fn dist(args: &[String]) -> Outcome {
 
 /// Builds the server and runs a program of another package, both as release builds.
 fn run_release_program(package: &str, program: &str, args: &[String]) -> Outcome {
-    run_command(cargo().args(["build", "--release", "--bin", "quorate"]))?;
-    run_release(package, program, args)
+    build_server("release")?;
+    run_program("release", package, program, args)
 }
 
-/// Runs the release build of a program.
-fn run_release(package: &str, program: &str, args: &[String]) -> Outcome {
-    let run = ["run", "--release", "--package", package, "--bin", program];
+fn build_server(profile: &str) -> Outcome {
+    run_command(cargo().args(["build", "--profile", profile, "--bin", "quorate"]))
+}
+
+fn run_program(profile: &str, package: &str, program: &str, args: &[String]) -> Outcome {
+    let run = [
+        "run",
+        "--profile",
+        profile,
+        "--package",
+        package,
+        "--bin",
+        program,
+    ];
     run_command(cargo().args(run).arg("--").args(args))
 }
 
-/// Compares the release build with a real etcd. `--quorate PATH` names another build.
+/// Compares the server, built as for the packages, with a real etcd. `--quorate PATH` names another build.
 fn bench(program: &str, args: &[String]) -> Outcome {
-    if args.iter().any(|arg| arg == "--quorate") {
-        return run_release("quorate-benches", program, args);
+    let mut args = args.to_vec();
+    if !args.iter().any(|arg| arg == "--quorate") {
+        build_server("lto")?;
+        args.splice(..0, ["--quorate", "target/lto/quorate"].map(str::to_owned));
     }
-    let ours = ["--quorate", "target/release/quorate"].map(str::to_owned);
-    run_release_program("quorate-benches", program, &[&ours[..], args].concat())
+    run_program("lto", "quorate-benches", program, &args)
 }
 
 fn main() -> ExitCode {

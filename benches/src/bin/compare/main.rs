@@ -1,9 +1,9 @@
 //! Compares Quorate with etcd under etcd's own `benchmark` tool: the same cases on fresh directories, in turn.
 //!
 //! ```text
-//! compare --quorate target/release/quorate --etcd PATH --tool PATH [--rounds 3] [--only NAME] [--scale 1.0] [--tls DIR]
+//! compare --quorate target/lto/quorate --etcd PATH --tool PATH [--rounds 3] [--only NAME] [--scale 1.0] [--tls DIR]
 //!         [--pin CPU,CPU] [--data DIR]
-//! compare --quorate target/release/quorate --etcd PATH --pictures DIR [--only puts|ranges] [--pin CPU,CPU] [--data DIR]
+//! compare --quorate target/lto/quorate --etcd PATH --pictures DIR [--only puts|ranges] [--pin CPU,CPU] [--data DIR]
 //! ```
 //!
 //! With `--tls`, server and clients identify themselves with certificates that are created in that directory. With

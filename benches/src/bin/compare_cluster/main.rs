@@ -2,7 +2,7 @@
 //! speed and CPU time under etcd's own `benchmark` tool.
 //!
 //! ```text
-//! compare_cluster --quorate target/release/quorate --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0] [--apart DIR]
+//! compare_cluster --quorate target/lto/quorate --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0] [--apart DIR]
 //! ```
 //!
 //! Everything runs on one machine, in turn, with equal flags. A gap is the longest time between two acknowledged writes

@@ -21,8 +21,8 @@ const PACKAGES: &[&str] = &[
     "quorate-auth",
 ];
 
-/// Feature that builds the fuzz program, which other builds leave out.
-const FUZZ: &str = "xtask/fuzz";
+/// Features that build the programs for packages and for fuzzing, which other builds leave out.
+const FEATURES: &str = "xtask/dist,xtask/fuzz";
 
 /// Manifest of the code generator. It is outside of the workspace.
 const PROTOGEN: &str = "tools/protogen/Cargo.toml";
@@ -46,83 +46,119 @@ const TESTS_OF_OTHER_COMMANDS: [&str; 3] = [
 /// A step with its name.
 struct Step {
     name: &'static str,
-    run: fn(Option<&Reference>) -> Outcome,
+    /// True if only a full run has it.
+    is_slow: bool,
+    run: fn(&Scope) -> Outcome,
+}
+
+/// Extent of a run.
+#[derive(Default)]
+struct Scope {
+    /// True if it includes what is slow and rarely breaks.
+    is_full: bool,
+    /// Programs of etcd, if it includes the tests that need them.
+    reference: Option<Reference>,
 }
 
 /// All steps, the fast ones first.
 const STEPS: &[Step] = &[
     Step {
         name: "tidy",
+        is_slow: false,
         run: |_| tidy::run(&[]),
     },
     Step {
         name: "layers",
+        is_slow: false,
         run: |_| layers::run(&[]),
     },
     Step {
         name: "fmt",
+        is_slow: false,
         run: |_| fmt(),
     },
     Step {
         name: "clippy",
+        is_slow: false,
         run: |_| clippy(),
     },
     Step {
         name: "package",
+        is_slow: true,
         run: |_| package(),
     },
     Step {
         name: "doc",
+        is_slow: true,
         run: |_| doc(),
     },
     Step {
         name: "build",
+        is_slow: false,
         run: |_| build(),
     },
     Step {
         name: "test",
+        is_slow: false,
         run: test,
     },
     Step {
+        name: "examples",
+        is_slow: true,
+        run: |_| examples(),
+    },
+    Step {
         name: "protogen",
+        is_slow: true,
         run: |_| protogen(),
     },
     Step {
         name: "clients",
+        is_slow: true,
         run: clients,
     },
     Step {
         name: "dependencies",
+        is_slow: true,
         run: |_| dependencies::run(&[]),
     },
     Step {
         name: "fuzz smoke",
+        is_slow: false,
         run: |_| fuzz::smoke(),
     },
     Step {
         name: "sim",
+        is_slow: false,
         run: |_| sim::smoke(),
     },
 ];
 
-/// Runs all steps. With `--reference DIR`, these include the tests that need etcd.
+/// Runs the steps: with `--full` also the slow ones, and with `--reference DIR` all of them and the tests that need etcd.
 pub(crate) fn run(args: &[String]) -> Outcome {
-    match args {
-        [] => run_steps(STEPS, None),
-        [flag, dir] if flag == "--reference" => {
-            run_steps(STEPS, Some(&Reference::in_dir(dir.as_ref())?))
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let reference = match args[..] {
+        [] | ["--full"] => None,
+        ["--reference", dir] | ["--full", "--reference", dir] | ["--reference", dir, "--full"] => {
+            Some(Reference::in_dir(dir.as_ref())?)
         }
-        _ => Err("usage: cargo xtask ci [--reference DIR]".into()),
-    }
+        _ => return Err("usage: cargo xtask ci [--full] [--reference DIR]".into()),
+    };
+    let is_full = !args.is_empty();
+    run_steps(STEPS, &Scope { is_full, reference })
 }
 
-fn run_steps(steps: &[Step], reference: Option<&Reference>) -> Outcome {
+fn run_steps(steps: &[Step], scope: &Scope) -> Outcome {
+    let steps: Vec<_> = steps
+        .iter()
+        .filter(|step| scope.is_full || !step.is_slow)
+        .collect();
     let begun = Instant::now();
     let mut times: Vec<(&str, Duration)> = Vec::new();
     for (i, step) in steps.iter().enumerate() {
         println!("ci: {}/{} {}", i + 1, steps.len(), step.name);
         let step_begun = Instant::now();
-        let outcome = (step.run)(reference);
+        let outcome = (step.run)(scope);
         let time = step_begun.elapsed();
         if let Err(error) = outcome {
             return Err(format!(
@@ -160,7 +196,7 @@ fn clippy() -> Outcome {
         "clippy",
         "--workspace",
         "--features",
-        FUZZ,
+        FEATURES,
         "--all-targets",
         "--",
         "-D",
@@ -174,29 +210,48 @@ pub(crate) fn build() -> Outcome {
     let targets = ["--bins", "--tests"];
     run_command(
         cargo()
-            .args(["build", "--workspace", "--features", FUZZ])
+            .args(["build", "--workspace", "--features", FEATURES])
             .args(targets),
     )
 }
 
-/// Runs unit tests, integration tests and the examples in the documentation.
-fn test(reference: Option<&Reference>) -> Outcome {
+/// Runs unit tests and integration tests.
+fn test(scope: &Scope) -> Outcome {
     let mut command = cargo();
     if env::var_os(TEST_THREADS).is_none() {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         command.env(TEST_THREADS, processors.max(TEST_THREADS_MIN).to_string());
     }
-    command.args(["test", "--workspace", "--features", FUZZ]);
-    if let Some(reference) = reference {
+    command.args([
+        "test",
+        "--workspace",
+        "--features",
+        FEATURES,
+        "--bins",
+        "--tests",
+        "--",
+    ]);
+    let skip = |name| ["--skip", name];
+    if let Some(reference) = &scope.reference {
         reference.pass_to(&mut command);
-        command.args(["--", "--include-ignored"]);
-        command.args(
-            TESTS_OF_OTHER_COMMANDS
-                .iter()
-                .flat_map(|name| ["--skip", name]),
-        );
+        command.arg("--include-ignored");
+        command.args(TESTS_OF_OTHER_COMMANDS.into_iter().flat_map(skip));
+    }
+    if !scope.is_full {
+        command.arg("--exact").args(slow_tests().flat_map(skip));
     }
     run_command(&mut command)
+}
+
+/// Returns the names of the tests that only a full run has.
+fn slow_tests() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("slow_tests.txt").lines();
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// Runs the examples in the documentation.
+fn examples() -> Outcome {
+    run_command(cargo().args(["test", "--workspace", "--features", FEATURES, "--doc"]))
 }
 
 fn doc() -> Outcome {
@@ -221,13 +276,13 @@ fn protogen() -> Outcome {
 }
 
 /// Runs the tests with third-party clients in their own workspace. The code generator replaces `protoc`.
-fn clients(reference: Option<&Reference>) -> Outcome {
+fn clients(scope: &Scope) -> Outcome {
     let root = root();
     let mut command = cargo();
     command.current_dir(root.join(CLIENTS)).arg("test");
     command.env("PROTOC", root.join("target/protogen/debug/protogen"));
     command.env("QUORATE_BIN", root.join("target/debug/quorate"));
-    if let Some(reference) = reference {
+    if let Some(reference) = &scope.reference {
         reference.pass_to(&mut command);
     }
     run_command(&mut command)
@@ -256,29 +311,49 @@ mod tests {
     #[test]
     fn first_failed_step_stops_run_and_is_reported() {
         static RAN: AtomicUsize = AtomicUsize::new(0);
-        fn good(_: Option<&Reference>) -> Outcome {
+        fn good(_: &Scope) -> Outcome {
             RAN.fetch_add(1, Relaxed);
             Ok(())
         }
         let steps = [
             Step {
                 name: "one",
+                is_slow: false,
                 run: good,
             },
             Step {
                 name: "two",
+                is_slow: false,
                 run: |_| Err("broken".into()),
             },
             Step {
                 name: "three",
+                is_slow: false,
                 run: good,
             },
         ];
-        let error = run_steps(&steps, None).unwrap_err().to_string();
+        let error = run_steps(&steps, &Scope::default())
+            .unwrap_err()
+            .to_string();
         assert!(
             error.starts_with("FAILED in two after ") && error.ends_with(": broken"),
             "{error}"
         );
         assert_eq!(RAN.load(Relaxed), 1);
+    }
+
+    #[test]
+    fn only_a_full_run_has_the_slow_steps() {
+        let steps = [Step {
+            name: "slow",
+            is_slow: true,
+            run: |_| Err("it ran".into()),
+        }];
+        assert!(run_steps(&steps, &Scope::default()).is_ok());
+        let full = Scope {
+            is_full: true,
+            reference: None,
+        };
+        assert!(run_steps(&steps, &full).is_err());
     }
 }

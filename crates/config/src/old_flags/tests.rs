@@ -150,6 +150,38 @@ fn old_setting_without_meaning_changes_nothing_and_gets_one_warning() {
 }
 
 #[test]
+fn old_variable_or_key_with_an_invalid_value_only_gets_a_warning() {
+    let default = format!("{:?}", config(&[]).0);
+    for name in [
+        "debug",
+        "experimental-compaction-batch-limit",
+        "experimental-watch-progress-notify-interval",
+        "proxy-dial-timeout",
+    ] {
+        let variable = variable_name(name);
+        let by_variable = match load_with(&[], &[(&variable, "bad")]) {
+            Loaded::Start { config, notices } => (*config, notices),
+            Loaded::Exit(exit) => panic!("{name}: {exit:?}"),
+        };
+        let by_key = with_file(&format!("{name}: bad"), |file| config(&[file]));
+        for ((config, notices), source) in [(by_variable, &*variable), (by_key, name)] {
+            assert_eq!(format!("{config:?}"), default, "{source}");
+            let warnings = warnings(&notices);
+            assert_eq!(warnings.len(), 1, "{warnings:?}");
+            assert!(warnings[0].contains("invalid") && warnings[0].contains(source));
+        }
+    }
+    for (config, warnings) in load_three_ways("proxy", "bad", "bad") {
+        assert_eq!(
+            (format!("{config:?}"), warnings.len()),
+            (default.clone(), 1)
+        );
+    }
+    let current = [("ETCD_COMPACTION_BATCH_LIMIT", "bad")];
+    assert_eq!(exit(&[], &current).code, 1);
+}
+
+#[test]
 fn successor_that_is_set_overrides_old_name() {
     let (config, notices) = config(&[
         "--compaction-batch-limit=5",

@@ -326,6 +326,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn comment_after_a_request_needs_no_blank_after_its_sign() {
+        let expected = parse_request(b"put a #1").await.unwrap();
+        assert!(matches!(&expected, Request::RequestPut(put) if put.value == "#1"));
+        for line in ["put a #1 #note", "put a #1 #two words"] {
+            assert_eq!(parse_request(line.as_bytes()).await.as_ref(), Ok(&expected));
+        }
+    }
+
+    #[tokio::test]
     async fn text_that_would_be_dropped_is_refused_with_its_line() {
         for (text, start) in [
             (

@@ -67,7 +67,8 @@ pub(crate) fn run(_: &[String]) -> Outcome {
 
 fn metadata(manifest: &str) -> Result<Json, Box<dyn std::error::Error>> {
     let output = cargo()
-        .args(["metadata", "--format-version", "1", "--locked"])
+        .args(["metadata", "--format-version", "1"])
+        .args(["--locked", "--all-features"])
         .arg("--manifest-path")
         .arg(root().join(manifest))
         .output()?;
@@ -220,6 +221,23 @@ fn affects(advisory: &str, version: &Version) -> Result<bool, Box<dyn std::error
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A pinned version gets no fixes, and neither does an archived package.
+    #[test]
+    fn only_raft_and_redb_are_pinned_and_the_archived_yaml_parser_is_not_used() {
+        let read = |name| fs::read_to_string(root().join(name)).unwrap();
+        let manifest: DocumentMut = read("Cargo.toml").parse().unwrap();
+        let dependencies = manifest["workspace"]["dependencies"].as_table().unwrap();
+        let pinned = dependencies.iter().filter_map(|(name, item)| {
+            let version = item.get("version").unwrap_or(item).as_str()?;
+            version.starts_with('=').then_some(name)
+        });
+        let is_archived_used = read("Cargo.lock").contains("name = \"unsafe-libyaml\"");
+        assert_eq!(
+            (pinned.collect(), is_archived_used),
+            (vec!["raft", "redb"], false)
+        );
+    }
 
     #[test]
     fn expressions_of_licences_are_evaluated() {

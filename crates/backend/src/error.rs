@@ -1,24 +1,26 @@
 //! Errors of the backend.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
 /// Reason why an operation of the backend failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The file does not exist and [`Options::create`](crate::Options::create) is off.
+    #[error("database {path} does not exist")]
     NotFound {
         /// Path of the file.
         path: PathBuf,
     },
     /// Another process, or another handle of this process, has the file open. The file was not changed.
+    #[error("database {path} is in use by another process")]
     Locked {
         /// Path of the file.
         path: PathBuf,
     },
     /// The file is not a Quorate database. The file was not changed.
+    #[error("{path} is not a quorate database: {found}")]
     ForeignFile {
         /// Path of the file.
         path: PathBuf,
@@ -26,6 +28,7 @@ pub enum Error {
         found: &'static str,
     },
     /// The file belongs to another member or another cluster. The file was not changed.
+    #[error("database {path} belongs to {}, expected {expected}", owner(.found))]
     ForeignIdentity {
         /// Path of the file.
         path: PathBuf,
@@ -35,6 +38,7 @@ pub enum Error {
         found: Option<crate::Identity>,
     },
     /// The file was written by a newer release. The file was not changed.
+    #[error("database {path} has format version {found}, newest supported is {supported}")]
     NewerFormat {
         /// Path of the file.
         path: PathBuf,
@@ -44,6 +48,7 @@ pub enum Error {
         supported: u32,
     },
     /// The file is damaged. Values that were read before are correct, since data with a wrong checksum is never used.
+    #[error("database {path} is corrupt{}: {what}", position(.offset))]
     Corrupt {
         /// Path of the file.
         path: PathBuf,
@@ -53,6 +58,7 @@ pub enum Error {
         what: String,
     },
     /// An I/O operation failed.
+    #[error("database {path}: {source}")]
     Io {
         /// Path of the file.
         path: PathBuf,
@@ -60,84 +66,23 @@ pub enum Error {
         source: io::Error,
     },
     /// Another defragmentation is already in progress.
+    #[error("the database is being defragmented already")]
     Defragmenting,
     /// Too many rows changed between two steps of a defragmentation. The database was not changed.
+    #[error("the database changes faster than it is defragmented")]
     Overtaken,
     /// Another file replaces this one, so its defragmentation was stopped.
+    #[error("the database was replaced while it was defragmented")]
     Replaced,
     /// An earlier write failed. Nothing more becomes durable until the file is opened again.
+    #[error("an earlier write to the database failed")]
     Poisoned,
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::NotFound { path } => write!(f, "database {} does not exist", path.display()),
-            Error::Locked { path } => {
-                write!(
-                    f,
-                    "database {} is in use by another process",
-                    path.display()
-                )
-            }
-            Error::ForeignFile { path, found } => {
-                write!(f, "{} is not a quorate database: {found}", path.display())
-            }
-            Error::ForeignIdentity {
-                path,
-                expected,
-                found: Some(found),
-            } => write!(
-                f,
-                "database {} belongs to {found}, expected {expected}",
-                path.display()
-            ),
-            Error::ForeignIdentity {
-                path,
-                expected,
-                found: None,
-            } => write!(
-                f,
-                "database {} belongs to no member, expected {expected}",
-                path.display()
-            ),
-            Error::NewerFormat {
-                path,
-                found,
-                supported,
-            } => write!(
-                f,
-                "database {} has format version {found}, newest supported is {supported}",
-                path.display()
-            ),
-            Error::Corrupt {
-                path,
-                offset: Some(offset),
-                what,
-            } => write!(
-                f,
-                "database {} is corrupt at byte {offset}: {what}",
-                path.display()
-            ),
-            Error::Corrupt {
-                path,
-                offset: None,
-                what,
-            } => write!(f, "database {} is corrupt: {what}", path.display()),
-            Error::Io { path, source } => write!(f, "database {}: {source}", path.display()),
-            Error::Defragmenting => write!(f, "the database is being defragmented already"),
-            Error::Overtaken => write!(f, "the database changes faster than it is defragmented"),
-            Error::Replaced => write!(f, "the database was replaced while it was defragmented"),
-            Error::Poisoned => write!(f, "an earlier write to the database failed"),
-        }
-    }
+fn owner(identity: &Option<crate::Identity>) -> String {
+    identity.map_or("no member".to_owned(), |identity| identity.to_string())
 }
 
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::Io { source, .. } => Some(source),
-            _ => None,
-        }
-    }
+fn position(offset: &Option<u64>) -> String {
+    offset.map_or(String::new(), |offset| format!(" at byte {offset}"))
 }

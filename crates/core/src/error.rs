@@ -1,75 +1,103 @@
 //! Errors of submissions, grouped by what the caller does next.
-use std::fmt;
 
 use quorate_proto::MemberId;
 
 use crate::ChangeError;
 
 /// Error that is returned to a caller. The API server has its own texts for clients.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The key-value store rejected the request: bad request, compacted, future revision, key or lease not found.
-    Mvcc(quorate_mvcc::Error),
+    #[error("{0}")]
+    Mvcc(#[from] quorate_mvcc::Error),
     /// The lessor rejected the request.
-    Lease(quorate_lease::Error),
+    #[error("{0}")]
+    Lease(#[from] quorate_lease::Error),
     /// Authentication or authorization failed.
-    Auth(quorate_auth::Error),
+    #[error("{0}")]
+    Auth(#[from] quorate_auth::Error),
     /// Too many requests wait, or the member applies or flushes entries too slowly. Nothing was proposed; retry later.
+    #[error("too many requests")]
     TooManyRequests,
     /// The encoded request exceeds the size limit. Nothing was proposed.
+    #[error("request is too large")]
     RequestTooLarge,
     /// The quota is used up, or a NOSPACE alarm is active. If only the check at apply failed, the request was applied.
+    #[error("no space")]
     NoSpace,
     /// The request was applied, but its response would need too much memory.
+    #[error("the request was applied, but its answer is too large")]
     AnswerTooLarge,
     /// A CORRUPT alarm is active.
+    #[error("corrupt cluster")]
     Corrupt,
     /// The request timed out. It may still be applied.
+    #[error("request timed out")]
     Timeout,
     /// The request timed out, and the leader was lost at that time. The request may still be applied.
+    #[error("request timed out, possibly due to previous leader failure")]
     TimeoutLeaderFail,
     /// The request timed out while this member was disconnected from the quorum. It may still be applied.
+    #[error("request timed out, possibly due to connection lost")]
     TimeoutConnectionLost,
     /// The applied index did not catch up in time.
+    #[error("request timed out, waiting for the applied index took too long")]
     TimeoutWaitApplied,
     /// The proposal waited for a leader or for a flush until its deadline. It is never applied.
+    #[error("context deadline exceeded")]
     DeadlineExceeded,
     /// No leader is known.
+    #[error("no leader")]
     NoLeader,
     /// The leader changed while a read waited.
+    #[error("leader changed")]
     LeaderChanged,
     /// Only the leader can answer this request. `leader` is 0 if none is known. If it is this member, the member is not
     /// ready yet: retry shortly.
+    #[error("not leader")]
     NotLeader {
         /// Id of the leader.
         leader: MemberId,
     },
     /// The requested member cannot lead.
+    #[error("bad leader transferee")]
     BadLeaderTransferee,
     /// The leader transfer timed out.
+    #[error("request timed out, leader transfer took too long")]
     TimeoutLeaderTransfer,
     /// The member change was rejected.
-    Membership(ChangeError),
+    #[error("{0}")]
+    Membership(#[source] ChangeError),
     /// Too few voters have ever started for the change to be safe.
+    #[error("re-configuration failed due to not enough started members")]
     NotEnoughStarted,
     /// Too few voters have been connected long enough for the change to be safe.
+    #[error("unhealthy cluster")]
     Unhealthy,
     /// The learner lacks too many entries to be promoted.
+    #[error("can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
     /// The target version of the downgrade is malformed.
+    #[error("wrong downgrade target version format")]
     WrongDowngradeVersion,
     /// The cluster version is not decided yet.
+    #[error("cluster version not found during downgrade")]
     ClusterVersionUnavailable,
     /// A cluster can be downgraded by only one minor version.
+    #[error("invalid downgrade target version")]
     InvalidDowngradeTarget,
     /// A downgrade is in progress.
+    #[error("cluster has a downgrade job in progress")]
     DowngradeInProcess,
     /// Raft dropped the proposal.
+    #[error("raft proposal dropped")]
     ProposalDropped,
     /// The leader could not confirm its leadership before a lease renewal.
+    #[error("not a primary lessor")]
     NotPrimaryLessor,
     /// The member is stopping.
+    #[error("server stopped")]
     Stopped,
 }
 
@@ -92,75 +120,5 @@ impl Error {
             Self::Auth(e) => matches!(e, quorate_auth::Error::Backend(_)),
             _ => false,
         }
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Mvcc(e) => return e.fmt(f),
-            Self::Lease(e) => return e.fmt(f),
-            Self::Auth(e) => return e.fmt(f),
-            Self::TooManyRequests => "too many requests",
-            Self::RequestTooLarge => "request is too large",
-            Self::NoSpace => "no space",
-            Self::AnswerTooLarge => "the request was applied, but its answer is too large",
-            Self::Corrupt => "corrupt cluster",
-            Self::Timeout => "request timed out",
-            Self::TimeoutLeaderFail => "request timed out, possibly due to previous leader failure",
-            Self::TimeoutConnectionLost => "request timed out, possibly due to connection lost",
-            Self::TimeoutWaitApplied => {
-                "request timed out, waiting for the applied index took too long"
-            }
-            Self::DeadlineExceeded => "context deadline exceeded",
-            Self::NoLeader => "no leader",
-            Self::LeaderChanged => "leader changed",
-            Self::NotLeader { .. } => "not leader",
-            Self::BadLeaderTransferee => "bad leader transferee",
-            Self::TimeoutLeaderTransfer => "request timed out, leader transfer took too long",
-            Self::Membership(e) => return e.fmt(f),
-            Self::NotEnoughStarted => "re-configuration failed due to not enough started members",
-            Self::Unhealthy => "unhealthy cluster",
-            Self::LearnerNotReady => {
-                "can only promote a learner member which is in sync with leader"
-            }
-            Self::WrongDowngradeVersion => "wrong downgrade target version format",
-            Self::ClusterVersionUnavailable => "cluster version not found during downgrade",
-            Self::InvalidDowngradeTarget => "invalid downgrade target version",
-            Self::DowngradeInProcess => "cluster has a downgrade job in progress",
-            Self::ProposalDropped => "raft proposal dropped",
-            Self::NotPrimaryLessor => "not a primary lessor",
-            Self::Stopped => "server stopped",
-        })
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Mvcc(e) => Some(e),
-            Self::Lease(e) => Some(e),
-            Self::Auth(e) => Some(e),
-            Self::Membership(e) => Some(e),
-            _ => None,
-        }
-    }
-}
-
-impl From<quorate_mvcc::Error> for Error {
-    fn from(e: quorate_mvcc::Error) -> Self {
-        Self::Mvcc(e)
-    }
-}
-
-impl From<quorate_lease::Error> for Error {
-    fn from(e: quorate_lease::Error) -> Self {
-        Self::Lease(e)
-    }
-}
-
-impl From<quorate_auth::Error> for Error {
-    fn from(e: quorate_auth::Error) -> Self {
-        Self::Auth(e)
     }
 }

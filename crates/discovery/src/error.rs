@@ -1,40 +1,28 @@
 //! Errors of a discovery, with the texts of etcd.
 
-use std::fmt;
-
 /// Error that ends a discovery.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The client of the discovery service cannot be created: a certificate file cannot be used, or the login has failed.
+    #[error("{0}")]
     Client(String),
     /// The discovery service has no size for this token.
+    #[error("discovery: size key not found")]
     SizeNotFound,
     /// The size is not a positive number.
+    #[error("discovery: size key is bad")]
     BadSize,
     /// Enough other members have registered before this one.
+    #[error("discovery: cluster is full")]
     FullCluster,
     /// A member has registered an invalid URL.
+    #[error("discovery: invalid peer URL")]
     InvalidUrl,
     /// DNS has no usable record.
+    #[error("{0}")]
     Dns(String),
     /// No SRV record has the address of the member with this name.
+    #[error("cannot find local etcd member {0:?} in SRV records")]
     NotInSrvRecords(String),
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Client(text) | Self::Dns(text) => f.write_str(text),
-            Self::SizeNotFound => f.write_str("discovery: size key not found"),
-            Self::BadSize => f.write_str("discovery: size key is bad"),
-            Self::FullCluster => f.write_str("discovery: cluster is full"),
-            Self::InvalidUrl => f.write_str("discovery: invalid peer URL"),
-            Self::NotInSrvRecords(name) => {
-                write!(f, "cannot find local etcd member {name:?} in SRV records")
-            }
-        }
-    }
-}
-
-impl std::error::Error for Error {}

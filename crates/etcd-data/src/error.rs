@@ -9,12 +9,17 @@ use crate::{Format, remedy};
 
 /// Error of converting or inspecting a data directory. The directory is unchanged, except that [`Error::Io`] may leave a
 /// committed conversion, which the next call completes.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// Another process holds the lock of this file.
+    #[error("{0} is locked by another process; stop the member first")]
     InUse(PathBuf),
     /// A file system has too little space for the new files.
+    #[error(
+        "not enough space in {dir}: the new files need {needed_bytes} bytes ({}), and {free_bytes} bytes ({}) are free",
+        humanized(*.needed_bytes), humanized(*.free_bytes)
+    )]
     NoSpace {
         /// Directory on that file system.
         dir: PathBuf,
@@ -24,13 +29,22 @@ pub enum Error {
         free_bytes: u64,
     },
     /// The v2 store has keys, which Quorate does not serve.
+    #[error(
+        "detected disallowed custom content in v2store: {count} keys of the v2 API would be lost; the only member \
+         of a cluster keeps them with --enable-v2, if it has no alarm and no v3 keys below --v2-prefix; otherwise \
+         copy them with `quoratectl v2 import`, or give them up with --drop-v2-keys"
+    )]
     V2Keys {
         /// Number of keys.
         count: u64,
     },
     /// The member would not work after the conversion, for this reason.
+    #[error("{0}; the data directory is unchanged, and etcd can start on it")]
     Refused(String),
     /// A newer etcd wrote the directory.
+    #[error(
+        "{path} has version {version}, which is newer than 3.7; downgrade the cluster with etcd first"
+    )]
     NewerVersion {
         /// File with the version.
         path: PathBuf,
@@ -38,6 +52,7 @@ pub enum Error {
         version: String,
     },
     /// The directory has no member of the format that is to be converted.
+    #[error("{dir} holds no member of {format}")]
     NoMember {
         /// The data directory.
         dir: PathBuf,
@@ -45,6 +60,9 @@ pub enum Error {
         format: Format,
     },
     /// The directory has a database with data in each format.
+    #[error(
+        "there are two databases, {etcd} of etcd and {quorate} of Quorate; remove the one that does not belong to the log"
+    )]
     BothFormats {
         /// Database of etcd.
         etcd: PathBuf,
@@ -52,8 +70,12 @@ pub enum Error {
         quorate: PathBuf,
     },
     /// A conversion of this data directory is running or was interrupted.
+    #[error(
+        "the conversion of {0} is not complete; start the server, or run `quoratectl data to-etcd`"
+    )]
     Converting(PathBuf),
     /// Only the program that wrote the directory can recover it.
+    #[error("{why}; start {format} on this directory, let it catch up, and stop it again")]
     StartFirst {
         /// Program that wrote the directory.
         format: Format,
@@ -61,6 +83,10 @@ pub enum Error {
         why: String,
     },
     /// There is data but no log: acknowledged writes may be missing.
+    #[error(
+        "no write-ahead log in {wal_dir}, but {snap_dir} holds data; {}",
+        remedy::LOST_LOG
+    )]
     LogMissing {
         /// Directory that should contain the log.
         wal_dir: PathBuf,
@@ -68,6 +94,10 @@ pub enum Error {
         snap_dir: PathBuf,
     },
     /// The log lacks entries.
+    #[error(
+        "the write-ahead log in {wal_dir} lacks the entries {first_index} to {last_index}; {}",
+        remedy::LOST_DATA
+    )]
     MissingEntries {
         /// Directory of the log.
         wal_dir: PathBuf,
@@ -77,6 +107,11 @@ pub enum Error {
         last_index: u64,
     },
     /// The database is older than the log, and the received database that would replace it is missing or too old.
+    #[error(
+        "failed to find database snapshot file {path}: the database ends at {applied_index}, but the write-ahead log \
+         begins after {snapshot_index}; {}",
+        remedy::LOST_DATA
+    )]
     MissingSnapshot {
         /// Expected file.
         path: PathBuf,
@@ -86,6 +121,7 @@ pub enum Error {
         snapshot_index: u64,
     },
     /// The database belongs to another cluster than the log.
+    #[error("{path} belongs to another cluster than the write-ahead log of {identity}")]
     ForeignDatabase {
         /// The database.
         path: PathBuf,
@@ -93,6 +129,7 @@ pub enum Error {
         identity: Identity,
     },
     /// A file is damaged.
+    #[error("{path} is corrupt at byte {offset}: {what}; {}", remedy::LOST_DATA)]
     Corrupt {
         /// The file.
         path: PathBuf,
@@ -102,6 +139,7 @@ pub enum Error {
         what: String,
     },
     /// A database cannot be read or written.
+    #[error(fmt = write_database_error)]
     Database {
         /// The database.
         path: PathBuf,
@@ -109,12 +147,19 @@ pub enum Error {
         source: Box<ImageError>,
     },
     /// A salvage would make this member differ from the other members of its cluster.
+    #[error(
+        "the cluster has other members, which have the lost keys: replace this member instead; if they are lost for \
+         good, add --force, and start it with --force-new-cluster"
+    )]
     NotAlone,
     /// The damage is in a part of the database without which it is of no use.
+    #[error("{}; only keys and values can be salvaged: {}", without_advice(.0), remedy::LOST_DATA)]
     NotSalvageable(Box<quorate_backend::Error>),
     /// Quorate's log cannot be read or written.
-    Wal(quorate_wal::Error),
+    #[error(fmt = write_log_error)]
+    Wal(#[source] quorate_wal::Error),
     /// A call to the operating system failed.
+    #[error("cannot {action} {path}: {source}")]
     Io {
         /// Failed action, such as "open".
         action: &'static str,
@@ -150,127 +195,25 @@ pub(crate) fn corrupt(path: &Path, offset: usize, what: impl Into<String>) -> Er
     }
 }
 
-impl fmt::Display for Error {
-    #[expect(clippy::too_many_lines, reason = "one text for each variant")]
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::InUse(path) => write!(
-                f,
-                "{} is locked by another process; stop the member first",
-                path.display()
-            ),
-            Self::NoSpace {
-                dir,
-                needed_bytes,
-                free_bytes,
-            } => write!(
-                f,
-                "not enough space in {}: the new files need {needed_bytes} bytes ({}), and {free_bytes} bytes ({}) are free",
-                dir.display(),
-                humanized(*needed_bytes),
-                humanized(*free_bytes)
-            ),
-            Self::V2Keys { count } => write!(
-                f,
-                "detected disallowed custom content in v2store: {count} keys of the v2 API would be lost; the only member \
-                 of a cluster keeps them with --enable-v2, if it has no alarm and no v3 keys below --v2-prefix; otherwise \
-                 copy them with `quoratectl v2 import`, or give them up with --drop-v2-keys"
-            ),
-            Self::Refused(reason) => write!(
-                f,
-                "{reason}; the data directory is unchanged, and etcd can start on it"
-            ),
-            Self::NewerVersion { path, version } => write!(
-                f,
-                "{} has version {version}, which is newer than 3.7; downgrade the cluster with etcd first",
-                path.display()
-            ),
-            Self::NoMember { dir, format } => {
-                write!(f, "{} holds no member of {format}", dir.display())
-            }
-            Self::BothFormats { etcd, quorate } => write!(
-                f,
-                "there are two databases, {} of etcd and {} of Quorate; remove the one that does not belong to the log",
-                etcd.display(),
-                quorate.display()
-            ),
-            Self::Converting(dir) => write!(
-                f,
-                "the conversion of {} is not complete; start the server, or run `quoratectl data to-etcd`",
-                dir.display()
-            ),
-            Self::StartFirst { format, why } => write!(
-                f,
-                "{why}; start {format} on this directory, let it catch up, and stop it again"
-            ),
-            Self::LogMissing { wal_dir, snap_dir } => write!(
-                f,
-                "no write-ahead log in {}, but {} holds data; {}",
-                wal_dir.display(),
-                snap_dir.display(),
-                remedy::LOST_LOG
-            ),
-            Self::MissingEntries {
-                wal_dir,
-                first_index,
-                last_index,
-            } => write!(
-                f,
-                "the write-ahead log in {} lacks the entries {first_index} to {last_index}; {}",
-                wal_dir.display(),
-                remedy::LOST_DATA
-            ),
-            Self::MissingSnapshot {
-                path,
-                applied_index,
-                snapshot_index,
-            } => write!(
-                f,
-                "failed to find database snapshot file {}: the database ends at {applied_index}, but the write-ahead log \
-                 begins after {snapshot_index}; {}",
-                path.display(),
-                remedy::LOST_DATA
-            ),
-            Self::ForeignDatabase { path, identity } => write!(
-                f,
-                "{} belongs to another cluster than the write-ahead log of {identity}",
-                path.display()
-            ),
-            Self::Corrupt { path, offset, what } => {
-                write!(f, "{} is corrupt at byte {offset}: {what}; {}", path.display(), remedy::LOST_DATA)
-            }
-            Self::Database { path, source } => match **source {
-                // The texts of these errors contain the path already.
-                ImageError::Image(_) | ImageError::Backend(_) => source.fmt(f),
-                _ => write!(f, "cannot use {}: {source}", path.display()),
-            },
-            Self::NotAlone => f.write_str(
-                "the cluster has other members, which have the lost keys: replace this member instead; if they are lost for \
-                 good, add --force, and start it with --force-new-cluster",
-            ),
-            Self::NotSalvageable(error) => {
-                // The advice of such an error leads back here.
-                let text = error.to_string();
-                let found = text.split_once("; ").map_or(&text[..], |(found, _)| found);
-                write!(f, "{found}; only keys and values can be salvaged: {}", remedy::LOST_DATA)
-            }
-            Self::Wal(error) => remedy::write_log_error(f, error),
-            Self::Io {
-                action,
-                path,
-                source,
-            } => write!(f, "cannot {action} {}: {source}", path.display()),
-        }
+fn write_database_error(
+    path: &Path,
+    source: &ImageError,
+    f: &mut fmt::Formatter<'_>,
+) -> fmt::Result {
+    match source {
+        // The texts of these errors contain the path already.
+        ImageError::Image(_) | ImageError::Backend(_) => write!(f, "{source}"),
+        _ => write!(f, "cannot use {}: {source}", path.display()),
     }
 }
 
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Database { source, .. } => Some(source),
-            Self::Wal(source) => Some(source),
-            Self::Io { source, .. } => Some(source),
-            _ => None,
-        }
-    }
+fn write_log_error(error: &quorate_wal::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    remedy::write_log_error(f, error)
+}
+
+/// Returns the text of an error without its advice, which would lead back to the salvage.
+fn without_advice(error: &quorate_backend::Error) -> String {
+    let text = error.to_string();
+    let found = text.split_once("; ").map_or(&text[..], |(found, _)| found);
+    found.to_owned()
 }

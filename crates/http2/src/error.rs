@@ -1,5 +1,4 @@
 //! Error codes of HTTP/2, and errors that end a connection.
-use std::fmt;
 
 /// Error code in a RST_STREAM or GOAWAY frame. Source: RFC 9113 section 7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +28,14 @@ impl ErrorCode {
 }
 
 /// Error that ends a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The first bytes are not the preface of HTTP/2.
+    #[error("the connection does not begin with HTTP/2's preface")]
     NotHttp2,
     /// The peer broke the protocol. A GOAWAY frame with the code is in the output.
+    #[error("{reason} (code {})", .code.0)]
     Violation {
         /// Error code in the GOAWAY frame.
         code: ErrorCode,
@@ -80,14 +81,3 @@ impl Error {
         }
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotHttp2 => f.write_str("the connection does not begin with HTTP/2's preface"),
-            Self::Violation { code, reason } => write!(f, "{reason} (code {})", code.0),
-        }
-    }
-}
-
-impl std::error::Error for Error {}

@@ -1,25 +1,31 @@
 //! Errors of the lessor.
-use std::fmt;
 
 use quorate_proto::LeaseId;
 
 /// Reason why an operation of the lessor failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The TTL is above [`TTL_MAX_S`](crate::TTL_MAX_S).
+    #[error("too large lease TTL")]
     TtlTooLarge,
     /// A lease with this id already exists.
+    #[error("lease already exists")]
     Exists,
     /// The lease does not exist.
+    #[error("lease not found")]
     NotFound,
     /// This lessor is not the primary one. Only the leader renews leases.
+    #[error("not a primary lessor")]
     NotPrimary,
     /// The lease has expired and its revocation is in progress. Wait until the lease is gone or this lessor is demoted.
+    #[error("lease expired")]
     Expired,
     /// The lease has a checkpointed remaining TTL. It must be cleared through the log before the lease can be renewed.
+    #[error("lease has a stored checkpoint")]
     CheckpointStored,
     /// A row of the table `lease` is damaged.
+    #[error("lease {} is corrupt: {what}", lease_name(.key))]
     Corrupt {
         /// Key of the row.
         key: Vec<u8>,
@@ -27,42 +33,14 @@ pub enum Error {
         what: &'static str,
     },
     /// The backend cannot be read.
-    Backend(quorate_backend::Error),
+    #[error("leases cannot be read: {0}")]
+    Backend(#[from] quorate_backend::Error),
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::TtlTooLarge => f.write_str("too large lease TTL"),
-            Error::Exists => f.write_str("lease already exists"),
-            Error::NotFound => f.write_str("lease not found"),
-            Error::NotPrimary => f.write_str("not a primary lessor"),
-            Error::Expired => f.write_str("lease expired"),
-            Error::CheckpointStored => f.write_str("lease has a stored checkpoint"),
-            Error::Corrupt { key, what } => match <[u8; 8]>::try_from(&key[..]) {
-                Ok(id) => write!(
-                    f,
-                    "lease {} is corrupt: {what}",
-                    LeaseId(i64::from_be_bytes(id))
-                ),
-                Err(_) => write!(f, "lease with key {key:02x?} is corrupt: {what}"),
-            },
-            Error::Backend(source) => write!(f, "leases cannot be read: {source}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::Backend(source) => Some(source),
-            _ => None,
-        }
-    }
-}
-
-impl From<quorate_backend::Error> for Error {
-    fn from(source: quorate_backend::Error) -> Error {
-        Error::Backend(source)
+/// Returns the id in the key of a row, or the key itself if it is no id.
+fn lease_name(key: &[u8]) -> String {
+    match <[u8; 8]>::try_from(key) {
+        Ok(id) => LeaseId(i64::from_be_bytes(id)).to_string(),
+        Err(_) => format!("with key {key:02x?}"),
     }
 }

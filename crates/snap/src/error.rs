@@ -6,10 +6,11 @@ use std::io;
 use std::path::PathBuf;
 
 /// Error of a snapshot file or database image, grouped by the caller's next step.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The body exceeds the maximum size of the format. Nothing was written.
+    #[error("snapshot of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
         /// Size in bytes.
         bytes: u64,
@@ -17,6 +18,7 @@ pub enum Error {
         bytes_max: u64,
     },
     /// A newer release wrote the file.
+    #[error("{path} has format version {found}, this release reads up to {supported}")]
     NewerFormat {
         /// The file.
         path: PathBuf,
@@ -26,6 +28,7 @@ pub enum Error {
         supported: u32,
     },
     /// The file belongs to another member or cluster.
+    #[error("{path} belongs to {found}, not to {expected}")]
     ForeignIdentity {
         /// The file.
         path: PathBuf,
@@ -35,16 +38,19 @@ pub enum Error {
         found: Identity,
     },
     /// The file is a snapshot file of etcd.
+    #[error("{path} is a snapshot file of etcd")]
     NotASnapshot {
         /// The file.
         path: PathBuf,
     },
     /// The file is not a database image of etcd.
+    #[error("{path} is not a database image of etcd")]
     NotAnImage {
         /// The file.
         path: PathBuf,
     },
     /// A newer release of bbolt, etcd's storage engine, wrote the image.
+    #[error("{path} has image version {found}, this release reads up to {supported}")]
     NewerImage {
         /// The file.
         path: PathBuf,
@@ -54,6 +60,7 @@ pub enum Error {
         supported: u32,
     },
     /// The image is truncated or damaged.
+    #[error("{path} is damaged: {damage}")]
     ImageDamaged {
         /// The file.
         path: PathBuf,
@@ -61,6 +68,7 @@ pub enum Error {
         damage: Damage,
     },
     /// The row does not fit into an image.
+    #[error("an image cannot hold a key of {key_bytes} bytes with a value of {value_bytes} bytes")]
     UnfitRow {
         /// Size of the key in bytes.
         key_bytes: usize,
@@ -68,10 +76,13 @@ pub enum Error {
         value_bytes: usize,
     },
     /// The rows written to an image differ from the rows that were measured.
+    #[error("rows changed while an image was written")]
     LayoutChanged,
     /// The output of an image returned an error.
-    Output(io::Error),
+    #[error("cannot write an image: {0}")]
+    Output(#[source] io::Error),
     /// An I/O operation failed.
+    #[error("cannot {action} {path}: {source}")]
     Io {
         /// Operation that failed.
         action: &'static str,
@@ -95,69 +106,6 @@ pub struct Damage {
     pub found: u64,
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::TooLarge { bytes, bytes_max } => {
-                write!(
-                    f,
-                    "snapshot of {bytes} bytes exceeds the limit of {bytes_max}"
-                )
-            }
-            Error::NewerFormat {
-                path,
-                found,
-                supported,
-            } => write!(
-                f,
-                "{} has format version {found}, this release reads up to {supported}",
-                path.display()
-            ),
-            Error::ForeignIdentity {
-                path,
-                expected,
-                found,
-            } => write!(
-                f,
-                "{} belongs to {found}, not to {expected}",
-                path.display()
-            ),
-            Error::NotASnapshot { path } => {
-                write!(f, "{} is a snapshot file of etcd", path.display())
-            }
-            Error::NotAnImage { path } => {
-                write!(f, "{} is not a database image of etcd", path.display())
-            }
-            Error::NewerImage {
-                path,
-                found,
-                supported,
-            } => write!(
-                f,
-                "{} has image version {found}, this release reads up to {supported}",
-                path.display()
-            ),
-            Error::ImageDamaged { path, damage } => {
-                write!(f, "{} is damaged: {damage}", path.display())
-            }
-            Error::UnfitRow {
-                key_bytes,
-                value_bytes,
-            } => write!(
-                f,
-                "an image cannot hold a key of {key_bytes} bytes with a value of {value_bytes} bytes"
-            ),
-            Error::LayoutChanged => f.write_str("rows changed while an image was written"),
-            Error::Output(source) => write!(f, "cannot write an image: {source}"),
-            Error::Io {
-                action,
-                path,
-                source,
-            } => write!(f, "cannot {action} {}: {source}", path.display()),
-        }
-    }
-}
-
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Damage {
@@ -173,14 +121,5 @@ impl fmt::Display for Damage {
             f,
             "{what} at byte {offset}: expected {expected:#x}, found {found:#x}"
         )
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::Io { source, .. } | Error::Output(source) => Some(source),
-            _ => None,
-        }
     }
 }

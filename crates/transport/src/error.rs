@@ -3,10 +3,11 @@ use std::error::Error as _;
 use std::{fmt, io};
 
 /// Error of a connection or of a request.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A peer URL in the configuration is invalid.
+    #[error("peer URL {url:?} {what}")]
     Url {
         /// URL as configured.
         url: String,
@@ -14,16 +15,22 @@ pub enum Error {
         what: &'static str,
     },
     /// The other member requires a newer version, or its version is too old.
+    #[error("incompatible version")]
     IncompatibleVersion,
     /// The other member belongs to another cluster.
+    #[error("cluster ID mismatch")]
     ClusterMismatch,
     /// The other member reports that this member was removed from the cluster.
+    #[error("the member has been permanently removed from the cluster")]
     Removed,
     /// The other member does not know this member, or not yet.
+    #[error("peer failed to find local node")]
     UnknownSender,
     /// The other member understood the request and rejected it.
+    #[error("{0}")]
     Refused(RejectReason),
     /// The other member responded with an unexpected status.
+    #[error("unhandled http status {code}: {text}")]
     Status {
         /// HTTP status code.
         code: u16,
@@ -31,8 +38,10 @@ pub enum Error {
         text: String,
     },
     /// A message has an invalid format.
+    #[error("malformed message: {0}")]
     Malformed(&'static str),
     /// A length on the network exceeds its limit.
+    #[error("message of {bytes} bytes is above the limit of {limit}")]
     TooLarge {
         /// Length in bytes.
         bytes: u64,
@@ -40,15 +49,20 @@ pub enum Error {
         limit: u64,
     },
     /// A time limit was exceeded.
+    #[error("timed out: {0}")]
     TimedOut(&'static str),
     /// The other member closed the stream.
+    #[error("closed by the remote")]
     Closed,
     /// The transport was stopped.
+    #[error("stopped")]
     Stopped,
     /// HTTP error.
-    Http(hyper::Error),
+    #[error("http: {0}{cause}", cause = root_cause(.0))]
+    Http(#[from] hyper::Error),
     /// Error of the operating system.
-    Io(io::Error),
+    #[error("{0}")]
+    Io(#[from] io::Error),
 }
 
 /// Reason why a member rejected a request.
@@ -98,56 +112,11 @@ impl fmt::Display for RejectReason {
     }
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Url { url, what } => write!(f, "peer URL {url:?} {what}"),
-            Error::IncompatibleVersion => f.write_str("incompatible version"),
-            Error::ClusterMismatch => f.write_str("cluster ID mismatch"),
-            Error::Removed => {
-                f.write_str("the member has been permanently removed from the cluster")
-            }
-            Error::UnknownSender => f.write_str("peer failed to find local node"),
-            Error::Refused(refusal) => write!(f, "{refusal}"),
-            Error::Status { code, text } => write!(f, "unhandled http status {code}: {text}"),
-            Error::Malformed(what) => write!(f, "malformed message: {what}"),
-            Error::TooLarge { bytes, limit } => {
-                write!(f, "message of {bytes} bytes is above the limit of {limit}")
-            }
-            Error::TimedOut(what) => write!(f, "timed out: {what}"),
-            Error::Closed => f.write_str("closed by the remote"),
-            Error::Stopped => f.write_str("stopped"),
-            Error::Http(source) => {
-                // The cause has the alert of a member that rejects this one's certificate.
-                let cause = std::iter::successors(source.source(), |&cause| cause.source()).last();
-                write!(f, "http: {source}")?;
-                cause.map_or(Ok(()), |cause| write!(f, ": {cause}"))
-            }
-            Error::Io(source) => write!(f, "{source}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::Http(source) => Some(source),
-            Error::Io(source) => Some(source),
-            _ => None,
-        }
-    }
-}
-
-impl From<hyper::Error> for Error {
-    fn from(source: hyper::Error) -> Self {
-        Error::Http(source)
-    }
-}
-
-impl From<io::Error> for Error {
-    fn from(source: io::Error) -> Self {
-        Error::Io(source)
-    }
+/// Returns the innermost cause after a colon; nothing if there is none. It has the alert of a member that rejects this
+/// one's certificate.
+fn root_cause(error: &hyper::Error) -> String {
+    let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
+    cause.map_or(String::new(), |cause| format!(": {cause}"))
 }
 
 impl From<RejectReason> for Error {

@@ -1,5 +1,4 @@
 //! Errors, and their form in a response.
-use std::fmt;
 
 use quorate_go_std::json::push_string;
 
@@ -72,10 +71,11 @@ impl ErrorCode {
 }
 
 /// Error of a v2 request.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// Error of `/v2/keys`.
+    #[error("{} ({})", .code.status_and_message().1, String::from_utf8_lossy(.cause))]
     Key {
         /// Its kind.
         code: ErrorCode,
@@ -85,6 +85,7 @@ pub enum Error {
         index: u64,
     },
     /// Error of another endpoint, or of a dump.
+    #[error("{text}")]
     Message {
         /// HTTP status.
         status: u16,
@@ -92,7 +93,8 @@ pub enum Error {
         text: String,
     },
     /// The store failed, or a read exceeded its limit.
-    Store(quorate_mvcc::Error),
+    #[error("{0}")]
+    Store(#[from] quorate_mvcc::Error),
 }
 
 impl Error {
@@ -160,33 +162,5 @@ impl Error {
             }
             Self::Store(error) => Self::key(ErrorCode::RaftInternal, error.to_string()).to_json(),
         }
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Key { code, cause, .. } => {
-                let message = code.status_and_message().1;
-                write!(f, "{message} ({})", String::from_utf8_lossy(cause))
-            }
-            Self::Message { text, .. } => f.write_str(text),
-            Self::Store(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Store(error) => Some(error),
-            Self::Key { .. } | Self::Message { .. } => None,
-        }
-    }
-}
-
-impl From<quorate_mvcc::Error> for Error {
-    fn from(error: quorate_mvcc::Error) -> Self {
-        Self::Store(error)
     }
 }

@@ -7,10 +7,11 @@ use std::io;
 use std::path::PathBuf;
 
 /// Error of the log, grouped by the caller's next step.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The request breaks an order that every correct caller keeps. Nothing was written and the log stays usable.
+    #[error("{what}: bound is {bound}, got {found}")]
     OutOfOrder {
         /// Description of the violation.
         what: &'static str,
@@ -20,6 +21,7 @@ pub enum Error {
         found: u64,
     },
     /// An entry or an append exceeds the maximum size of the format. Nothing was written and the log stays usable.
+    #[error("{bytes} bytes exceed the limit of {bytes_max}")]
     TooLarge {
         /// Size in bytes.
         bytes: u64,
@@ -27,26 +29,31 @@ pub enum Error {
         bytes_max: u64,
     },
     /// The directory contains no log.
+    #[error("no log in {dir}")]
     NotFound {
         /// The directory.
         dir: PathBuf,
     },
     /// The directory already contains a log.
+    #[error("{dir} holds a log already")]
     AlreadyExists {
         /// The directory.
         dir: PathBuf,
     },
     /// Another process has the log open.
+    #[error("{path} is in use by another process")]
     InUse {
         /// The locked file.
         path: PathBuf,
     },
     /// A file has the name of a segment but is no segment of Quorate, for example a segment of etcd.
+    #[error("{path} is not a segment of a quorate log")]
     NotALog {
         /// The file.
         path: PathBuf,
     },
     /// A newer release wrote the log.
+    #[error("{path} has format version {found}, this release reads up to {supported}")]
     NewerFormat {
         /// The file.
         path: PathBuf,
@@ -56,6 +63,7 @@ pub enum Error {
         supported: u32,
     },
     /// The log belongs to another member or cluster.
+    #[error("{path} belongs to {found}, not to {expected}")]
     ForeignIdentity {
         /// The file.
         path: PathBuf,
@@ -65,6 +73,7 @@ pub enum Error {
         found: Identity,
     },
     /// A segment between two others is missing.
+    #[error("segment {sequence:016x} is missing in {dir}")]
     MissingSegment {
         /// The directory.
         dir: PathBuf,
@@ -72,6 +81,7 @@ pub enum Error {
         sequence: u64,
     },
     /// Entries are missing between the snapshot mark and the first entry, or between the last entry and the commit index.
+    #[error("entries {first_index} to {last_index} are missing in {dir}")]
     MissingEntries {
         /// The directory.
         dir: PathBuf,
@@ -81,9 +91,11 @@ pub enum Error {
         last_index: u64,
     },
     /// Durable data is damaged. Nothing was changed on disk.
+    #[error("{0}")]
     Corrupt(Box<Corruption>),
     /// An I/O operation failed. The log stays usable if a segment could not be created or removed; any other failure poisons it.
     /// [`Wal::is_poisoned`](crate::Wal::is_poisoned) returns the state.
+    #[error("cannot {action} {path}: {source}")]
     Io {
         /// Operation that failed.
         action: &'static str,
@@ -93,6 +105,7 @@ pub enum Error {
         source: io::Error,
     },
     /// An earlier write or sync failed. The process must stop; the next opening recovers the log.
+    #[error("an earlier write or sync of the log failed")]
     Poisoned,
 }
 
@@ -113,66 +126,6 @@ pub struct Corruption {
     pub found: u64,
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::OutOfOrder { what, bound, found } => {
-                write!(f, "{what}: bound is {bound}, got {found}")
-            }
-            Error::TooLarge { bytes, bytes_max } => {
-                write!(f, "{bytes} bytes exceed the limit of {bytes_max}")
-            }
-            Error::NotFound { dir } => write!(f, "no log in {}", dir.display()),
-            Error::AlreadyExists { dir } => {
-                write!(f, "{} holds a log already", dir.display())
-            }
-            Error::InUse { path } => {
-                write!(f, "{} is in use by another process", path.display())
-            }
-            Error::NotALog { path } => {
-                write!(f, "{} is not a segment of a quorate log", path.display())
-            }
-            Error::NewerFormat {
-                path,
-                found,
-                supported,
-            } => write!(
-                f,
-                "{} has format version {found}, this release reads up to {supported}",
-                path.display()
-            ),
-            Error::ForeignIdentity {
-                path,
-                expected,
-                found,
-            } => write!(
-                f,
-                "{} belongs to {found}, not to {expected}",
-                path.display()
-            ),
-            Error::MissingSegment { dir, sequence } => {
-                write!(f, "segment {sequence:016x} is missing in {}", dir.display())
-            }
-            Error::MissingEntries {
-                dir,
-                first_index,
-                last_index,
-            } => write!(
-                f,
-                "entries {first_index} to {last_index} are missing in {}",
-                dir.display()
-            ),
-            Error::Corrupt(corruption) => corruption.fmt(f),
-            Error::Io {
-                action,
-                path,
-                source,
-            } => write!(f, "cannot {action} {}: {source}", path.display()),
-            Error::Poisoned => f.write_str("an earlier write or sync of the log failed"),
-        }
-    }
-}
-
 impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -185,15 +138,6 @@ impl fmt::Display for Corruption {
             self.expected,
             self.found
         )
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::Io { source, .. } => Some(source),
-            _ => None,
-        }
     }
 }
 

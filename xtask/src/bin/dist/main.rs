@@ -57,9 +57,9 @@ fn make(args: &[String]) -> Outcome {
     let binaries = match binaries {
         Some(folder) => folder,
         None => {
-            run_command(cargo().args(["build", "--release", "--locked", "--offline"]))?;
+            run_command(cargo().args(["build", "--profile=lto", "--locked", "--offline"]))?;
             let target = metadata["target_directory"].as_str();
-            Path::new(target.ok_or("cargo metadata has no target directory")?).join("release")
+            Path::new(target.ok_or("cargo metadata has no target directory")?).join("lto")
         }
     };
     let release = Release::read(&binaries, &metadata)?;

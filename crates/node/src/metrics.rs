@@ -1,11 +1,10 @@
 //! Metrics of the node's own threads.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_backend::Sizes;
 use quorate_core::{Stopwatch, humanized};
-use quorate_metrics::{Histogram, MetricKind, TextEncoder};
+use quorate_metrics::{Counter, Histogram, TextEncoder};
 use quorate_mvcc::{CompactionJob, CompactionProgress, CompactionSummary};
 use tracing::Span;
 
@@ -24,14 +23,14 @@ const BUCKETS: usize = 14;
 struct Shared {
     wal_write: Histogram,
     wal_sync: Histogram,
-    wal_bytes: AtomicU64,
+    wal_bytes: Counter,
     backend_sync: Histogram,
     backend_flush: Histogram,
     snapshot_sync: Histogram,
     snapshot_save: Histogram,
     received_sync: Histogram,
     received_save: Histogram,
-    installing: AtomicU64,
+    installing: Counter,
     compaction: CompactionMetrics,
 }
 
@@ -42,9 +41,9 @@ struct CompactionMetrics {
     index: Histogram,
     steps: Histogram,
     total: Histogram,
-    rows: AtomicU64,
+    rows: Counter,
     /// End of the last compaction in seconds since 1970; 0 before the first.
-    last_unix_s: AtomicU64,
+    last_unix_s: Counter,
 }
 
 /// Metrics of the node. Cheap to clone.
@@ -86,12 +85,10 @@ impl CompactionTimer {
         let compaction = &self.metrics.0.compaction;
         let took = self.started.elapsed();
         compaction.total.observe(took.as_secs_f64() * 1e3);
-        compaction
-            .rows
-            .fetch_add(summary.deleted_rows, Ordering::Relaxed);
+        compaction.rows.add(summary.deleted_rows);
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now_s = now.unwrap_or_default().as_secs();
-        compaction.last_unix_s.store(now_s, Ordering::Relaxed);
+        compaction.last_unix_s.set(now_s);
         tracing::info!(
             "compact-revision" = summary.revision,
             took = %GoDuration::from(took),
@@ -112,20 +109,20 @@ impl Metrics {
         Self(Arc::new(Shared {
             wal_write: histogram(),
             wal_sync: histogram(),
-            wal_bytes: AtomicU64::new(0),
+            wal_bytes: Counter::default(),
             backend_sync: histogram(),
             backend_flush: histogram(),
             snapshot_sync: histogram(),
             snapshot_save: histogram(),
             received_sync: histogram(),
             received_save: Histogram::exponential(0.1, 2.0, 10),
-            installing: AtomicU64::new(0),
+            installing: Counter::default(),
             compaction: CompactionMetrics {
                 index: Histogram::exponential(0.5, 2.0, 14),
                 steps: Histogram::exponential(1.0, 2.0, 13),
                 total: Histogram::exponential(100.0, 2.0, 14),
-                rows: AtomicU64::new(0),
-                last_unix_s: AtomicU64::new(0),
+                rows: Counter::default(),
+                last_unix_s: Counter::default(),
             },
         }))
     }
@@ -137,7 +134,7 @@ impl Metrics {
     /// Records one vectored write to the log.
     fn observe_wal_write(&self, took: Duration, bytes: u64) {
         self.0.wal_write.observe(took.as_secs_f64());
-        self.0.wal_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.0.wal_bytes.add(bytes);
     }
 
     /// Records one sync of the log.
@@ -170,7 +167,7 @@ impl Metrics {
     /// Sets whether a received snapshot is being installed.
     pub(crate) fn set_installing(&self, is_installing: bool) {
         let count = u64::from(is_installing);
-        self.0.installing.store(count, Ordering::Relaxed);
+        self.0.installing.set(count);
     }
 
     /// Records one sync of the database file.
@@ -237,13 +234,8 @@ impl Metrics {
         ] {
             out.etcd_metric(name).histogram(&[], &histogram.snapshot());
         }
-        let help = "The latency distribution of flushes of applied entries to the database file.";
-        out.metric(
-            "quorate_backend_flush_duration_seconds",
-            MetricKind::Histogram,
-            help,
-        )
-        .histogram(&[], &shared.backend_flush.snapshot());
+        out.own_metric("quorate_backend_flush_duration_seconds")
+            .histogram(&[], &shared.backend_flush.snapshot());
         for (name, value) in [
             ("etcd_disk_wal_write_bytes_total", &shared.wal_bytes),
             (
@@ -259,8 +251,7 @@ impl Metrics {
                 &shared.installing,
             ),
         ] {
-            out.etcd_metric(name)
-                .sample(&[], value.load(Ordering::Relaxed));
+            out.etcd_metric(name).sample(&[], value.get());
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use quorate_auth::AuthReader;
-use quorate_rpc::{Clock, MetricKind, TextEncoder};
+use quorate_rpc::{Clock, TextEncoder};
 use quorate_tls::{ClientTls, ServerTls, Validity};
 
 use crate::config::Config;
@@ -71,15 +71,12 @@ impl Credentials {
         let validities = Arc::clone(&self.validities);
         move |text| {
             let (validities, now) = (validities.lock(), SystemTime::now());
-            if !validities.is_empty() {
-                let help = "Days until the first certificate in the file expires.";
-                text.metric("quorate_certificate_expiry_days", MetricKind::Gauge, help);
-            }
+            text.own_metric("quorate_certificate_expiry_days");
             let mut files = BTreeSet::new();
             // Each file gets one sample, although two listeners may have loaded different versions of it for a moment.
             for validity in validities.iter().filter(|one| files.insert(one.file())) {
                 let file = validity.file().to_string_lossy();
-                text.float_sample(&[("file", &file)], validity.days_left(now));
+                text.labelled_float_sample(&[&file], validity.days_left(now));
             }
         }
     }

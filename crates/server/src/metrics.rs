@@ -1,5 +1,4 @@
 //! Metrics of a member and of its process, and the listeners that serve only these.
-mod process;
 mod registry;
 mod server;
 mod slow_call_log;

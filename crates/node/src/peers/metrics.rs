@@ -1,65 +1,43 @@
 //! Metrics of the connections to other members, under etcd's names.
 //!
 //! Source: etcd v3.7.1 server/etcdserver/api/rafthttp/metrics.go.
-use quorate_metrics::{HistogramSnapshot, MetricKind, TextEncoder};
+use quorate_metrics::TextEncoder;
 use quorate_proto::MemberId;
 use quorate_transport::{Histogram, PeerMetrics, Transport};
 
-/// A metric with one number per peer.
-struct Number {
-    name: &'static str,
-    kind: MetricKind,
-    help: &'static str,
-    /// Label with the id of the peer.
-    label: &'static str,
-    of: fn(&PeerMetrics) -> u64,
-}
+/// Name of a metric with one number per peer, and the function that reads it.
+type Number = (&'static str, fn(&PeerMetrics) -> u64);
 
-/// A metric with one histogram per peer.
-struct PeerHistogram {
-    name: &'static str,
-    help: &'static str,
-    label: &'static str,
-    of: fn(&PeerMetrics) -> &Histogram,
-}
+/// Name of a metric with one histogram per peer, and the function that reads it.
+type PeerHistogram = (&'static str, fn(&PeerMetrics) -> &Histogram);
+
+/// Metrics of the configured peers, which also have this member's id as a label.
+#[rustfmt::skip]
+const CONNECTIONS: [Number; 2] = [
+    ("etcd_network_active_peers", |p| u64::from(p.active)),
+    ("etcd_network_disconnected_peers_total", |p| p.disconnected),
+];
 
 #[rustfmt::skip]
 const NUMBERS: [Number; 10] = [
-    number("etcd_network_peer_sent_bytes_total", MetricKind::Counter, "The total number of bytes sent to peers.", "To", |p| p.sent_bytes),
-    number("etcd_network_peer_received_bytes_total", MetricKind::Counter, "The total number of bytes received from peers.", "From", |p| p.received_bytes),
-    number("etcd_network_peer_sent_failures_total", MetricKind::Counter, "The total number of send failures from peers.", "To", |p| p.sent_failures),
-    number("etcd_network_peer_received_failures_total", MetricKind::Counter, "The total number of receive failures from peers.", "From", |p| p.received_failures),
-    number("etcd_network_snapshot_send_success", MetricKind::Counter, "Total number of successful snapshot sends", "To", |p| p.snapshots_sent),
-    number("etcd_network_snapshot_send_failures", MetricKind::Counter, "Total number of snapshot send failures", "To", |p| p.snapshot_send_failures),
-    number("etcd_network_snapshot_send_inflights_total", MetricKind::Gauge, "Total number of inflight snapshot sends", "To", |p| p.snapshots_being_sent),
-    number("etcd_network_snapshot_receive_success", MetricKind::Counter, "Total number of successful snapshot receives", "From", |p| p.snapshots_received),
-    number("etcd_network_snapshot_receive_failures", MetricKind::Counter, "Total number of snapshot receive failures", "From", |p| p.snapshot_receive_failures),
-    number("etcd_network_snapshot_receive_inflights_total", MetricKind::Gauge, "Total number of inflight snapshot receives", "From", |p| p.snapshots_being_received),
+    ("etcd_network_peer_sent_bytes_total", |p| p.sent_bytes),
+    ("etcd_network_peer_received_bytes_total", |p| p.received_bytes),
+    ("etcd_network_peer_sent_failures_total", |p| p.sent_failures),
+    ("etcd_network_peer_received_failures_total", |p| p.received_failures),
+    ("etcd_network_snapshot_send_success", |p| p.snapshots_sent),
+    ("etcd_network_snapshot_send_failures", |p| p.snapshot_send_failures),
+    ("etcd_network_snapshot_send_inflights_total", |p| p.snapshots_being_sent),
+    ("etcd_network_snapshot_receive_success", |p| p.snapshots_received),
+    ("etcd_network_snapshot_receive_failures", |p| p.snapshot_receive_failures),
+    ("etcd_network_snapshot_receive_inflights_total", |p| p.snapshots_being_received),
 ];
 
 #[rustfmt::skip]
 const HISTOGRAMS: [PeerHistogram; 3] = [
-    PeerHistogram { name: "etcd_network_peer_round_trip_time_seconds", help: "Round-Trip-Time histogram between peers", label: "To", of: |p| &p.round_trip_time },
-    PeerHistogram { name: "etcd_network_snapshot_send_total_duration_seconds", help: "Total latency distributions of v3 snapshot sends", label: "To", of: |p| &p.snapshot_send_time },
-    PeerHistogram { name: "etcd_network_snapshot_receive_total_duration_seconds", help: "Total latency distributions of v3 snapshot receives", label: "From", of: |p| &p.snapshot_receive_time },
+    ("etcd_network_peer_round_trip_time_seconds", |p| &p.round_trip_time),
+    ("etcd_network_snapshot_send_total_duration_seconds", |p| &p.snapshot_send_time),
+    ("etcd_network_snapshot_receive_total_duration_seconds", |p| &p.snapshot_receive_time),
 ];
-
-/// Describes a metric with one number per peer. `label` names the label with the peer's id, and `of` reads the value.
-const fn number(
-    name: &'static str,
-    kind: MetricKind,
-    help: &'static str,
-    label: &'static str,
-    of: fn(&PeerMetrics) -> u64,
-) -> Number {
-    Number {
-        name,
-        kind,
-        help,
-        label,
-        of,
-    }
-}
 
 /// Returns the source of the metrics of all present and former peers. As in etcd, a metric appears once it has a value.
 pub(crate) fn source(
@@ -81,51 +59,22 @@ fn render(peers: &[PeerMetrics], own: MemberId, text: &mut TextEncoder) {
         return;
     }
     let own = own.to_string();
-    let write_per_peer = |text: &mut TextEncoder, name, kind, help, of: fn(&PeerMetrics) -> u64| {
-        text.metric(name, kind, help);
+    for (name, of) in CONNECTIONS {
+        text.etcd_metric(name);
         for peer in peers.iter().filter(|p| p.known) {
-            let labels = [("Local", &own[..]), ("Remote", &peer.id.to_string())];
-            text.sample(&labels, of(peer));
+            text.labelled_sample(&[&own, &peer.id.to_string()], of(peer));
         }
-    };
-    write_per_peer(
-        text,
-        "etcd_network_active_peers",
-        MetricKind::Gauge,
-        "The current number of active peer connections.",
-        |p| u64::from(p.active),
-    );
-    write_per_peer(
-        text,
-        "etcd_network_disconnected_peers_total",
-        MetricKind::Counter,
-        "The total number of disconnected peers.",
-        |p| p.disconnected,
-    );
-    for metric in &NUMBERS {
-        text.metric(metric.name, metric.kind, metric.help);
+    }
+    for (name, of) in NUMBERS {
+        text.etcd_metric(name);
         for peer in &peers {
-            let id = peer.id.to_string();
-            text.sample(&[(metric.label, &id)], (metric.of)(peer));
+            text.labelled_sample(&[&peer.id.to_string()], of(peer));
         }
     }
-    for metric in &HISTOGRAMS {
-        let shown = peers.iter().filter(|p| (metric.of)(p).count > 0);
-        text.metric(metric.name, MetricKind::Histogram, metric.help);
-        for peer in shown {
-            let id = peer.id.to_string();
-            text.histogram(&[(metric.label, &id)], &snapshot((metric.of)(peer)));
+    for (name, of) in HISTOGRAMS {
+        text.etcd_metric(name);
+        for peer in peers.iter().filter(|p| of(p).count > 0) {
+            text.labelled_histogram(&[&peer.id.to_string()], &of(peer).snapshot());
         }
-    }
-}
-
-/// Converts a histogram of the transport to the form that the metrics encoder takes.
-fn snapshot(histogram: &Histogram) -> HistogramSnapshot {
-    let (bounds, counts) = histogram.buckets.iter().copied().unzip();
-    HistogramSnapshot {
-        bounds,
-        counts,
-        sum: histogram.sum_s,
-        count: histogram.count,
     }
 }

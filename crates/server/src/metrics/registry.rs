@@ -1,10 +1,12 @@
 //! Registry of all metrics and debug variables of a member.
+use std::time::SystemTime;
+
 use quorate_core::Handles;
 use quorate_disk::{Disk as _, RealDisk};
+use quorate_metrics::{ProcessSource, open_file_limit};
 use quorate_node::Node;
-use quorate_rpc::{MetricKind, MetricsOptions, Registry, TextEncoder};
+use quorate_rpc::{MetricsOptions, Registry, TextEncoder};
 
-use super::process::{ProcessSource, open_file_limit};
 use super::slow_call_log::report_record;
 use crate::config::{self, Config, MetricsLevel as MetricsFlag};
 use crate::log::{Level, Logger};
@@ -28,35 +30,29 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
     registry.add_source(node.disk_metrics());
     let version = version::ETCD_VERSION.to_owned();
     registry.add_source(quorate_rpc::member_source(handles.clone(), version));
-    let process = ProcessSource::new();
+    let process = ProcessSource::new(SystemTime::now());
     registry.add_source(move |text| process.render(text));
     let gates = config.feature_gates.clone();
     registry.add_source(move |text: &mut TextEncoder| {
         text.etcd_metric("etcd_server_feature_enabled");
         for (name, stage, is_enabled) in gates.stages() {
-            text.sample(&[("name", name), ("stage", stage)], u64::from(is_enabled));
+            text.labelled_sample(&[name, stage], u64::from(is_enabled));
         }
     });
     let dirs = [("data", config.data_dir.clone()), ("wal", config.wal_dir())];
     registry.add_source(move |text: &mut TextEncoder| {
-        let help = "Free space of the disk with the data directory or the log, in bytes.";
-        text.metric("quorate_disk_free_bytes", MetricKind::Gauge, help);
+        text.own_metric("quorate_disk_free_bytes");
         for (name, dir) in &dirs {
             if let Ok(Some(free)) = RealDisk.free_space(dir) {
-                text.sample(&[("dir", name)], free.bytes);
+                text.labelled_sample(&[name], free.bytes);
             }
         }
     });
     let stores = handles.live.clone();
     registry.add_source(move |text: &mut TextEncoder| {
-        let help = "Number of stored values that are known to be damaged.";
         let count = stores.backend().damaged_values().len() as u64;
-        text.simple(
-            "quorate_backend_damaged_values",
-            MetricKind::Gauge,
-            help,
-            count,
-        );
+        text.own_metric("quorate_backend_damaged_values")
+            .sample(&[], count);
     });
     registry.add_source(node.peer_metrics());
     add_debug_vars(&mut registry, handles.clone());

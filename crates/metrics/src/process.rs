@@ -2,22 +2,13 @@
 //!
 //! The names are those of Prometheus' client library for Go, because dashboards look for them. `process_*` and `os_fd_*` have
 //! their usual meaning. Metrics `go_*` show the counterpart in this process, if there is one. The others are always 0:
-//! `quorate_rpc` writes them.
-//!
-//! | metric | value |
-//! |---|---|
-//! | `go_info`, `etcd_server_go_version` | the version `none (rust)` |
-//! | `go_threads`, `go_sched_gomaxprocs_threads` | threads, and processors that they may use |
-//! | `go_goroutines` | threads and the tasks of the connection threads |
-//! | `go_memstats_alloc_bytes`, `_heap_alloc_bytes`, `_heap_inuse_bytes` | resident anonymous memory |
-//! | `go_memstats_heap_sys_bytes`, `_sys_bytes` | mapped memory that is private and writable |
-//! | `go_memstats_heap_idle_bytes`, `_heap_released_bytes` | the part of it that is not resident |
-//! | `go_memstats_stack_inuse_bytes`, `_stack_sys_bytes` | the stack of the first thread |
+//! they are placeholders. The table of metrics names the counterparts.
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_rpc::TextEncoder;
 use rustix::process::{Resource, getrlimit};
+
+use crate::TextEncoder;
 
 /// Ticks per second in `/proc`: `USER_HZ`, which Linux fixes for programs.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -28,15 +19,14 @@ const GO_VERSION: &str = "none (rust)";
 
 /// Writes the metrics of this process.
 #[derive(Debug)]
-pub(crate) struct ProcessSource {
+pub struct ProcessSource {
     started_unix_s: f64,
 }
 
 impl ProcessSource {
-    /// Creates the source with the start time of the process, or with the current time if the system does not report
-    /// it.
-    pub(crate) fn new() -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    /// Creates the source with the start time of the process, or with `now` if the system does not report it.
+    pub fn new(now: SystemTime) -> Self {
+        let now = now.duration_since(UNIX_EPOCH);
         let now_s = now.unwrap_or_default().as_secs_f64();
         Self {
             started_unix_s: started_unix_s().unwrap_or(now_s),
@@ -44,7 +34,7 @@ impl ProcessSource {
     }
 
     /// Writes the metrics `process_*`, `os_fd_*` and `go_*`. Leaves out those that the system does not report.
-    pub(crate) fn render(&self, out: &mut TextEncoder) {
+    pub fn render(&self, out: &mut TextEncoder) {
         self.write_process(out);
         write_files(out);
         write_go(out);
@@ -97,10 +87,9 @@ fn write_files(out: &mut TextEncoder) {
 
 /// Writes the metrics that have the names of Go's runtime, with their counterparts in this process.
 fn write_go(out: &mut TextEncoder) {
-    out.etcd_metric("go_info")
-        .sample(&[("version", GO_VERSION)], 1);
+    out.etcd_metric("go_info").labelled_sample(&[GO_VERSION], 1);
     out.etcd_metric("etcd_server_go_version")
-        .sample(&[("server_go_version", GO_VERSION)], 1);
+        .labelled_sample(&[GO_VERSION], 1);
     out.etcd_metric("go_gc_gomemlimit_bytes")
         .float_sample(&[], NO_LIMIT);
     let processors = std::thread::available_parallelism().map_or(1, usize::from) as u64;
@@ -136,7 +125,7 @@ fn write_go(out: &mut TextEncoder) {
 }
 
 /// Returns the limit of open files.
-pub(crate) fn open_file_limit() -> u64 {
+pub fn open_file_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
@@ -213,9 +202,13 @@ mod tests {
     }
 
     #[test]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the process has a real start time"
+    )]
     fn process_metrics_have_plausible_values() {
         let mut out = TextEncoder::default();
-        ProcessSource::new().render(&mut out);
+        ProcessSource::new(SystemTime::now()).render(&mut out);
         let text = out.finish();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let started = value(&text, "process_start_time_seconds");

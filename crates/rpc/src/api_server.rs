@@ -18,10 +18,11 @@ use crate::clock::Clock;
 use crate::connection_info::{ConnectionInfo, Traffic};
 use crate::http1;
 use crate::http2::Connection;
+use crate::memory_budget::MemoryBudget;
 use crate::metrics::Registry;
 use crate::net::{Protocol, Rewind, detect};
 use crate::options::Options;
-use crate::process_budgets::{ProcessBudgets, WINDOW_BUDGET_BYTES};
+use crate::server_budgets::{ServerBudgets, WINDOW_BUDGET_BYTES};
 use crate::service_api::Service;
 use crate::thread_state::{TICK_MS, ThreadState};
 
@@ -44,6 +45,10 @@ const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Interval at which a stopping thread checks whether its connections are closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Time that a stopped thread waits for the threads of its blocking pool. Nobody needs their results any more, so a long task, such
+/// as the hash of a large store, does not hold up the shutdown.
+const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of connection threads: a request's token has eight bits for its thread.
 pub const THREADS_MAX: usize = 256;
@@ -112,7 +117,7 @@ impl Stop {
 pub struct ConnectionThread {
     index: usize,
     options: Options,
-    budgets: ProcessBudgets,
+    budgets: ServerBudgets,
     clock: Clock,
     registry: Arc<Registry>,
     sockets: mpsc::Receiver<Accepted>,
@@ -188,7 +193,7 @@ impl ApiServer {
             limit,
             pending_handshakes: pending_handshakes.clone(),
         });
-        let budgets = ProcessBudgets::new(options, WINDOW_BUDGET_BYTES);
+        let budgets = ServerBudgets::new(options, WINDOW_BUDGET_BYTES);
         let workers = receivers
             .into_iter()
             .enumerate()
@@ -216,7 +221,10 @@ impl ApiServer {
     pub fn set_window_budget(&mut self, bytes: usize) {
         let mut shared = None;
         for worker in &mut self.workers {
-            let new = || ProcessBudgets::new(&worker.options, bytes);
+            let new = || ServerBudgets {
+                responses: worker.budgets.responses.clone(),
+                ..ServerBudgets::new(&worker.options, bytes)
+            };
             worker.budgets = shared.get_or_insert_with(new).clone();
         }
     }
@@ -225,7 +233,10 @@ impl ApiServer {
     /// counts as three quarters of it.
     #[doc(hidden)]
     pub fn set_response_budget(&mut self, bytes: usize) {
-        crate::memory_budget::limit_large_responses(bytes);
+        let budget = Arc::new(MemoryBudget::new(bytes));
+        for worker in &mut self.workers {
+            worker.budgets.responses = budget.clone();
+        }
     }
 
     /// Sets the options for HTTP requests other than gRPC. By default, the JSON gateway is served, for all origins and
@@ -267,8 +278,7 @@ impl ConnectionThread {
             self.serve(thread, service).await;
         });
         drop(local);
-        // Nobody waits for the results of blocking tasks any more, so the shutdown does not wait for them either.
-        runtime.shutdown_background();
+        runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
         Ok(())
     }
 

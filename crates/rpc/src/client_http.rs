@@ -3,15 +3,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use hyper::header::{HOST, HeaderValue, ORIGIN};
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, Response, StatusCode};
 use quorate_auth::AuthReader;
 use tokio::sync::watch;
 
+use crate::call::ClientCertificate;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::{self, ClientConnection, Gateway, HttpBody, RequestBody};
+use crate::http_route::RouteRequest;
 use crate::http1;
+use crate::metadata::Metadata;
 use crate::redirect::{redirect, redirect_to};
-use crate::service::V2Api;
 use crate::service_api::{HttpRequest, HttpResponse, Service};
 use crate::thread_state::ThreadState;
 
@@ -102,7 +105,7 @@ impl<S: Service> ClientHttp<S> {
         &self.gateway
     }
 
-    /// Checks the host of a request, and passes it to the v2 API, the JSON gateway or the service. Answers `OPTIONS` and
+    /// Checks the host of a request, and passes it to a route, the JSON gateway or the service. Answers `OPTIONS` and
     /// redirects itself, and adds the CORS header fields.
     ///
     /// Source: etcd v3.7.1 server/embed/serve.go `accessController.ServeHTTP`.
@@ -120,12 +123,11 @@ impl<S: Service> ClientHttp<S> {
             );
             return http1::respond(unknown_host(host), false);
         }
-        if let Some(v2) = self.service.v2_api()
-            && V2Api::serves(head.uri.path())
+        let mut routes = self.service.http_routes().iter();
+        if let Some(route) = routes.find(|route| route.0.serves(head.uri.path()))
             && head.method != hyper::Method::OPTIONS
         {
-            // The box keeps the tasks of all other connections small.
-            let mut response = Box::pin(v2.respond(&head, body, client)).await;
+            let mut response = route.0.respond(route_request(&head, body, client)).await;
             self.allow_origin(&head.headers, response.headers_mut());
             return response;
         }
@@ -206,6 +208,25 @@ impl<S: Service> ClientHttp<S> {
                 response.insert(name, HeaderValue::from_static(value));
             }
         }
+    }
+}
+
+/// Returns a request in the form in which a route gets it.
+fn route_request<'a>(
+    head: &'a Parts,
+    body: RequestBody,
+    client: &'a ClientConnection,
+) -> RouteRequest<'a> {
+    let mut call = client.new_call(Metadata::default());
+    call.certificate = (client.info().common_name.clone()).map(|common_name| ClientCertificate {
+        common_name,
+        is_of_gateway: false,
+    });
+    RouteRequest {
+        head,
+        body,
+        client,
+        call,
     }
 }
 

@@ -1,54 +1,47 @@
 //! The client of a connection.
-use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorate_net::Stream;
 
-thread_local! {
-    /// Origin of the call that is being polled.
-    static CURRENT: Cell<CallOrigin> = const { Cell::new(CallOrigin::UNKNOWN) };
-}
-
-/// Connection and timeout of a call, by which calls share the server.
+/// Connection and deadline of a call, by which calls share the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CallOrigin {
+pub struct CallOrigin {
     /// Even number that no other open connection has.
-    pub(crate) connection: u64,
-    pub(crate) remote: SocketAddr,
-    /// Time until the call's deadline, in milliseconds.
-    pub(crate) timeout_ms: Option<u64>,
+    pub connection: u64,
+    /// Address of the client.
+    pub remote: SocketAddr,
+    /// Time at which the client gives the call up.
+    pub deadline: Option<Instant>,
+    /// Unread requests behind the call, if it is being read now.
+    pub backlog: InputBacklog,
 }
 
 impl CallOrigin {
-    /// Origin of the server's own work, and of requests of the v2 API.
-    pub(crate) const UNKNOWN: Self = Self {
+    /// Origin of the server's own work.
+    pub const UNKNOWN: Self = Self {
         connection: 0,
         remote: SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
-        timeout_ms: None,
+        deadline: None,
+        backlog: InputBacklog::None,
     };
 
-    pub(crate) fn new(client: &Rc<ConnectionInfo>, timeout_ms: Option<u64>) -> Self {
-        Self {
-            connection: Rc::as_ptr(client).addr() as u64,
-            remote: client.remote,
-            timeout_ms,
-        }
+    /// Returns the time from `now` until the deadline.
+    pub fn timeout(&self, now: Instant) -> Option<Duration> {
+        Some(self.deadline?.saturating_duration_since(now))
     }
+}
 
-    /// Returns the origin of the call that is being polled.
-    pub(crate) fn current() -> Self {
-        CURRENT.get()
-    }
-
-    /// Runs `poll` with this origin as the thread's current one, and then restores the previous origin.
-    pub(crate) fn enter<T>(self, poll: impl FnOnce() -> T) -> T {
-        let before = CURRENT.replace(self);
-        let result = poll();
-        CURRENT.set(before);
-        result
-    }
+/// Cause of requests that have waited long to be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InputBacklog {
+    /// The thread reads as fast as its clients send.
+    None,
+    /// The clients of the thread together send faster than it reads.
+    AllConnections,
+    /// The connection that has its turn sends faster than it is read.
+    ThisConnection,
 }
 
 /// Facts about the client of a connection, which all of its calls share.

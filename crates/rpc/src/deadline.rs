@@ -78,11 +78,6 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// Returns the time until the deadline, in milliseconds.
-    pub(crate) fn left_ms(&self, now_ms: u64) -> u64 {
-        self.at_ms.saturating_sub(now_ms)
-    }
-
     /// Returns true if the deadline has passed. Otherwise registers the task to wake when it does.
     pub(crate) fn check_expired(&self, now_ms: u64, waker: &Waker) -> bool {
         if now_ms >= self.at_ms {

@@ -6,10 +6,12 @@
 //! - A call that has waited for half of its time is late, and gets a permit only when all waiting calls are late.
 //! - Callers may leave without having named a deadline. While callers leave, every second permit goes to the newest call.
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::FairQueue;
+use quorate_metrics::Counter;
 use tokio::sync::oneshot;
 
 use crate::connection_info::CallOrigin;
@@ -28,6 +30,8 @@ const UNSERVED_WAIT_MIN: Duration = Duration::from_millis(50);
 pub(crate) struct FairSemaphore {
     /// Name of the work, for the log and the metrics.
     work: &'static str,
+    /// Number of calls that have ended while they waited.
+    unserved: Arc<Counter>,
     state: Mutex<State>,
 }
 
@@ -48,8 +52,6 @@ struct State {
     has_caller_left: bool,
     /// True if the last permit went to the newest call for that reason.
     was_newest_preferred: bool,
-    /// Number of calls that have ended while they waited.
-    unserved: u64,
     last_warning: Option<Instant>,
 }
 
@@ -65,21 +67,21 @@ struct Waiter {
 #[derive(Debug)]
 pub(crate) struct FairPermit {
     /// `None` if the permit has reached no call, and is passed on by its sender.
-    semaphore: Option<&'static FairSemaphore>,
+    semaphore: Option<Arc<FairSemaphore>>,
     connection: u64,
     since: Instant,
 }
 
 /// Removes a call from the waiters if it is dropped before it has a permit.
-struct LeaveOnDrop {
-    semaphore: &'static FairSemaphore,
+struct LeaveOnDrop<'a> {
+    semaphore: &'a FairSemaphore,
     ticket: Ticket,
     origin: CallOrigin,
     since: Instant,
 }
 
 impl FairSemaphore {
-    pub(crate) const fn new(work: &'static str, permits: usize) -> Self {
+    pub(crate) fn new(work: &'static str, permits: usize, unserved: Arc<Counter>) -> Arc<Self> {
         let state = Mutex::new(State {
             permits,
             in_use: 0,
@@ -88,31 +90,29 @@ impl FairSemaphore {
             last_ticket: 0,
             has_caller_left: false,
             was_newest_preferred: false,
-            unserved: 0,
             last_warning: None,
         });
-        Self { work, state }
+        Arc::new(Self {
+            work,
+            unserved,
+            state,
+        })
     }
 
     /// Raises the number of permits to `permits`, if it is lower.
-    pub(crate) fn grow_to(&'static self, permits: usize) {
+    pub(crate) fn grow_to(self: &Arc<Self>, permits: usize) {
         let state = &mut *self.state.lock();
         state.permits = state.permits.max(permits);
         self.grant_free_permits(state, Instant::now());
     }
 
-    /// Returns the name of the work, and the number of calls that have ended while they waited.
-    pub(crate) fn unserved(&self) -> (&'static str, u64) {
-        (self.work, self.state.lock().unserved)
-    }
-
-    /// Waits for a permit for the call that is being polled.
+    /// Waits for a permit for a call from `origin`.
     ///
     /// # Cancel safety
     ///
     /// Safe: no permit is lost. The call is counted as not served.
-    pub(crate) async fn acquire(&'static self) -> FairPermit {
-        let (origin, since) = (CallOrigin::current(), Instant::now());
+    pub(crate) async fn acquire(self: &Arc<Self>, origin: CallOrigin) -> FairPermit {
+        let since = Instant::now();
         let (ticket, granted) = {
             let mut state = self.state.lock();
             if state.in_use < state.permits {
@@ -132,16 +132,16 @@ impl FairSemaphore {
     }
 
     /// Creates a permit whose holding time is charged to `connection`.
-    fn permit(&'static self, connection: u64, since: Instant) -> FairPermit {
+    fn permit(self: &Arc<Self>, connection: u64, since: Instant) -> FairPermit {
         FairPermit {
-            semaphore: Some(self),
+            semaphore: Some(self.clone()),
             connection,
             since,
         }
     }
 
     /// Charges a connection for the time that it held a permit, and passes the permit on.
-    fn release(&'static self, connection: u64, held: Duration, now: Instant) {
+    fn release(self: &Arc<Self>, connection: u64, held: Duration, now: Instant) {
         let state = &mut *self.state.lock();
         state.in_use -= 1;
         if let Some(turns) = &mut state.turns {
@@ -151,7 +151,7 @@ impl FairSemaphore {
         self.grant_free_permits(state, now);
     }
 
-    fn grant_free_permits(&'static self, state: &mut State, now: Instant) {
+    fn grant_free_permits(self: &Arc<Self>, state: &mut State, now: Instant) {
         while state.in_use < state.permits {
             let Some(waiter) = state.pop(now) else {
                 state.turns = None;
@@ -174,7 +174,7 @@ impl State {
         now: Instant,
     ) -> (Ticket, oneshot::Receiver<FairPermit>) {
         let (grant, granted) = oneshot::channel();
-        let half = origin.timeout_ms.map(|ms| Duration::from_millis(ms / 2));
+        let half = origin.timeout(now).map(|timeout| timeout / 2);
         let waiter = Waiter {
             connection: origin.connection,
             late_from: half.and_then(|half| now.checked_add(half)),
@@ -228,14 +228,14 @@ impl State {
 
 impl Drop for FairPermit {
     fn drop(&mut self) {
-        if let Some(semaphore) = self.semaphore {
+        if let Some(semaphore) = &self.semaphore {
             let now = Instant::now();
             semaphore.release(self.connection, now - self.since, now);
         }
     }
 }
 
-impl Drop for LeaveOnDrop {
+impl Drop for LeaveOnDrop<'_> {
     fn drop(&mut self) {
         let mut state = self.semaphore.state.lock();
         if state.waiters.remove(&self.ticket).is_none() {
@@ -246,7 +246,8 @@ impl Drop for LeaveOnDrop {
             return;
         }
         state.has_caller_left = true;
-        state.unserved += 1;
+        self.semaphore.unserved.add(1);
+        let total = self.semaphore.unserved.get();
         if state
             .last_warning
             .is_some_and(|last| now - last < WARNING_INTERVAL)
@@ -254,7 +255,7 @@ impl Drop for LeaveOnDrop {
             return;
         }
         state.last_warning = Some(now);
-        let (total, waiting, permits) = (state.unserved, state.waiters.len(), state.permits);
+        let (waiting, permits) = (state.waiters.len(), state.permits);
         drop(state);
         tracing::warn!(
             work = self.semaphore.work,

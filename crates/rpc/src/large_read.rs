@@ -15,10 +15,9 @@ use quorate_mvcc::{
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 pub(crate) use self::body::{Pieces, Remainder};
-use crate::blocking::{LARGE_READ, step_on_pool};
-use crate::connection_info::CallOrigin;
+use crate::blocking::{BlockingPool, LARGE_READ};
 use crate::encode::{self, MeasuredRange, Outline};
-use crate::memory_budget::{MemoryPermit, RESPONSE_KIB_MAX, kib, reserve};
+use crate::memory_budget::{MemoryPermit, RESPONSE_KIB_MAX, kib};
 use crate::message::{MESSAGE_MAX_BYTES, Message};
 use crate::status::Status;
 
@@ -38,7 +37,7 @@ const STEP_TIME: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(crate) struct LargeRead {
     read: PinnedRead,
-    origin: CallOrigin,
+    pool: BlockingPool,
     permit: MemoryPermit,
     /// Cursors of the ranges that are not measured to their end.
     cursors: VecDeque<RangeCursor>,
@@ -57,18 +56,19 @@ impl LargeRead {
     ///
     /// Safe: the memory and the pin are released after the current step.
     pub(crate) async fn measure(
+        pool: &BlockingPool,
         pin: impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static,
     ) -> Result<Self, Status> {
         let pin = Arc::new(pin);
-        let mut read = Self::begin(pin.clone(), RESERVED_BYTES).await?;
+        let mut read = Self::begin(pool, pin.clone(), RESERVED_BYTES).await?;
         let sort_bytes = read.read.sort_bytes();
         if sort_bytes > PIECE_BYTES {
             // A read that waits for memory must keep neither memory nor a revision from others.
             drop(read);
-            read = Self::begin(pin, RESERVED_BYTES.saturating_add(sort_bytes)).await?;
+            read = Self::begin(pool, pin, RESERVED_BYTES.saturating_add(sort_bytes)).await?;
         }
         while !read.cursors.is_empty() {
-            read = step_on_pool(move || read.step().map(|()| read)).await?;
+            read = pool.step(move || read.step().map(|()| read)).await?;
             let bytes: usize = read.ranges.iter().map(|range| range.kvs_len).sum();
             if bytes > MESSAGE_MAX_BYTES {
                 return Err(Status::ANSWER_TOO_LARGE);
@@ -79,14 +79,15 @@ impl LargeRead {
 
     /// Reserves `bytes` of memory, and then pins the revision by calling `pin`. Measures nothing yet.
     async fn begin(
+        pool: &BlockingPool,
         pin: Arc<impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static>,
         bytes: usize,
     ) -> Result<Self, Status> {
         if kib(bytes) > RESPONSE_KIB_MAX {
             return Err(Status::ANSWER_TOO_LARGE);
         }
-        let permit = reserve(kib(bytes)).await?;
-        let read = step_on_pool(move || pin(LARGE_READ)).await?;
+        let permit = pool.usage.reserve(kib(bytes)).await?;
+        let read = pool.step(move || pin(LARGE_READ)).await?;
         let cursors = read.cursors();
         Ok(Self {
             ranges: vec![MeasuredRange::default(); cursors.len()],
@@ -94,7 +95,7 @@ impl LargeRead {
             kept_bytes: 0,
             kv_count: 0,
             cursors: cursors.into(),
-            origin: CallOrigin::current(),
+            pool: pool.clone(),
             read,
             permit,
         })
@@ -142,7 +143,7 @@ impl LargeRead {
     fn into_pieces(self, outline: Outline) -> Message {
         let remainder = Remainder::new(
             self.read,
-            self.origin,
+            self.pool,
             outline.tails,
             outline.rest_len,
             self.permit,

@@ -4,7 +4,7 @@
 //! socket -> TLS, if the listener has it
 //!        -> net: detects HTTP/2 or HTTP/1.1 -> http2: one task per connection polls its calls
 //!                                                     gateway: converts JSON requests of HTTP/1.1
-//!        -> service_api: method, metadata, bytes -> service: validates, authenticates, checks limits
+//!        -> service_api: method, `Call`, bytes -> service: validates, authenticates, checks limits
 //!        -> raft_client: batches of submissions, one wake-up of the raft loop
 //! raft_client: batches of results, one wake-up of the thread -> service
 //!        -> encode: reuses bytes that are already encoded -> socket
@@ -20,14 +20,14 @@
 //! | streams of a thread | [`Options::thread_streams_max`]; more calls are rejected |
 //! | request message | [`Options::max_message_bytes`], also when decompressed; checked by its length prefix |
 //! | incomplete requests, and large writes until their response | [`Options::thread_unfinished_max_bytes`]; more requests are not read |
-//! | unread request data | 64 KiB per stream; up to 16 MiB on long paths, 512 MiB more in the process |
+//! | unread request data | 64 KiB per stream; up to 16 MiB on long paths, 512 MiB more in the server |
 //! | unread request data of a connection | 1 MiB, or its grown window; then the streams have windows of 1 KiB |
 //! | unread responses of a stream | [`Options::stream_unsent_max_bytes`]; the sender waits |
 //! | unread responses of a connection | [`Options::connection_unsent_max_bytes`]; senders and new calls wait |
 //! | unread responses of all threads | [`Options::thread_unsent_max_bytes`]; senders and new calls wait |
 //! | calls that wait | 8 MiB of decoded headers per connection; then the connection is closed |
-//! | large responses | 1 GiB in the process, 256 MiB for one connection; more reads wait |
-//! | a large range or read-only transaction | 1 MiB of that, and memory to sort; 64 MiB more in the process for whole responses |
+//! | large responses | 1 GiB in the server, 256 MiB for one connection; more reads wait |
+//! | a large range or read-only transaction | 1 MiB of that, and memory to sort; 64 MiB more in the server for whole responses |
 //! | responses to writes | [`quorate_core::response_limit`]; the server rejects the write if it can tell in advance |
 //! | pings, settings, early resets, header lists | constants with grpc-go's or tighter values; the connection is closed |
 //!
@@ -92,7 +92,7 @@ mod alarm_text;
 mod api_server;
 mod background;
 mod blocking;
-mod client_certificate;
+mod call;
 mod client_http;
 mod coarse_clock;
 mod connection_info;
@@ -104,8 +104,10 @@ mod gateway;
 mod gzip;
 mod http1;
 mod http2;
+mod http_route;
 mod large_read;
 mod leader_client;
+mod lent_call;
 mod memory_budget;
 mod message;
 mod message_reader;
@@ -116,15 +118,17 @@ mod metrics_listener;
 mod net;
 mod options;
 mod pprof_endpoints;
-mod process_budgets;
 mod raft_client;
 mod redirect;
 mod renamed;
 mod request_budget;
 mod send_buffer;
+mod server_budgets;
 mod service;
 mod service_api;
 mod shared_count;
+mod shared_resources;
+mod shedder;
 mod status;
 mod thread_state;
 mod trace_headers;
@@ -137,11 +141,11 @@ use quorate_net as clock;
 pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
 pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX};
+pub use call::Call;
 pub use client_http::HttpOptions;
 pub use connection_info::Traffic;
+pub use http_route::{HttpRoute, V2Api};
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
-#[doc(hidden)]
-pub use memory_budget::limit_large_responses;
 pub use message::Message;
 pub use metadata::{ClientApiVersion, Metadata};
 pub use method::{Method, MethodKind, MethodLookup};
@@ -157,12 +161,12 @@ pub use quorate_net::Clock;
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 pub use service::{
-    DefragmentEvent, DefragmentLog, FollowerStats, LoadShedder, ServiceOptions, Services, V2Api,
-    V2Options,
+    DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Options,
 };
 pub use service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
+pub use shedder::LoadShedder;
 pub use status::{Code, Status};
 pub use trace_headers::TraceHeaders;
 pub use traced_service::TracedService;

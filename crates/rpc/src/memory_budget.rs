@@ -1,16 +1,15 @@
-//! Memory budget for large responses: one limit for the whole process, and one for each connection.
-use std::cell::RefCell;
+//! Memory budget for large responses: one limit for the whole API server, and one for each connection.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::status::Status;
 
-/// Most memory for all large responses of the process, in KiB. A response counts from before it is read until it is sent.
+/// Most memory for all large responses of a server, in KiB. A response counts from before it is read until it is sent.
 pub(crate) const BUDGET_KIB: u32 = 1024 * 1024;
 
 /// Maximum memory for one response, in KiB.
@@ -27,7 +26,7 @@ const QUEUED_KIB_MAX: u32 = 128 * 1024;
 /// Interval at which waiting reservations poll for free memory.
 const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Memory of the process, in KiB, in which large reads keep their whole responses. Nothing waits for it: without it, a
+/// Memory of a server, in KiB, in which large reads keep their whole responses. Nothing waits for it: without it, a
 /// response is read again in pieces.
 const SPARE_KIB: u32 = 64 * 1024;
 
@@ -43,61 +42,80 @@ pub(crate) const SLOW_READER_LIMIT_MIN: Duration = Duration::from_secs(2);
 /// bytes.
 pub(crate) const BUDGETED_BYTES_MIN: usize = 1024 * 1024;
 
-static BUDGET: Pool = Pool::new(BUDGET_KIB);
-
-static SPARE: Pool = Pool::new(SPARE_KIB);
-
-/// Start times of the reservations that wait for memory. **Limit:** one for each call.
-static WAITING: Mutex<BTreeMap<u64, Instant>> = Mutex::new(BTreeMap::new());
-
-thread_local! {
-    /// Connection whose call is being polled.
-    static CURRENT: RefCell<Option<Arc<ConnectionUsage>>> = const { RefCell::new(None) };
+/// Memory for the large responses of an API server.
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    /// One permit for each free KiB.
+    free: Arc<Semaphore>,
+    kib: u32,
+    /// One permit for each free KiB of the memory for whole responses.
+    spare: Arc<Semaphore>,
+    /// Start times of the reservations that wait for memory. **Limit:** one for each call.
+    waiting: Mutex<BTreeMap<u64, Instant>>,
+    next_wait_id: AtomicU64,
 }
 
-/// Memory with one permit for each KiB.
-struct Pool {
-    free: Semaphore,
-    kib: AtomicU32,
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self::new(usize::MAX)
+    }
 }
 
-impl Pool {
-    const fn new(kib: u32) -> Self {
+impl MemoryBudget {
+    /// Creates a budget of `bytes`, and a quarter more for whole responses, but at most of `BUDGET_KIB` and `SPARE_KIB`.
+    pub(crate) fn new(bytes: usize) -> Self {
+        let (kib, spare_kib) = (kib(bytes).max(1), kib(bytes / 4).clamp(1, SPARE_KIB));
         Self {
-            free: Semaphore::const_new(kib as usize),
-            kib: AtomicU32::new(kib),
+            free: Arc::new(Semaphore::new(kib as usize)),
+            kib,
+            spare: Arc::new(Semaphore::new(spare_kib as usize)),
+            waiting: Mutex::default(),
+            next_wait_id: AtomicU64::new(0),
         }
     }
 
-    fn kib(&self) -> u32 {
-        self.kib.load(Ordering::Relaxed)
+    /// Returns the free memory, in KiB.
+    pub(crate) fn free_kib(&self) -> usize {
+        self.free.available_permits()
     }
 
-    /// Lowers the size to `kib`, as far as the memory is free.
-    fn shrink(&self, kib: u32) {
-        let excess = self.kib().saturating_sub(kib.max(1));
-        let removed = self.free.forget_permits(excess as usize);
-        let removed = u32::try_from(removed).unwrap_or(excess);
-        self.kib.fetch_sub(removed, Ordering::Relaxed);
+    /// Returns true if less than a quarter of the budget is free.
+    pub(crate) fn is_low(&self) -> bool {
+        self.free_kib() < self.kib as usize / 4
     }
-}
 
-/// Lowers the memory for the large responses of the process to `bytes`, and a quarter more for whole responses. Call it before
-/// an API server runs. A response that needs more counts as three quarters of it.
-pub fn limit_large_responses(bytes: usize) {
-    BUDGET.shrink(kib(bytes));
-    SPARE.shrink(kib(bytes / 4));
+    /// Returns how long a client may read slowly before it is disconnected. Returns `None`, no limit, unless a reservation
+    /// has waited for memory for [`SLOW_READER_GRACE`].
+    pub(crate) fn slow_reader_limit(&self) -> Option<Duration> {
+        let waiting = self.waiting.lock();
+        let waited = waiting.values().min()?.elapsed();
+        (waited >= SLOW_READER_GRACE).then(|| slow_reader_limit_after(waited))
+    }
 }
 
 /// Memory used by the large responses of one connection.
-#[derive(Debug, Default)]
-pub(crate) struct ConnectionUsage {
+#[derive(Debug)]
+pub struct ConnectionUsage {
+    budget: Arc<MemoryBudget>,
     reserved_kib: AtomicU32,
     /// Total number of their bytes sent so far; wraps around.
     sent: AtomicU64,
 }
 
 impl ConnectionUsage {
+    pub(crate) fn new(budget: Arc<MemoryBudget>) -> Arc<Self> {
+        Arc::new(Self {
+            budget,
+            reserved_kib: AtomicU32::new(0),
+            sent: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns the budget that the connection shares with the others.
+    pub(crate) fn budget(&self) -> &Arc<MemoryBudget> {
+        &self.budget
+    }
+
     pub(crate) fn count_sent(&self, bytes: usize) {
         self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -110,33 +128,56 @@ impl ConnectionUsage {
     /// Returns true if the connection may reserve `kib` more: it stays within its limit, or uses less than half of it so far.
     fn allows(&self, kib: u32) -> bool {
         let taken = self.reserved_kib.load(Ordering::Relaxed);
-        let kib_max = BUDGET.kib() / CONNECTION_DIVISOR;
+        let kib_max = self.budget.kib / CONNECTION_DIVISOR;
         taken.saturating_add(kib) <= kib_max || taken <= kib_max.saturating_sub(1) / 2
     }
-}
 
-/// Runs `poll`, which polls a call, so that memory which the call reserves counts towards `usage`.
-pub(crate) fn with_connection_usage<T>(
-    usage: &Arc<ConnectionUsage>,
-    poll: impl FnOnce() -> T,
-) -> T {
-    let before = CURRENT.replace(Some(usage.clone()));
-    let result = poll();
-    CURRENT.set(before);
-    result
+    /// Reserves memory for a response that exists already, or returns `None` if too little is free in the server. The
+    /// connection's limit is not checked.
+    pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
+        let permit = self.budget.free.clone().try_acquire_many_owned(kib(bytes));
+        Some(MemoryPermit::new(permit.ok()?, self.clone()))
+    }
+
+    /// Reserves memory for a response. First waits for the client to read other responses of the connection. Then waits for
+    /// free memory in the server; slow readers are disconnected meanwhile.
+    pub(crate) async fn reserve(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
+        let budget = &*self.budget;
+        // With all of the budget, it would wait for every slow reader, and every other read would wait for it.
+        let kib = kib.min((budget.kib / 4 * 3).max(1));
+        let mut waiting = None;
+        loop {
+            if self.allows(kib) {
+                waiting.get_or_insert_with(|| Waiting::begin(budget));
+                if kib <= QUEUED_KIB_MAX {
+                    let _queued = QueuedReservation::new(kib, self);
+                    let permit = budget.free.clone().acquire_many_owned(kib).await;
+                    let permit = permit.map_err(|_| Status::STOPPED)?;
+                    return Ok(MemoryPermit::new(permit, self.clone()));
+                }
+                if let Ok(permit) = budget.free.clone().try_acquire_many_owned(kib) {
+                    return Ok(MemoryPermit::new(permit, self.clone()));
+                }
+            } else {
+                // Disconnecting the readers of other connections would not help this call.
+                waiting = None;
+            }
+            tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// Reserved part of the memory budget, released when dropped.
 #[derive(Debug)]
 pub(crate) struct MemoryPermit {
-    permit: SemaphorePermit<'static>,
-    spare: Option<SemaphorePermit<'static>>,
+    permit: OwnedSemaphorePermit,
+    spare: Option<OwnedSemaphorePermit>,
     usage: Arc<ConnectionUsage>,
 }
 
 impl MemoryPermit {
-    /// Wraps a permit of the process's budget, and counts its memory in the connection's `usage`.
-    fn new(permit: SemaphorePermit<'static>, usage: Arc<ConnectionUsage>) -> Self {
+    /// Wraps a permit of the server's budget, and counts its memory in the connection's `usage`.
+    fn new(permit: OwnedSemaphorePermit, usage: Arc<ConnectionUsage>) -> Self {
         let taken_kib = u32::try_from(permit.num_permits()).unwrap_or(BUDGET_KIB);
         usage.reserved_kib.fetch_add(taken_kib, Ordering::Relaxed);
         Self {
@@ -149,9 +190,13 @@ impl MemoryPermit {
     /// Increases this permit's share of the spare memory, in which large reads keep whole responses, to `bytes`.
     /// Returns false if too little is free.
     pub(crate) fn try_grow_spare(&mut self, bytes: usize) -> bool {
-        let taken_kib = self.spare.as_ref().map_or(0, SemaphorePermit::num_permits);
+        let taken_kib = self
+            .spare
+            .as_ref()
+            .map_or(0, OwnedSemaphorePermit::num_permits);
         let missing_kib = kib(bytes.saturating_sub(taken_kib * 1024));
-        let Ok(more) = SPARE.free.try_acquire_many(missing_kib) else {
+        let spare = self.usage.budget.spare.clone();
+        let Ok(more) = spare.try_acquire_many_owned(missing_kib) else {
             return false;
         };
         match &mut self.spare {
@@ -188,26 +233,6 @@ impl Drop for MemoryPermit {
     }
 }
 
-/// Reserves memory for a response that exists already, or returns `None` if too little is free in the process. It counts in
-/// `usage`, but the connection's limit is not checked.
-pub(crate) fn try_reserve(bytes: usize, usage: &Arc<ConnectionUsage>) -> Option<MemoryPermit> {
-    let permit = BUDGET.free.try_acquire_many(kib(bytes)).ok()?;
-    Some(MemoryPermit::new(permit, usage.clone()))
-}
-
-/// Returns true if less than a quarter of the budget is free.
-pub(crate) fn is_memory_low() -> bool {
-    BUDGET.free.available_permits() < BUDGET.kib() as usize / 4
-}
-
-/// Returns how long a client may read slowly before it is disconnected. Returns `None`, no limit, unless a reservation
-/// has waited for memory for [`SLOW_READER_GRACE`].
-pub(crate) fn slow_reader_limit() -> Option<Duration> {
-    let waiting = WAITING.lock();
-    let waited = waiting.values().min()?.elapsed();
-    (waited >= SLOW_READER_GRACE).then(|| slow_reader_limit_after(waited))
-}
-
 /// Returns how long a client may read slowly when a reservation has waited for memory for `waited`.
 fn slow_reader_limit_after(waited: Duration) -> Duration {
     SLOW_READER_LIMIT_MAX
@@ -218,36 +243,6 @@ fn slow_reader_limit_after(waited: Duration) -> Duration {
 /// Converts bytes to KiB, rounded up and capped at the whole budget.
 pub(crate) fn kib(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(1024)).map_or(BUDGET_KIB, |kib| kib.min(BUDGET_KIB))
-}
-
-/// Reserves memory for a response of the call that is being polled. First waits for the client to read other responses
-/// of its connection. Then waits for free memory in the process; slow readers are disconnected meanwhile.
-pub(crate) async fn reserve(kib: u32) -> Result<MemoryPermit, Status> {
-    let usage = CURRENT.with_borrow(Clone::clone).unwrap_or_default();
-    // With all of the budget, it would wait for every slow reader, and every other read would wait for it.
-    let kib = kib.min((BUDGET.kib() / 4 * 3).max(1));
-    let mut waiting = None;
-    loop {
-        if usage.allows(kib) {
-            waiting.get_or_insert_with(Waiting::begin);
-            if kib <= QUEUED_KIB_MAX {
-                let _queued = QueuedReservation::new(kib, &usage);
-                let permit = BUDGET
-                    .free
-                    .acquire_many(kib)
-                    .await
-                    .map_err(|_| Status::STOPPED)?;
-                return Ok(MemoryPermit::new(permit, usage.clone()));
-            }
-            if let Ok(permit) = BUDGET.free.try_acquire_many(kib) {
-                return Ok(MemoryPermit::new(permit, usage));
-            }
-        } else {
-            // Disconnecting the readers of other connections would not help this call.
-            waiting = None;
-        }
-        tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
-    }
 }
 
 /// Counts a reservation towards its connection while it waits in the semaphore's queue. Otherwise any number of a
@@ -272,152 +267,95 @@ impl Drop for QueuedReservation<'_> {
     }
 }
 
-/// Registers a waiting reservation in [`WAITING`] while it exists.
-struct Waiting(u64);
+/// Registers a waiting reservation in its budget while it exists.
+struct Waiting<'a> {
+    budget: &'a MemoryBudget,
+    id: u64,
+}
 
-impl Waiting {
-    fn begin() -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let id = NEXT.fetch_add(1, Ordering::Relaxed);
-        WAITING.lock().insert(id, Instant::now());
-        Self(id)
+impl<'a> Waiting<'a> {
+    fn begin(budget: &'a MemoryBudget) -> Self {
+        let id = budget.next_wait_id.fetch_add(1, Ordering::Relaxed);
+        budget.waiting.lock().insert(id, Instant::now());
+        Self { budget, id }
     }
 }
 
-impl Drop for Waiting {
+impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        WAITING.lock().remove(&self.0);
+        self.budget.waiting.lock().remove(&self.id);
     }
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use std::sync::atomic::AtomicUsize;
-
-    use quorate_mvcc::Error;
-    use quorate_proto::etcdserverpb::PutResponse;
+mod tests {
+    use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::blocking::read_on_pool;
-    use crate::message::Message;
 
-    /// Lock for the tests that use the budget, which the whole process shares.
-    pub(crate) static BUDGET_TESTS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    const ALL_BYTES: usize = BUDGET_KIB as usize * 1024;
 
-    fn run<T>(test: impl Future<Output = T>) -> T {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
-        runtime.block_on(test)
+    /// Returns a budget with two connections.
+    fn connections() -> (Arc<MemoryBudget>, [Arc<ConnectionUsage>; 2]) {
+        let budget = Arc::<MemoryBudget>::default();
+        let usages = [(); 2].map(|()| ConnectionUsage::new(budget.clone()));
+        (budget, usages)
     }
 
-    fn new_usage() -> Arc<ConnectionUsage> {
-        Arc::default()
+    #[tokio::test]
+    async fn reservation_waits_for_memory_of_its_own_server_only() {
+        let (budget, [own, other]) = connections();
+        assert_eq!(budget.slow_reader_limit(), None);
+        let taken = other.try_reserve(ALL_BYTES).unwrap();
+        assert!(budget.is_low() && own.try_reserve(BUDGETED_BYTES_MIN).is_none());
+        let (_, [of_other_server, _]) = connections();
+        assert!(of_other_server.try_reserve(ALL_BYTES).is_some());
+        let mut waiting = Box::pin(own.reserve(1024));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert_eq!(budget.waiting.lock().len(), 1);
+        drop(taken);
+        assert!(waiting.await.is_ok(), "a read waits and is not rejected");
+        assert!(budget.waiting.lock().is_empty() && !budget.is_low());
     }
 
-    /// Reads a response that needs `needed_mib` MiB. Also returns the number of attempts.
-    async fn read(needed_mib: usize) -> (Result<(Message, ()), Status>, usize) {
-        let attempts = Arc::new(AtomicUsize::new(0));
-        let counted = attempts.clone();
-        let read = read_on_pool(move |limit| {
-            counted.fetch_add(1, Ordering::SeqCst);
-            if limit.bytes_max < needed_mib << 20 {
-                return Err(Error::TooLarge);
-            }
-            Ok((Message::encode(&PutResponse::default()), ()))
-        });
-        (read.await, attempts.load(Ordering::SeqCst))
+    #[tokio::test]
+    async fn connection_that_has_used_up_its_share_waits_for_its_own_client() {
+        let (_, [own, other]) = connections();
+        let unread = own.try_reserve(ALL_BYTES / CONNECTION_DIVISOR as usize);
+        assert!(own.reserve(1024).now_or_never().is_none());
+        assert!(other.reserve(1024).await.is_ok(), "others have room");
+        drop(unread);
+        assert_eq!(own.reserved_kib.load(Ordering::Relaxed), 0);
+        assert!(own.reserve(1024).await.is_ok());
     }
 
-    #[test]
-    fn reserved_memory_grows_per_attempt_and_is_freed_with_response() {
-        run(async {
-            let _turn = BUDGET_TESTS.lock().await;
-            let all = BUDGET_KIB as usize;
-            // The last pieces of another test may still exist.
-            drop(BUDGET.free.acquire_many(BUDGET_KIB).await);
-            let (answer, attempts) = read(20).await;
-            let (message, ()) = answer.unwrap();
-            assert_eq!((attempts, BUDGET.free.available_permits()), (2, all - 1));
-            let copy = message.clone();
-            drop(message);
-            assert_eq!(BUDGET.free.available_permits(), all - 1);
-            drop(copy);
-            assert_eq!(BUDGET.free.available_permits(), all);
-
-            // No read reserves more than the limit for one response, however large its response would be.
-            let (refused, attempts) = read(RESPONSE_KIB_MAX as usize / 1024 + 1).await;
-            assert_eq!(
-                (refused.unwrap_err(), attempts),
-                (Status::ANSWER_TOO_LARGE, 4)
-            );
-            assert_eq!(BUDGET.free.available_permits(), all);
-
-            // Unread responses of other connections block neither large nor small reads.
-            let unread = try_reserve(all * 1024 / 8, &new_usage()).unwrap();
-            let (large, attempts) = read(600).await;
-            assert!(large.is_ok() && attempts == 4);
-            drop((unread, large));
-
-            assert_eq!(slow_reader_limit(), None);
-            let taken = try_reserve(all * 1024, &new_usage()).unwrap();
-            assert!(is_memory_low() && try_reserve(BUDGETED_BYTES_MIN, &new_usage()).is_none());
-            let mut waiting = Box::pin(read(1));
-            assert!(futures_util::FutureExt::now_or_never(waiting.as_mut()).is_none());
-            assert_eq!(WAITING.lock().len(), 1);
-            drop(taken);
-            assert!(waiting.await.0.is_ok(), "a read waits and is not rejected");
-            assert!(WAITING.lock().is_empty());
-            assert!(!is_memory_low());
-
-            // A connection that has used up its share waits for its own client, and takes no memory from others.
-            let own = new_usage();
-            let unread =
-                try_reserve((BUDGET_KIB / CONNECTION_DIVISOR) as usize * 1024, &own).unwrap();
-            let mut next = Box::pin(read(1));
-            let mut poll = || {
-                let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-                with_connection_usage(&own, || next.as_mut().poll(&mut cx)).is_ready()
+    #[tokio::test]
+    async fn calls_that_waited_for_the_process_keep_to_the_limit_of_their_connection() {
+        for (kib, granted) in [
+            ((BUDGET_KIB / CONNECTION_DIVISOR) / 4, 4),
+            (QUEUED_KIB_MAX + 1, 1),
+        ] {
+            let (_, [own, other]) = connections();
+            let others = other.try_reserve(ALL_BYTES).unwrap();
+            let mut calls: Vec<_> = (0..6).map(|_| Box::pin(own.reserve(kib))).collect();
+            let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+            let mut permits = Vec::new();
+            let mut poll_all = || {
+                calls.retain_mut(|call| {
+                    let polled = call.as_mut().poll(&mut cx);
+                    polled
+                        .map(|permit| permits.push(permit.unwrap()))
+                        .is_pending()
+                });
             };
-            assert!(!poll());
-            assert!(read(1).await.0.is_ok(), "others have room");
-            drop(unread);
+            poll_all();
+            drop(others);
+            tokio::time::sleep(BUDGET_POLL_INTERVAL * 2).await;
+            poll_all();
+            assert_eq!(permits.len(), granted, "{kib} KiB");
+            drop((calls, permits));
             assert_eq!(own.reserved_kib.load(Ordering::Relaxed), 0);
-            assert!(read(1).await.0.is_ok());
-        });
-    }
-
-    #[test]
-    fn calls_that_waited_for_the_process_keep_to_the_limit_of_their_connection() {
-        run(async {
-            let _turn = BUDGET_TESTS.lock().await;
-            for (kib, granted) in [
-                ((BUDGET_KIB / CONNECTION_DIVISOR) / 4, 4),
-                (QUEUED_KIB_MAX + 1, 1),
-            ] {
-                let others = BUDGET.free.acquire_many(BUDGET_KIB).await.unwrap();
-                let own = new_usage();
-                let mut calls: Vec<_> = (0..6).map(|_| Box::pin(reserve(kib))).collect();
-                let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-                let mut permits = Vec::new();
-                let mut poll_all = || {
-                    calls.retain_mut(|call| {
-                        let polled = with_connection_usage(&own, || call.as_mut().poll(&mut cx));
-                        polled
-                            .map(|permit| permits.push(permit.unwrap()))
-                            .is_pending()
-                    });
-                };
-                poll_all();
-                drop(others);
-                tokio::time::sleep(BUDGET_POLL_INTERVAL * 2).await;
-                poll_all();
-                assert_eq!(permits.len(), granted, "{kib} KiB");
-                drop((calls, permits));
-                assert_eq!(own.reserved_kib.load(Ordering::Relaxed), 0);
-            }
-        });
+        }
     }
 
     #[test]

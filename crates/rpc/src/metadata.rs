@@ -26,15 +26,6 @@ pub enum ClientApiVersion {
     Invalid,
 }
 
-impl Metadata {
-    /// Returns a number for the connection of the call that is being handled on this thread, or 0 outside of a call. No other
-    /// open connection has it.
-    #[doc(hidden)]
-    pub fn current_connection() -> u64 {
-        crate::connection_info::CallOrigin::current().connection
-    }
-}
-
 impl std::fmt::Debug for Metadata {
     /// Shows everything but the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

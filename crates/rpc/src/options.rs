@@ -27,7 +27,7 @@ pub struct Options {
     pub drain_ms: u64,
     /// Maximum number of unread response bytes per connection. Above it, the streams of the connection wait and new
     /// calls are held back. At four times as many the connection is closed. Large responses do not count towards that
-    /// second limit: they have a limit for the whole process.
+    /// second limit: they have a limit for the whole server.
     pub connection_unsent_max_bytes: usize,
     /// Maximum number of unread response bytes per connection thread. The threads share the sum. Above it, every connection
     /// with unread responses waits as if it had reached its own limit. At four times as many, connections that add to it are

@@ -8,13 +8,15 @@ use bytes::Bytes;
 use quorate_profile::{Profile, cpu_profile, heap_profile, thread_profile};
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use crate::call::Call;
+use crate::http_route::{HttpRoute, V2Api};
 use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::redirect::redirect_to;
-use crate::service::{LoadShedder, V2Api};
 use crate::service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
+use crate::shedder::LoadShedder;
 use crate::status::Status;
 
 const PREFIX: &str = "/debug/pprof/";
@@ -92,6 +94,21 @@ impl<S: Service> Service for ProfiledService<S> {
         self.inner.stream(method, metadata, inbound, outbound)
     }
 
+    #[inline]
+    fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
+        self.inner.unary_call(method, call, body)
+    }
+
+    fn stream_call(
+        &self,
+        method: Method,
+        call: Call,
+        inbound: RequestStream,
+        outbound: ResponseSink,
+    ) -> LocalBoxFuture<Result<(), Status>> {
+        self.inner.stream_call(method, call, inbound, outbound)
+    }
+
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
         let Some(command_line) = &self.command_line else {
             return self.inner.http(request);
@@ -128,6 +145,10 @@ impl<S: Service> Service for ProfiledService<S> {
             Some(_) => error(404, "Unknown profile"),
         };
         Box::pin(std::future::ready(response))
+    }
+
+    fn http_routes(&self) -> &[HttpRoute] {
+        self.inner.http_routes()
     }
 
     fn v2_api(&self) -> Option<&V2Api> {

@@ -31,6 +31,7 @@ use crate::api_server::THREADS_MAX;
 use crate::connection_info::CallOrigin;
 use crate::metrics::ThreadMetrics;
 use crate::shared_count::SharedCount;
+use crate::shared_resources::ResourceSlot;
 use crate::status::Status;
 
 mod admission;
@@ -66,6 +67,8 @@ pub struct Mailboxes {
     waiting_cost: Arc<AtomicUsize>,
     /// Limit of that cost. Without it, each thread has a limit of its own.
     waiting_cost_max: Option<u64>,
+    /// Further resources that the services with these inboxes share.
+    pub(crate) resources: Arc<ResourceSlot>,
 }
 
 impl Mailboxes {
@@ -83,6 +86,7 @@ impl Mailboxes {
             inboxes: (0..threads).map(|_| Mailbox::default()).collect(),
             waiting_cost: Arc::default(),
             waiting_cost_max: None,
+            resources: Arc::default(),
         }
     }
 
@@ -198,6 +202,7 @@ impl RaftClient {
     /// sent them, if they can be reused.
     pub(crate) fn propose(
         self: &Rc<Self>,
+        origin: CallOrigin,
         request: Request,
         raw: Option<Bytes>,
         identity: Identity,
@@ -211,7 +216,7 @@ impl RaftClient {
                 raw,
                 identity,
             };
-            match self.admit(started, proposal) {
+            match self.admit(started, origin, proposal) {
                 Ok(Some(proposal)) => self
                     .outgoing
                     .borrow_mut()

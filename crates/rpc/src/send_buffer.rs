@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::memory_budget::{BUDGETED_BYTES_MIN, ConnectionUsage, MemoryPermit, try_reserve};
+use crate::memory_budget::{BUDGETED_BYTES_MIN, ConnectionUsage, MemoryBudget, MemoryPermit};
 use crate::message::{Message, MessageChunk};
 use crate::shared_count::SharedCount;
 
@@ -34,27 +34,12 @@ impl BudgetLimits {
 /// Number of unsent bytes up to which a connection stays open although its thread exceeds the hard limit.
 const FAIR_SHARE_BYTES: usize = 256 * 1024;
 
-thread_local! {
-    /// True while a call is polled whose connection holds calls back.
-    static IS_HELD_BACK: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Runs `poll`, which polls a call. If `is_held_back` is true, the caller must poll the call again when that has ended.
-pub(crate) fn with_held_back<T>(is_held_back: bool, poll: impl FnOnce() -> T) -> T {
-    let before = IS_HELD_BACK.replace(is_held_back);
-    let result = poll();
-    IS_HELD_BACK.set(before);
-    result
-}
-
-/// Waits while the connection of the call that is being polled holds calls back. Reads that have waited for the same read
-/// index would otherwise all respond at once, and exceed the hard limit.
-pub(crate) async fn wait_for_reader() {
-    std::future::poll_fn(|_| match IS_HELD_BACK.get() {
-        true => Poll::Pending,
-        false => Poll::Ready(()),
-    })
-    .await;
+/// Senders of a connection that wait until its client reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pause {
+    None,
+    Streams,
+    StreamsAndCalls,
 }
 
 /// Counts bytes that wait for a reader. The parent counts them too.
@@ -65,7 +50,7 @@ pub(crate) struct ByteBudget {
     unreserved: Cell<usize>,
     /// Number of `bytes` that children count.
     of_children: Cell<usize>,
-    /// True if a call may have been held back since the tasks were last woken.
+    /// True if a call has had to wait since [`ByteBudget::wake_if_resumed`] last woke the tasks.
     has_held_calls: Cell<bool>,
     /// Total number of bytes sent so far, by which a stalled reader is detected.
     sent: Cell<u64>,
@@ -79,7 +64,7 @@ pub(crate) struct ByteBudget {
     is_queued: Cell<bool>,
     /// Memory used by large responses of the connection to which this budget belongs.
     usage: Arc<ConnectionUsage>,
-    /// In the budget of a thread: its part of `bytes` and of `unreserved` in the process, to which the limits apply.
+    /// In the budget of a thread: its part of `bytes` and of `unreserved` in the server, to which the limits apply.
     shared: Option<Box<[SharedCount; 2]>>,
 }
 
@@ -91,14 +76,21 @@ impl ByteBudget {
     }
 
     pub(crate) fn with_limits(parent: Option<Rc<ByteBudget>>, limits: BudgetLimits) -> Rc<Self> {
-        Rc::new(Self::with_usage(parent, limits, Arc::default()))
+        let memory = parent.as_ref().map(|parent| parent.usage.budget().clone());
+        let usage = ConnectionUsage::new(memory.unwrap_or_default());
+        Rc::new(Self::with_usage(parent, limits, usage))
     }
 
     /// Creates the budget of a thread. Its limits apply to `sums`, in which the budgets of the other threads count too.
-    pub(crate) fn for_thread(limits: BudgetLimits, sums: [Arc<AtomicUsize>; 2]) -> Rc<Self> {
+    /// The large responses of its connections reserve their memory in `memory`.
+    pub(crate) fn for_thread(
+        limits: BudgetLimits,
+        sums: [Arc<AtomicUsize>; 2],
+        memory: Arc<MemoryBudget>,
+    ) -> Rc<Self> {
         Rc::new(Self {
             shared: Some(Box::new(sums.map(SharedCount::new))),
-            ..Self::with_usage(None, limits, Arc::default())
+            ..Self::with_usage(None, limits, ConnectionUsage::new(memory))
         })
     }
 
@@ -195,14 +187,44 @@ impl ByteBudget {
         is_over(self) || (bytes > 0 && self.parent.as_deref().is_some_and(is_over))
     }
 
-    /// Returns true if the calls of a paused connection must wait. Streams that are not read stop at half of the hard limit,
-    /// and hold no calls back.
-    pub(crate) fn holds_calls_back(&self) -> bool {
-        let holds = self.is_paused()
-            && (self.bytes.get() > self.of_children.get()
-                || self.unreserved.get() >= self.limits.hard_limit_bytes / 4 * 3);
-        self.has_held_calls.set(self.has_held_calls.get() || holds);
-        holds
+    /// Returns the senders that must wait on this connection. A pause stops its calls too, unless only its streams have unread
+    /// bytes, and these are below three quarters of the hard limit. Streams that are not read stop at half of that limit, so
+    /// they alone never stop the calls.
+    fn pause(&self) -> Pause {
+        if !self.is_paused() {
+            return Pause::None;
+        }
+        let is_only_streams = self.bytes.get() <= self.of_children.get();
+        let is_near_hard_limit = self.unreserved.get() >= self.limits.hard_limit_bytes / 4 * 3;
+        if is_only_streams && !is_near_hard_limit {
+            Pause::Streams
+        } else {
+            Pause::StreamsAndCalls
+        }
+    }
+
+    /// Becomes ready when the task of this connection may start calls.
+    pub(crate) fn poll_may_start_calls(&self, cx: &Context<'_>) -> Poll<()> {
+        if self.pause() != Pause::StreamsAndCalls {
+            return Poll::Ready(());
+        }
+        self.has_held_calls.set(true);
+        self.wake_on_release(cx.waker());
+        Poll::Pending
+    }
+
+    /// Becomes ready when a started call of this connection may go on. `waiter` keeps the call's place among the waiting children.
+    pub(crate) fn poll_calls_resumed(
+        self: &Rc<Self>,
+        cx: &mut Context<'_>,
+        waiter: &mut Option<Rc<Self>>,
+    ) -> Poll<()> {
+        if self.pause() != Pause::StreamsAndCalls {
+            return Poll::Ready(());
+        }
+        self.has_held_calls.set(true);
+        let waiter = waiter.get_or_insert_with(|| Self::for_stream(self));
+        waiter.poll_below(cx, usize::MAX)
     }
 
     /// Becomes ready when fewer than `max` bytes are counted here and the parent is not paused. Only one task may wait.
@@ -322,7 +344,13 @@ impl ByteBudget {
     /// Wakes all tasks that wait for this budget, unless it is paused and has no calls to let go. This is needed because a pause can also end
     /// through the parent, which does not wake them.
     pub(crate) fn wake_if_resumed(&self) {
-        if !self.is_paused() || (self.has_held_calls.take() && !self.holds_calls_back()) {
+        let has_resumed = match self.pause() {
+            Pause::None => true,
+            Pause::Streams => self.has_held_calls.get(),
+            Pause::StreamsAndCalls => false,
+        };
+        if has_resumed {
+            self.has_held_calls.set(false);
             let waker = self.waker.borrow_mut().take();
             waker.into_iter().for_each(Waker::wake);
             self.wake_children();
@@ -376,7 +404,7 @@ impl SendBuf {
         let room = room.or_else(|| {
             let is_large = remaining >= BUDGETED_BYTES_MIN;
             is_large
-                .then(|| try_reserve(remaining, &budget.usage))
+                .then(|| budget.usage.try_reserve(remaining))
                 .flatten()
                 .map(Arc::new)
         });
@@ -534,6 +562,24 @@ mod tests {
         assert_eq!(wakes.0.load(Ordering::SeqCst), 2);
         assert!(is_ready(&one, &wakes) && is_ready(&two, &wakes));
         drop(second);
+    }
+
+    #[test]
+    fn unread_streams_stop_calls_only_near_the_hard_limit() {
+        let (_, connection, [stream, _]) = tree();
+        let mut unread = stream.hold(1_500_000);
+        assert_eq!(connection.pause(), Pause::Streams);
+        let response = connection.hold(1);
+        let wakes = Arc::new(Wakes::default());
+        let (waker, mut waiter) = (Waker::from(wakes.clone()), None);
+        let mut poll =
+            || connection.poll_calls_resumed(&mut Context::from_waker(&waker), &mut waiter);
+        assert!(poll().is_pending());
+        drop(response);
+        connection.wake_if_resumed();
+        assert!(wakes.0.load(Ordering::SeqCst) == 1 && poll().is_ready());
+        unread.resize(2_250_000);
+        assert_eq!(connection.pause(), Pause::StreamsAndCalls);
     }
 
     #[test]

@@ -5,16 +5,17 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
+
 use crate::clock::Clock;
 use crate::coarse_clock::CoarseClock;
 use crate::deadline::Deadlines;
 use crate::http2::{ConnectionState, TurnQueue};
-use crate::memory_budget::{is_memory_low, slow_reader_limit};
 use crate::metrics::ThreadMetrics;
 use crate::options::Options;
-use crate::process_budgets::ProcessBudgets;
 use crate::request_budget::RequestQuota;
 use crate::send_buffer::{BudgetLimits, ByteBudget};
+use crate::server_budgets::ServerBudgets;
 
 /// Interval of the thread's coarse clock, in milliseconds.
 pub(crate) const TICK_MS: u64 = 20;
@@ -39,12 +40,14 @@ const INSPECT_MS: u64 = 500;
 #[derive(Debug)]
 pub(crate) struct ThreadState {
     pub(crate) options: Options,
-    pub(crate) budgets: ProcessBudgets,
+    pub(crate) budgets: ServerBudgets,
     pub(crate) clock: Clock,
     pub(crate) now_ms: CoarseClock,
     pub(crate) deadlines: Rc<Deadlines>,
     /// Response bytes that clients have not read yet.
     pub(crate) unsent: Rc<ByteBudget>,
+    /// Read buffer of all HTTP/2 connections.
+    pub(crate) read_buffer: RefCell<BytesMut>,
     /// Number of calls in progress.
     streams: Cell<usize>,
     pub(crate) metrics: Arc<ThreadMetrics>,
@@ -64,13 +67,13 @@ impl ThreadState {
     /// Creates the state of a thread that shares no budgets with others.
     #[cfg(test)]
     pub(crate) fn new(options: Options, clock: Clock, metrics: Arc<ThreadMetrics>) -> Rc<Self> {
-        let budgets = ProcessBudgets::new(&options, crate::process_budgets::WINDOW_BUDGET_BYTES);
+        let budgets = ServerBudgets::new(&options, crate::server_budgets::WINDOW_BUDGET_BYTES);
         Self::with_budgets(options, budgets, clock, metrics)
     }
 
     pub(crate) fn with_budgets(
         options: Options,
-        budgets: ProcessBudgets,
+        budgets: ServerBudgets,
         clock: Clock,
         metrics: Arc<ThreadMetrics>,
     ) -> Rc<Self> {
@@ -79,7 +82,12 @@ impl ThreadState {
             clock,
             now_ms: CoarseClock::new(clock),
             deadlines: Rc::default(),
-            unsent: ByteBudget::for_thread(unsent_limits, budgets.unsent.clone()),
+            unsent: ByteBudget::for_thread(
+                unsent_limits,
+                budgets.unsent.clone(),
+                budgets.responses.clone(),
+            ),
+            read_buffer: RefCell::default(),
             streams: Cell::new(0),
             metrics,
             busy_connections: TurnQueue::default(),
@@ -137,9 +145,10 @@ impl ThreadState {
 
     /// Closes connections whose clients read too slowly, and checks the keep-alive and the timeouts of all connections.
     fn inspect_connections(&self, now_ms: u64) {
+        let memory = &self.budgets.responses;
         let is_memory_short =
-            is_memory_low() || self.unsent.total_bytes() >= self.budgets.unsent_max_bytes / 2;
-        let slow_limit = slow_reader_limit();
+            memory.is_low() || self.unsent.total_bytes() >= self.budgets.unsent_max_bytes / 2;
+        let slow_limit = memory.slow_reader_limit();
         self.for_each_connection(|connection| {
             // This must run at every inspection, since it records since when a client is slow.
             let slow = Duration::from_millis(connection.measure_slow_ms(now_ms));

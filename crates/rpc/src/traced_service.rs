@@ -15,15 +15,16 @@ use quorate_trace::{Span, Tracer};
 
 use self::request_span::RequestSpan;
 pub(crate) use self::stream_spans::StreamSpans;
+use crate::call::Call;
+use crate::http_route::{HttpRoute, V2Api};
 use crate::message::Message;
 use crate::metadata::Metadata;
 use crate::method::Method;
-use crate::service::{LoadShedder, V2Api};
 use crate::service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
 };
+use crate::shedder::LoadShedder;
 use crate::status::{Code, Status};
-use crate::trace_headers::TraceHeaders;
 
 /// Instrumentation scope of the server spans. Queries and filters that were written for etcd use it.
 const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
@@ -56,10 +57,10 @@ impl<S> TracedService<S> {
 
     /// Starts the server span of a call. Returns `None` if tracing is off or the call is not sampled.
     #[inline]
-    fn start_span(&self, method: Method) -> Option<CallSpan> {
+    fn start_span(&self, method: Method, call: &mut Call) -> Option<CallSpan> {
         let tracer = self.tracer.as_ref()?;
         let name = method.path().trim_start_matches('/');
-        let headers = TraceHeaders::take_current();
+        let headers = call.trace.take();
         let (parent, state) = match &headers {
             Some(headers) => (&headers.parent[..], &headers.state[..]),
             None => Default::default(),
@@ -78,29 +79,43 @@ impl<S> TracedService<S> {
 }
 
 impl<S: Service> Service for TracedService<S> {
-    #[inline]
     fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
-        let Some(call) = self.start_span(method) else {
-            return self.inner.unary(method, metadata, body);
-        };
-        let request = RequestSpan::start(&call.0, method, &body);
-        trace_unary(call, request, self.inner.unary(method, metadata, body))
+        self.unary_call(method, Call::resume(metadata), body)
     }
 
     fn stream(
         &self,
         method: Method,
         metadata: Metadata,
+        inbound: RequestStream,
+        outbound: ResponseSink,
+    ) -> LocalBoxFuture<Result<(), Status>> {
+        self.stream_call(method, Call::resume(metadata), inbound, outbound)
+    }
+
+    #[inline]
+    fn unary_call(&self, method: Method, mut call: Call, body: Bytes) -> UnaryResponse {
+        let Some(span) = self.start_span(method, &mut call) else {
+            return self.inner.unary_call(method, call, body);
+        };
+        let request = RequestSpan::start(&span.0, method, &body);
+        trace_unary(span, request, self.inner.unary_call(method, call, body))
+    }
+
+    fn stream_call(
+        &self,
+        method: Method,
+        mut call: Call,
         mut inbound: RequestStream,
         mut outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {
-        let Some(call) = self.start_span(method) else {
-            return self.inner.stream(method, metadata, inbound, outbound);
+        let Some(span) = self.start_span(method, &mut call) else {
+            return self.inner.stream_call(method, call, inbound, outbound);
         };
-        let spans = Rc::new(RefCell::new(StreamSpans::new(call, method)));
+        let spans = Rc::new(RefCell::new(StreamSpans::new(span, method)));
         inbound.set_spans(spans.clone());
         outbound.set_spans(spans.clone());
-        let served = self.inner.stream(method, metadata, inbound, outbound);
+        let served = self.inner.stream_call(method, call, inbound, outbound);
         Box::pin(async move {
             let end = served.await;
             spans.borrow_mut().call.set_status(end.as_ref().err());
@@ -110,6 +125,10 @@ impl<S: Service> Service for TracedService<S> {
 
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
         self.inner.http(request)
+    }
+
+    fn http_routes(&self) -> &[HttpRoute] {
+        self.inner.http_routes()
     }
 
     fn v2_api(&self) -> Option<&V2Api> {

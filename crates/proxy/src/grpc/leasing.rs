@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue};
-use quorate_rpc::{Code, Metadata, Method, Status};
+use quorate_rpc::{Call, Code, Method, Status};
 
 use super::message::{decode, encode};
 use super::namespace::Namespace;
@@ -33,7 +33,7 @@ pub(super) async fn write(
     proxy: &Proxy,
     prefix: &Namespace,
     method: Method,
-    metadata: &Metadata,
+    call: &Call,
     body: &Bytes,
 ) -> Result<Bytes, Status> {
     let request = match method {
@@ -45,11 +45,11 @@ pub(super) async fn write(
     if guarded.compare.is_empty() {
         // A transaction that only reads needs no entry in the log.
         let body = proxy.prepare(method, body.clone())?;
-        return proxy.forward(method, metadata, body).await;
+        return proxy.forward(method, call, body).await;
     }
     let mut wait = RETRY_MIN;
     loop {
-        let response = commit(proxy, metadata, &guarded).await?;
+        let response = commit(proxy, call, &guarded).await?;
         if response.succeeded {
             return inner_response(response);
         }
@@ -58,7 +58,7 @@ pub(super) async fn write(
                 continue;
             };
             for leasing_key in range.kvs.into_iter().filter(|kv| kv.value != REVOKE) {
-                commit(proxy, metadata, &revocation(leasing_key)).await?;
+                commit(proxy, call, &revocation(leasing_key)).await?;
             }
         }
         tokio::time::sleep(wait).await;
@@ -69,11 +69,11 @@ pub(super) async fn write(
 /// Sends a transaction to a member through the proxy's namespace and cache invalidation, and decodes the response.
 async fn commit(
     proxy: &Proxy,
-    metadata: &Metadata,
+    call: &Call,
     txn: &pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
     let body = proxy.prepare(Method::KvTxn, encode(txn))?;
-    decode(&proxy.write(Method::KvTxn, metadata, body).await?)
+    decode(&proxy.write(Method::KvTxn, call, body).await?)
 }
 
 /// Wraps a request in a transaction that runs it only if no leasing key exists for the keys that it writes. Otherwise

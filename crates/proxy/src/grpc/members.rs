@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_log::{Level, Logger, Record};
 use quorate_proto::etcdserverpb as pb;
-use quorate_rpc::{Metadata, Method, Status};
+use quorate_rpc::{Call, Metadata, Method, Status};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -100,7 +100,7 @@ async fn put_registration(
         ..Default::default()
     };
     proxy
-        .respond(Method::KvPut, &Metadata::default(), encode(&put))
+        .respond(Method::KvPut, &Call::default(), encode(&put))
         .await?;
     Ok(lease)
 }

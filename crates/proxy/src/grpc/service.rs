@@ -8,7 +8,7 @@ use quorate_go_std::GoDuration;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_rpc::{
-    Code, HttpRequest, HttpResponse, LocalBoxFuture, Message, Metadata, Method, MethodKind,
+    Call, Code, HttpRequest, HttpResponse, LocalBoxFuture, Message, Metadata, Method, MethodKind,
     Registry, RequestStream, ResponseSink, Service, Status, UnaryResponse,
 };
 use tokio::time::Instant;
@@ -28,13 +28,7 @@ pub(super) struct Proxy {
 
 impl Service for Proxy {
     fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
-        let proxy = self.clone();
-        UnaryResponse::later(async move {
-            let started = proxy.shared.options.logs_calls.then(Instant::now);
-            let result = proxy.respond(method, &metadata, body).await;
-            log_call(started, method, result.as_ref().err());
-            Ok(Message::from_encoded(&result?))
-        })
+        self.unary_call(method, Call::resume(metadata), body)
     }
 
     fn stream(
@@ -44,7 +38,27 @@ impl Service for Proxy {
         inbound: RequestStream,
         outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {
+        self.stream_call(method, Call::resume(metadata), inbound, outbound)
+    }
+
+    fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
         let proxy = self.clone();
+        UnaryResponse::later(async move {
+            let started = proxy.shared.options.logs_calls.then(Instant::now);
+            let result = proxy.respond(method, &call, body).await;
+            log_call(started, method, result.as_ref().err());
+            Ok(Message::from_encoded(&result?))
+        })
+    }
+
+    fn stream_call(
+        &self,
+        method: Method,
+        call: Call,
+        inbound: RequestStream,
+        outbound: ResponseSink,
+    ) -> LocalBoxFuture<Result<(), Status>> {
+        let (proxy, metadata) = (self.clone(), call.metadata);
         Box::pin(async move {
             let started = proxy.shared.options.logs_calls.then(Instant::now);
             let result = match method {
@@ -77,7 +91,7 @@ impl Proxy {
     pub(super) async fn respond(
         &self,
         method: Method,
-        metadata: &Metadata,
+        call: &Call,
         body: Bytes,
     ) -> Result<Bytes, Status> {
         if let Some(prefix) = &self.shared.leasing_prefix
@@ -86,21 +100,18 @@ impl Proxy {
                 Method::KvPut | Method::KvDeleteRange | Method::KvTxn
             )
         {
-            return Box::pin(leasing::write(self, prefix, method, metadata, &body)).await;
+            return Box::pin(leasing::write(self, prefix, method, call, &body)).await;
         }
         match (method, &self.shared.options.advertised_url) {
             (Method::ClusterMemberList, Some(url)) => {
                 Ok(encode(&Box::pin(members::list(self, url)).await))
             }
-            (Method::KvRange, _) => self.range(metadata, self.prepare(method, body)?).await,
+            (Method::KvRange, _) => self.range(call, self.prepare(method, body)?).await,
             _ if is_read(method) || method == Method::LeaseGrant => {
-                self.forward(method, metadata, self.prepare(method, body)?)
+                self.forward(method, call, self.prepare(method, body)?)
                     .await
             }
-            _ => {
-                self.write(method, metadata, self.prepare(method, body)?)
-                    .await
-            }
+            _ => self.write(method, call, self.prepare(method, body)?).await,
         }
     }
 
@@ -130,22 +141,22 @@ impl Proxy {
     pub(super) async fn forward(
         &self,
         method: Method,
-        metadata: &Metadata,
+        call: &Call,
         body: Bytes,
     ) -> Result<Bytes, Status> {
-        let (response, reservation) = self.upstream.unary(method, metadata, body).await?;
+        let (response, reservation) = self.upstream.unary(method, call, body).await?;
         Ok(reservation.attach(self.shared.namespace.response(method, response)?))
     }
 
     /// Serves a prepared `Range` request. A serializable one uses the cache, unless the caller requires a leader; any
     /// other one goes to a member and evicts the cached response to the same read.
-    async fn range(&self, metadata: &Metadata, body: Bytes) -> Result<Bytes, Status> {
+    async fn range(&self, call: &Call, body: Bytes) -> Result<Bytes, Status> {
         let mut request: pb::RangeRequest = decode(&body)?;
         let is_serializable = std::mem::replace(&mut request.serializable, true);
-        let key = (metadata.token.clone(), encode(&request));
+        let key = (call.metadata.token.clone(), encode(&request));
         // Only a member can tell whether it has a leader.
-        if !is_serializable || metadata.has_leader {
-            let response = self.forward(Method::KvRange, metadata, body).await?;
+        if !is_serializable || call.metadata.has_leader {
+            let response = self.forward(Method::KvRange, call, body).await?;
             // The caller must not get older data from the same read in its serializable form.
             self.shared.cache.lock().remove(&key);
             return Ok(response);
@@ -154,7 +165,7 @@ impl Proxy {
             Ok(response) => return Ok(response),
             Err(miss) => miss,
         };
-        let response = self.forward(Method::KvRange, metadata, body).await?;
+        let response = self.forward(Method::KvRange, call, body).await?;
         let (range, revision) = (
             KeyRange::new(&request.key, &request.range_end),
             revision(&response),
@@ -171,7 +182,7 @@ impl Proxy {
     pub(super) async fn write(
         &self,
         method: Method,
-        metadata: &Metadata,
+        call: &Call,
         body: Bytes,
     ) -> Result<Bytes, Status> {
         let mut invalidation = Invalidation {
@@ -179,7 +190,7 @@ impl Proxy {
             written: written_ranges(method, &body)?,
             revision: 0,
         };
-        let response = self.forward(method, metadata, body).await?;
+        let response = self.forward(method, call, body).await?;
         invalidation.revision = revision(&response);
         Ok(response)
     }

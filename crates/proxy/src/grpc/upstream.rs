@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client::{RawChannel, RawError, RawResponses, Settings};
 use quorate_proto::Decodable;
-use quorate_rpc::{ClientApiVersion, Code, Metadata, Method, Status};
+use quorate_rpc::{Call, ClientApiVersion, Code, Metadata, Method, Status};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -84,8 +84,8 @@ impl Upstream {
         method: Method,
         request: &impl prost::Message,
     ) -> Result<A, Status> {
-        let metadata = Metadata::default();
-        decode(&self.unary(method, &metadata, encode(request)).await?.0)
+        let call = Call::default();
+        decode(&self.unary(method, &call, encode(request)).await?.0)
     }
 
     /// Sends a unary call to a member. It is repeated on another member only if it is a read, or if it has not been
@@ -94,15 +94,15 @@ impl Upstream {
     pub(super) async fn unary(
         self: &Rc<Self>,
         method: Method,
-        metadata: &Metadata,
+        call: &Call,
         request: Bytes,
     ) -> Result<(Bytes, Reservation), Status> {
         self.check_size(&request)?;
         let bytes = request.len() + CALL_OVERHEAD_BYTES;
         let _permit = Permit::take(&self.pending_bytes, bytes, PENDING_BYTES_MAX)
             .ok_or(Status::REQUEST_TOO_MANY_REQUESTS)?;
-        let fields = fields(metadata)?;
-        let (process, client) = (&self.shared.responses, Metadata::current_connection());
+        let fields = fields(&call.metadata)?;
+        let (process, client) = (&self.shared.responses, call.origin().connection);
         let reservation = self.response_budgets.reservation(process, client);
         let attempt = async |connection: &Rc<Connection>| {
             let channel = reservation.gate(&connection.channel);

@@ -11,14 +11,15 @@ fn poll(acquire: &mut Acquire) -> Poll<FairPermit> {
     acquire.as_mut().poll(&mut cx)
 }
 
-fn wait(semaphore: &'static FairSemaphore, connection: u64, ms: Option<u64>) -> Acquire {
+fn wait(semaphore: &Arc<FairSemaphore>, connection: u64, ms: Option<u64>) -> Acquire {
     let origin = CallOrigin {
         connection,
-        timeout_ms: ms,
+        deadline: ms.map(|ms| Instant::now() + Duration::from_millis(ms)),
         ..CallOrigin::UNKNOWN
     };
-    let mut acquire: Acquire = Box::pin(semaphore.acquire());
-    assert!(origin.enter(|| poll(&mut acquire)).is_pending());
+    let semaphore = semaphore.clone();
+    let mut acquire: Acquire = Box::pin(async move { semaphore.acquire(origin).await });
+    assert!(poll(&mut acquire).is_pending());
     acquire
 }
 
@@ -40,12 +41,12 @@ fn order(mut calls: Vec<Acquire>) -> Vec<u64> {
 
 #[test]
 fn connections_get_equal_time_and_cancelled_calls_lose_no_permit() {
-    static READS: FairSemaphore = FairSemaphore::new("test", 0);
-    drop(wait(&READS, 6, None));
-    READS.state.lock().has_caller_left = false;
+    let reads = FairSemaphore::new("test", 0, Arc::default());
+    drop(wait(&reads, 6, None));
+    reads.state.lock().has_caller_left = false;
     let connections = [2; 40].into_iter().chain([4; 40]);
-    let mut calls: Vec<_> = connections.map(|c| wait(&READS, c, None)).collect();
-    READS.grow_to(1);
+    let mut calls: Vec<_> = connections.map(|c| wait(&reads, c, None)).collect();
+    reads.grow_to(1);
     let mut slow_turns = 0;
     for _ in 0..44 {
         let mut permit = take_granted(&mut calls);
@@ -53,37 +54,37 @@ fn connections_get_equal_time_and_cancelled_calls_lose_no_permit() {
         slow_turns += u32::from(is_slow);
         permit.semaphore = None;
         let held = Duration::from_millis(if is_slow { 10 } else { 1 });
-        READS.release(permit.connection, held, Instant::now());
+        reads.release(permit.connection, held, Instant::now());
     }
     assert_eq!(slow_turns, 4);
     drop(calls);
-    let state = READS.state.lock();
+    let state = reads.state.lock();
     assert!(state.in_use == 0 && state.waiters.is_empty() && state.turns.is_none());
 }
 
 #[test]
 fn late_calls_are_not_refused_but_served_last_and_newest_first() {
-    static HASHES: FairSemaphore = FairSemaphore::new("test", 0);
-    let timeouts = [(2, Some(0)), (4, Some(1)), (6, Some(3_600_000)), (8, None)];
-    let calls = timeouts.map(|(connection, ms)| wait(&HASHES, connection, ms));
-    HASHES.grow_to(1);
+    let hashes = FairSemaphore::new("test", 0, Arc::default());
+    let timeouts = [(2, Some(0)), (4, Some(0)), (6, Some(3_600_000)), (8, None)];
+    let calls = timeouts.map(|(connection, ms)| wait(&hashes, connection, ms));
+    hashes.grow_to(1);
     assert_eq!(order(calls.into()), [6, 8, 4, 2]);
 }
 
 #[tokio::test]
 async fn newest_call_gets_every_second_permit_while_callers_leave() {
-    static HASHES: FairSemaphore = FairSemaphore::new("test", 0);
-    let mut leaving: Vec<_> = (0..4).map(|_| wait(&HASHES, 2, None)).collect();
-    let mut calls: Vec<_> = (2..=8).map(|n| wait(&HASHES, 2 * n, None)).collect();
+    let hashes = FairSemaphore::new("test", 0, Arc::default());
+    let mut leaving: Vec<_> = (0..4).map(|_| wait(&hashes, 2, None)).collect();
+    let mut calls: Vec<_> = (2..=8).map(|n| wait(&hashes, 2 * n, None)).collect();
     tokio::time::sleep(UNSERVED_WAIT_MIN).await;
     leaving.clear();
-    assert_eq!(HASHES.unserved(), ("test", 4));
-    HASHES.grow_to(1);
+    assert_eq!(hashes.unserved.get(), 4);
+    hashes.grow_to(1);
     let mut served = Vec::new();
     for _ in 0..4 {
         let permit = take_granted(&mut calls);
         served.push(permit.connection);
-        HASHES.state.lock().has_caller_left = true;
+        hashes.state.lock().has_caller_left = true;
     }
     assert_eq!(served, [16, 4, 14, 6]);
     assert_eq!(order(calls), [12, 8, 10], "nobody leaves any more");
@@ -91,10 +92,10 @@ async fn newest_call_gets_every_second_permit_while_callers_leave() {
 
 #[test]
 fn added_permits_go_to_waiting_calls() {
-    static READS: FairSemaphore = FairSemaphore::new("test", 0);
-    let mut calls: Vec<_> = (0..5).map(|_| wait(&READS, 2, None)).collect();
-    READS.grow_to(4);
-    READS.grow_to(2);
+    let reads = FairSemaphore::new("test", 0, Arc::default());
+    let mut calls: Vec<_> = (0..5).map(|_| wait(&reads, 2, None)).collect();
+    reads.grow_to(4);
+    reads.grow_to(2);
     let polled: Vec<_> = calls.iter_mut().map(poll).collect();
     assert_eq!(polled.iter().filter(|poll| poll.is_ready()).count(), 4);
 }

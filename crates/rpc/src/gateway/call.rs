@@ -11,8 +11,6 @@ use super::call_record::CallRecord;
 use super::connection::ClientConnection;
 use super::json_writer::{JsonWriter, Malformed};
 use super::response::status_json;
-use crate::connection_info::CallOrigin;
-use crate::memory_budget::{is_memory_low, with_connection_usage};
 use crate::message_reader::PREFIX_BYTES;
 use crate::method::MethodKind;
 use crate::send_buffer::{BudgetPermit, SendBuf};
@@ -54,10 +52,7 @@ impl RunningCall {
     /// Polls the handler, and records the result. The call also ends at its timeout, at a stop of the server, or when
     /// the client closes the connection.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        let usage = self.client.unsent().connection_usage().clone();
-        let origin = CallOrigin::new(self.client.info(), None);
-        let poll = || origin.enter(|| self.handler.as_mut().poll(cx));
-        let end = match with_connection_usage(&usage, poll) {
+        let end = match self.handler.as_mut().poll(cx) {
             Poll::Ready(end) => end,
             Poll::Pending => match self.end.as_mut().poll(cx) {
                 Poll::Ready(status) => Err(status),
@@ -220,8 +215,10 @@ impl CallBody {
                 self.writer = Some(JsonWriter::new(self.output, len, &mut self.text));
             }
             // A long line is a copy for this client alone, so it is only made while there is enough memory.
-            let is_whole_line =
-                self.is_stream && !self.client.unsent().is_paused() && !is_memory_low();
+            let unsent = self.client.unsent();
+            let is_whole_line = self.is_stream
+                && !unsent.is_paused()
+                && !unsent.connection_usage().budget().is_low();
             let max_bytes = if is_whole_line {
                 LINE_BYTES
             } else {

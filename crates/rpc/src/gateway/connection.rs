@@ -9,7 +9,9 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::call::{Call, CallConnection};
 use crate::connection_info::ConnectionInfo;
+use crate::metadata::Metadata;
 use crate::request_budget::RequestQuota;
 use crate::send_buffer::ByteBudget;
 use crate::thread_state::ThreadState;
@@ -164,10 +166,8 @@ impl<T: AsyncRead + Unpin> PollEnd for RefCell<Shared<T>> {
 pub(crate) struct ClientConnection {
     /// `None` if the owner of the connection notices its end, and then drops the calls.
     io: Option<Rc<dyn PollEnd>>,
-    info: Rc<ConnectionInfo>,
+    connection: Rc<CallConnection>,
     requests: Rc<RequestQuota>,
-    /// Response bytes that the client has not read.
-    unsent: Rc<ByteBudget>,
 }
 
 impl ClientConnection {
@@ -178,23 +178,22 @@ impl ClientConnection {
         Self {
             io: Some(io.0.clone()),
             requests: thread.new_request_quota(info.remote),
-            info,
-            unsent: thread.new_connection_budget(),
+            connection: CallConnection::new(info, thread.new_connection_budget()),
         }
     }
 
     /// Creates the state for one stream of an HTTP/2 connection.
-    pub(crate) fn for_stream(
-        info: Rc<ConnectionInfo>,
-        requests: Rc<RequestQuota>,
-        unsent: Rc<ByteBudget>,
-    ) -> Self {
+    pub(crate) fn for_stream(connection: Rc<CallConnection>, requests: Rc<RequestQuota>) -> Self {
         Self {
             io: None,
-            info,
+            connection,
             requests,
-            unsent,
         }
+    }
+
+    /// Creates a call on this connection, without a certificate.
+    pub(crate) fn new_call(&self, metadata: Metadata) -> Call {
+        Call::new(&self.connection, metadata)
     }
 
     /// Returns the state for the call of a websocket, which reads the connection itself.
@@ -206,7 +205,7 @@ impl ClientConnection {
     }
 
     pub(crate) fn info(&self) -> &Rc<ConnectionInfo> {
-        &self.info
+        &self.connection.info
     }
 
     /// Returns the memory that the connection's requests may use.
@@ -216,7 +215,7 @@ impl ClientConnection {
 
     /// Returns the budget that counts the response bytes which the client has not read.
     pub(crate) fn unsent(&self) -> &Rc<ByteBudget> {
-        &self.unsent
+        &self.connection.unsent
     }
 
     /// Becomes ready when the client has closed its side of the connection. Stays pending for an HTTP/2 stream or a

@@ -171,13 +171,13 @@ impl<S: Service> Gateway<S> {
         responses: Rc<PendingResponses>,
         client: &ClientConnection,
     ) -> LocalBoxFuture<Result<(), Status>> {
-        let method = record.method();
+        let (method, call) = (record.method(), client.new_call(metadata));
         let unsent = ByteBudget::for_stream(client.unsent());
         if method.kind() != MethodKind::Unary {
             let max_bytes = self.thread.options.stream_unsent_max_bytes;
             let sink = ResponseSink::for_gateway(responses, unsent, max_bytes);
             let requests = RequestStream::for_gateway(requests);
-            return self.service.stream(method, metadata, requests, sink);
+            return self.service.stream_call(method, call, requests, sink);
         }
         let (service, record) = (self.service.clone(), record.clone());
         let info = client.info().clone();
@@ -191,7 +191,7 @@ impl<S: Service> Gateway<S> {
             } else {
                 Bytes::new()
             };
-            let result = service.unary(method, metadata, request).wait().await;
+            let result = service.unary_call(method, call, request).wait().await;
             if let Some(took) = record.end(&result) {
                 let metrics = &record.thread().metrics;
                 slow_calls::report(metrics, took, info.remote, (method, &kept), &result);

@@ -3,37 +3,32 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
 use super::{MessageStream, ResponseWriter, slow_calls};
-use crate::client_certificate::{ClientCertificate, with_certificate};
-use crate::connection_info::{CallOrigin, ConnectionInfo};
+use crate::call::{Call, CallConnection};
 use crate::deadline::Deadline;
 use crate::large_read::Pieces;
-use crate::memory_budget::{ConnectionUsage, with_connection_usage};
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::method::{Method, MethodKind};
 use crate::metrics::CallStart;
 use crate::request_budget::Reservation;
-use crate::send_buffer::{ByteBudget, with_held_back};
+use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, Service, UnaryResponse};
 use crate::status::Status;
 use crate::thread_state::{StreamGuard, ThreadState};
-use crate::trace_headers::{TraceHeaders, with_trace_headers};
 
 /// Running call. Ready when it has ended.
-pub(crate) enum Call<S> {
+pub(crate) enum RunningCall<S> {
     Unary(Box<Unary<S>>),
     Stream(Box<Stream>),
     /// Request other than gRPC.
     Http(LocalBoxFuture<()>),
 }
 
-impl<S: Service> Future for Call<S> {
+impl<S: Service> Future for RunningCall<S> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -45,7 +40,7 @@ impl<S: Service> Future for Call<S> {
     }
 }
 
-impl<S> Call<S> {
+impl<S> RunningCall<S> {
     /// Ends a bidirectional stream, which would not end by itself. Other calls continue.
     pub(crate) fn stop(&mut self) {
         if let Self::Stream(stream) = self {
@@ -56,13 +51,9 @@ impl<S> Call<S> {
 
 /// Data of any kind of call.
 pub(crate) struct CallContext {
-    /// Trace context of the client, until the service is called.
-    pub(crate) trace: Option<Box<TraceHeaders>>,
     pub(crate) deadline: Option<Deadline>,
-    pub(crate) client: Rc<ConnectionInfo>,
+    pub(crate) connection: Rc<CallConnection>,
     pub(crate) thread: StreamGuard,
-    /// Memory that the connection's large responses use.
-    pub(crate) share: Arc<ConnectionUsage>,
 }
 
 impl CallContext {
@@ -77,17 +68,6 @@ impl CallContext {
         self.thread
             .metrics
             .call_ended(method, started, now_ms.get(), *clock)
-    }
-
-    fn origin(&self) -> CallOrigin {
-        let now_ms = self.thread.now_ms.get();
-        let timeout_ms = self.deadline.as_ref().map(|d| d.left_ms(now_ms));
-        CallOrigin::new(&self.client, timeout_ms)
-    }
-
-    /// Runs `poll`, which polls the call's handler, so that its memory and its work count towards the connection.
-    fn enter<T>(&self, poll: impl FnOnce() -> T) -> T {
-        with_connection_usage(&self.share, || self.origin().enter(poll))
     }
 
     /// Returns true if the call's deadline has passed. Otherwise registers the task to wake when it does.
@@ -111,10 +91,9 @@ pub(crate) struct Unary<S> {
     context: CallContext,
     service: Rc<S>,
     method: Method,
-    metadata: Metadata,
-    certificate: Option<ClientCertificate>,
+    /// Context for the service, until the request has arrived.
+    call: Call,
     response: ResponseWriter,
-    unsent: Rc<ByteBudget>,
     /// Budget to wait on if the client has left too many other responses unread.
     paused: Option<Rc<ByteBudget>>,
     step: Step,
@@ -129,10 +108,9 @@ impl<S: Service> Unary<S> {
     pub(crate) fn new(
         context: CallContext,
         service: Rc<S>,
-        (method, metadata, certificate): (Method, Metadata, Option<ClientCertificate>),
+        (method, call): (Method, Call),
         inbound: MessageStream,
         response: ResponseWriter,
-        unsent: Rc<ByteBudget>,
     ) -> Self {
         let started = context.start_time();
         Self {
@@ -142,10 +120,8 @@ impl<S: Service> Unary<S> {
             context,
             service,
             method,
-            metadata,
-            certificate,
+            call,
             response,
-            unsent,
             paused: None,
             step: Step::Receiving(inbound),
         }
@@ -167,19 +143,7 @@ impl<S: Service> Unary<S> {
             Step::Done => return Poll::Ready(()),
         };
         let answer = match &mut self.step {
-            Step::Handling(future) => {
-                let is_held_back = self.unsent.holds_calls_back();
-                let poll = || self.context.enter(|| future.as_mut().poll(cx));
-                let answer = with_held_back(is_held_back, poll);
-                if is_held_back && answer.is_pending() {
-                    let stream = || ByteBudget::for_stream(&self.unsent);
-                    let paused = self.paused.get_or_insert_with(stream);
-                    if paused.poll_below(cx, usize::MAX).is_ready() {
-                        cx.waker().wake_by_ref();
-                    }
-                }
-                answer
-            }
+            Step::Handling(future) => future.as_mut().poll(cx),
             _ => answer,
         };
         match answer {
@@ -229,10 +193,9 @@ impl<S: Service> Unary<S> {
         let Step::Receiving(inbound) = &mut self.step else {
             return Poll::Pending;
         };
-        if self.unsent.holds_calls_back() && !inbound.has_reservation() {
-            let stream = || ByteBudget::for_stream(&self.unsent);
-            let paused = self.paused.get_or_insert_with(stream);
-            ready!(paused.poll_below(cx, usize::MAX));
+        if !inbound.has_reservation() {
+            let unsent = &self.context.connection.unsent;
+            ready!(unsent.poll_calls_resumed(cx, &mut self.paused));
         }
         let (body, reservation) = ready!(inbound.poll_unary(cx))?;
         // Other calls, such as a campaign, may wait for as long as their clients like.
@@ -247,18 +210,13 @@ impl<S: Service> Unary<S> {
         }
     }
 
-    /// Passes the request to the service, with the call's certificate, trace context and origin set for the thread.
+    /// Passes the request to the service.
     fn handle(&mut self, body: Bytes) -> UnaryResponse {
         if slow_calls::keeps_request(self.method) {
             self.request = body.clone();
         }
-        let metadata = std::mem::take(&mut self.metadata);
-        let origin = self.context.origin();
-        with_certificate(self.certificate.take(), || {
-            with_trace_headers(self.context.trace.take(), || {
-                origin.enter(|| self.service.unary(self.method, metadata, body))
-            })
-        })
+        let call = std::mem::take(&mut self.call);
+        self.service.unary_call(self.method, call, body)
     }
 
     /// Records the call's duration, reports it if it was slow, and sends its result. Ready unless parts of a large response
@@ -267,20 +225,25 @@ impl<S: Service> Unary<S> {
         // Drops the handler before the response is sent.
         self.step = Step::Done;
         self.reservation = None;
+        let CallContext {
+            thread, connection, ..
+        } = &self.context;
         if let Some(took) = self.context.record_end(self.method, self.started) {
-            let CallContext { thread, client, .. } = &self.context;
             let call = (self.method, &self.request);
-            slow_calls::report(&thread.metrics, took, client.remote, call, &result);
+            slow_calls::report(&thread.metrics, took, connection.info.remote, call, &result);
         }
         let sent = result
             .and_then(Message::check_size)
             .and_then(|mut message| {
                 let remainder = message.take_remainder();
-                self.response.send(message, &self.unsent)?;
+                self.response.send(message, &connection.unsent)?;
                 Ok(remainder)
             });
         if let Ok(Some(remainder)) = sent {
-            self.step = Step::Sending(remainder.start(), ByteBudget::for_stream(&self.unsent));
+            self.step = Step::Sending(
+                remainder.start(),
+                ByteBudget::for_stream(&connection.unsent),
+            );
             return self.poll_send(cx);
         }
         self.response.finish(sent.map(drop));
@@ -327,7 +290,7 @@ impl Stream {
         let Some(handler) = &mut self.handler else {
             return Poll::Ready(());
         };
-        let end = match self.context.enter(|| handler.as_mut().poll(cx)) {
+        let end = match handler.as_mut().poll(cx) {
             Poll::Ready(end) => Some(end),
             Poll::Pending if self.context.check_expired(cx) => {
                 Some(Err(Status::CONTEXT_DEADLINE_EXCEEDED))

@@ -12,7 +12,7 @@ const OUTPUT_MAX_BYTES: usize = 128 * 1024;
 /// Differs from etcd: 16 MiB there, which each stream can occupy before its client is authenticated.
 const HEADER_LIST_MAX_BYTES: usize = 64 * 1024;
 
-/// Returns the HTTP/2 limits for a client's connection. All connections of the process share one window budget.
+/// Returns the HTTP/2 limits for a client's connection. All connections of the server share one window budget.
 pub(super) fn config(thread: &ThreadState) -> Config {
     Config {
         streams_max: thread.options.max_concurrent_streams.min(STREAMS_MAX),

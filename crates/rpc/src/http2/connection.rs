@@ -14,7 +14,7 @@ use futures_util::stream::{FuturesUnordered, Stream as _};
 use quorate_http2::{ErrorCode, PREFACE, RequestHead, StreamId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
-use super::call::{Call, CallContext, Stream, Unary};
+use super::call::{CallContext, RunningCall, Stream, Unary};
 use super::config::config;
 use super::connection_handle::ConnectionState;
 use super::fairness::{Turn, Turns};
@@ -23,9 +23,9 @@ use super::request::{certificate, validate_headers};
 use super::response::send_trailers_only;
 use super::shared::{SharedConnection, StreamHandle};
 use super::{MessageStream, ResponseWriter, http_request, shedding};
-use crate::client_certificate::with_certificate;
+use crate::call::{Call, CallConnection};
 use crate::client_http::ClientHttp;
-use crate::connection_info::ConnectionInfo;
+use crate::connection_info::{ConnectionInfo, InputBacklog};
 use crate::gateway::ClientConnection;
 use crate::method::MethodKind;
 use crate::request_budget::{RequestQuota, TOO_MANY_CALLS};
@@ -33,7 +33,7 @@ use crate::send_buffer::{BudgetPermit, ByteBudget};
 use crate::service_api::{RequestStream, ResponseSink, Service};
 use crate::status::Status;
 use crate::thread_state::{ConnectionGuard, ThreadState};
-use crate::trace_headers::{TraceHeaders, with_trace_headers};
+use crate::trace_headers::TraceHeaders;
 
 /// Most calls that one poll of the task starts, so that other connections are served too.
 const STARTS_MAX: usize = 256;
@@ -68,11 +68,6 @@ const HELD_BACK_EACH_BYTES: usize = 512;
 /// Reason in the GOAWAY frame for a client that pings too often. The official clients then ping half as often.
 const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
 
-thread_local! {
-    /// Read buffer of all connections of a thread.
-    static READ_BUFFER: RefCell<BytesMut> = RefCell::default();
-}
-
 /// Stream and header of a call that has not started.
 type Incoming = (StreamId, Arc<RequestHead>);
 
@@ -84,6 +79,14 @@ enum End {
     Lost,
 }
 
+/// Amount of work in one turn of a connection.
+#[derive(Clone, Copy)]
+struct TurnLimits {
+    /// Most calls and reads together.
+    steps_max: usize,
+    reads_max: usize,
+}
+
 /// HTTP/2 connection and its calls.
 pub(crate) struct Connection<S, T> {
     io: T,
@@ -92,13 +95,12 @@ pub(crate) struct Connection<S, T> {
     unfinished: BytesMut,
     turns: Turns,
     pings: PingPolicy,
-    client: Rc<ConnectionInfo>,
-    calls: FuturesUnordered<Call<S>>,
+    client: Rc<CallConnection>,
+    calls: FuturesUnordered<RunningCall<S>>,
     service: Rc<S>,
     http: Rc<ClientHttp<S>>,
     thread: Rc<ThreadState>,
     requests: Rc<RequestQuota>,
-    unsent: Rc<ByteBudget>,
     /// Counts the output that the socket has not accepted yet.
     unwritten: BudgetPermit,
     /// Calls that start once the client has read its responses.
@@ -147,12 +149,11 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 PingPolicy::new(thread.options.keepalive_min_ms)
             },
             requests: thread.new_request_quota(client.remote),
-            client,
+            unwritten: unsent.hold(0),
+            client: CallConnection::new(client, unsent),
             calls: FuturesUnordered::new(),
             service,
             http,
-            unwritten: unsent.hold(0),
-            unsent,
             held_back: VecDeque::new(),
             held_back_bytes: 0,
             state,
@@ -214,7 +215,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
         while let Poll::Ready(Some(())) = Pin::new(&mut self.calls).poll_next(cx) {}
         self.http2.http2().detach_unread_data();
-        if self.unsent.has_exceeded_hard_limit() {
+        if self.client.unsent.has_exceeded_hard_limit() {
             return Poll::Ready(End::Lost);
         }
         if !self.defer_flush() && matches!(self.poll_flush(cx), Poll::Ready(Err(_))) {
@@ -230,7 +231,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     fn apply_control_flags(&mut self) {
         if self.state.take_drain() {
             self.http2.http2().shut_down();
-            self.calls.iter_mut().for_each(Call::stop);
+            self.calls.iter_mut().for_each(RunningCall::stop);
         }
         if self.state.take_ping() {
             self.http2.http2().ping();
@@ -249,11 +250,22 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         true
     }
 
-    /// Reads requests and starts their calls, as many as the connection's turn allows. Holds calls back while too many
-    /// responses are unread. Ready when the connection must end.
+    /// Waits for the connection's turn, and uses it. Queues the connection for another turn if it has input left. Ready when the
+    /// connection must end.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         let turn = ready!(self.turns.poll_turn(cx));
-        let (starts_max, reads_max) = match turn {
+        self.client.backlog.set(turn.backlog());
+        let used = self.poll_use_turn(cx, self.limits_of(&turn));
+        self.client.backlog.set(InputBacklog::None);
+        if let Err(end) = ready!(used) {
+            return Poll::Ready(end);
+        }
+        self.turns.wait_for_next(cx, turn);
+        Poll::Pending
+    }
+
+    fn limits_of(&self, turn: &Turn) -> TurnLimits {
+        let (steps_max, reads_max) = match turn {
             Turn::Short => (SHORT_TURN_STARTS_MAX, SHORT_TURN_READS_MAX),
             // A read whose writes are shed takes long, and starts no call.
             Turn::Full { .. } if self.service.load_shedder().is_some() => {
@@ -261,63 +273,72 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             }
             Turn::Full { .. } => (STARTS_MAX, READS_MAX),
         };
-        let mut reads = 0;
-        let mut begun = None;
-        for step in 1..=starts_max {
+        TurnLimits {
+            steps_max,
+            reads_max,
+        }
+    }
+
+    /// Takes one received call after the other, and reads from the socket whenever there is none. Pending when the socket has
+    /// no more input, and ready when the turn is used up before. Fails if the connection must end.
+    fn poll_use_turn(&mut self, cx: &mut Context<'_>, limits: TurnLimits) -> Poll<Result<(), End>> {
+        let (mut reads, mut timed_since) = (0, None);
+        for step in 1..=limits.steps_max {
             if step % STARTS_PER_CLOCK_READ == 0 {
                 let now = Instant::now();
-                if now - *begun.get_or_insert(now) > POLL_TIME_MAX {
+                if now - *timed_since.get_or_insert(now) > POLL_TIME_MAX {
                     break;
                 }
             }
-            let may_start = !self.unsent.holds_calls_back();
-            if may_start && let Some(incoming) = self.held_back.pop_front() {
-                self.held_back_bytes -= held_back_bytes(&incoming);
-                self.start(cx, incoming);
+            if self.take_next_call(cx)? {
                 continue;
             }
-            let incoming = self.http2.http2().accept();
-            if let Some(incoming) = incoming {
-                if may_start {
-                    self.start(cx, incoming);
-                    continue;
-                }
-                self.held_back_bytes += held_back_bytes(&incoming);
-                self.held_back.push_back(incoming);
-                if self.held_back_bytes > HELD_BACK_MAX_BYTES {
-                    return Poll::Ready(End::Lost);
-                }
-                continue;
-            }
-            if !may_start {
-                self.unsent.wake_on_release(cx.waker());
-            }
-            if reads == reads_max {
+            if reads == limits.reads_max {
                 break;
             }
             reads += 1;
-            if let Err(end) = ready!(self.poll_receive(cx)) {
-                return Poll::Ready(end);
-            }
+            ready!(self.poll_receive(cx))?;
         }
-        self.turns.wait_for_next(cx, turn);
-        Poll::Pending
+        Poll::Ready(Ok(()))
+    }
+
+    /// Starts the oldest received call, or holds a new one back while too many responses are unread. Returns false if there is
+    /// no such call. Fails if too many are held back.
+    fn take_next_call(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+        if self.client.unsent.poll_may_start_calls(cx).is_pending() {
+            let Some(incoming) = self.http2.http2().accept() else {
+                return Ok(false);
+            };
+            self.held_back_bytes += held_back_bytes(&incoming);
+            self.held_back.push_back(incoming);
+            if self.held_back_bytes > HELD_BACK_MAX_BYTES {
+                return Err(End::Lost);
+            }
+            return Ok(true);
+        }
+        let oldest = self.held_back.pop_front();
+        self.held_back_bytes -= oldest.as_ref().map_or(0, held_back_bytes);
+        let Some(incoming) = oldest.or_else(|| self.http2.http2().accept()) else {
+            return Ok(false);
+        };
+        self.start(cx, incoming);
+        Ok(true)
     }
 
     /// Reads once, and handles the received frames. Fails if the client is gone, or if the frames end the connection.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
-        READ_BUFFER.with_borrow_mut(|buffer| {
-            buffer.clear();
-            buffer.reserve(READ_BYTES);
-            buffer.extend_from_slice(&self.unfinished);
-            let read = ready!(pin!(self.io.read_buf(buffer)).poll(cx));
-            if !read.is_ok_and(|count| count > 0) {
-                return Poll::Ready(Err(End::Lost));
-            }
-            let received = self.receive(buffer);
-            self.unfinished = BytesMut::from(&buffer[..]);
-            Poll::Ready(received)
-        })
+        let thread = self.thread.clone();
+        let buffer = &mut *thread.read_buffer.borrow_mut();
+        buffer.clear();
+        buffer.reserve(READ_BYTES);
+        buffer.extend_from_slice(&self.unfinished);
+        let read = ready!(pin!(self.io.read_buf(buffer)).poll(cx));
+        if !read.is_ok_and(|count| count > 0) {
+            return Poll::Ready(Err(End::Lost));
+        }
+        let received = self.receive(buffer);
+        self.unfinished = BytesMut::from(&buffer[..]);
+        Poll::Ready(received)
     }
 
     /// Processes the complete frames in `input`. Fails after a protocol error, or too many pings or settings.
@@ -383,31 +404,29 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if flushed.is_err() || ready!(Pin::new(&mut self.io).poll_shutdown(cx)).is_err() {
             return Poll::Ready(());
         }
-        READ_BUFFER.with_borrow_mut(|buffer| {
-            for _ in 0..READS_MAX {
-                buffer.clear();
-                buffer.reserve(READ_BYTES);
-                let read = ready!(pin!(self.io.read_buf(buffer)).poll(cx));
-                if !read.is_ok_and(|count| count > 0) {
-                    return Poll::Ready(());
-                }
+        let buffer = &mut *self.thread.read_buffer.borrow_mut();
+        for _ in 0..READS_MAX {
+            buffer.clear();
+            buffer.reserve(READ_BYTES);
+            let read = ready!(pin!(self.io.read_buf(buffer)).poll(cx));
+            if !read.is_ok_and(|count| count > 0) {
+                return Poll::Ready(());
             }
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        })
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Starts the gRPC call or the HTTP request of a new stream.
     fn start(&mut self, cx: &mut Context<'_>, (id, head): Incoming) {
         let stream = StreamHandle::new(self.http2.clone(), id);
-        if !http_request::is_for_http(&self.client, &head) {
+        if !http_request::is_for_http(&self.client.info, &head) {
             return self.start_grpc(cx, stream, &head);
         }
         let (http, thread) = (self.http.clone(), self.thread.clone());
-        let (requests, unsent) = (self.requests.clone(), self.unsent.clone());
-        let client = ClientConnection::for_stream(self.client.clone(), requests, unsent);
+        let client = ClientConnection::for_stream(self.client.clone(), self.requests.clone());
         let request = http_request::serve(http, thread, client, stream, head);
-        self.calls.push(Call::Http(Box::pin(request)));
+        self.calls.push(RunningCall::Http(Box::pin(request)));
     }
 
     /// Starts a gRPC call, or rejects it: for an invalid header, too many calls, or a bidirectional stream during a shutdown.
@@ -441,34 +460,29 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if thread.is_draining() && method.kind() == MethodKind::BidiStream {
             return response.finish(Err(Status::STOPPED));
         }
-        let ends_ms = |timeout_ms| thread.clock.now_ms().saturating_add(timeout_ms);
-        let deadline = (accepted.timeout_ms).map(|ms| thread.deadlines.add(ends_ms(ms)));
-        let mut context = CallContext {
-            trace: TraceHeaders::of(head),
-            deadline,
-            client: self.client.clone(),
+        let deadline_ms = (accepted.timeout_ms).map(|ms| thread.clock.now_ms().saturating_add(ms));
+        let context = CallContext {
+            deadline: deadline_ms.map(|ms| thread.deadlines.add(ms)),
+            connection: self.client.clone(),
             thread: guard,
-            share: self.unsent.connection_usage().clone(),
         };
+        let is_unary = method.kind() == MethodKind::Unary;
+        let mut call = Call::new(&self.client, accepted.metadata);
+        call.set_grpc(deadline_ms.map(|ms| thread.clock.instant_of(ms)), is_unary);
+        call.certificate = certificate(&self.client.info, head);
+        call.trace = TraceHeaders::of(head);
         let permit = self.requests.new_permit();
         let inbound = MessageStream::new(stream, accepted.is_gzip, method, permit, thread.clone());
-        let certificate = certificate(&self.client, head);
-        if method.kind() == MethodKind::Unary {
-            let mut call = Unary::new(
-                context,
-                self.service.clone(),
-                (method, accepted.metadata, certificate),
-                inbound,
-                response,
-                self.unsent.clone(),
-            );
+        if is_unary {
+            let service = self.service.clone();
+            let mut unary = Unary::new(context, service, (method, call), inbound, response);
             // Most requests arrive in one piece, and many responses are available at once.
-            if call.poll_now(cx).is_pending() {
-                self.calls.push(Call::Unary(Box::new(call)));
+            if unary.poll_now(cx).is_pending() {
+                self.calls.push(RunningCall::Unary(Box::new(unary)));
             }
             return;
         }
-        let budget = ByteBudget::for_stream(&self.unsent);
+        let budget = ByteBudget::for_stream(&self.client.unsent);
         let response = Rc::new(RefCell::new(response));
         let outbound = ResponseSink::new(
             response.clone(),
@@ -476,14 +490,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             thread.options.stream_unsent_max_bytes,
         );
         let inbound = RequestStream::new(inbound);
-        let handler = with_certificate(certificate, || {
-            with_trace_headers(context.trace.take(), || {
-                self.service
-                    .stream(method, accepted.metadata, inbound, outbound)
-            })
-        });
+        let handler = self.service.stream_call(method, call, inbound, outbound);
         let stream = Stream::new(context, method, response, handler);
-        self.calls.push(Call::Stream(Box::new(stream)));
+        self.calls.push(RunningCall::Stream(Box::new(stream)));
     }
 }
 
@@ -501,7 +510,7 @@ mod tests {
 
     use super::super::connection_handle::CLOSE_MS;
     use super::*;
-    use crate::clock::Clock;
+    use crate::Clock;
     use crate::metadata::Metadata;
     use crate::method::Method;
     use crate::options::Options;

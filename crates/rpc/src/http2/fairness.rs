@@ -12,36 +12,14 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::connection_info::InputBacklog;
+
 /// Time without reaching the end of its input after which a connection has a backlog.
 const BACKLOG_TIME: Duration = Duration::from_millis(50);
 
 /// Time with busy connections in which a thread has a backlog. It begins early, since such a backlog only slows writes down. It
 /// ends, since writes are not the cause if that has not helped.
 const THREAD_BACKLOG_TIME: Range<Duration> = Duration::from_millis(20)..Duration::from_secs(1);
-
-thread_local! {
-    /// Backlog during the current turn.
-    static BACKLOG: Cell<InputBacklog> = const { Cell::new(InputBacklog::None) };
-}
-
-/// Requests that have waited long to be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum InputBacklog {
-    /// The thread reads as fast as its clients send.
-    None,
-    /// The clients of the thread together send faster than it reads.
-    OfThread,
-    /// The connection that has its turn sends faster than it is read.
-    OfConnection,
-}
-
-impl InputBacklog {
-    /// Returns the backlog that was found at the start of the current connection's turn, or `InputBacklog::None` outside a
-    /// turn.
-    pub(crate) fn current() -> Self {
-        BACKLOG.get()
-    }
-}
 
 /// Queue of the busy connections of a thread. **Limit:** one entry per connection.
 #[derive(Clone, Debug)]
@@ -66,12 +44,17 @@ pub(super) enum Turn {
     /// A full share. The next connection gets its turn when this is dropped.
     Full {
         _permit: Option<OwnedSemaphorePermit>,
+        backlog: InputBacklog,
     },
 }
 
-impl Drop for Turn {
-    fn drop(&mut self) {
-        BACKLOG.set(InputBacklog::None);
+impl Turn {
+    /// Returns the backlog that was found at the start of the turn.
+    pub(super) fn backlog(&self) -> InputBacklog {
+        match self {
+            Self::Short => InputBacklog::None,
+            Self::Full { backlog, .. } => *backlog,
+        }
     }
 }
 
@@ -102,20 +85,23 @@ impl Turns {
                 return Poll::Ready(Turn::Short);
             }
             self.queue.busy_since.set(None);
-            return Poll::Ready(Turn::Full { _permit: None });
+            return Poll::Ready(Turn::Full {
+                _permit: None,
+                backlog: InputBacklog::None,
+            });
         };
         let _permit = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
         let now = Instant::now();
         let busy_for = |since: Option<Instant>| since.map_or(Duration::ZERO, |at| now - at);
-        BACKLOG.set(if busy_for(self.busy_since) >= BACKLOG_TIME {
-            InputBacklog::OfConnection
+        let backlog = if busy_for(self.busy_since) >= BACKLOG_TIME {
+            InputBacklog::ThisConnection
         } else if THREAD_BACKLOG_TIME.contains(&busy_for(self.queue.busy_since.get())) {
-            InputBacklog::OfThread
+            InputBacklog::AllConnections
         } else {
             InputBacklog::None
-        });
-        Poll::Ready(Turn::Full { _permit })
+        };
+        Poll::Ready(Turn::Full { _permit, backlog })
     }
 
     /// Queues a connection that has input left behind the other busy connections, and releases the `ended` turn. The
@@ -163,12 +149,11 @@ mod tests {
         let first = turn(&mut turns).unwrap();
         turns.wait_for_next(cx, first);
         turns.busy_since = Some(Instant::now() - BACKLOG_TIME);
-        let last = turn(&mut turns);
-        assert_eq!(InputBacklog::current(), InputBacklog::OfConnection);
+        let last = turn(&mut turns).unwrap();
+        assert_eq!(last.backlog(), InputBacklog::ThisConnection);
         drop(last);
-        assert_eq!(InputBacklog::current(), InputBacklog::None);
-        let _next = turn(&mut turns);
-        assert!(InputBacklog::current() == InputBacklog::None && turns.busy_since.is_none());
+        let next = turn(&mut turns).unwrap();
+        assert!(next.backlog() == InputBacklog::None && turns.busy_since.is_none());
     }
 
     #[test]
@@ -180,15 +165,15 @@ mod tests {
         turns.wait_for_next(cx, first);
         queue.busy_since.set(Some(Instant::now() - BACKLOG_TIME));
         turns.busy_since = None;
-        let last = turn(&mut turns);
-        assert_eq!(InputBacklog::current(), InputBacklog::OfThread);
-        turns.wait_for_next(cx, last.unwrap());
+        let last = turn(&mut turns).unwrap();
+        assert_eq!(last.backlog(), InputBacklog::AllConnections);
+        turns.wait_for_next(cx, last);
         queue
             .busy_since
             .set(Some(Instant::now() - THREAD_BACKLOG_TIME.end));
         turns.busy_since = None;
-        let last = turn(&mut turns);
-        assert_eq!(InputBacklog::current(), InputBacklog::None);
+        let last = turn(&mut turns).unwrap();
+        assert_eq!(last.backlog(), InputBacklog::None);
         drop(last);
         let _next = turn(&mut turns);
         assert_eq!(queue.busy_since.get(), None);

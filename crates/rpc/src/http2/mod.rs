@@ -15,6 +15,6 @@ pub(crate) mod slow_calls;
 
 pub(crate) use connection::Connection;
 pub(crate) use connection_handle::ConnectionState;
-pub(crate) use fairness::{InputBacklog, TurnQueue};
+pub(crate) use fairness::TurnQueue;
 pub(crate) use inbound::MessageStream;
 pub(crate) use response::ResponseWriter;

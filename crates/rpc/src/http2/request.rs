@@ -4,7 +4,7 @@ use std::str::from_utf8;
 use bytes::Bytes;
 use quorate_http2::RequestHead;
 
-use crate::client_certificate::ClientCertificate;
+use crate::call::ClientCertificate;
 use crate::connection_info::ConnectionInfo;
 use crate::gzip;
 use crate::message_reader::no_decompressor;

@@ -8,36 +8,35 @@ use quorate_http2::{Connection, Error, Refusal, RequestHead};
 use super::http_request::is_for_http;
 use super::request::{GRPC, certificate, validate_headers};
 use super::response::with_trailers_only;
-use crate::connection_info::{CallOrigin, ConnectionInfo};
+use crate::call::{Call, CallConnection};
 use crate::message_reader::only_message;
 use crate::method::Method;
 use crate::send_buffer::SendBuf;
-use crate::service::LoadShedder;
+use crate::shedder::LoadShedder;
 use crate::status::Status;
 use crate::thread_state::ThreadState;
 
-/// Method and user of a request.
-type Caller = (Method, String);
+/// Method, call and user of a request.
+type Caller = (Method, Call, String);
 
 /// Processes the complete frames in `input`, and responds at once to the writes that `shedder` refuses.
 pub(super) fn receive(
     http2: &mut Connection<SendBuf>,
     input: &mut BytesMut,
     mut shedder: LoadShedder,
-    (client, thread): (&Rc<ConnectionInfo>, &ThreadState),
+    (connection, thread): (&Rc<CallConnection>, &ThreadState),
 ) -> Result<(), Error> {
     let status = Status::REQUEST_TOO_MANY_REQUESTS;
-    let origin = CallOrigin::new(client, None);
     // Requests in a row mostly have the same header.
     let mut last: Option<(Arc<RequestHead>, Option<Caller>)> = None;
     let applies_to = &mut |head: &Arc<RequestHead>, body: &[u8]| {
         last.take_if(|(known, _)| !Arc::ptr_eq(known, head));
         let (_, caller) =
-            last.get_or_insert_with(|| (head.clone(), caller(&shedder, client, head)));
-        let (Some((method, user)), Some(message)) = (caller, only_message(body)) else {
+            last.get_or_insert_with(|| (head.clone(), caller(&shedder, connection, head)));
+        let (Some((method, call, user)), Some(message)) = (caller, only_message(body)) else {
             return false;
         };
-        let is_refused = shedder.try_refuse(origin, user, *method, message);
+        let is_refused = shedder.0.try_refuse(call, user, *method, message);
         if is_refused {
             thread.metrics.started(*method);
             thread.metrics.received(*method, message.len());
@@ -54,16 +53,22 @@ pub(super) fn receive(
     })
 }
 
-/// Returns the method and the user of a gRPC request that `shedder` may refuse. Returns `None` if the request is invalid, is
+/// Returns the method, the call and the user of a gRPC request that `shedder` may refuse. Returns `None` if the request is invalid, is
 /// not plain `application/grpc`, has a method that is never shed, or if `shedder` finds no user for it.
-fn caller(shedder: &LoadShedder, client: &ConnectionInfo, head: &RequestHead) -> Option<Caller> {
+fn caller(
+    shedder: &LoadShedder,
+    connection: &Rc<CallConnection>,
+    head: &RequestHead,
+) -> Option<Caller> {
     let accepted = validate_headers(head).ok()?;
     if !LoadShedder::METHODS.contains(&accepted.method)
         || accepted.content_type != GRPC
-        || is_for_http(client, head)
+        || is_for_http(&connection.info, head)
     {
         return None;
     }
-    let user = shedder.user(accepted.metadata, certificate(client, head))?;
-    Some((accepted.method, user))
+    let mut call = Call::new(connection, accepted.metadata);
+    call.certificate = certificate(&connection.info, head);
+    let user = shedder.0.user(&call)?;
+    Some((accepted.method, call, user))
 }

@@ -1,7 +1,5 @@
 //! The part of a large response that is read from the store while the client takes it.
 use std::collections::VecDeque;
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
@@ -11,8 +9,7 @@ use quorate_mvcc::{Error, PinnedRead, RangeCursor};
 use tokio::sync::mpsc;
 
 use super::{PIECE_BYTES, STEP_TIME, memory_bytes};
-use crate::blocking::step_on_pool;
-use crate::connection_info::CallOrigin;
+use crate::blocking::BlockingPool;
 use crate::encode;
 use crate::memory_budget::MemoryPermit;
 use crate::message::Message;
@@ -38,7 +35,7 @@ const WRONG_LENGTH: Status = Status::fixed(
 #[derive(Debug)]
 pub(crate) struct Remainder {
     read: PinnedRead,
-    origin: CallOrigin,
+    pool: BlockingPool,
     /// Encoded fields that follow the key-values of each range.
     tails: Vec<Bytes>,
     len: usize,
@@ -48,18 +45,16 @@ pub(crate) struct Remainder {
 impl Remainder {
     pub(super) fn new(
         read: PinnedRead,
-        origin: CallOrigin,
+        mut pool: BlockingPool,
         tails: Vec<Bytes>,
         len: usize,
         permit: MemoryPermit,
     ) -> Self {
+        // A response that has begun holds memory and a revision, so its pieces never count as late.
+        pool.origin.deadline = None;
         Self {
             read,
-            // A response that has begun holds memory and a revision, so its pieces never count as late.
-            origin: CallOrigin {
-                timeout_ms: None,
-                ..origin
-            },
+            pool,
             tails,
             len,
             permit: Arc::new(permit),
@@ -90,14 +85,13 @@ impl Remainder {
     /// a compaction or keeps a replaced store.
     pub(super) fn start_with(&self, delay_max: Duration) -> Pieces {
         let (sender, receiver) = mpsc::channel(1);
-        let (reader, origin) = (self.reader(), self.origin);
+        let (reader, pool) = (self.reader(), self.pool.clone());
         // A task of its own releases the pin even if nothing polls the response.
         tokio::spawn(async move {
-            let mut sending = pin!(reader.send_all(&sender, delay_max));
-            if let Err(status) = poll_fn(|cx| origin.enter(|| sending.as_mut().poll(cx))).await {
+            if let Err(status) = reader.send_all(&pool, &sender, delay_max).await {
                 if !sender.is_closed() {
                     // A client may hide the status: grpc-go reports a truncated message as `Internal: unexpected EOF`.
-                    tracing::warn!(remote = %origin.remote, %status, "cannot finish a large response");
+                    tracing::warn!(remote = %pool.origin.remote, %status, "cannot finish a large response");
                 }
                 // An error means that the client is gone.
                 let _ = sender.send(Err(status)).await;
@@ -164,6 +158,7 @@ impl PieceReader {
     /// has waited `delay_max` while it delays a compaction or keeps a replaced store.
     async fn send_all(
         mut self,
+        pool: &BlockingPool,
         sender: &mpsc::Sender<Result<Message, Status>>,
         delay_max: Duration,
     ) -> Result<(), Status> {
@@ -182,7 +177,7 @@ impl PieceReader {
             };
             let room = room.map_err(|_| Status::CONTEXT_CANCELED)?;
             let piece;
-            (piece, self) = step_on_pool(move || Ok((self.next_piece()?, self))).await?;
+            (piece, self) = pool.step(move || Ok((self.next_piece()?, self))).await?;
             room.send(Ok(piece));
         }
         Ok(())

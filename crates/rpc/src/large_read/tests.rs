@@ -7,7 +7,7 @@ use quorate_mvcc::{CompactionJob, CompactionProgress, Store};
 use quorate_proto::etcdserverpb as pb;
 
 use super::*;
-use crate::memory_budget::tests::BUDGET_TESTS;
+use crate::blocking::tests::pool;
 use crate::send_buffer::ByteBudget;
 
 /// Store with values of four pieces.
@@ -54,7 +54,8 @@ impl Filled {
     /// Measures all keys, as if there were no spare memory.
     async fn measure_all(&self) -> LargeRead {
         let reader = self.store.reader();
-        let read = LargeRead::measure(move |limit| reader.pin_range(&all(0), limit));
+        let pool = pool(1);
+        let read = LargeRead::measure(&pool, move |limit| reader.pin_range(&all(0), limit));
         without_kept(read.await.unwrap())
     }
 }
@@ -91,7 +92,6 @@ async fn collect(mut pieces: Pieces) -> Result<Vec<u8>, Status> {
 
 #[tokio::test]
 async fn pieces_have_the_bytes_of_the_whole_response_despite_a_compaction() {
-    let _turn = BUDGET_TESTS.lock().await;
     let mut filled = Filled::new();
     let whole = encode::range(&header(), &filled.store.reader().range(&all(0)).unwrap());
     let mut message = filled.measure_all().await.into_range_response(&header());
@@ -106,7 +106,6 @@ async fn pieces_have_the_bytes_of_the_whole_response_despite_a_compaction() {
 
 #[tokio::test]
 async fn transaction_has_the_same_bytes_whether_it_is_kept_or_not() {
-    let _turn = BUDGET_TESTS.lock().await;
     let reader = Filled::new().store.reader();
     let ranges = [all(0), pb::RangeRequest::default(), all(3), all(30)];
     let op = |range| pb::RequestOp {
@@ -119,7 +118,8 @@ async fn transaction_has_the_same_bytes_whether_it_is_kept_or_not() {
     let whole = encode::txn(&header(), &reader.txn_read_only(&request).unwrap());
     for is_kept in [true, false] {
         let (reader, request) = (reader.clone(), request.clone());
-        let read = LargeRead::measure(move |limit| reader.pin_txn(&request, limit));
+        let pool = pool(1);
+        let read = LargeRead::measure(&pool, move |limit| reader.pin_txn(&request, limit));
         let read = read.await.unwrap();
         assert_eq!(read.kv_count(), 73);
         let read = if is_kept { read } else { without_kept(read) };
@@ -131,7 +131,6 @@ async fn transaction_has_the_same_bytes_whether_it_is_kept_or_not() {
 
 #[tokio::test]
 async fn unread_response_fails_only_if_it_delays_a_compaction() {
-    let _turn = BUDGET_TESTS.lock().await;
     let mut filled = Filled::new();
     let start = async || {
         let mut message = filled.measure_all().await.into_range_response(&header());
@@ -164,7 +163,6 @@ async fn read_slowly(mut message: Message) -> Result<(), Status> {
 
 #[tokio::test]
 async fn steady_slow_client_delays_a_compaction_for_a_limited_time() {
-    let _turn = BUDGET_TESTS.lock().await;
     let mut filled = Filled::new();
     let message = filled.measure_all().await.into_range_response(&header());
     let mut job = filled.overtake();
@@ -174,7 +172,6 @@ async fn steady_slow_client_delays_a_compaction_for_a_limited_time() {
 
 #[tokio::test]
 async fn slow_client_keeps_a_replaced_store_for_a_limited_time() {
-    let _turn = BUDGET_TESTS.lock().await;
     let filled = Filled::new();
     let message = filled.measure_all().await.into_range_response(&header());
     drop(filled.store);

@@ -3,8 +3,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use quorate_metrics::Counter;
+
 use super::{Report, TextEncoder, ThreadMetrics};
-use crate::blocking::unserved_calls;
 
 /// Most counters with the address of a client, for each thread. Further clients count as `other`.
 const COUNTERS_MAX: usize = 128;
@@ -68,13 +70,23 @@ impl ThreadMetrics {
     }
 }
 
-/// Writes the numbers of calls that have ended while they waited for the blocking pool, if there were any.
-pub(super) fn write_unserved(text: &mut TextEncoder) {
-    let totals = unserved_calls();
-    if totals.iter().any(|(_, count)| *count > 0) {
-        text.own_metric("quorate_unserved_calls_total");
-        for (work, count) in totals {
-            text.labelled_sample(&[work], count);
+/// Numbers of calls that have ended while they waited for the blocking pool, by the name of their work.
+#[derive(Debug, Default)]
+pub(super) struct UnservedCalls(Mutex<BTreeMap<&'static str, Arc<Counter>>>);
+
+impl UnservedCalls {
+    pub(super) fn counter(&self, work: &'static str) -> Arc<Counter> {
+        self.0.lock().entry(work).or_default().clone()
+    }
+
+    /// Writes the counters, if a call was not served.
+    pub(super) fn write(&self, text: &mut TextEncoder) {
+        let totals = self.0.lock();
+        if totals.values().any(|count| count.get() > 0) {
+            text.own_metric("quorate_unserved_calls_total");
+            for (work, count) in &*totals {
+                text.labelled_sample(&[work], count.get());
+            }
         }
     }
 }
@@ -96,8 +108,6 @@ pub(super) fn write(text: &mut TextEncoder, threads: &[Arc<ThreadMetrics>]) {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-
     use super::*;
     use crate::metrics::{MetricsOptions, Registry};
 

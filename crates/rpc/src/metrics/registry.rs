@@ -29,6 +29,7 @@ pub struct Registry {
     variables: Vec<(&'static str, Variable)>,
     scrapes: AtomicU64,
     health: HealthCounters,
+    unserved: refusals::UnservedCalls,
     maintenance: MaintenanceMetrics,
     pub(crate) v2_store: V2StoreCounters,
 }
@@ -123,7 +124,7 @@ impl Registry {
         self.write_requests(&mut text);
         self.write_watch(&mut text);
         refusals::write(&mut text, &self.threads);
-        refusals::write_unserved(&mut text);
+        self.unserved.write(&mut text);
         self.health.write(&mut text);
         self.maintenance.write(&mut text);
         self.v2_store.write(&mut text);
@@ -138,6 +139,11 @@ impl Registry {
             .labelled_sample(&["500"], 0)
             .labelled_sample(&["503"], 0);
         text.finish()
+    }
+
+    /// Returns the counter of the calls that have ended while they waited for this kind of work on the blocking pool.
+    pub(crate) fn unserved_calls(&self, work: &'static str) -> Arc<quorate_metrics::Counter> {
+        self.unserved.counter(work)
     }
 
     /// Counts a request to `/health`.

@@ -1,5 +1,5 @@
 //! Admission of writes: each is submitted at once, waits for the turn of its connection, or is refused.
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_core::{
     Admission, AdmissionError, Error, Flow, OPERATION_COST, Proposal, Submission, SubmitResult,
@@ -7,8 +7,7 @@ use quorate_core::{
 
 use super::waiters::Stage;
 use super::{Queued, RaftClient, classify};
-use crate::connection_info::CallOrigin;
-use crate::http2::InputBacklog;
+use crate::connection_info::{CallOrigin, InputBacklog};
 use crate::metrics::RefusedCall;
 
 /// Most waiting writes that one exchange refuses, so that the thread serves its connections in between.
@@ -48,13 +47,14 @@ impl PassedWrites {
 
 impl RaftClient {
     /// Returns a proposal if it may be submitted now. Otherwise keeps it until its turn, and returns `None`. The proposal counts
-    /// towards the connection of the call that is being polled.
+    /// towards the connection of `origin`.
     ///
     /// # Errors
     /// Returns the reason if the proposal is refused, which is counted in the metrics.
     pub(super) fn admit(
         &self,
         now: Instant,
+        origin: CallOrigin,
         proposal: Proposal,
     ) -> Result<Option<Proposal>, AdmissionError> {
         let Some(cost) = classify::cost(&proposal) else {
@@ -62,20 +62,20 @@ impl RaftClient {
         };
         self.set_time(now);
         let count = |refusal: &AdmissionError| {
-            self.count_refusal(*refusal, &WriteSource::of(&proposal, CallOrigin::current()));
+            self.count_refusal(*refusal, &WriteSource::of(&proposal, origin));
         };
         let (token, mut admission) = (proposal.token, self.admission.borrow_mut());
-        check_input_backlog(&mut admission).inspect_err(count)?;
+        check_input_backlog(&mut admission, origin.backlog).inspect_err(count)?;
         let (stage, admitted) = if let Some(call) = admission.try_admit(cost) {
             (Stage::Admitted(call), Some(proposal))
         } else {
-            let origin = CallOrigin::current();
             let flow = classify::flow(origin.connection, &proposal);
             if let Some(cost) = &self.waiting_cost {
                 admission.set_others_cost(cost.of_others() as u64);
             }
             admission.check(flow).inspect_err(count)?;
-            let timeout_us = origin.timeout_ms.map(|ms| ms.saturating_mul(1_000));
+            let to_us = |timeout: Duration| u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX);
+            let timeout_us = origin.timeout(now).map(to_us);
             let ticket = admission.push(flow, cost, timeout_us, Box::new((proposal, origin)));
             (Stage::Queued(ticket), None)
         };
@@ -92,7 +92,7 @@ impl RaftClient {
     /// writes in `passed`. Otherwise adds it to `passed` if other writes wait for admission.
     pub(crate) fn try_shed(&self, write: &WriteSource<'_>, passed: &mut PassedWrites) -> bool {
         let mut admission = self.admission.borrow_mut();
-        let checked = check_input_backlog(&mut admission).and_then(|()| {
+        let checked = check_input_backlog(&mut admission, write.origin.backlog).and_then(|()| {
             if admission.waiting_calls() == 0 {
                 return Ok(());
             }
@@ -171,7 +171,7 @@ impl RaftClient {
         self.count_refusal(refusal, &WriteSource::of(proposal, origin));
         let error = match refusal {
             // Only the server's own time limit can have ended the call.
-            AdmissionError::Expired if origin.timeout_ms.is_none() => Error::Timeout,
+            AdmissionError::Expired if origin.deadline.is_none() => Error::Timeout,
             refusal => refusal.into(),
         };
         self.complete(proposal.token, SubmitResult::Failed(error));
@@ -197,16 +197,22 @@ impl<'a> WriteSource<'a> {
     }
 }
 
-/// Slows admission down if the current call has waited long to be read. During an overload, fails instead if the call's
-/// own connection sends faster than it is read.
-fn check_input_backlog(admission: &mut Admission<Queued>) -> Result<(), AdmissionError> {
-    match InputBacklog::current() {
+/// Tells admission about the requests that wait unread in the sockets behind a write, since it cannot count them. It then admits
+/// fewer writes for a moment, so that the thread has time to read.
+///
+/// # Errors
+/// Refuses the write during an overload, if its own connection is the one that sends faster than it is read.
+fn check_input_backlog(
+    admission: &mut Admission<Queued>,
+    backlog: InputBacklog,
+) -> Result<(), AdmissionError> {
+    match backlog {
         InputBacklog::None => Ok(()),
-        InputBacklog::OfThread => {
+        InputBacklog::AllConnections => {
             admission.slow_down_for_input();
             Ok(())
         }
-        InputBacklog::OfConnection => admission.handle_input_backlog(),
+        InputBacklog::ThisConnection => admission.handle_input_backlog(),
     }
 }
 
@@ -230,9 +236,7 @@ mod tests {
     }
 
     fn propose_from(client: &Rc<RaftClient>, origin: CallOrigin, p: Proposal) -> SubmitFuture {
-        origin
-            .enter(|| client.propose(p.request, p.raw, p.identity))
-            .result
+        client.propose(origin, p.request, p.raw, p.identity).result
     }
 
     /// Answers all that the client submits, until it submits no more. Returns the requests in their order.
@@ -286,7 +290,7 @@ mod tests {
             let _first = propose(&client, 2, put("first"));
             drop(propose(&client, 2, put("gone")));
             let origin = CallOrigin {
-                timeout_ms: Some(0),
+                deadline: Some(Instant::now()),
                 ..CallOrigin::UNKNOWN
             };
             let late = propose_from(&client, origin, put("late"));

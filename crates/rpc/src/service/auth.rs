@@ -9,9 +9,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::context::{Context, decode, decode_ref};
-use super::credentials::Credentials;
 use super::kv::panic_on_unexpected_result;
-use crate::blocking::hash_password_on_pool;
+use crate::call::Call;
 use crate::message::Message;
 use crate::method::Method;
 use crate::service_api::UnaryResponse;
@@ -48,7 +47,7 @@ fn random_letters() -> Result<[u32; TOKEN_LETTERS], Status> {
 /// repeated. A JWT token is signed afterwards.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Authenticate`.
-pub(super) fn authenticate(context: &Rc<Context>, body: Bytes) -> UnaryResponse {
+pub(super) fn authenticate(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     let request: pb::AuthenticateRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -57,20 +56,25 @@ pub(super) fn authenticate(context: &Rc<Context>, body: Bytes) -> UnaryResponse 
     UnaryResponse::later(async move {
         let mut time_budget = TimeBudget(Duration::from_millis(context.request_timeout_ms()));
         time_budget.wait_for(context.read_index()).await?;
+        let pool = context.pool(&call);
         loop {
             let check = context.auth().password_check(&request.name)?;
             let password = request.password.clone();
-            let checked_revision = hash_password_on_pool(move || check.verify(&password)).await??;
+            let checked_revision = pool
+                .hash_password(move || check.verify(&password))
+                .await??;
             let simple_token = context.auth().token_prefix(&random_letters()?);
             let assign = pb::InternalAuthenticateRequest {
                 name: request.name.clone(),
                 simple_token,
                 ..pb::InternalAuthenticateRequest::default()
             };
-            let wait =
-                context
-                    .raft_client
-                    .propose(Request::Authenticate(assign), None, Identity::NONE);
+            let wait = context.raft_client.propose(
+                call.origin(),
+                Request::Authenticate(assign),
+                None,
+                Identity::NONE,
+            );
             let (revision, token) = match time_budget.wait_for(wait).await? {
                 ApplyResult::Auth {
                     revision,
@@ -126,16 +130,20 @@ impl TimeBudget {
 /// Handles a request of the service `Auth` other than `Authenticate`. All of these go through the log.
 pub(super) fn handle_replicated_request(
     context: &Rc<Context>,
-    credentials: &Credentials,
+    call: &Call,
     method: Method,
     body: Bytes,
 ) -> UnaryResponse {
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
         check_password(method, &body)?;
-        let identity = context.identity(&credentials).await?;
-        let request = decode_request(&context, &identity, method, body).await?;
-        match context.raft_client.propose(request, None, identity).await? {
+        let identity = context.identity(&call).await?;
+        let request = decode_request(&context, &call, &identity, method, body).await?;
+        match context
+            .raft_client
+            .propose(call.origin(), request, None, identity)
+            .await?
+        {
             ApplyResult::Auth { revision, answer } => {
                 Ok(response(method, context.header(revision), answer))
             }
@@ -148,6 +156,7 @@ pub(super) fn handle_replicated_request(
 /// password fails here already if the caller is not an admin.
 async fn decode_request(
     context: &Context,
+    call: &Call,
     identity: &Identity,
     method: Method,
     body: Bytes,
@@ -161,20 +170,25 @@ async fn decode_request(
             let mut add: pb::AuthUserAddRequest = decode(body)?;
             check_name(&add.name)?;
             let (cost, salt) = (context.auth().bcrypt_cost(), random_bytes()?);
-            hash_password_on_pool(move || {
-                password::prepare_user_add(&mut add, cost, salt).map(|()| Request::AuthUserAdd(add))
-            })
-            .await??
+            context
+                .pool(call)
+                .hash_password(move || {
+                    password::prepare_user_add(&mut add, cost, salt)
+                        .map(|()| Request::AuthUserAdd(add))
+                })
+                .await??
         }
         Method::AuthUserChangePassword => {
             require_admin(context, identity)?;
             let mut change: pb::AuthUserChangePasswordRequest = decode(body)?;
             let (cost, salt) = (context.auth().bcrypt_cost(), random_bytes()?);
-            hash_password_on_pool(move || {
-                password::prepare_user_change_password(&mut change, cost, salt)
-                    .map(|()| Request::AuthUserChangePassword(change))
-            })
-            .await??
+            context
+                .pool(call)
+                .hash_password(move || {
+                    password::prepare_user_change_password(&mut change, cost, salt)
+                        .map(|()| Request::AuthUserChangePassword(change))
+                })
+                .await??
         }
         Method::AuthUserGet => Request::AuthUserGet(decode(body)?),
         Method::AuthUserList => Request::AuthUserList(decode(body)?),

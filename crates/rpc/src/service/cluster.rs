@@ -10,8 +10,8 @@ use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
-use super::credentials::Credentials;
 use super::on_leader::run_on_leader;
+use crate::call::Call;
 use crate::leader_client::LeaderError;
 use crate::message::Message;
 use crate::raft_client::unexpected_result_status;
@@ -21,11 +21,7 @@ use crate::status::Status;
 /// Maximum time to find out which member listens at a peer URL. Mostly there is none, which shows at once.
 const PEER_URL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn member_list(
-    context: &Rc<Context>,
-    credentials: Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn member_list(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     let request: pb::MemberListRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -35,7 +31,7 @@ pub(super) fn member_list(
         if request.linearizable {
             context.read_index().await?;
         }
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::MemberList)?;
         let members = context.handles.view.members().to_vec();
         // As in etcd, responses of this service have no revision.
@@ -46,11 +42,7 @@ pub(super) fn member_list(
     })
 }
 
-pub(super) fn member_add(
-    context: &Rc<Context>,
-    credentials: Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn member_add(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     let request: pb::MemberAddRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -65,7 +57,7 @@ pub(super) fn member_add(
             peer_urls,
             is_learner,
         };
-        let (id, members) = change_members(&context, &credentials, change).await?;
+        let (id, members) = change_members(&context, &call, change).await?;
         // The response shows the member as it was added, without attributes that it has published since.
         let added = members.iter().find(|m| m.id == id.0);
         let member = pb::Member {
@@ -82,11 +74,7 @@ pub(super) fn member_add(
     })
 }
 
-pub(super) fn member_remove(
-    context: &Rc<Context>,
-    credentials: Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn member_remove(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     let request: pb::MemberRemoveRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -96,7 +84,7 @@ pub(super) fn member_remove(
         let change = MemberChange::Remove {
             id: MemberId(request.id),
         };
-        let (_, members) = change_members(&context, &credentials, change).await?;
+        let (_, members) = change_members(&context, &call, change).await?;
         Ok(Message::encode(&pb::MemberRemoveResponse {
             header: Some(context.header(0)),
             members,
@@ -104,11 +92,7 @@ pub(super) fn member_remove(
     })
 }
 
-pub(super) fn member_update(
-    context: &Rc<Context>,
-    credentials: Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn member_update(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     let request: pb::MemberUpdateRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -124,7 +108,7 @@ pub(super) fn member_update(
             id: MemberId(request.id),
             peer_urls,
         };
-        let (_, members) = change_members(&context, &credentials, change).await?;
+        let (_, members) = change_members(&context, &call, change).await?;
         Ok(Message::encode(&pb::MemberUpdateResponse {
             header: Some(context.header(0)),
             members,
@@ -135,10 +119,10 @@ pub(super) fn member_update(
 /// Authorizes and replicates a membership change. Returns the id of the changed member and the new list of members.
 async fn change_members(
     context: &Context,
-    credentials: &Credentials,
+    call: &Call,
     change: MemberChange,
 ) -> Result<(MemberId, Vec<pb::Member>), Status> {
-    let identity = context.identity(credentials).await?;
+    let identity = context.identity(call).await?;
     context.authorize(&identity, &Operation::MemberChange)?;
     reject_urls_in_use(context, &change).await?;
     let submit = |token| Submission::ChangeMembers { token, change };
@@ -183,21 +167,17 @@ pub(super) async fn reject_urls_in_use(
     Err(Status::new(known.code(), text))
 }
 
-pub(super) fn member_promote(
-    context: &Rc<Context>,
-    credentials: Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn member_promote(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     let request: pb::MemberPromoteRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
     let context = context.clone();
     UnaryResponse::later(async move {
-        authorize_promotion(&context, &credentials)
+        authorize_promotion(&context, &call)
             .await
             .inspect_err(|error| context.handles.view.promotions().record_failure(error))?;
-        let members = promote(&context, &credentials, MemberId(request.id)).await?;
+        let members = promote(&context, &call, MemberId(request.id)).await?;
         Ok(Message::encode(&pb::MemberPromoteResponse {
             header: Some(context.header(0)),
             members,
@@ -206,11 +186,8 @@ pub(super) fn member_promote(
 }
 
 /// Checks that the caller may change members, and waits a limited time until all committed entries are applied.
-async fn authorize_promotion(context: &Context, credentials: &Credentials) -> Result<(), Error> {
-    let identity = context
-        .resolve_identity(credentials)
-        .await
-        .map_err(Error::Auth)?;
+async fn authorize_promotion(context: &Context, call: &Call) -> Result<(), Error> {
+    let identity = context.resolve_identity(call).await.map_err(Error::Auth)?;
     let none = |_| Vec::new();
     let operation = Operation::MemberChange;
     let authorized = context
@@ -225,12 +202,8 @@ async fn authorize_promotion(context: &Context, credentials: &Credentials) -> Re
 /// it until the timeout if the leader is unavailable.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/server.go PromoteMember.
-async fn promote(
-    context: &Context,
-    credentials: &Credentials,
-    id: MemberId,
-) -> Result<Vec<pb::Member>, Status> {
-    let token = credentials.token.as_deref().map(str::to_owned);
+async fn promote(context: &Context, call: &Call, id: MemberId) -> Result<Vec<pb::Member>, Status> {
+    let token = call.metadata.token.as_deref().map(str::to_owned);
     let promoted = run_on_leader(
         context,
         |token| Submission::ChangeMembers {

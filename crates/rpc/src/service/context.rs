@@ -16,15 +16,17 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_proto::{Decodable, LeaseId};
 use tokio::time::sleep;
 
-use super::credentials::Credentials;
+use super::credentials::identify;
 use super::defragment::DefragmentLog;
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
-use crate::blocking::drop_on_pool;
+use crate::blocking::{BlockingPool, drop_on_pool};
+use crate::call::{Call, ClientCertificate};
 use crate::clock::Clock;
 use crate::leader_client::LeaderLink;
 use crate::metrics::{Registry, ThreadMetrics};
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
+use crate::shared_resources::SharedResources;
 use crate::status::Status;
 
 /// Interval at which expired tokens are removed, in milliseconds.
@@ -91,6 +93,9 @@ pub(crate) struct Context {
     pub(crate) registry: Arc<Registry>,
     pub(crate) raft_client: Rc<RaftClient>,
     pub(crate) watch_driver: WatchDriver,
+    pub(crate) resources: Arc<SharedResources>,
+    /// True if a caller may act as the user of its certificate (`client-cert-auth`).
+    pub(crate) has_client_cert_auth: Cell<bool>,
     /// This thread's share of the values that proposed puts with `ignore_value` write again, in thousandths.
     pub(crate) kept_values: tokio::sync::Semaphore,
     /// Stores, with the generation at which they were read.
@@ -142,6 +147,8 @@ impl Context {
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
         let (queue, metrics) = (handles.intake.clone(), registry.thread(thread));
         Rc::new(Self {
+            resources: mailboxes.resources.get_or_create(&registry),
+            has_client_cert_auth: Cell::new(false),
             raft_client: RaftClient::new(thread, queue, mailboxes, limits, metrics.clone()),
             metrics,
             handles,
@@ -199,47 +206,51 @@ impl Context {
         self.header(self.reader().current_revision())
     }
 
+    /// Returns the blocking pool for the work of a call.
+    pub(crate) fn pool(&self, call: &Call) -> BlockingPool {
+        self.resources.pool(call)
+    }
+
+    /// Returns the certificate of a call, or `None` without `client-cert-auth`.
+    pub(crate) fn certificate<'a>(&self, call: &'a Call) -> Option<&'a ClientCertificate> {
+        (call.certificate.as_ref()).filter(|_| self.has_client_cert_auth.get())
+    }
+
     /// Identifies the caller without waiting.
     ///
     /// Returns `None` if more of the log must be applied here before the token can be checked.
-    pub(crate) fn try_identity(
-        &self,
-        credentials: &Credentials,
-    ) -> Option<Result<Identity, Status>> {
-        let identity = self.try_resolve_identity(credentials)?;
+    pub(crate) fn try_identity(&self, call: &Call) -> Option<Result<Identity, Status>> {
+        let identity = self.try_resolve_identity(call)?;
         Some(identity.map_err(Status::from))
     }
 
     /// Identifies the caller as [`Context::try_identity`] does, but returns the auth store's error instead of a status.
-    fn try_resolve_identity(
-        &self,
-        credentials: &Credentials,
-    ) -> Option<Result<Identity, quorate_auth::Error>> {
+    fn try_resolve_identity(&self, call: &Call) -> Option<Result<Identity, quorate_auth::Error>> {
         let auth = self.auth();
         if !auth.is_enabled() {
             return Some(Ok(Identity::NONE));
         }
-        let token = credentials.token.as_deref();
+        let token = call.metadata.token.as_deref();
         let waits_for = token.and_then(|token| auth.token_waits_for(token));
         if waits_for.is_some_and(|index| self.handles.view.applied() < index) {
             return None;
         }
-        Some(credentials.identify(auth, self.now_ms()))
+        Some(identify(auth, self.now_ms(), call, self.certificate(call)))
     }
 
     /// Identifies the caller. If the token is newer than the applied log, waits for the log, without a time limit of its own.
-    pub(crate) async fn identity(&self, credentials: &Credentials) -> Result<Identity, Status> {
-        Ok(self.resolve_identity(credentials).await?)
+    pub(crate) async fn identity(&self, call: &Call) -> Result<Identity, Status> {
+        Ok(self.resolve_identity(call).await?)
     }
 
     /// Identifies the caller as [`Context::identity`] does, but returns the auth store's error instead of a status.
     pub(crate) async fn resolve_identity(
         &self,
-        credentials: &Credentials,
+        call: &Call,
     ) -> Result<Identity, quorate_auth::Error> {
         let mut pause = TOKEN_POLL_INTERVAL;
         loop {
-            if let Some(identity) = self.try_resolve_identity(credentials) {
+            if let Some(identity) = self.try_resolve_identity(call) {
                 return identity;
             }
             sleep(pause).await;

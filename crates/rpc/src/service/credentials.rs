@@ -1,55 +1,35 @@
 //! Credentials of a call, and the user that they name.
 use quorate_auth::{AuthReader, Error, Identity, token_fingerprint};
 
-use crate::client_certificate::ClientCertificate;
+use crate::call::{Call, ClientCertificate};
 
-/// Proofs of a caller's identity.
-#[derive(Clone)]
-pub(crate) struct Credentials {
-    pub(super) token: Option<Box<str>>,
-    /// `None` without `client-cert-auth`.
-    certificate: Option<ClientCertificate>,
-    /// User that needs no further proof.
-    verified_user: Option<Box<str>>,
+/// Returns a call from the same connection whose credentials never expire, for a user whose proof was checked before. Each
+/// request with them is checked against the permissions that the user has at that time.
+pub(super) fn as_verified_user(call: &Call, name: &str) -> Call {
+    let mut call = call.anonymous();
+    call.verified_user = Some(name.into());
+    call
 }
 
-impl Credentials {
-    pub(super) fn new(token: Option<Box<str>>, certificate: Option<ClientCertificate>) -> Self {
-        Self {
-            token,
-            certificate,
-            verified_user: None,
-        }
+/// Returns the identity of the caller. A token takes precedence over the certificate, even an invalid token. `certificate` is
+/// that of the call, or `None` without `client-cert-auth`.
+///
+/// Source: etcd v3.7.1 server/etcdserver/v3_server.go `AuthInfoFromCtx`.
+pub(super) fn identify(
+    auth: &AuthReader,
+    now_ms: u64,
+    call: &Call,
+    certificate: Option<&ClientCertificate>,
+) -> Result<Identity, Error> {
+    if let Some(name) = &call.verified_user {
+        return Ok(auth.identity_of_common_name(name));
     }
-
-    /// Returns credentials that never expire, for a user whose proof was checked before. Each request with them is
-    /// checked against the permissions that the user has at that time.
-    pub(super) fn of_verified_user(name: &str) -> Self {
-        Self {
-            verified_user: Some(name.into()),
-            ..Self::new(None, None)
-        }
-    }
-
-    /// Returns true if these credentials come from [`Credentials::of_verified_user`].
-    pub(super) fn is_verified(&self) -> bool {
-        self.verified_user.is_some()
-    }
-
-    /// Returns the identity of the caller. A token takes precedence over the certificate, even an invalid token.
-    ///
-    /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `AuthInfoFromCtx`.
-    pub(super) fn identify(&self, auth: &AuthReader, now_ms: u64) -> Result<Identity, Error> {
-        if let Some(name) = &self.verified_user {
-            return Ok(auth.identity_of_common_name(name));
-        }
-        match (&self.token, &self.certificate) {
-            (Some(token), _) => auth
-                .identity_of_token(Some(token), now_ms)
-                .inspect_err(|error| log_invalid_token(token, error)),
-            (None, Some(certificate)) => Ok(identity_of_certificate(auth, certificate)),
-            (None, None) => Ok(Identity::NONE),
-        }
+    match (&call.metadata.token, certificate) {
+        (Some(token), _) => auth
+            .identity_of_token(Some(token), now_ms)
+            .inspect_err(|error| log_invalid_token(token, error)),
+        (None, Some(certificate)) => Ok(identity_of_certificate(auth, certificate)),
+        (None, None) => Ok(Identity::NONE),
     }
 }
 

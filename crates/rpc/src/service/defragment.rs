@@ -9,17 +9,14 @@ use quorate_backend::{
 };
 use quorate_background::Throttle;
 use quorate_proto::etcdserverpb as pb;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::context::Context;
-use super::credentials::Credentials;
-use crate::background::run_step;
+use crate::call::Call;
 use crate::message::Message;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
 
-/// Lock that lets the process run one defragmentation at a time.
-static DEFRAGMENT_LOCK: Semaphore = Semaphore::const_new(1);
 /// Pause before the next attempt while the server defragments by itself.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -64,33 +61,32 @@ impl DefragmentLog {
 
 /// Defragments the member's database. Once begun, the work continues until it is done or the member stops, even if the
 /// caller goes away. Otherwise a defragmentation that takes longer than its callers wait would never be finished.
-pub(super) fn defragment(context: &Rc<Context>, credentials: &Credentials) -> UnaryResponse {
-    let (context, credentials) = (context.clone(), credentials.clone());
+pub(super) fn defragment(context: &Rc<Context>, call: &Call) -> UnaryResponse {
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
+        let lock = context.resources.defragment_lock.clone();
         // Acquiring fails only if the runtime shuts down.
-        let permit = DEFRAGMENT_LOCK
-            .acquire()
-            .await
-            .map_err(|_| Status::STOPPED)?;
+        let permit = lock.acquire_owned().await.map_err(|_| Status::STOPPED)?;
         let work = tokio::task::spawn_local(run(context, permit));
         work.await.map_err(|_| Status::STOPPED)?
     })
 }
 
 /// Runs one whole defragmentation, logs its progress, and returns the response. Holds `permit` until the work ends.
-async fn run(context: Rc<Context>, permit: SemaphorePermit<'static>) -> Result<Message, Status> {
+async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Message, Status> {
     let log = &context.options.defragment_log;
     let backend = context.handles.live.backend();
     let in_progress = context.registry.maintenance().begin_defragment();
     let begun = Instant::now();
     log.notify(&DefragmentEvent::Started(backend.sizes()));
+    let background = &context.resources.background;
     let mut throttle = Throttle::new(context.handles.view.clone());
     let ended = loop {
         let backend = context.handles.live.backend();
         let begin = move |(): &mut ()| backend.defragment(DefragmentOptions::default());
-        match run_step(&mut throttle, (), begin).await?.1 {
+        match background.run_step(&mut throttle, (), begin).await?.1 {
             Ok(job) => break run_steps(&context, &mut throttle, job).await?,
             Err(Error::Defragmenting) if context.is_serving() => {
                 tokio::time::sleep(BUSY_PAUSE).await
@@ -121,9 +117,10 @@ async fn run_steps(
     throttle: &mut Throttle,
     mut job: DefragmentJob,
 ) -> Result<Result<DefragmentResult, Error>, Status> {
+    let background = &context.resources.background;
     while context.is_serving() {
         let step = |job: &mut Option<DefragmentJob>| job.take().map(DefragmentJob::step);
-        job = match run_step(throttle, Some(job), step).await? {
+        job = match background.run_step(throttle, Some(job), step).await? {
             (_, Some(Ok(DefragmentStep::More(more)))) => more,
             (_, Some(Ok(DefragmentStep::Done(done)))) => return Ok(Ok(done)),
             (_, Some(Err(error))) => return Ok(Err(error)),
@@ -132,6 +129,6 @@ async fn run_steps(
     }
     // Dropping an unfinished job may wait for a flush.
     let drop_job = |job: &mut Option<DefragmentJob>| drop(job.take());
-    run_step(throttle, Some(job), drop_job).await?;
+    background.run_step(throttle, Some(job), drop_job).await?;
     Err(Status::STOPPED)
 }

@@ -11,7 +11,6 @@ use quorate_proto::v3electionpb::{
 };
 
 use super::context::decode;
-use super::key_watch::KeyWatch;
 use super::kv;
 use super::lock_queue::Caller;
 use crate::message::Message;
@@ -172,7 +171,7 @@ async fn send_leader(
 /// `None` if the watch is cancelled and the candidates must be read again.
 async fn first_put(caller: &Caller, queue: &KeyQueue, revision: i64) -> Option<KeyValue> {
     let (key, range_end) = queue.range();
-    let watch = KeyWatch::open(&caller.context);
+    let watch = caller.open_watch();
     watch.add(WatchCreate {
         key,
         range_end,
@@ -191,7 +190,7 @@ async fn send_changes(
     revision: i64,
     send: impl AsyncFn(pb::ResponseHeader, KeyValue) -> Result<(), Status>,
 ) -> Result<(), Status> {
-    let watch = KeyWatch::open(&caller.context);
+    let watch = caller.open_watch();
     watch.add(WatchCreate {
         key,
         start_revision: revision + 1,

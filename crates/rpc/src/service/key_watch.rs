@@ -1,5 +1,6 @@
 //! Watches that the server creates itself, without a stream of a client.
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -14,16 +15,19 @@ const TAKE_MAX_BYTES: usize = 128 * 1024;
 pub(super) struct KeyWatch {
     context: Rc<Context>,
     id: StreamId,
+    /// Address of the client for which the server watches.
+    remote: SocketAddr,
 }
 
 impl KeyWatch {
     /// Opens a stream without watchers.
-    pub(super) fn open(context: &Rc<Context>) -> Self {
+    pub(super) fn open(context: &Rc<Context>, remote: SocketAddr) -> Self {
         let now_ms = context.now_ms();
         let id = context.watch_driver.hub.borrow_mut().open_stream(now_ms);
         Self {
             context: context.clone(),
             id,
+            remote,
         }
     }
 
@@ -66,7 +70,9 @@ impl KeyWatch {
         let mut deferred = DeferredResponse::new(response, false);
         while let Some(response) = deferred.as_mut().filter(|response| !response.is_done()) {
             let Ok(ResponsePart::Messages(messages)) =
-                self.context.watch_driver.read_deferred(self.id, response)
+                self.context
+                    .watch_driver
+                    .read_deferred(self.remote, self.id, response)
             else {
                 return out.push(WatchResponse {
                     watch_id,

@@ -21,12 +21,11 @@ use quorate_proto::etcdserverpb as pb;
 
 use self::read::read_inline_or_on_pool;
 use super::context::{Context, decode, decode_ref};
-use super::credentials::Credentials;
-use crate::blocking::{SMALL_READ, read_with_growing_budget, step_on_pool};
+use crate::blocking::{BlockingPool, SMALL_READ};
+use crate::call::Call;
 use crate::encode;
 use crate::memory_budget::{MemoryPermit, kib};
 use crate::message::Message;
-use crate::send_buffer::wait_for_reader;
 use crate::service_api::UnaryResponse;
 use crate::status::Status;
 
@@ -36,11 +35,7 @@ pub(super) fn is_serializable(body: &Bytes) -> bool {
 }
 
 /// Handles `Range`. Responds at once if the read is small, and needs to wait neither for a read index nor for its token.
-pub(super) fn range(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn range(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::RangeRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -49,41 +44,44 @@ pub(super) fn range(
         return UnaryResponse::Now(Err(error.into()));
     }
     if (request.serializable || context.handles.view.reads_are_linearizable())
-        && let Some(identity) = context.try_identity(credentials)
+        && let Some(identity) = context.try_identity(call)
     {
         let begun = Instant::now();
         return match identity {
-            Ok(identity) => read_range(context, begun, identity, request),
+            Ok(identity) => read_range(context, call, begun, identity, request),
             Err(status) => UnaryResponse::Now(Err(status)),
         };
     }
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     let begun = Instant::now();
     UnaryResponse::later(async move {
         if !request.serializable {
             context.read_index().await?;
         }
-        wait_for_reader().await;
-        let identity = context.identity(&credentials).await?;
-        read_range(&context, begun, identity, request).wait().await
+        call.wait_for_reader().await;
+        let identity = context.identity(&call).await?;
+        read_range(&context, &call, begun, identity, request)
+            .wait()
+            .await
     })
 }
 
 /// Authorizes a range, and reads it from the local store. `begun` is the start of the call, for the metrics.
 fn read_range(
     context: &Rc<Context>,
+    call: &Call,
     begun: Instant,
     identity: Identity,
     request: pb::RangeRequest,
 ) -> UnaryResponse {
     let permitted = context.authorize(&identity, &Operation::Range(&request));
-    read_inline_or_on_pool(context, begun, (permitted, identity), request)
+    read_inline_or_on_pool(context, call, begun, (permitted, identity), request)
 }
 
 /// Rejects a request that exceeds the quota. First raises this member's `NOSPACE` alarm, unless it is active already.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/quota.go.
-pub(super) fn reject_over_quota(context: &Rc<Context>) -> UnaryResponse {
+pub(super) fn reject_over_quota(context: &Rc<Context>, call: &Call) -> UnaryResponse {
     let member_id = context.handles.view.member_id().0;
     let alarm = i32::from(pb::AlarmType::Nospace);
     let is_raised = context
@@ -101,7 +99,9 @@ pub(super) fn reject_over_quota(context: &Rc<Context>) -> UnaryResponse {
         member_id,
         alarm,
     });
-    let wait = context.raft_client.propose(request, None, Identity::NONE);
+    let wait = context
+        .raft_client
+        .propose(call.origin(), request, None, Identity::NONE);
     UnaryResponse::later(async move {
         // The request is rejected whether the alarm could be raised or not.
         let _ = wait.await;
@@ -118,18 +118,20 @@ pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
 /// bytes as the client sent them, so that they need not be encoded again.
 fn replicate(
     context: &Rc<Context>,
-    credentials: &Credentials,
+    call: &Call,
     request: Request,
     raw: Option<Bytes>,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
-    if let Some(identity) = context.try_identity(credentials) {
+    if let Some(identity) = context.try_identity(call) {
         let identity = match identity {
             Ok(identity) => identity,
             Err(status) => return UnaryResponse::Now(Err(status)),
         };
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
-        let wait = context.raft_client.propose(request, raw, identity);
+        let wait = context
+            .raft_client
+            .propose(call.origin(), request, raw, identity);
         if wait.is_refused() {
             return UnaryResponse::Now(Err(Status::REQUEST_TOO_MANY_REQUESTS));
         }
@@ -139,10 +141,13 @@ fn replicate(
             Ok(encode(&context, applied))
         });
     }
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
-        let applied = context.raft_client.propose(request, raw, identity).await?;
+        let identity = context.identity(&call).await?;
+        let applied = context
+            .raft_client
+            .propose(call.origin(), request, raw, identity)
+            .await?;
         Ok(encode(&context, applied))
     })
 }
@@ -151,16 +156,18 @@ fn replicate(
 /// data. The write is rejected if its response would be too large. Otherwise memory for the response is reserved first.
 fn replicate_with_reserved_memory(
     context: &Rc<Context>,
-    credentials: &Credentials,
+    call: &Call,
     (request, raw): (Request, Bytes),
     reads: pb::TxnRequest,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
-        let permit = reserve_response_memory(&context, &identity, reads).await?;
-        let proposed = context.raft_client.propose(request, Some(raw), identity);
+        let identity = context.identity(&call).await?;
+        let permit = reserve_response_memory(&context, &call, &identity, reads).await?;
+        let proposed = context
+            .raft_client
+            .propose(call.origin(), request, Some(raw), identity);
         let answer = encode(&context, proposed.await?);
         Ok(match permit {
             Some(room) => answer.with_permit(room),
@@ -173,6 +180,7 @@ fn replicate_with_reserved_memory(
 /// small or the caller lacks the permission. Fails if the response would be too large, or too much must be read.
 async fn reserve_response_memory(
     context: &Rc<Context>,
+    call: &Call,
     identity: &Identity,
     request: pb::TxnRequest,
 ) -> Result<Option<MemoryPermit>, Status> {
@@ -182,12 +190,12 @@ async fn reserve_response_memory(
     if permitted.is_err() || is_small(context.reader().response_bytes(&request, SMALL_READ)) {
         return Ok(None);
     }
-    let request = Arc::new(request);
-    let mut permit = measure_and_reserve(context, &request).await?;
+    let (pool, request) = (context.pool(call), Arc::new(request));
+    let mut permit = measure_and_reserve(context, &pool, &request).await?;
     if permit.is_none() && !context.handles.view.reads_are_linearizable() {
         // The local store may be outdated.
         context.read_index().await?;
-        permit = measure_and_reserve(context, &request).await?;
+        permit = measure_and_reserve(context, &pool, &request).await?;
     }
     if permit.is_some() {
         return Ok(permit);
@@ -196,7 +204,10 @@ async fn reserve_response_memory(
         context.reader().clone(),
         response_limit(context.options.max_request_bytes),
     );
-    if step_on_pool(move || Ok(reader.examines_too_many_keys(&request, most))).await? {
+    if pool
+        .step(move || Ok(reader.examines_too_many_keys(&request, most)))
+        .await?
+    {
         return Err(Status::READS_TOO_MUCH);
     }
     Err(Status::ANSWER_WOULD_BE_TOO_LARGE)
@@ -206,6 +217,7 @@ async fn reserve_response_memory(
 /// `response_limit`, the largest that the raft loop creates.
 async fn measure_and_reserve(
     context: &Rc<Context>,
+    pool: &BlockingPool,
     request: &Arc<pb::TxnRequest>,
 ) -> Result<Option<MemoryPermit>, Status> {
     let (reader, request) = (context.reader().clone(), request.clone());
@@ -221,7 +233,9 @@ async fn measure_and_reserve(
             measured => Ok(measured.unwrap_or(0)),
         }
     };
-    let measured = read_with_growing_budget(kib(most.bytes_max), measure).await?;
+    let measured = pool
+        .read_with_growing_budget(kib(most.bytes_max), measure)
+        .await?;
     Ok(measured.map(|(bytes, mut permit)| {
         permit.shrink(bytes);
         permit
@@ -234,36 +248,36 @@ pub(super) fn panic_on_unexpected_result(applied: &ApplyResult) -> ! {
 }
 
 /// Handles `Put`: checks the quota and the request, and replicates it.
-pub(super) fn put(context: &Rc<Context>, credentials: &Credentials, body: Bytes) -> UnaryResponse {
+pub(super) fn put(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::PutRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
     if exceeds_quota(context, put_cost(&request)) {
-        return reject_over_quota(context);
+        return reject_over_quota(context, call);
     }
     if let Err(error) = validate::put(&request) {
         return UnaryResponse::Now(Err(error.into()));
     }
     let kept_bytes = kept_values::of_put(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
-        let (credentials, bytes) = (credentials.clone(), (kept_bytes, put_cost(&request)));
-        return kept_values::replicate_in_turn(context, bytes, move |context| {
-            replicate_put(context, &credentials, request, body)
+        let bytes = (kept_bytes, put_cost(&request));
+        return kept_values::replicate_in_turn(context, call, bytes, move |context, call| {
+            replicate_put(context, call, request, body)
         });
     }
-    replicate_put(context, credentials, request, body)
+    replicate_put(context, call, request, body)
 }
 
 fn replicate_put(
     context: &Rc<Context>,
-    credentials: &Credentials,
+    call: &Call,
     request: pb::PutRequest,
     body: Bytes,
 ) -> UnaryResponse {
     replicate(
         context,
-        credentials,
+        call,
         Request::Put(request),
         Some(body),
         |context, applied| match applied {
@@ -276,11 +290,7 @@ fn replicate_put(
 }
 
 /// Handles `DeleteRange`. First reserves memory if the response has the previous values of a range.
-pub(super) fn delete_range(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn delete_range(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::DeleteRangeRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -298,7 +308,7 @@ pub(super) fn delete_range(
     };
     if !request.prev_kv || request.range_end.is_empty() {
         let request = Request::DeleteRange(request);
-        return replicate(context, credentials, request, Some(body), encode);
+        return replicate(context, call, request, Some(body), encode);
     }
     let delete = pb::request_op::Request::RequestDeleteRange(request.clone());
     let reads = pb::TxnRequest {
@@ -308,52 +318,52 @@ pub(super) fn delete_range(
         ..pb::TxnRequest::default()
     };
     let request = (Request::DeleteRange(request), body);
-    replicate_with_reserved_memory(context, credentials, request, reads, encode)
+    replicate_with_reserved_memory(context, call, request, reads, encode)
 }
 
 /// Handles `Txn`. A transaction without writes is read locally, and does not enter the log.
-pub(super) fn txn(context: &Rc<Context>, credentials: &Credentials, body: Bytes) -> UnaryResponse {
+pub(super) fn txn(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::TxnRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
     if exceeds_quota(context, txn_cost(&request)) {
-        return reject_over_quota(context);
+        return reject_over_quota(context, call);
     }
     if let Err(error) = validate::txn_unguarded(&request, &context.limits()) {
         return UnaryResponse::Now(Err(error.into()));
     }
     if is_read_only(&request) {
-        return read_only_txn(context, credentials, request);
+        return read_only_txn(context, call, request);
     }
     let kept_bytes = kept_values::of_txn(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
-        let (credentials, bytes) = (credentials.clone(), (kept_bytes, txn_cost(&request)));
-        return kept_values::replicate_in_turn(context, bytes, move |context| {
-            guard_and_replicate_txn(context, &credentials, request, body)
+        let bytes = (kept_bytes, txn_cost(&request));
+        return kept_values::replicate_in_turn(context, call, bytes, move |context, call| {
+            guard_and_replicate_txn(context, call, request, body)
         });
     }
-    guard_and_replicate_txn(context, credentials, request, body)
+    guard_and_replicate_txn(context, call, request, body)
 }
 
 /// Replicates a valid transaction with writes, unless it would crash members of etcd.
 fn guard_and_replicate_txn(
     context: &Rc<Context>,
-    credentials: &Credentials,
+    call: &Call,
     request: pb::TxnRequest,
     body: Bytes,
 ) -> UnaryResponse {
     if deleted_key_put(&request).is_some() {
-        let (context, credentials) = (context.clone(), credentials.clone());
-        return UnaryResponse::later(guarded_txn::replicate(context, credentials, request));
+        let (context, call) = (context.clone(), call.clone());
+        return UnaryResponse::later(guarded_txn::replicate(context, call, request));
     }
-    replicate_txn(context, credentials, request, body)
+    replicate_txn(context, call, request, body)
 }
 
 /// Replicates a transaction that is safe to propose. First reserves memory if its response may be large.
 fn replicate_txn(
     context: &Rc<Context>,
-    credentials: &Credentials,
+    call: &Call,
     request: pb::TxnRequest,
     body: Bytes,
 ) -> UnaryResponse {
@@ -364,79 +374,65 @@ fn replicate_txn(
     if may_read_much(&request) {
         let reads = request.clone();
         let request = Request::Txn(request);
-        return replicate_with_reserved_memory(
-            context,
-            credentials,
-            (request, body),
-            reads,
-            encode,
-        );
+        return replicate_with_reserved_memory(context, call, (request, body), reads, encode);
     }
-    replicate(
-        context,
-        credentials,
-        Request::Txn(request),
-        Some(body),
-        encode,
-    )
+    replicate(context, call, Request::Txn(request), Some(body), encode)
 }
 
 /// Answers a transaction without writes from the local store, after a read index if it needs one.
-fn read_only_txn(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    request: pb::TxnRequest,
-) -> UnaryResponse {
+fn read_only_txn(context: &Rc<Context>, call: &Call, request: pb::TxnRequest) -> UnaryResponse {
     let is_local = is_txn_serializable(&request);
     if (is_local || context.handles.view.reads_are_linearizable())
-        && let Some(identity) = context.try_identity(credentials)
+        && let Some(identity) = context.try_identity(call)
     {
         let begun = Instant::now();
         return match identity {
-            Ok(identity) => read_txn(context, begun, identity, request),
+            Ok(identity) => read_txn(context, call, begun, identity, request),
             Err(status) => UnaryResponse::Now(Err(status)),
         };
     }
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     let begun = Instant::now();
     UnaryResponse::later(async move {
         if !is_local {
             context.read_index().await?;
         }
-        wait_for_reader().await;
-        let identity = context.identity(&credentials).await?;
-        read_txn(&context, begun, identity, request).wait().await
+        call.wait_for_reader().await;
+        let identity = context.identity(&call).await?;
+        read_txn(&context, &call, begun, identity, request)
+            .wait()
+            .await
     })
 }
 
 /// Authorizes a read-only transaction, and runs it on the local store. `begun` is the start of the call.
 fn read_txn(
     context: &Rc<Context>,
+    call: &Call,
     begun: Instant,
     identity: Identity,
     request: pb::TxnRequest,
 ) -> UnaryResponse {
     let permitted = context.authorize(&identity, &Operation::ReadOnlyTxn(&request));
-    read_inline_or_on_pool(context, begun, (permitted, identity), request)
+    read_inline_or_on_pool(context, call, begun, (permitted, identity), request)
 }
 
 /// Handles `Compact`.
-pub(super) fn compact(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn compact(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::CompactionRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Compact)?;
-        let wait = context
-            .raft_client
-            .propose(Request::Compaction(request), Some(body), identity);
+        let wait = context.raft_client.propose(
+            call.origin(),
+            Request::Compaction(request),
+            Some(body),
+            identity,
+        );
         match wait.await? {
             ApplyResult::Compaction { .. } => Ok(Message::encode(&pb::CompactionResponse {
                 header: Some(context.header_now()),

@@ -9,9 +9,9 @@ use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, decode_ref};
-use super::credentials::Credentials;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use super::on_leader::run_on_leader;
+use crate::call::Call;
 use crate::leader_client::LeaseTime;
 use crate::message::Message;
 use crate::metrics::StreamApi;
@@ -22,26 +22,22 @@ use crate::status::{Code, Status};
 /// Most renewals of one stream that are in progress at once.
 const RENEWALS_MAX: usize = 1_024;
 
-pub(super) fn grant(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn grant(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::LeaseGrantRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
     let request = Request::LeaseGrant(request);
     if exceeds_quota(context, quorate_core::cost(&request)) {
-        return reject_over_quota(context);
+        return reject_over_quota(context, call);
     }
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::LeaseGrant)?;
         match context
             .raft_client
-            .propose(request, Some(body), identity)
+            .propose(call.origin(), request, Some(body), identity)
             .await?
         {
             ApplyResult::LeaseGrant { id, ttl_s } => Ok(Message::encode(&pb::LeaseGrantResponse {
@@ -55,22 +51,21 @@ pub(super) fn grant(
     })
 }
 
-pub(super) fn revoke(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn revoke(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::LeaseRevokeRequest = match decode_ref(&body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::LeaseRevoke(LeaseId(request.id)))?;
-        let wait = context
-            .raft_client
-            .propose(Request::LeaseRevoke(request), Some(body), identity);
+        let wait = context.raft_client.propose(
+            call.origin(),
+            Request::LeaseRevoke(request),
+            Some(body),
+            identity,
+        );
         match wait.await? {
             ApplyResult::LeaseRevoke { revision } => {
                 Ok(Message::encode(&pb::LeaseRevokeResponse {
@@ -87,7 +82,7 @@ pub(super) fn revoke(
 /// Differs from etcd, which renews one after the other. A stream with many leases then loses some if each renewal is slow.
 pub(super) async fn keep_alive(
     context: Rc<Context>,
-    credentials: Credentials,
+    call: Call,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
@@ -105,7 +100,7 @@ pub(super) async fn keep_alive(
         tokio::select! {
             biased;
             request = inbound.next(), if end.is_none() && renewals.len() < RENEWALS_MAX => match request {
-                Ok(Some(body)) => renewals.push_back(answer_keep_alive(&context, &credentials, body)),
+                Ok(Some(body)) => renewals.push_back(answer_keep_alive(&context, &call, body)),
                 Ok(None) => end = Some(Ok(())),
                 Err(status) => end = Some(Err(failed(false, status))),
             },
@@ -120,7 +115,7 @@ pub(super) async fn keep_alive(
 /// Decodes and authorizes one keep-alive request, renews its lease, and encodes the response.
 async fn answer_keep_alive(
     context: &Rc<Context>,
-    credentials: &Credentials,
+    call: &Call,
     body: Bytes,
 ) -> Result<Message, Status> {
     let id = LeaseId(decode::<pb::LeaseKeepAliveRequest>(body)?.id);
@@ -129,7 +124,7 @@ async fn answer_keep_alive(
     let header = context.header_now();
     if context.auth().is_enabled() {
         // The box keeps the future of each renewal small.
-        Box::pin(authorize_renewal(context, credentials, id)).await?;
+        Box::pin(authorize_renewal(context, call, id)).await?;
     }
     Ok(Message::encode(&pb::LeaseKeepAliveResponse {
         header: Some(header),
@@ -139,12 +134,8 @@ async fn answer_keep_alive(
 }
 
 /// Checks the caller's permission for the keys of a lease. Also fails if the auth store changes during the check.
-async fn authorize_renewal(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    id: LeaseId,
-) -> Result<(), Status> {
-    let identity = context.identity(credentials).await?;
+async fn authorize_renewal(context: &Rc<Context>, call: &Call, id: LeaseId) -> Result<(), Status> {
+    let identity = context.identity(call).await?;
     context
         .authorize_lease(&identity, Operation::LeaseKeepAlive(id), Some(id))
         .await?;
@@ -197,11 +188,7 @@ async fn query_time_to_live(
     }))
 }
 
-pub(super) fn time_to_live(
-    context: &Rc<Context>,
-    credentials: Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn time_to_live(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     let request: pb::LeaseTimeToLiveRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
@@ -209,7 +196,7 @@ pub(super) fn time_to_live(
     let context = context.clone();
     UnaryResponse::later(async move {
         let (id, keys) = (LeaseId(request.id), request.keys);
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         let operation = Operation::LeaseTimeToLive { id, keys };
         if keys {
             context
@@ -238,12 +225,12 @@ pub(super) fn time_to_live(
 }
 
 /// Handles `LeaseLeases`: lists the ids of all leases. The caller needs the permission for the keys of all of them.
-pub(super) fn leases(context: &Rc<Context>, credentials: Credentials) -> UnaryResponse {
+pub(super) fn leases(context: &Rc<Context>, call: Call) -> UnaryResponse {
     /// Placeholder for all leases.
     const ALL: LeaseId = LeaseId(0);
     let context = context.clone();
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context
             .authorize_lease(&identity, Operation::LeaseLeases(&[ALL]), None)
             .await?;

@@ -12,71 +12,42 @@ use quorate_mvcc::is_read_only;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
-use super::credentials::Credentials;
-use crate::client_certificate::ClientCertificate;
-use crate::connection_info::CallOrigin;
-use crate::metadata::Metadata;
+use crate::call::Call;
 use crate::method::Method;
 use crate::raft_client::{PassedWrites, WriteSource, first_key_of_txn};
+use crate::shedder::{LoadShedder, WriteFilter};
 
 /// First byte of a put or a delete as clients encode them: the tag of the key.
 const KEY_TAG: u8 = 1 << 3 | 2;
 
-/// Filter for the writes that a connection has received with one read. See [`Service::load_shedder`](crate::Service::load_shedder).
-pub struct LoadShedder {
+/// Filter that selects the writes which admission would refuse on arrival.
+struct AdmissionFilter {
     context: Rc<Context>,
-    has_client_cert_auth: bool,
     passed: PassedWrites,
 }
 
-impl std::fmt::Debug for LoadShedder {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LoadShedder").finish_non_exhaustive()
-    }
+/// Creates a shedder, or returns `None` if the thread is not overloaded. Also returns `None` without a leader, since
+/// clients change to another member only if their calls fail for that reason.
+pub(super) fn during_overload(context: &Rc<Context>) -> Option<LoadShedder> {
+    let applies = context.raft_client.is_overloaded() && context.handles.view.leader().0 != 0;
+    applies.then(|| {
+        context.raft_client.set_time(Instant::now());
+        LoadShedder::new(AdmissionFilter {
+            context: context.clone(),
+            passed: PassedWrites::default(),
+        })
+    })
 }
 
-impl LoadShedder {
-    /// Methods whose requests may be refused.
-    pub(crate) const METHODS: [Method; 3] = [Method::KvPut, Method::KvDeleteRange, Method::KvTxn];
-
-    /// Creates a shedder, or returns `None` if the thread is not overloaded. Also returns `None` without a leader, since
-    /// clients change to another member only if their calls fail for that reason.
-    pub(super) fn new(context: &Rc<Context>, has_client_cert_auth: bool) -> Option<Self> {
-        let applies = context.raft_client.is_overloaded() && context.handles.view.leader().0 != 0;
-        applies.then(|| {
-            context.raft_client.set_time(Instant::now());
-            Self {
-                context: context.clone(),
-                has_client_cert_auth,
-                passed: PassedWrites::default(),
-            }
-        })
+impl WriteFilter for AdmissionFilter {
+    fn user(&self, call: &Call) -> Option<String> {
+        Some(self.context.try_identity(call)?.ok()?.username)
     }
 
-    /// Returns the name of the calling user, which is empty without authentication. Returns `None` if the credentials are
-    /// invalid, or cannot be checked at once.
-    pub(crate) fn user(
-        &self,
-        metadata: Metadata,
-        certificate: Option<ClientCertificate>,
-    ) -> Option<String> {
-        let certificate = certificate.filter(|_| self.has_client_cert_auth);
-        let credentials = Credentials::new(metadata.token, certificate);
-        Some(self.context.try_identity(&credentials)?.ok()?.username)
-    }
-
-    /// Returns true, and counts the refusal, if `message` is a write that admission would refuse on arrival. The caller
-    /// must then send the error.
-    pub(crate) fn try_refuse(
-        &mut self,
-        origin: CallOrigin,
-        user: &str,
-        method: Method,
-        message: &[u8],
-    ) -> bool {
+    fn try_refuse(&mut self, call: &Call, user: &str, method: Method, message: &[u8]) -> bool {
         key_of_write(method, message).is_some_and(|key| {
             let write = WriteSource {
-                origin,
+                origin: call.origin(),
                 user,
                 key: &key,
             };

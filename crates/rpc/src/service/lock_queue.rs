@@ -11,9 +11,10 @@ use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinHandle;
 
 use super::context::{Context, decode};
-use super::credentials::Credentials;
+use super::credentials::as_verified_user;
 use super::key_watch::KeyWatch;
 use super::{kv, lease};
+use crate::call::Call;
 use crate::message_reader::PREFIX_BYTES;
 use crate::service_api::UnaryResponse;
 use crate::status::{Code, Status};
@@ -33,19 +34,19 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const DELETE_WAIT: Duration = Duration::from_secs(2);
 
 /// Handler of a unary method.
-type Handler = fn(&Rc<Context>, &Credentials, Bytes) -> UnaryResponse;
+type Handler = fn(&Rc<Context>, &Call, Bytes) -> UnaryResponse;
 
 /// Caller of a lock or election method. The requests that the method needs are handled as if the caller had sent them.
 pub(super) struct Caller {
     pub(super) context: Rc<Context>,
-    credentials: Credentials,
+    call: Call,
 }
 
 impl Caller {
-    pub(super) fn new(context: &Rc<Context>, credentials: &Credentials) -> Self {
+    pub(super) fn new(context: &Rc<Context>, call: &Call) -> Self {
         Self {
             context: context.clone(),
-            credentials: credentials.clone(),
+            call: call.clone(),
         }
     }
 
@@ -57,11 +58,11 @@ impl Caller {
         &mut self,
         request: impl AsyncFnOnce(&Self) -> Result<R, Status>,
     ) -> Result<R, Status> {
-        let identity = self.context.identity(&self.credentials).await;
+        let identity = self.context.identity(&self.call).await;
         let identity = identity.map_err(without_code)?;
         let response = request(self).await?;
         if !identity.is_none() {
-            self.credentials = Credentials::of_verified_user(&identity.username);
+            self.call = as_verified_user(&self.call, &identity.username);
         }
         Ok(response)
     }
@@ -74,7 +75,7 @@ impl Caller {
         loop {
             match attempt().await {
                 Err(status)
-                    if status == Status::AUTH_OLD_REVISION && self.credentials.is_verified() =>
+                    if status == Status::AUTH_OLD_REVISION && self.call.verified_user.is_some() =>
                 {
                     tokio::task::yield_now().await;
                 }
@@ -83,10 +84,15 @@ impl Caller {
         }
     }
 
+    /// Opens a watch stream without watchers for the caller.
+    pub(super) fn open_watch(&self) -> KeyWatch {
+        KeyWatch::open(&self.context, self.call.origin().remote)
+    }
+
     /// Checks that the caller may still read a range.
     pub(super) async fn authorize(&self, range: &pb::RangeRequest) -> Result<(), Status> {
         let check = async || {
-            let identity = self.context.identity(&self.credentials).await?;
+            let identity = self.context.identity(&self.call).await?;
             self.context.authorize(&identity, &Operation::Range(range))
         };
         let checked = self.with_current_permissions(check).await;
@@ -101,7 +107,7 @@ impl Caller {
     ) -> Result<R, Status> {
         let body = Bytes::from(request.encode_to_vec());
         let attempt = async || {
-            let response = handler(&self.context, &self.credentials, body.clone());
+            let response = handler(&self.context, &self.call, body.clone());
             response.wait().await
         };
         let response = self.with_current_permissions(attempt).await?;
@@ -209,7 +215,7 @@ impl Caller {
     /// Starts a task that deletes the caller's key. It acts as root, since the caller may have lost the permission that
     /// it had when it added the key.
     fn spawn_deletion(&self, entry: &QueuedKey) -> JoinHandle<()> {
-        let root = Self::new(&self.context, &Credentials::of_verified_user(ROOT));
+        let root = Self::new(&self.context, &as_verified_user(&Call::default(), ROOT));
         let delete = entry.delete();
         tokio::task::spawn_local(async move {
             // The caller may keep its lease, so the key must not stay because of an overload. After any other failure
@@ -237,7 +243,7 @@ impl Caller {
                 Position::Deleted => return Ok(None),
                 Position::Behind { key, revision } => (key, revision),
             };
-            let watch = KeyWatch::open(&self.context);
+            let watch = self.open_watch();
             for key in [entry.key.clone(), older] {
                 watch.add(WatchCreate {
                     key,

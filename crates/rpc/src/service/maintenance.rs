@@ -11,10 +11,9 @@ use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
-use super::credentials::Credentials;
 use super::kv::panic_on_unexpected_result;
 use crate::alarm_text::alarm_text;
-use crate::blocking::hash_store_on_pool;
+use crate::call::Call;
 use crate::message::Message;
 use crate::raft_client::unexpected_result_status;
 use crate::service_api::UnaryResponse;
@@ -29,22 +28,18 @@ const DAMAGE_WARNING: &str =
 const DISK_WARNING: &str = "warning: the disk is nearly full";
 const DISK_ROOM_BYTES_MIN: u64 = 16 << 20;
 
-pub(super) fn alarm(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn alarm(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::AlarmRequest = match decode(body.clone()) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Alarm(&request))?;
         match context
             .raft_client
-            .propose(Request::Alarm(request), Some(body), identity)
+            .propose(call.origin(), Request::Alarm(request), Some(body), identity)
             .await?
         {
             ApplyResult::Alarm(alarms) => Ok(Message::encode(&pb::AlarmResponse {
@@ -56,10 +51,10 @@ pub(super) fn alarm(
     })
 }
 
-pub(super) fn status(context: &Rc<Context>, credentials: &Credentials) -> UnaryResponse {
-    let (context, credentials) = (context.clone(), credentials.clone());
+pub(super) fn status(context: &Rc<Context>, call: &Call) -> UnaryResponse {
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Status)?;
         Ok(Message::encode(&status_of(&context)))
     })
@@ -114,14 +109,14 @@ fn to_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-pub(super) fn hash(context: &Rc<Context>, credentials: &Credentials) -> UnaryResponse {
-    let (context, credentials) = (context.clone(), credentials.clone());
+pub(super) fn hash(context: &Rc<Context>, call: &Call) -> UnaryResponse {
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
-        let reader = context.reader().clone();
+        let (pool, reader) = (context.pool(&call), context.reader().clone());
         let started = Instant::now();
-        let (hash, revision) = hash_store_on_pool(move || reader.hash()).await??;
+        let (hash, revision) = pool.hash_store(move || reader.hash()).await??;
         context.registry.maintenance().record_hash(started);
         Ok(Message::encode(&pb::HashResponse {
             header: Some(context.header(revision)),
@@ -130,23 +125,21 @@ pub(super) fn hash(context: &Rc<Context>, credentials: &Credentials) -> UnaryRes
     })
 }
 
-pub(super) fn hash_kv(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn hash_kv(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::HashKvRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
-        let reader = context.reader().clone();
+        let (pool, reader) = (context.pool(&call), context.reader().clone());
         wait_for_compaction(&context, request.revision).await;
         let started = Instant::now();
-        let hash = hash_store_on_pool(move || reader.hash_kv(request.revision)).await??;
+        let hash = pool
+            .hash_store(move || reader.hash_kv(request.revision))
+            .await??;
         context.registry.maintenance().record_hash_kv(started);
         Ok(Message::encode(&pb::HashKvResponse {
             header: Some(context.header(hash.revision)),
@@ -171,18 +164,14 @@ async fn wait_for_compaction(context: &Context, revision: i64) {
     }
 }
 
-pub(super) fn move_leader(
-    context: &Rc<Context>,
-    credentials: &Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn move_leader(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let request: pb::MoveLeaderRequest = match decode(body) {
         Ok(request) => request,
         Err(status) => return UnaryResponse::Now(Err(status)),
     };
-    let (context, credentials) = (context.clone(), credentials.clone());
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let target = MemberId(request.target_id);
         match context
@@ -198,11 +187,7 @@ pub(super) fn move_leader(
     })
 }
 
-pub(super) fn downgrade(
-    context: &Rc<Context>,
-    credentials: Credentials,
-    body: Bytes,
-) -> UnaryResponse {
+pub(super) fn downgrade(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
     use pb::downgrade_request::DowngradeAction as Wire;
     let request: pb::DowngradeRequest = match decode(body) {
         Ok(request) => request,
@@ -210,7 +195,7 @@ pub(super) fn downgrade(
     };
     let context = context.clone();
     UnaryResponse::later(async move {
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let action = match Wire::try_from(request.action) {
             Ok(Wire::Validate) => DowngradeAction::Validate,

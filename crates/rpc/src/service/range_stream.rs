@@ -8,8 +8,7 @@ use quorate_mvcc::{Error, RangeStream, RangeStreamOptions, validate};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, header};
-use super::credentials::Credentials;
-use crate::blocking::read_chunk_on_pool;
+use crate::call::Call;
 use crate::encode;
 use crate::message::Message;
 use crate::service_api::{RequestStream, ResponseSink};
@@ -19,7 +18,7 @@ use crate::status::Status;
 /// auth store has changed meanwhile.
 pub(super) async fn serve(
     context: Rc<Context>,
-    credentials: Credentials,
+    call: Call,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
@@ -28,7 +27,7 @@ pub(super) async fn serve(
     if !request.serializable {
         context.read_index().await?;
     }
-    let identity = context.identity(&credentials).await?;
+    let identity = context.identity(&call).await?;
     context.authorize(&identity, &Operation::Range(&request))?;
     let options = RangeStreamOptions {
         chunk_bytes: context.options.max_request_bytes,
@@ -44,11 +43,13 @@ pub(super) async fn serve(
             break;
         }
         let view = context.handles.view.clone();
-        (stream, chunk) = read_chunk_on_pool(options.chunk_bytes.saturating_mul(2), move || {
-            let piece = read_next_chunk(&mut stream, &view);
-            (stream, piece)
-        })
-        .await?;
+        let (pool, bytes) = (context.pool(&call), options.chunk_bytes.saturating_mul(2));
+        (stream, chunk) = pool
+            .read_chunk(bytes, move || {
+                let piece = read_next_chunk(&mut stream, &view);
+                (stream, piece)
+            })
+            .await?;
     }
     Ok(context.auth().recheck(&identity)?)
 }

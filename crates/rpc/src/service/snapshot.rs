@@ -10,8 +10,7 @@ use quorate_core::{BboltEncoder, BboltSizer, ImageError, ImageHash};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
-use super::credentials::Credentials;
-use crate::background::run_step;
+use crate::call::Call;
 use crate::message::Message;
 use crate::service_api::{RequestStream, ResponseSink};
 use crate::status::{Code, Status};
@@ -37,19 +36,22 @@ struct OutgoingSnapshot {
 /// Creates no messages before the client has room for them, and reads nothing on the connection thread.
 pub(super) async fn serve(
     context: Rc<Context>,
-    credentials: Credentials,
+    call: Call,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
     let _: pb::SnapshotRequest = decode(inbound.only().await?)?;
-    let identity = context.identity(&credentials).await?;
+    let identity = context.identity(&call).await?;
     context.authorize(&identity, &Operation::Maintenance)?;
     let begun = Instant::now();
+    let background = &context.resources.background;
     let mut throttle = Throttle::new(context.handles.view.clone());
     let txn = context.handles.live.backend().read();
     let mut sizer = BboltSizer::new(txn.map_err(|e| image_error_status(e.into()))?);
     loop {
-        let (next, more) = run_step(&mut throttle, sizer, BboltSizer::step).await?;
+        let (next, more) = background
+            .run_step(&mut throttle, sizer, BboltSizer::step)
+            .await?;
         sizer = next;
         if !more.map_err(image_error_status)? {
             break;
@@ -57,7 +59,9 @@ pub(super) async fn serve(
     }
     let mut sending = OutgoingSnapshot::new(sizer).map_err(image_error_status)?;
     while sending.remaining > 0 {
-        let (next, chunks) = run_step(&mut throttle, sending, OutgoingSnapshot::step).await?;
+        let (next, chunks) = background
+            .run_step(&mut throttle, sending, OutgoingSnapshot::step)
+            .await?;
         sending = next;
         for chunk in chunks? {
             outbound.send(chunk).await?;

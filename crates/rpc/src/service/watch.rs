@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::context::{Context, decode};
-use super::credentials::Credentials;
+use crate::call::Call;
 use crate::encode;
 use crate::message::{Message, MessageBuilder};
 use crate::metrics::{StreamApi, WatchSendCounts};
@@ -36,7 +36,7 @@ const REQUESTS_PER_TURN: usize = 16;
 struct Stream {
     context: Rc<Context>,
     id: StreamId,
-    credentials: Credentials,
+    call: Call,
     /// Large response that is being sent. Later responses wait in the hub.
     deferred: RefCell<Option<Box<DeferredResponse>>>,
 }
@@ -50,7 +50,7 @@ impl Drop for Stream {
 /// Serves a watch stream until its caller resets it. A caller that has closed its sending side still gets events.
 pub(super) async fn serve(
     context: Rc<Context>,
-    credentials: Credentials,
+    call: Call,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
@@ -62,7 +62,7 @@ pub(super) async fn serve(
     let stream = Stream {
         context,
         id,
-        credentials,
+        call,
         deferred: RefCell::new(None),
     };
     let mut is_ended = false;
@@ -132,7 +132,7 @@ impl Stream {
         let driver = &self.context.watch_driver;
         let mut deferred = self.deferred.borrow_mut();
         let part = if let Some(response) = &mut *deferred {
-            let part = driver.read_deferred(self.id, response);
+            let part = driver.read_deferred(self.call.origin().remote, self.id, response);
             deferred.take_if(|response| response.is_done());
             part.map_err(|status| self.record_failure(true, status))?
         } else {
@@ -213,7 +213,7 @@ impl Stream {
     }
 
     async fn authorize(&self, request: &pb::WatchCreateRequest) -> Result<(), Status> {
-        let identity = self.context.identity(&self.credentials).await?;
+        let identity = self.context.identity(&self.call).await?;
         self.context
             .authorize(&identity, &Operation::Watch(request))
     }

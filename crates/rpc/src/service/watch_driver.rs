@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future as _, poll_fn};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
@@ -20,7 +21,6 @@ use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
 use crate::blocking::drop_on_pool;
-use crate::connection_info::CallOrigin;
 use crate::raft_client::RaftClient;
 use crate::status::{Code, Status};
 
@@ -159,7 +159,7 @@ impl WatchDriver {
     }
 
     /// Reads the next part of a large response. If its events have been compacted meanwhile, returns the cancellation
-    /// of its watcher instead.
+    /// of its watcher instead. `remote` is the address of the client, for the log.
     ///
     /// # Errors
     ///
@@ -168,6 +168,7 @@ impl WatchDriver {
     /// the last revision that it has.
     pub(super) fn read_deferred(
         &self,
+        remote: SocketAddr,
         stream: StreamId,
         response: &mut DeferredResponse,
     ) -> Result<ResponsePart, Status> {
@@ -183,7 +184,6 @@ impl WatchDriver {
             self.schedule();
             return Ok(ResponsePart::Messages(vec![cancellation]));
         }
-        let remote = CallOrigin::current().remote;
         tracing::warn!(%remote, %error, "cannot finish a large watch response; closing its stream");
         let text = format!("cannot finish a large watch response: {error}");
         Err(Status::new(Code::Unavailable, text))

@@ -31,3 +31,4 @@ mod v2;
 mod waiting_calls;
 mod watch;
 mod websocket;
+mod wrapper;

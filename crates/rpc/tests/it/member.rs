@@ -28,6 +28,7 @@ use quorate_rpc::{
 use quorate_wal::{Batch, Entry, HardState, Identity, Wal};
 
 use crate::echo_server::{call, connect, framed, post};
+use crate::wrapper::Forwarding;
 
 /// ID of the member.
 pub(crate) const MEMBER: u64 = 0x11;
@@ -294,6 +295,8 @@ pub(crate) struct Setup {
     pub(crate) tls: Option<TlsAcceptor>,
     pub(crate) has_client_cert_auth: bool,
     pub(crate) v2: Option<V2Options>,
+    /// True if the services are behind a [`Forwarding`] wrapper.
+    pub(crate) is_wrapped: bool,
     /// Version of the member, if it is not the real one.
     pub(crate) version: Option<&'static str>,
 }
@@ -392,17 +395,19 @@ impl TestMember {
                 quota_bytes: setup.quota_bytes,
                 ..setup.service.clone()
             };
-            let v2 = setup.v2.clone();
+            let (v2, is_wrapped) = (setup.v2.clone(), setup.is_wrapped);
             threads.push(spawn(move || {
                 let index = worker.index();
-                worker
-                    .run(|| {
-                        let services =
-                            Services::new(index, handles, mailboxes, registry, clock, service)
-                                .with_client_cert_auth(has_client_cert_auth);
-                        v2.iter().fold(services, Services::with_v2)
-                    })
-                    .unwrap();
+                let services = || {
+                    let services =
+                        Services::new(index, handles, mailboxes, registry, clock, service)
+                            .with_client_cert_auth(has_client_cert_auth);
+                    v2.iter().fold(services, Services::with_v2)
+                };
+                match is_wrapped {
+                    true => worker.run(|| Forwarding(services())).unwrap(),
+                    false => worker.run(services).unwrap(),
+                }
             }));
         }
         Self {

@@ -8,10 +8,10 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 
 use super::replicate_txn;
-use crate::blocking::{LARGE_READ, step_on_pool};
+use crate::blocking::LARGE_READ;
+use crate::call::Call;
 use crate::message::Message;
 use crate::service::context::Context;
-use crate::service::credentials::Credentials;
 use crate::status::Status;
 
 /// Most proposals of a transaction whose compares keep changing between their evaluation and its application.
@@ -21,23 +21,26 @@ const ATTEMPTS_MAX: usize = 16;
 /// fails for that reason. Rejects it if these branches delete a key and then put it with `ignore_value` or `ignore_lease`.
 pub(super) async fn replicate(
     context: Rc<Context>,
-    credentials: Credentials,
+    call: Call,
     request: pb::TxnRequest,
 ) -> Result<Message, Status> {
     let (request, mut previous) = (Arc::new(request), None);
+    let pool = context.pool(&call);
     for _ in 0..ATTEMPTS_MAX {
         context.read_index().await?;
-        let identity = context.identity(&credentials).await?;
+        let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::ReadOnlyTxn(&request))?;
         let (reader, asked) = (context.reader().clone(), request.clone());
-        let guarded = step_on_pool(move || reader.guard_txn(&asked, LARGE_READ)).await?;
+        let guarded = pool
+            .step(move || reader.guard_txn(&asked, LARGE_READ))
+            .await?;
         let guarded = guarded.ok_or(Status::PUT_OF_DELETED_KEY)?;
         if previous.as_ref() == Some(&guarded) && has_lease(&request) {
             // The branches are the same, so a lease of the caller is missing.
             return Err(Status::LEASE_NOT_FOUND);
         }
         let body = guarded.encode_to_vec().into();
-        let response = replicate_txn(&context, &credentials, guarded.clone(), body);
+        let response = replicate_txn(&context, &call, guarded.clone(), body);
         match response.wait().await {
             Err(status) if status == Status::LEASE_NOT_FOUND => previous = Some(guarded),
             result => return result,

@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 
 use super::{exceeds_quota, reject_over_quota};
+use crate::call::Call;
 use crate::service::context::Context;
 use crate::service_api::UnaryResponse;
 use crate::status::Status;
@@ -50,19 +51,20 @@ pub(super) fn must_wait(kept_bytes: usize) -> bool {
 /// Calls `replicate` when there is room for `kept_bytes`, unless a request of `cost_bytes` exceeds the quota by then.
 pub(super) fn replicate_in_turn(
     context: &Rc<Context>,
+    call: &Call,
     (kept_bytes, cost_bytes): (usize, i64),
-    replicate: impl FnOnce(&Rc<Context>) -> UnaryResponse + 'static,
+    replicate: impl FnOnce(&Rc<Context>, &Call) -> UnaryResponse + 'static,
 ) -> UnaryResponse {
     let share_bytes = PROPOSED_BYTES_MAX / context.registry.threads().max(1);
     let permits = kept_bytes.div_ceil(share_bytes.div_ceil(THREAD_PERMITS as usize));
     let permits = u32::try_from(permits).map_or(THREAD_PERMITS, |n| n.min(THREAD_PERMITS));
-    let context = context.clone();
+    let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
         let turn = context.kept_values.acquire_many(permits).await;
         let _turn = turn.map_err(|_| Status::STOPPED)?;
         if exceeds_quota(&context, cost_bytes) {
-            return reject_over_quota(&context).wait().await;
+            return reject_over_quota(&context, &call).wait().await;
         }
-        replicate(&context).wait().await
+        replicate(&context, &call).wait().await
     })
 }

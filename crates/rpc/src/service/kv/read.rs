@@ -8,7 +8,8 @@ use quorate_core::{MemberStatus, OpCounts};
 use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
 use quorate_proto::etcdserverpb as pb;
 
-use crate::blocking::{SMALL_READ, step_on_pool};
+use crate::blocking::{BlockingPool, SMALL_READ};
+use crate::call::Call;
 use crate::encode;
 use crate::large_read::LargeRead;
 use crate::message::Message;
@@ -130,6 +131,7 @@ fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> (OpCounts, usize
 /// wait for it. `permitted` is the result of the permission check; its error is recorded and returned.
 pub(super) fn read_inline_or_on_pool(
     context: &Rc<Context>,
+    call: &Call,
     begun: Instant,
     (permitted, identity): (Result<(), Status>, Identity),
     request: impl ReadRequest,
@@ -138,8 +140,9 @@ pub(super) fn read_inline_or_on_pool(
     let result = match read {
         Ok(Err(Error::TooLarge)) => {
             let (context, request) = (context.clone(), Arc::new(request));
+            let pool = context.pool(call);
             return UnaryResponse::later(async move {
-                let read = read_large(&context, request.clone()).await;
+                let read = read_large(&context, &pool, request.clone()).await;
                 let result = read.and_then(|read| recheck_auth(&context, &identity, read));
                 request.record(&context, begun, result)
             });
@@ -154,12 +157,14 @@ pub(super) fn read_inline_or_on_pool(
 /// Measures and encodes a large read on the blocking pool. Returns its response and its summary for the metrics.
 async fn read_large<R: ReadRequest>(
     context: &Context,
+    pool: &BlockingPool,
     request: Arc<R>,
 ) -> Result<(Message, R::Summary), Status> {
     let (reader, pinned) = (context.reader().clone(), request.clone());
-    let read = LargeRead::measure(move |limit| pinned.pin(&reader, limit)).await?;
+    let read = LargeRead::measure(pool, move |limit| pinned.pin(&reader, limit)).await?;
     let header = context.header(read.revision());
-    step_on_pool(move || Ok(request.encode_large(read, &header))).await
+    pool.step(move || Ok(request.encode_large(read, &header)))
+        .await
 }
 
 /// Returns `value`, the result of a read. Fails if the auth store has changed since the caller was identified.

@@ -14,7 +14,6 @@ use quorate_v2::{Error, ErrorCode, User};
 use sha1::{Digest as _, Sha1};
 
 use super::{Api, Exchange, cluster_error};
-use crate::blocking::hash_password_on_pool;
 
 /// Name of the v3 user whose permissions the v2 API has.
 const V3_USER: &str = "v2-api";
@@ -114,8 +113,8 @@ impl Api {
     async fn identify(&self, exchange: &Exchange<'_>) -> Result<Option<User>, Error> {
         let header = exchange.head.headers.get(AUTHORIZATION);
         let Some(header) = header.filter(|header| !header.is_empty()) else {
-            let name = exchange.client.info().common_name.as_deref();
-            let name = name.filter(|_| self.has_client_cert_auth.get());
+            let certificate = self.context.certificate(&exchange.call);
+            let name = certificate.map(|certificate| &*certificate.common_name);
             return name.map_or(Ok(None), |name| self.read(|tree| tree.user(name)));
         };
         let (name, password) = basic_credentials(header.as_bytes()).ok_or_else(denied)?;
@@ -129,7 +128,8 @@ impl Api {
             return Ok(Some(user));
         }
         let hash = user.password.clone();
-        let is_right = hash_password_on_pool(move || password::verify(&password, hash.as_bytes()));
+        let pool = self.context.pool(&exchange.call);
+        let is_right = pool.hash_password(move || password::verify(&password, hash.as_bytes()));
         if !is_right.await.map_err(cluster_error)? {
             tracing::warn!("user-name" = name, "incorrect password of a v2 user");
             return Err(denied());

@@ -5,7 +5,7 @@ use quorate_v2::{AuthCall, AuthRequest, AuthTarget, Error};
 use super::access::{Need, to_message};
 use super::response::{self, Reply, with_cluster_id};
 use super::{Api, Exchange, cluster_error};
-use crate::blocking::hash_password_on_pool;
+use crate::call::Call;
 use crate::service::auth::random_bytes;
 use crate::status::Status;
 
@@ -49,7 +49,7 @@ async fn serve(
     let mut request = AuthRequest::parse(call, target, &body)?;
     drop(body);
     if let Some(password) = request.password_mut() {
-        *password = hash(api, std::mem::take(password)).await?;
+        *password = hash(api, &exchange.call, std::mem::take(password)).await?;
     }
     let deadline_ms = context.now_ms() + context.request_timeout_ms();
     if call != AuthCall::Get {
@@ -58,7 +58,7 @@ async fn serve(
     while context.now_ms() < deadline_ms {
         let plan = api.read(|tree| tree.plan_auth(&request))?;
         if let Some(txn) = plan.txn {
-            let result = api.replicate(api.v3_identity(), txn).await;
+            let result = api.replicate(&exchange.call, api.v3_identity(), txn).await;
             if !result.map_err(cluster_error)?.succeeded {
                 continue;
             }
@@ -74,12 +74,15 @@ async fn serve(
 }
 
 /// Hashes a password with bcrypt on the blocking pool.
-async fn hash(api: &Api, text: String) -> Result<String, Error> {
+async fn hash(api: &Api, call: &Call, text: String) -> Result<String, Error> {
     let (cost, salt) = (
         api.context.auth().bcrypt_cost(),
         random_bytes().map_err(cluster_error)?,
     );
-    let hashed = hash_password_on_pool(move || password::hash(&text, cost, salt)).await;
+    let pool = api.context.pool(call);
+    let hashed = pool
+        .hash_password(move || password::hash(&text, cost, salt))
+        .await;
     hashed
         .map_err(cluster_error)?
         .map_err(|error| Error::message(400, error.to_string()))

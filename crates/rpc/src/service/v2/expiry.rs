@@ -7,6 +7,7 @@ use quorate_core::{ApplyResult, Request};
 use quorate_v2::{Error, ExpiryQueue, KeyPath};
 
 use super::Api;
+use crate::connection_info::CallOrigin;
 
 /// Interval at which due nodes are removed. etcd's is twice as long.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -68,10 +69,12 @@ async fn step(
         if let Some(plan) = &plan {
             api.fit_to_quota(plan, &mut txn);
         }
-        let proposal =
-            context
-                .raft_client
-                .propose(Request::Txn(txn), None, context.auth().root_identity());
+        let proposal = context.raft_client.propose(
+            CallOrigin::UNKNOWN,
+            Request::Txn(txn),
+            None,
+            context.auth().root_identity(),
+        );
         removals.push(async move {
             let result = proposal.await;
             let has_succeeded = matches!(&result, Ok(ApplyResult::Txn(result)) if result.succeeded);

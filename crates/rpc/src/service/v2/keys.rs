@@ -1,6 +1,4 @@
 //! The endpoint `/v2/keys`.
-use std::future::poll_fn;
-use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -12,9 +10,8 @@ use quorate_v2::{
 use super::access::Need;
 use super::response::{self, Reply, key_error, key_success};
 use super::{Api, Exchange, cluster_error, watch};
-use crate::blocking::{SMALL_READ, read_on_pool};
+use crate::blocking::SMALL_READ;
 use crate::gateway::ClientConnection;
-use crate::memory_budget::with_connection_usage;
 use crate::request_budget::RequestPermit;
 use crate::status::Status;
 
@@ -48,14 +45,14 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
             if *is_quorum {
                 api.context.read_index().await.map_err(cluster_error)?;
             }
-            let reply = get(api, client, path, request.is_recursive).await;
+            let reply = get(api, exchange, path, request.is_recursive).await;
             stats.count(Action::Get, reply.is_ok());
             counters.count_read(request.is_recursive);
             reply
         }
         Call::Watch(watch) => Box::pin(watch::begin(api, client, watch)).await,
         Call::Write(write) => {
-            let event = replicate(api, write).await;
+            let event = replicate(api, exchange, write).await;
             stats.count(write.operation.action(), event.is_ok());
             counters.count_write(write.operation.action());
             Ok(event_reply(api, client, &event?, request.omits_nodes))
@@ -92,28 +89,29 @@ fn event_reply(api: &Api, client: &ClientConnection, event: &Event, omits_nodes:
 /// Reads a node on this thread, or a large listing on the blocking pool.
 async fn get(
     api: &Api,
-    client: &ClientConnection,
+    exchange: &Exchange<'_>,
     path: &KeyPath,
     is_recursive: bool,
 ) -> Result<Reply, Error> {
     let now_ns = api.now_ns();
     match api.read(|tree| tree.get(now_ns, path, is_recursive, SMALL_READ)) {
         Err(Error::Store(StoreError::TooLarge)) => {
-            Box::pin(list(api, client, path.clone(), is_recursive)).await
+            Box::pin(list(api, exchange, path.clone(), is_recursive)).await
         }
-        event => Ok(event_reply(api, client, &event?, false)),
+        event => Ok(event_reply(api, exchange.client, &event?, false)),
     }
 }
 
 /// Reads a large directory listing on the blocking pool, with reserved memory, and returns the response.
 async fn list(
     api: &Api,
-    client: &ClientConnection,
+    exchange: &Exchange<'_>,
     path: KeyPath,
     is_recursive: bool,
 ) -> Result<Reply, Error> {
     let (shared, reader) = (api.shared.clone(), api.context.reader().clone());
-    let mut listing = pin!(read_on_pool(move |limit| {
+    let pool = api.context.pool(&exchange.call);
+    let listing = pool.read(move |limit| {
         let limit = ReadLimit {
             bytes_max: limit.bytes_max / LISTING_BYTES_PER_BYTE,
             ..limit
@@ -126,21 +124,19 @@ async fn list(
             Err(Error::Store(error)) => Err(error),
             Err(error) => Ok((response::to_message(Vec::new()), Err(error))),
         }
-    }));
-    let usage = client.unsent().connection_usage();
-    let listed = poll_fn(|cx| with_connection_usage(usage, || listing.as_mut().poll(cx))).await;
-    let (message, index) = listed.map_err(cluster_error)?;
+    });
+    let (message, index) = listing.await.map_err(cluster_error)?;
     Ok(key_success(
         &api.context.handles.view,
         200,
         index?,
-        response::large_body(client, message),
+        response::large_body(exchange.client, message),
     ))
 }
 
 /// Turns a v2 write into a transaction, replicates it, and returns its event. Retries after a conflict. An error from
 /// the local tree is returned only when that tree is known to be up to date.
-async fn replicate(api: &Api, write: &Write) -> Result<Event, Error> {
+async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<Event, Error> {
     let context = &api.context;
     let deadline_ms = context.now_ms() + context.request_timeout_ms();
     let mut is_current = context.handles.view.reads_are_linearizable();
@@ -161,7 +157,7 @@ async fn replicate(api: &Api, write: &Write) -> Result<Event, Error> {
                     next.set(plan.number().saturating_add(1));
                 }
                 let result = api
-                    .replicate(api.v3_identity(), txn)
+                    .replicate(&exchange.call, api.v3_identity(), txn)
                     .await
                     .map_err(cluster_error)?;
                 if let Some(event) = plan.finish(&result)? {

@@ -5,7 +5,7 @@
 //! | body of a request | 10 MiB; it is not read until there is memory for it, which it keeps until the reply, or a small one until it is authorized |
 //! | one write | the size of a replicated request |
 //! | listing | a quarter of the memory for a large response |
-//! | waiting watches | 100,000 in the process |
+//! | waiting watches | 100,000 in the member |
 //!
 //! Source: etcd v3.4.16 etcdserver/api/v2http/client.go.
 mod access;
@@ -23,7 +23,6 @@ pub use options::{FollowerStats, V2Options};
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -41,8 +40,9 @@ use self::response::{Reply, method_not_allowed, moved};
 use self::watch::Watchers;
 use super::context::Context;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
-use crate::connection_info::CallOrigin;
+use crate::call::Call;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody};
+use crate::http_route::{HttpRoute, RouteFuture, RouteHandler, RouteRequest};
 use crate::request_budget::RequestPermit;
 use crate::status::Status;
 
@@ -52,20 +52,12 @@ use crate::status::Status;
 const BODY_BYTES_MAX: usize = 10 << 20;
 
 /// The v2 API of one connection thread.
-#[derive(Clone)]
-pub struct V2Api(Rc<Api>);
-
-impl std::fmt::Debug for V2Api {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("V2Api").finish_non_exhaustive()
-    }
-}
+struct Route(Rc<Api>);
 
 struct Api {
     context: Rc<Context>,
     shared: Arc<Shared>,
     peer_version: Option<PeerVersion>,
-    has_client_cert_auth: Cell<bool>,
     watchers: RefCell<Watchers>,
     passwords: RefCell<VerifiedPasswords>,
     /// Smallest name for the next key in order. It is shared with the writes of such keys that are on their way.
@@ -77,56 +69,46 @@ struct Exchange<'a> {
     head: &'a Parts,
     body: RequestBody,
     client: &'a ClientConnection,
+    call: Call,
     /// Counts the body until the reply, since the request may wait for a password check or for the cluster.
     body_permit: Option<RequestPermit>,
 }
 
-impl V2Api {
-    /// Creates the API of one thread and spawns its tasks. The first thread that starts with these options also runs
-    /// the periodic work, such as removing expired nodes.
-    pub(super) fn start(context: &Rc<Context>, options: &V2Options) -> Self {
-        let api = Rc::new(Api {
-            context: context.clone(),
-            shared: options.shared.clone(),
-            peer_version: options.peer_version.clone(),
-            has_client_cert_auth: Cell::new(false),
-            watchers: RefCell::default(),
-            passwords: RefCell::default(),
-            next_number: Rc::default(),
-        });
-        tokio::task::spawn_local(watch::deliver(api.clone()));
-        if options.claim_periodic_work() {
-            tokio::task::spawn_local(expiry::run(api.clone()));
-            tokio::task::spawn_local(stats::sample(api.clone()));
-            tokio::task::spawn_local(old_members::monitor(api.clone()));
-            tokio::task::spawn_local(access::warn_of_weak_settings(api.clone()));
-        }
-        Self(api)
+/// Creates the API of one thread and spawns its tasks. The first thread that starts with these options also runs
+/// the periodic work, such as removing expired nodes.
+pub(super) fn start(context: &Rc<Context>, options: &V2Options) -> HttpRoute {
+    let api = Rc::new(Api {
+        context: context.clone(),
+        shared: options.shared.clone(),
+        peer_version: options.peer_version.clone(),
+        watchers: RefCell::default(),
+        passwords: RefCell::default(),
+        next_number: Rc::default(),
+    });
+    tokio::task::spawn_local(watch::deliver(api.clone()));
+    if options.claim_periodic_work() {
+        tokio::task::spawn_local(expiry::run(api.clone()));
+        tokio::task::spawn_local(stats::sample(api.clone()));
+        tokio::task::spawn_local(old_members::monitor(api.clone()));
+        tokio::task::spawn_local(access::warn_of_weak_settings(api.clone()));
     }
+    HttpRoute::new(Route(api))
+}
 
-    pub(super) fn set_client_cert_auth(&self, is_enabled: bool) {
-        self.0.has_client_cert_auth.set(is_enabled);
-    }
-
-    /// Returns true if a request with this path is for the v2 API.
-    pub(crate) fn serves(path: &str) -> bool {
+impl RouteHandler for Route {
+    fn serves(&self, path: &str) -> bool {
         path.trim_start_matches('/').starts_with("v2/")
     }
 
-    /// Answers a request. Its writes, large reads and password checks take turns with those of other connections.
-    pub(crate) async fn respond(
-        &self,
-        head: &Parts,
-        body: RequestBody,
-        client: &ClientConnection,
-    ) -> Reply {
-        let origin = CallOrigin::new(client.info(), None);
-        let mut reply = pin!(self.route(head, body, client));
-        poll_fn(|cx| origin.enter(|| reply.as_mut().poll(cx))).await
+    fn respond<'a>(&'a self, request: RouteRequest<'a>) -> RouteFuture<'a> {
+        Box::pin(self.route(request))
     }
+}
 
+impl Route {
     /// Passes a request to the endpoint for its path.
-    async fn route(&self, head: &Parts, body: RequestBody, client: &ClientConnection) -> Reply {
+    async fn route(&self, request: RouteRequest<'_>) -> Reply {
+        let head = request.head;
         let Some(path) = unescape_path(head.uri.path()) else {
             return response::with_type(
                 400,
@@ -142,8 +124,9 @@ impl V2Api {
             &self.0,
             Exchange {
                 head,
-                body,
-                client,
+                body: request.body,
+                client: request.client,
+                call: request.call,
                 body_permit: None,
             },
         );
@@ -192,15 +175,21 @@ impl Api {
 
     /// Replicates a transaction, or raises the `NOSPACE` alarm and fails if it exceeds the quota. After a success, the
     /// local tree has all writes that were acknowledged before this call.
-    async fn replicate(&self, identity: Identity, txn: TxnRequest) -> Result<TxnResult, Status> {
+    async fn replicate(
+        &self,
+        call: &Call,
+        identity: Identity,
+        txn: TxnRequest,
+    ) -> Result<TxnResult, Status> {
         let context = &self.context;
         let cost_bytes = txn_cost(&txn);
         if cost_bytes > 0 && exceeds_quota(context, cost_bytes) {
-            reject_over_quota(context).wait().await?;
+            reject_over_quota(context, call).wait().await?;
         }
-        let proposal = context
-            .raft_client
-            .propose(Request::Txn(txn), None, identity);
+        let proposal =
+            context
+                .raft_client
+                .propose(call.origin(), Request::Txn(txn), None, identity);
         match proposal.await? {
             ApplyResult::Txn(result) => Ok(result),
             other => panic_on_unexpected_result(&other),

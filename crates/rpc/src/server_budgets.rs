@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicUsize;
 
 use quorate_http2::WindowBudget;
 
+use crate::memory_budget::MemoryBudget;
 use crate::options::Options;
 use crate::request_budget::RequestBudget;
 
@@ -20,8 +21,9 @@ const INITIAL_WINDOW_BYTES_MAX: u32 = 1 << 20;
 /// Budgets of an API server. The limits that [`Options`] has for each thread are added up, since the connections of one thread
 /// may need more than those of the others.
 #[derive(Clone, Debug)]
-pub(crate) struct ProcessBudgets {
+pub(crate) struct ServerBudgets {
     pub(crate) requests: Arc<RequestBudget>,
+    pub(crate) responses: Arc<MemoryBudget>,
     pub(crate) windows: Arc<WindowBudget>,
     /// Window that each connection has without the budget, in bytes.
     pub(crate) initial_window_bytes: u32,
@@ -30,7 +32,7 @@ pub(crate) struct ProcessBudgets {
     pub(crate) unsent: [Arc<AtomicUsize>; 2],
 }
 
-impl ProcessBudgets {
+impl ServerBudgets {
     /// Creates the budgets, with `window_bytes` for receive windows beyond the initial ones.
     pub(crate) fn new(options: &Options, window_bytes: usize) -> Self {
         let of_all = |bytes: usize| bytes.saturating_mul(options.threads);
@@ -38,6 +40,7 @@ impl ProcessBudgets {
         let requests = RequestBudget::new(of_all(options.thread_unfinished_max_bytes));
         Self {
             requests: Arc::new(requests),
+            responses: Arc::default(),
             windows: Arc::new(WindowBudget::new(window_bytes)),
             initial_window_bytes: initial.clamp(INITIAL_WINDOW_BYTES_MIN, INITIAL_WINDOW_BYTES_MAX),
             unsent_max_bytes: of_all(options.thread_unsent_max_bytes),

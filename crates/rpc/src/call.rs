@@ -1,0 +1,125 @@
+//! All that a service knows about a call, apart from its method and its messages.
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::connection_info::{CallOrigin, ConnectionInfo, InputBacklog};
+use crate::memory_budget::ConnectionUsage;
+use crate::metadata::Metadata;
+use crate::send_buffer::ByteBudget;
+use crate::trace_headers::TraceHeaders;
+
+/// Context of a call: what its client has sent and proved, and the connection towards which its work and its memory count.
+///
+/// The default is a call of the server itself, without a user or a connection.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Call {
+    /// Metadata of the request.
+    pub metadata: Metadata,
+    /// Trace context of the client. The service that traces the call takes it.
+    pub trace: Option<Box<TraceHeaders>>,
+    /// Verified certificate of the client. Calls through the JSON gateway have none.
+    #[doc(hidden)]
+    pub certificate: Option<ClientCertificate>,
+    /// User that needs no further proof. Only a service sets it, after it has checked a proof.
+    #[doc(hidden)]
+    pub verified_user: Option<Box<str>>,
+    connection: Option<Rc<CallConnection>>,
+    deadline: Option<Instant>,
+    /// True if the response is sent without regard to earlier ones, as that of a unary gRPC call is.
+    responds_at_once: bool,
+}
+
+/// Verified certificate on the connection of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientCertificate {
+    /// Common name of the subject; empty if it has none.
+    pub common_name: Arc<str>,
+    /// True if a JSON gateway has forwarded the call. The certificate is then the gateway's, and not the caller's.
+    pub is_of_gateway: bool,
+}
+
+/// State of a connection that all of its calls share.
+#[derive(Debug)]
+pub(crate) struct CallConnection {
+    pub(crate) info: Rc<ConnectionInfo>,
+    /// Response bytes that the client has not read.
+    pub(crate) unsent: Rc<ByteBudget>,
+    /// Backlog that was found at the start of the connection's turn to read; `InputBacklog::None` outside a turn.
+    pub(crate) backlog: Cell<InputBacklog>,
+}
+
+impl CallConnection {
+    pub(crate) fn new(info: Rc<ConnectionInfo>, unsent: Rc<ByteBudget>) -> Rc<Self> {
+        Rc::new(Self {
+            info,
+            unsent,
+            backlog: Cell::new(InputBacklog::None),
+        })
+    }
+}
+
+impl Call {
+    /// Creates a call on a connection, without a certificate, a trace context or a deadline.
+    pub(crate) fn new(connection: &Rc<CallConnection>, metadata: Metadata) -> Self {
+        Self {
+            metadata,
+            connection: Some(connection.clone()),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the deadline of a gRPC call, and whether it is unary.
+    pub(crate) fn set_grpc(&mut self, deadline: Option<Instant>, is_unary: bool) {
+        (self.deadline, self.responds_at_once) = (deadline, is_unary);
+    }
+
+    /// Returns a call with the same connection and deadline, but without metadata, proofs or trace context.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn anonymous(&self) -> Self {
+        Self {
+            connection: self.connection.clone(),
+            deadline: self.deadline,
+            responds_at_once: self.responds_at_once,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the connection and the deadline of the call, and the input backlog at this moment.
+    #[doc(hidden)]
+    pub fn origin(&self) -> CallOrigin {
+        let Some(connection) = &self.connection else {
+            return CallOrigin::UNKNOWN;
+        };
+        CallOrigin {
+            connection: Rc::as_ptr(&connection.info).addr() as u64,
+            remote: connection.info.remote,
+            deadline: self.deadline,
+            backlog: connection.backlog.get(),
+        }
+    }
+
+    /// Returns the memory usage of the connection's large responses, or `None` for a call without a connection.
+    #[doc(hidden)]
+    pub fn usage(&self) -> Option<&Arc<ConnectionUsage>> {
+        Some(self.connection.as_ref()?.unsent.connection_usage())
+    }
+
+    /// Lets a unary gRPC call wait while its connection holds calls back. Reads that have waited for the same read index would
+    /// otherwise all respond at once, and exceed the hard limit.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    #[doc(hidden)]
+    pub async fn wait_for_reader(&self) {
+        if let Some(connection) = self.connection.as_ref().filter(|_| self.responds_at_once) {
+            let mut waiter = None;
+            poll_fn(|cx| connection.unsent.poll_calls_resumed(cx, &mut waiter)).await;
+        }
+    }
+}

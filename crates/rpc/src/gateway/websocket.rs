@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use super::body::BodyError;
 use super::{HttpBody, JSON_BYTES_PER_BYTE, RequestBody, SharedIo};
 use crate::options::Options;
-use crate::request_budget::RequestQuota;
+use crate::request_budget::{RequestPermit, RequestQuota};
 
 /// Size of a read, in bytes.
 const READ_BYTES: usize = 4 * 1024;
@@ -46,6 +46,23 @@ pub(crate) struct WebSocket<T> {
     quota: Rc<RequestQuota>,
     message_max_bytes: usize,
     has_received: Cell<bool>,
+}
+
+/// Message that the library is assembling, as it counts in the quota of the connection.
+struct PartialMessage {
+    /// Bytes read from the socket since the last complete message, without pings and pongs.
+    read_bytes: usize,
+    permit: RequestPermit,
+}
+
+impl PartialMessage {
+    /// Stops counting `bytes`, which the library has handed out. Releases the memory if no more than one read is left.
+    fn subtract(&mut self, bytes: usize) {
+        self.read_bytes = self.read_bytes.saturating_sub(bytes);
+        if self.read_bytes <= READ_BYTES {
+            self.permit.finish();
+        }
+    }
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
@@ -124,44 +141,53 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
     /// Passes the client's messages to the call, as fast as it takes them. Returns the close code when the client
     /// closes the websocket or reading fails. The library answers pings.
     async fn read(&self, requests: &mpsc::Sender<Bytes>) -> CloseCode {
-        let mut permit = self.quota.new_permit();
-        let mut bytes = 0;
+        let mut partial = PartialMessage {
+            read_bytes: 0,
+            permit: self.quota.new_permit(),
+        };
         loop {
             // A call that has its only request takes no more messages. They are dropped.
             let room = requests.reserve().await;
-            let next = poll_fn(|cx| {
-                ready!(permit.poll_reserve_up_to(cx, bytes, self.message_max_bytes));
-                let next = self.socket.borrow_mut().poll_next_unpin(cx);
-                let read_bytes = self.io.take_read_bytes();
-                bytes += read_bytes;
-                if read_bytes > 0 {
-                    permit.count_piece();
-                }
-                let Poll::Ready(next) = next else {
-                    ready!(permit.poll_reserve_up_to(cx, bytes, self.message_max_bytes));
-                    return permit.poll_refusal(cx).map(|_| Err(CloseCode::Again));
-                };
-                let next = next.ok_or(CloseCode::Normal)?;
-                Poll::Ready(next.map_err(|error| close_code(&error)))
-            });
-            match next.await {
+            match poll_fn(|cx| self.poll_message(cx, &mut partial)).await {
                 Err(code) => return code,
                 Ok(Message::Close(_)) => return CloseCode::Normal,
+                // These may arrive between the frames of a message.
                 Ok(Message::Ping(data) | Message::Pong(data)) => {
-                    bytes = bytes.saturating_sub(CONTROL_HEADER_BYTES + data.len());
+                    partial.subtract(CONTROL_HEADER_BYTES + data.len());
                 }
                 Ok(message) => {
                     self.has_received.set(true);
-                    bytes = 0;
                     if let Ok(room) = room {
                         room.send(message.into_data());
                     }
+                    partial.subtract(partial.read_bytes);
                 }
             }
-            if bytes <= READ_BYTES {
-                permit.finish();
-            }
         }
+    }
+
+    /// Returns the next message of any kind. Reads only while the quota has memory for the bytes of `partial`. Fails with the close
+    /// code if reading fails, or if the client stops in a message whose memory others wait for.
+    fn poll_message(
+        &self,
+        cx: &mut Context<'_>,
+        partial: &mut PartialMessage,
+    ) -> Poll<Result<Message, CloseCode>> {
+        let PartialMessage { read_bytes, permit } = partial;
+        ready!(permit.poll_reserve_up_to(cx, *read_bytes, self.message_max_bytes));
+        let next = self.socket.borrow_mut().poll_next_unpin(cx);
+        let new_bytes = self.io.take_read_bytes();
+        *read_bytes += new_bytes;
+        if new_bytes > 0 {
+            permit.count_piece();
+        }
+        let Poll::Ready(next) = next else {
+            // The new bytes count at once, since the client may never send more.
+            ready!(permit.poll_reserve_up_to(cx, *read_bytes, self.message_max_bytes));
+            return permit.poll_refusal(cx).map(|_| Err(CloseCode::Again));
+        };
+        let next = next.ok_or(CloseCode::Normal)?;
+        Poll::Ready(next.map_err(|error| close_code(&error)))
     }
 
     /// Sends each line of a body as a text message, as fast as the client reads them.

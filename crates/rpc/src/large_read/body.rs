@@ -105,10 +105,14 @@ impl Remainder {
 
     /// Returns a new reader, positioned at the first of the remaining bytes.
     fn reader(&self) -> PieceReader {
-        let cursors = self.read.cursors().into_iter();
+        let ranges = self.read.cursors().into_iter().zip(&self.tails);
+        let unread = |(cursor, tail): (_, &Bytes)| UnreadRange {
+            cursor,
+            closing_fields: tail.clone(),
+        };
         PieceReader {
             read: self.read.clone(),
-            ranges: cursors.zip(self.tails.iter().cloned()).collect(),
+            ranges: ranges.map(unread).collect(),
             permit: self.permit.clone(),
         }
     }
@@ -148,9 +152,35 @@ impl Pieces {
 /// Position in a [`Remainder`].
 struct PieceReader {
     read: PinnedRead,
-    /// Ranges that are not complete, each with the fields that follow it.
-    ranges: VecDeque<(RangeCursor, Bytes)>,
+    ranges: VecDeque<UnreadRange>,
     permit: Arc<MemoryPermit>,
+}
+
+/// Range whose last piece is not read yet.
+struct UnreadRange {
+    cursor: RangeCursor,
+    /// Encoded fields that follow the last key-value: `more` and `count`, and in a transaction the beginning of the next range.
+    closing_fields: Bytes,
+}
+
+impl UnreadRange {
+    /// Returns true if all key-values are read. Only then does the cursor have a summary.
+    fn is_at_end(&self) -> bool {
+        self.cursor.summary().is_some()
+    }
+
+    /// Reads the key-values of one piece: until the piece is nearly full, the step has taken its time, or the range ends.
+    fn read_piece(&mut self) -> Result<Vec<Bytes>, Error> {
+        let begun = Instant::now();
+        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        // A nearly full piece is not worth another read.
+        while !self.is_at_end() && bytes < PIECE_BYTES / 4 * 3 && begun.elapsed() < STEP_TIME {
+            let next = self.cursor.next_kvs(PIECE_BYTES - bytes)?;
+            bytes += memory_bytes(&next);
+            kvs.extend(next);
+        }
+        Ok(kvs)
+    }
 }
 
 impl PieceReader {
@@ -186,22 +216,12 @@ impl PieceReader {
     /// Reads and encodes the next part of the response, of up to about `PIECE_BYTES`. The part ends between two fields,
     /// and at the latest with its range.
     fn next_piece(&mut self) -> Result<Message, Error> {
-        let begun = Instant::now();
-        let (mut kvs, mut bytes, mut tail) = (Vec::new(), 0, Bytes::new());
-        while let Some((cursor, after)) = self.ranges.front_mut() {
-            if cursor.summary().is_some() {
-                tail = after.clone();
-                self.ranges.pop_front();
-                break;
-            }
-            // A nearly full piece is not worth another read.
-            if bytes >= PIECE_BYTES / 4 * 3 || begun.elapsed() >= STEP_TIME {
-                break;
-            }
-            let next = cursor.next_kvs(PIECE_BYTES - bytes)?;
-            bytes += memory_bytes(&next);
-            kvs.extend(next);
-        }
-        Ok(encode::range_piece(&kvs, &tail).with_shared_permit(self.permit.clone()))
+        let kvs = match self.ranges.front_mut() {
+            Some(range) => range.read_piece()?,
+            None => Vec::new(),
+        };
+        let ended = self.ranges.pop_front_if(|range| range.is_at_end());
+        let closing_fields = ended.map(|range| range.closing_fields).unwrap_or_default();
+        Ok(encode::range_piece(&kvs, &closing_fields).with_shared_permit(self.permit.clone()))
     }
 }

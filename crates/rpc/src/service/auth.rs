@@ -47,13 +47,14 @@ fn random_letters() -> Result<[u32; TOKEN_LETTERS], Status> {
 /// repeated. A JWT token is signed afterwards.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Authenticate`.
-pub(super) fn authenticate(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
-    let request: pb::AuthenticateRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn authenticate(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::AuthenticateRequest = decode(body)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let mut time_budget = TimeBudget(Duration::from_millis(context.request_timeout_ms()));
         time_budget.wait_for(context.read_index()).await?;
         let pool = context.pool(&call);
@@ -92,7 +93,7 @@ pub(super) fn authenticate(context: &Rc<Context>, call: Call, body: Bytes) -> Un
                 return Ok(Message::encode(&pb::AuthenticateResponse { header, token }));
             }
         }
-    })
+    }))
 }
 
 /// Creates a JWT token on the blocking pool, since an RSA signature takes milliseconds.

@@ -21,13 +21,14 @@ use crate::status::Status;
 /// Maximum time to find out which member listens at a peer URL. Mostly there is none, which shows at once.
 const PEER_URL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn member_list(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
-    let request: pb::MemberListRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn member_list(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::MemberListRequest = decode(body)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         if request.linearizable {
             context.read_index().await?;
         }
@@ -39,19 +40,18 @@ pub(super) fn member_list(context: &Rc<Context>, call: Call, body: Bytes) -> Una
             header: Some(context.header(0)),
             members,
         }))
-    })
+    }))
 }
 
-pub(super) fn member_add(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
-    let request: pb::MemberAddRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
-    let Some(peer_urls) = parse_peer_urls(&request.peer_ur_ls) else {
-        return UnaryResponse::Now(Err(Status::MEMBER_BAD_URLS));
-    };
+pub(super) fn member_add(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::MemberAddRequest = decode(body)?;
+    let peer_urls = parse_peer_urls(&request.peer_ur_ls).ok_or(Status::MEMBER_BAD_URLS)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let is_learner = request.is_learner;
         let change = MemberChange::Add {
             peer_urls,
@@ -71,16 +71,17 @@ pub(super) fn member_add(context: &Rc<Context>, call: Call, body: Bytes) -> Unar
             member: Some(member),
             members,
         }))
-    })
+    }))
 }
 
-pub(super) fn member_remove(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
-    let request: pb::MemberRemoveRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn member_remove(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::MemberRemoveRequest = decode(body)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let change = MemberChange::Remove {
             id: MemberId(request.id),
         };
@@ -89,21 +90,20 @@ pub(super) fn member_remove(context: &Rc<Context>, call: Call, body: Bytes) -> U
             header: Some(context.header(0)),
             members,
         }))
-    })
+    }))
 }
 
-pub(super) fn member_update(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
-    let request: pb::MemberUpdateRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn member_update(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::MemberUpdateRequest = decode(body)?;
     // Differs from etcd: etcd accepts any URL. Its other members then crash when they apply the change, and at every
     // later start.
-    let Some(peer_urls) = parse_peer_urls(&request.peer_ur_ls) else {
-        return UnaryResponse::Now(Err(Status::MEMBER_BAD_URLS));
-    };
+    let peer_urls = parse_peer_urls(&request.peer_ur_ls).ok_or(Status::MEMBER_BAD_URLS)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let change = MemberChange::Update {
             id: MemberId(request.id),
             peer_urls,
@@ -113,7 +113,7 @@ pub(super) fn member_update(context: &Rc<Context>, call: Call, body: Bytes) -> U
             header: Some(context.header(0)),
             members,
         }))
-    })
+    }))
 }
 
 /// Authorizes and replicates a membership change. Returns the id of the changed member and the new list of members.
@@ -167,13 +167,14 @@ pub(super) async fn reject_urls_in_use(
     Err(Status::new(known.code(), text))
 }
 
-pub(super) fn member_promote(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
-    let request: pb::MemberPromoteRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn member_promote(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::MemberPromoteRequest = decode(body)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         authorize_promotion(&context, &call)
             .await
             .inspect_err(|error| context.handles.view.promotions().record_failure(error))?;
@@ -182,7 +183,7 @@ pub(super) fn member_promote(context: &Rc<Context>, call: Call, body: Bytes) -> 
             header: Some(context.header(0)),
             members,
         }))
-    })
+    }))
 }
 
 /// Checks that the caller may change members, and waits a limited time until all committed entries are applied.

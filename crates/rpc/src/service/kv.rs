@@ -35,26 +35,22 @@ pub(super) fn is_serializable(body: &Bytes) -> bool {
 }
 
 /// Handles `Range`. Responds at once if the read is small, and needs to wait neither for a read index nor for its token.
-pub(super) fn range(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::RangeRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
-    if let Err(error) = validate::range(&request) {
-        return UnaryResponse::Now(Err(error.into()));
-    }
+pub(super) fn range(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::RangeRequest = decode(body)?;
+    validate::range(&request)?;
     if (request.serializable || context.handles.view.reads_are_linearizable())
         && let Some(identity) = context.try_identity(call)
     {
         let begun = Instant::now();
-        return match identity {
-            Ok(identity) => read_range(context, call, begun, identity, request),
-            Err(status) => UnaryResponse::Now(Err(status)),
-        };
+        return Ok(read_range(context, call, begun, identity?, request));
     }
     let (context, call) = (context.clone(), call.clone());
     let begun = Instant::now();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         if !request.serializable {
             context.read_index().await?;
         }
@@ -63,7 +59,7 @@ pub(super) fn range(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRes
         read_range(&context, &call, begun, identity, request)
             .wait()
             .await
-    })
+    }))
 }
 
 /// Authorizes a range, and reads it from the local store. `begun` is the start of the call, for the metrics.
@@ -248,25 +244,27 @@ pub(super) fn panic_on_unexpected_result(applied: &ApplyResult) -> ! {
 }
 
 /// Handles `Put`: checks the quota and the request, and replicates it.
-pub(super) fn put(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::PutRequest = match decode_ref(&body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn put(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::PutRequest = decode_ref(&body)?;
     if exceeds_quota(context, put_cost(&request)) {
-        return reject_over_quota(context, call);
+        return Ok(reject_over_quota(context, call));
     }
-    if let Err(error) = validate::put(&request) {
-        return UnaryResponse::Now(Err(error.into()));
-    }
+    validate::put(&request)?;
     let kept_bytes = kept_values::of_put(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
         let bytes = (kept_bytes, put_cost(&request));
-        return kept_values::replicate_in_turn(context, call, bytes, move |context, call| {
-            replicate_put(context, call, request, body)
-        });
+        return Ok(kept_values::replicate_in_turn(
+            context,
+            call,
+            bytes,
+            move |context, call| replicate_put(context, call, request, body),
+        ));
     }
-    replicate_put(context, call, request, body)
+    Ok(replicate_put(context, call, request, body))
 }
 
 fn replicate_put(
@@ -290,14 +288,13 @@ fn replicate_put(
 }
 
 /// Handles `DeleteRange`. First reserves memory if the response has the previous values of a range.
-pub(super) fn delete_range(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::DeleteRangeRequest = match decode_ref(&body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
-    if let Err(error) = validate::delete_range(&request) {
-        return UnaryResponse::Now(Err(error.into()));
-    }
+pub(super) fn delete_range(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::DeleteRangeRequest = decode_ref(&body)?;
+    validate::delete_range(&request)?;
     let encode = |context: &Context, applied| match applied {
         ApplyResult::DeleteRange(result) => encode::delete_range(
             &context.header(result.revision),
@@ -308,7 +305,7 @@ pub(super) fn delete_range(context: &Rc<Context>, call: &Call, body: Bytes) -> U
     };
     if !request.prev_kv || request.range_end.is_empty() {
         let request = Request::DeleteRange(request);
-        return replicate(context, call, request, Some(body), encode);
+        return Ok(replicate(context, call, request, Some(body), encode));
     }
     let delete = pb::request_op::Request::RequestDeleteRange(request.clone());
     let reads = pb::TxnRequest {
@@ -318,32 +315,36 @@ pub(super) fn delete_range(context: &Rc<Context>, call: &Call, body: Bytes) -> U
         ..pb::TxnRequest::default()
     };
     let request = (Request::DeleteRange(request), body);
-    replicate_with_reserved_memory(context, call, request, reads, encode)
+    Ok(replicate_with_reserved_memory(
+        context, call, request, reads, encode,
+    ))
 }
 
 /// Handles `Txn`. A transaction without writes is read locally, and does not enter the log.
-pub(super) fn txn(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::TxnRequest = match decode_ref(&body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn txn(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::TxnRequest = decode_ref(&body)?;
     if exceeds_quota(context, txn_cost(&request)) {
-        return reject_over_quota(context, call);
+        return Ok(reject_over_quota(context, call));
     }
-    if let Err(error) = validate::txn_unguarded(&request, &context.limits()) {
-        return UnaryResponse::Now(Err(error.into()));
-    }
+    validate::txn_unguarded(&request, &context.limits())?;
     if is_read_only(&request) {
-        return read_only_txn(context, call, request);
+        return Ok(read_only_txn(context, call, request));
     }
     let kept_bytes = kept_values::of_txn(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
         let bytes = (kept_bytes, txn_cost(&request));
-        return kept_values::replicate_in_turn(context, call, bytes, move |context, call| {
-            guard_and_replicate_txn(context, call, request, body)
-        });
+        return Ok(kept_values::replicate_in_turn(
+            context,
+            call,
+            bytes,
+            move |context, call| guard_and_replicate_txn(context, call, request, body),
+        ));
     }
-    guard_and_replicate_txn(context, call, request, body)
+    Ok(guard_and_replicate_txn(context, call, request, body))
 }
 
 /// Replicates a valid transaction with writes, unless it would crash members of etcd.
@@ -418,13 +419,14 @@ fn read_txn(
 }
 
 /// Handles `Compact`.
-pub(super) fn compact(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::CompactionRequest = match decode_ref(&body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn compact(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::CompactionRequest = decode_ref(&body)?;
     let (context, call) = (context.clone(), call.clone());
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Compact)?;
         let wait = context.raft_client.propose(
@@ -439,5 +441,5 @@ pub(super) fn compact(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryR
             })),
             other => panic_on_unexpected_result(&other),
         }
-    })
+    }))
 }

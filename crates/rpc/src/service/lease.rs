@@ -22,17 +22,18 @@ use crate::status::{Code, Status};
 /// Most renewals of one stream that are in progress at once.
 const RENEWALS_MAX: usize = 1_024;
 
-pub(super) fn grant(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::LeaseGrantRequest = match decode_ref(&body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn grant(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::LeaseGrantRequest = decode_ref(&body)?;
     let request = Request::LeaseGrant(request);
     if exceeds_quota(context, quorate_core::cost(&request)) {
-        return reject_over_quota(context, call);
+        return Ok(reject_over_quota(context, call));
     }
     let (context, call) = (context.clone(), call.clone());
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::LeaseGrant)?;
         match context
@@ -48,16 +49,17 @@ pub(super) fn grant(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRes
             })),
             other => panic_on_unexpected_result(&other),
         }
-    })
+    }))
 }
 
-pub(super) fn revoke(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::LeaseRevokeRequest = match decode_ref(&body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn revoke(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::LeaseRevokeRequest = decode_ref(&body)?;
     let (context, call) = (context.clone(), call.clone());
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::LeaseRevoke(LeaseId(request.id)))?;
         let wait = context.raft_client.propose(
@@ -74,7 +76,7 @@ pub(super) fn revoke(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRe
             }
             other => panic_on_unexpected_result(&other),
         }
-    })
+    }))
 }
 
 /// Serves a keep-alive stream. Runs the renewals concurrently, and responds in the order of the requests.
@@ -188,13 +190,14 @@ async fn query_time_to_live(
     }))
 }
 
-pub(super) fn time_to_live(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
-    let request: pb::LeaseTimeToLiveRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn time_to_live(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::LeaseTimeToLiveRequest = decode(body)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let (id, keys) = (LeaseId(request.id), request.keys);
         let identity = context.identity(&call).await?;
         let operation = Operation::LeaseTimeToLive { id, keys };
@@ -221,7 +224,7 @@ pub(super) fn time_to_live(context: &Rc<Context>, call: Call, body: Bytes) -> Un
             granted_ttl: lease.granted_s,
             keys: lease.keys,
         }))
-    })
+    }))
 }
 
 /// Handles `LeaseLeases`: lists the ids of all leases. The caller needs the permission for the keys of all of them.

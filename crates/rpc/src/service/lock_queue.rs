@@ -34,7 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const DELETE_WAIT: Duration = Duration::from_secs(2);
 
 /// Handler of a unary method.
-type Handler = fn(&Rc<Context>, &Call, Bytes) -> UnaryResponse;
+type Handler = fn(&Rc<Context>, &Call, Bytes) -> Result<UnaryResponse, Status>;
 
 /// Caller of a lock or election method. The requests that the method needs are handled as if the caller had sent them.
 pub(super) struct Caller {
@@ -107,7 +107,7 @@ impl Caller {
     ) -> Result<R, Status> {
         let body = Bytes::from(request.encode_to_vec());
         let attempt = async || {
-            let response = handler(&self.context, &self.call, body.clone());
+            let response = handler(&self.context, &self.call, body.clone())?;
             response.wait().await
         };
         let response = self.with_current_permissions(attempt).await?;

@@ -28,13 +28,14 @@ const DAMAGE_WARNING: &str =
 const DISK_WARNING: &str = "warning: the disk is nearly full";
 const DISK_ROOM_BYTES_MIN: u64 = 16 << 20;
 
-pub(super) fn alarm(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::AlarmRequest = match decode(body.clone()) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn alarm(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::AlarmRequest = decode(body.clone())?;
     let (context, call) = (context.clone(), call.clone());
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Alarm(&request))?;
         match context
@@ -48,7 +49,7 @@ pub(super) fn alarm(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRes
             })),
             other => panic_on_unexpected_result(&other),
         }
-    })
+    }))
 }
 
 pub(super) fn status(context: &Rc<Context>, call: &Call) -> UnaryResponse {
@@ -125,13 +126,14 @@ pub(super) fn hash(context: &Rc<Context>, call: &Call) -> UnaryResponse {
     })
 }
 
-pub(super) fn hash_kv(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::HashKvRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn hash_kv(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::HashKvRequest = decode(body)?;
     let (context, call) = (context.clone(), call.clone());
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let (pool, reader) = (context.pool(&call), context.reader().clone());
@@ -147,7 +149,7 @@ pub(super) fn hash_kv(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryR
             compact_revision: hash.compact_revision,
             hash_revision: hash.hash_revision,
         }))
-    })
+    }))
 }
 
 /// Waits up to a second for the end of a running compaction at exactly `revision`, since it then stores the requested
@@ -164,13 +166,14 @@ async fn wait_for_compaction(context: &Context, revision: i64) {
     }
 }
 
-pub(super) fn move_leader(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let request: pb::MoveLeaderRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+pub(super) fn move_leader(
+    context: &Rc<Context>,
+    call: &Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    let request: pb::MoveLeaderRequest = decode(body)?;
     let (context, call) = (context.clone(), call.clone());
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let target = MemberId(request.target_id);
@@ -184,17 +187,18 @@ pub(super) fn move_leader(context: &Rc<Context>, call: &Call, body: Bytes) -> Un
             }
             other => Err(unexpected_result_status(other)),
         }
-    })
+    }))
 }
 
-pub(super) fn downgrade(context: &Rc<Context>, call: Call, body: Bytes) -> UnaryResponse {
+pub(super) fn downgrade(
+    context: &Rc<Context>,
+    call: Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
     use pb::downgrade_request::DowngradeAction as Wire;
-    let request: pb::DowngradeRequest = match decode(body) {
-        Ok(request) => request,
-        Err(status) => return UnaryResponse::Now(Err(status)),
-    };
+    let request: pb::DowngradeRequest = decode(body)?;
     let context = context.clone();
-    UnaryResponse::later(async move {
+    Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
         let action = match Wire::try_from(request.action) {
@@ -216,7 +220,7 @@ pub(super) fn downgrade(context: &Rc<Context>, call: Call, body: Bytes) -> Unary
             })),
             other => Err(unexpected_result_status(other)),
         }
-    })
+    }))
 }
 
 /// Returns the first two numbers of a version.

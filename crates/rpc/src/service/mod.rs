@@ -134,6 +134,57 @@ impl Services {
         }
         Ok(())
     }
+
+    /// Passes a unary call to the handler of its method. Fails if the call is rejected at once.
+    fn start_unary(
+        &self,
+        method: Method,
+        mut call: Call,
+        body: Bytes,
+    ) -> Result<UnaryResponse, Status> {
+        self.admit(method, &mut call, false, &body)?;
+        let context = &self.context;
+        let caller = || Caller::new(context, &call);
+        Ok(match method {
+            Method::KvRange => kv::range(context, &call, body)?,
+            Method::KvPut => kv::put(context, &call, body)?,
+            Method::KvDeleteRange => kv::delete_range(context, &call, body)?,
+            Method::KvTxn => kv::txn(context, &call, body)?,
+            Method::KvCompact => kv::compact(context, &call, body)?,
+            Method::LeaseGrant => lease::grant(context, &call, body)?,
+            Method::LeaseRevoke => lease::revoke(context, &call, body)?,
+            Method::LeaseTimeToLive => lease::time_to_live(context, call, body)?,
+            Method::LeaseLeases => lease::leases(context, call),
+            Method::ClusterMemberList => cluster::member_list(context, call, body)?,
+            Method::ClusterMemberAdd => cluster::member_add(context, call, body)?,
+            Method::ClusterMemberRemove => cluster::member_remove(context, call, body)?,
+            Method::ClusterMemberUpdate => cluster::member_update(context, call, body)?,
+            Method::ClusterMemberPromote => cluster::member_promote(context, call, body)?,
+            Method::MaintenanceDowngrade => maintenance::downgrade(context, call, body)?,
+            Method::MaintenanceAlarm => maintenance::alarm(context, &call, body)?,
+            Method::MaintenanceStatus => maintenance::status(context, &call),
+            Method::MaintenanceHash => maintenance::hash(context, &call),
+            Method::MaintenanceHashKv => maintenance::hash_kv(context, &call, body)?,
+            Method::MaintenanceDefragment => defragment::defragment(context, &call),
+            Method::MaintenanceMoveLeader => maintenance::move_leader(context, &call, body)?,
+            Method::AuthAuthenticate => auth::authenticate(context, call, body)?,
+            Method::ElectionCampaign => UnaryResponse::later(election::campaign(caller(), body)),
+            Method::ElectionProclaim => UnaryResponse::later(election::proclaim(caller(), body)),
+            Method::ElectionLeader => UnaryResponse::later(election::leader(caller(), body)),
+            Method::ElectionResign => UnaryResponse::later(election::resign(caller(), body)),
+            Method::LockLock => UnaryResponse::later(lock::lock(caller(), body)),
+            Method::LockUnlock => UnaryResponse::later(lock::unlock(caller(), body)),
+            Method::HealthList => health::list(context),
+            Method::HealthCheck => health::check(context, body),
+            method if method.service() == Method::AuthEnable.service() => {
+                auth::handle_replicated_request(context, &call, method, body)
+            }
+            // etcd has this method, but this server does not yet.
+            method => {
+                return Err(Status::unknown_method(method.service(), method.name()));
+            }
+        })
+    }
 }
 
 /// Returns true if a learner may answer the call: `Status`, a serializable `Range`, or the stream `Snapshot`.
@@ -160,51 +211,9 @@ impl Service for Services {
         self.stream_call(method, Call::resume(metadata), inbound, outbound)
     }
 
-    fn unary_call(&self, method: Method, mut call: Call, body: Bytes) -> UnaryResponse {
-        if let Err(status) = self.admit(method, &mut call, false, &body) {
-            return UnaryResponse::Now(Err(status));
-        }
-        let context = &self.context;
-        let caller = || Caller::new(context, &call);
-        match method {
-            Method::KvRange => kv::range(context, &call, body),
-            Method::KvPut => kv::put(context, &call, body),
-            Method::KvDeleteRange => kv::delete_range(context, &call, body),
-            Method::KvTxn => kv::txn(context, &call, body),
-            Method::KvCompact => kv::compact(context, &call, body),
-            Method::LeaseGrant => lease::grant(context, &call, body),
-            Method::LeaseRevoke => lease::revoke(context, &call, body),
-            Method::LeaseTimeToLive => lease::time_to_live(context, call, body),
-            Method::LeaseLeases => lease::leases(context, call),
-            Method::ClusterMemberList => cluster::member_list(context, call, body),
-            Method::ClusterMemberAdd => cluster::member_add(context, call, body),
-            Method::ClusterMemberRemove => cluster::member_remove(context, call, body),
-            Method::ClusterMemberUpdate => cluster::member_update(context, call, body),
-            Method::ClusterMemberPromote => cluster::member_promote(context, call, body),
-            Method::MaintenanceDowngrade => maintenance::downgrade(context, call, body),
-            Method::MaintenanceAlarm => maintenance::alarm(context, &call, body),
-            Method::MaintenanceStatus => maintenance::status(context, &call),
-            Method::MaintenanceHash => maintenance::hash(context, &call),
-            Method::MaintenanceHashKv => maintenance::hash_kv(context, &call, body),
-            Method::MaintenanceDefragment => defragment::defragment(context, &call),
-            Method::MaintenanceMoveLeader => maintenance::move_leader(context, &call, body),
-            Method::AuthAuthenticate => auth::authenticate(context, call, body),
-            Method::ElectionCampaign => UnaryResponse::later(election::campaign(caller(), body)),
-            Method::ElectionProclaim => UnaryResponse::later(election::proclaim(caller(), body)),
-            Method::ElectionLeader => UnaryResponse::later(election::leader(caller(), body)),
-            Method::ElectionResign => UnaryResponse::later(election::resign(caller(), body)),
-            Method::LockLock => UnaryResponse::later(lock::lock(caller(), body)),
-            Method::LockUnlock => UnaryResponse::later(lock::unlock(caller(), body)),
-            Method::HealthList => health::list(context),
-            Method::HealthCheck => health::check(context, body),
-            method if method.service() == Method::AuthEnable.service() => {
-                auth::handle_replicated_request(context, &call, method, body)
-            }
-            // etcd has this method, but this server does not yet.
-            method => {
-                UnaryResponse::Now(Err(Status::unknown_method(method.service(), method.name())))
-            }
-        }
+    fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
+        let response = self.start_unary(method, call, body);
+        response.unwrap_or_else(|status| UnaryResponse::Now(Err(status)))
     }
 
     fn stream_call(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_client::http_get;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_rpc::{HttpRequest, HttpResponse, Metadata, Method, MetricKind, Status, TextEncoder};
+use quorate_rpc::{HttpRequest, HttpResponse, Metadata, Method, Status, TextEncoder};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -61,13 +61,8 @@ pub(super) fn write_metrics(shared: &Shared, text: &mut TextEncoder) {
         text.etcd_metric(&format!("etcd_grpc_proxy_{name}_total"))
             .sample(&[], value);
     }
-    let help = "Number of watchers that the proxy has on members.";
-    text.simple(
-        "quorate_grpc_proxy_upstream_watchers",
-        MetricKind::Gauge,
-        help,
-        counts.feeds,
-    );
+    text.own_metric("quorate_grpc_proxy_upstream_watchers")
+        .sample(&[], counts.feeds);
 }
 
 /// Checks that a member serves a linearizable read in time; a rejection for lack of a user or a permission also passes.

@@ -13,8 +13,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::LocalSet;
 
+use crate::Clock;
 use crate::client_http::{ClientHttp, HttpOptions};
-use crate::clock::Clock;
 use crate::connection_info::{ConnectionInfo, Traffic};
 use crate::http1;
 use crate::http2::Connection;

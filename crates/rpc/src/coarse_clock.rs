@@ -3,7 +3,7 @@ use std::cell::Cell;
 
 use tokio::sync::Notify;
 
-use crate::clock::Clock;
+use crate::Clock;
 
 /// Time that the thread's ticks advance. The ticks stop while nobody reads it, and the next reader starts them again.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use quorate_mvcc::{
 };
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-pub(crate) use self::body::{Pieces, Remainder};
+use self::body::PinnedRemainder;
 use crate::blocking::{BlockingPool, LARGE_READ};
 use crate::encode::{self, MeasuredRange, Outline};
 use crate::memory_budget::{MemoryPermit, RESPONSE_KIB_MAX, kib};
@@ -141,14 +141,19 @@ impl LargeRead {
 
     /// Returns a response that has only its first bytes in memory. Its key-values are read while it is sent.
     fn into_pieces(self, outline: Outline) -> Message {
-        let remainder = Remainder::new(
-            self.read,
-            self.pool,
-            outline.tails,
-            outline.rest_len,
-            self.permit,
-        );
-        outline.head.with_remainder(remainder)
+        let (head, remainder) = self.split(outline);
+        head.with_remainder(remainder)
+    }
+
+    /// Returns the first bytes of the response, and the source of the others.
+    fn split(self, outline: Outline) -> (Message, PinnedRemainder) {
+        let Outline {
+            head,
+            tails,
+            rest_len,
+        } = outline;
+        let remainder = PinnedRemainder::new(self.read, self.pool, tails, rest_len, self.permit);
+        (head, remainder)
     }
 
     /// Returns the result of each range, and moves into it the key-values that are in memory, if any.

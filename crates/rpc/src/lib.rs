@@ -108,6 +108,7 @@ mod http_route;
 mod large_read;
 mod leader_client;
 mod lent_call;
+mod member_metrics;
 mod memory_budget;
 mod message;
 mod message_reader;
@@ -120,6 +121,7 @@ mod options;
 mod pprof_endpoints;
 mod raft_client;
 mod redirect;
+mod remainder;
 mod renamed;
 mod request_budget;
 mod send_buffer;
@@ -135,8 +137,6 @@ mod trace_headers;
 mod traced_service;
 mod watch_merge;
 
-use quorate_net as clock;
-
 // Public signatures use types of these crates.
 pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
@@ -146,12 +146,13 @@ pub use client_http::HttpOptions;
 pub use connection_info::Traffic;
 pub use http_route::{HttpRoute, V2Api};
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
+pub use member_metrics::member_source;
 pub use message::Message;
 pub use metadata::{ClientApiVersion, Metadata};
 pub use method::{Method, MethodKind, MethodLookup};
 pub use metrics::{
     DefragmentGuard, HealthReport, Histogram, HistogramSnapshot, MaintenanceMetrics, MetricKind,
-    MetricsOptions, Registry, Report, Reporter, TextEncoder, ThreadMetrics, member_source,
+    MetricsOptions, Registry, Report, Reporter, TextEncoder, ThreadMetrics,
 };
 pub use metrics_listener::MetricsListener;
 pub use options::{GRPC_OVERHEAD_BYTES, Options, STREAMS_MAX};

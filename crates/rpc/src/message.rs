@@ -3,9 +3,9 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 
-use crate::large_read::Remainder;
 use crate::memory_budget::MemoryPermit;
 use crate::message_reader::PREFIX_BYTES;
+use crate::remainder::Remainder;
 use crate::status::{Code, Status};
 
 /// Maximum size of a response message, in bytes.
@@ -79,7 +79,7 @@ pub struct Message {
     /// **Invariant:** no chunk is empty.
     chunks: Vec<MessageChunk>,
     /// Bytes that follow the chunks and are still in the store.
-    remainder: Option<Arc<Remainder>>,
+    remainder: Option<Arc<dyn Remainder>>,
     /// Length of the chunks and the remainder.
     wire_len: usize,
     count: usize,
@@ -144,8 +144,8 @@ impl Message {
     }
 
     /// Appends the end of a large response, which is read from the store only when it is sent.
-    pub(crate) fn with_remainder(mut self, remainder: Remainder) -> Self {
-        self.wire_len += remainder.len();
+    pub(crate) fn with_remainder(mut self, remainder: impl Remainder + 'static) -> Self {
+        self.wire_len += remainder.wire_len();
         self.remainder = Some(Arc::new(remainder));
         self
     }
@@ -156,9 +156,9 @@ impl Message {
     }
 
     /// Removes the part that is still in the store. It must be sent directly after this message.
-    pub(crate) fn take_remainder(&mut self) -> Option<Arc<Remainder>> {
+    pub(crate) fn take_remainder(&mut self) -> Option<Arc<dyn Remainder>> {
         let remainder = self.remainder.take()?;
-        self.wire_len -= remainder.len();
+        self.wire_len -= remainder.wire_len();
         Some(remainder)
     }
 

@@ -11,8 +11,8 @@ use quorate_net::Listener;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::LocalSet;
 
+use crate::Clock;
 use crate::api_server::Stop;
-use crate::clock::Clock;
 use crate::http1;
 use crate::metadata::Metadata;
 use crate::method::Method;

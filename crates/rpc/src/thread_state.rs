@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::clock::Clock;
+use crate::Clock;
 use crate::coarse_clock::CoarseClock;
 use crate::deadline::Deadlines;
 use crate::http2::{ConnectionState, TurnQueue};

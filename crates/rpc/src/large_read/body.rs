@@ -1,7 +1,6 @@
 //! The part of a large response that is read from the store while the client takes it.
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,8 +12,8 @@ use crate::blocking::BlockingPool;
 use crate::encode;
 use crate::memory_budget::MemoryPermit;
 use crate::message::Message;
-use crate::send_buffer::ByteBudget;
-use crate::status::{Code, Status};
+use crate::remainder::{Pieces, Remainder, WRONG_LENGTH};
+use crate::status::Status;
 
 /// Total time that a response waits for its client while it delays a compaction, or keeps a store that a snapshot has
 /// replaced. Then the response is cut off.
@@ -23,17 +22,9 @@ const DELAY_MAX: Duration = Duration::from_secs(60);
 /// Interval at which a waiting response checks [`DELAY_MAX`].
 const DELAY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of unsent bytes below which the next piece is passed to the connection.
-const UNSENT_BYTES_MAX: usize = 64 * 1024;
-
-const WRONG_LENGTH: Status = Status::fixed(
-    Code::Internal,
-    "the response does not have the measured length",
-);
-
 /// Description of the bytes of a response that are not read yet.
 #[derive(Debug)]
-pub(crate) struct Remainder {
+pub(crate) struct PinnedRemainder {
     read: PinnedRead,
     pool: BlockingPool,
     /// Encoded fields that follow the key-values of each range.
@@ -42,7 +33,7 @@ pub(crate) struct Remainder {
     permit: Arc<MemoryPermit>,
 }
 
-impl Remainder {
+impl PinnedRemainder {
     pub(super) fn new(
         read: PinnedRead,
         mut pool: BlockingPool,
@@ -61,26 +52,6 @@ impl Remainder {
         }
     }
 
-    /// Returns the length in bytes.
-    pub(crate) fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Reads and encodes all remaining bytes of the response at once, on this thread.
-    pub(crate) fn read_all(&self) -> Result<Vec<Message>, Status> {
-        let (mut reader, mut pieces) = (self.reader(), Vec::new());
-        while !reader.ranges.is_empty() {
-            pieces.push(reader.next_piece()?);
-        }
-        let len: usize = pieces.iter().map(Message::wire_len).sum();
-        (len == self.len).then_some(pieces).ok_or(WRONG_LENGTH)
-    }
-
-    /// Starts a task that reads the remaining bytes of the response in pieces, one piece ahead of the client.
-    pub(crate) fn start(&self) -> Pieces {
-        self.start_with(DELAY_MAX)
-    }
-
     /// Starts the reading task. It cuts the response off once it has waited `delay_max` for the client while it delays
     /// a compaction or keeps a replaced store.
     pub(super) fn start_with(&self, delay_max: Duration) -> Pieces {
@@ -97,10 +68,7 @@ impl Remainder {
                 let _ = sender.send(Err(status)).await;
             }
         });
-        Pieces {
-            receiver,
-            left: self.len,
-        }
+        Pieces::new(receiver, self.len)
     }
 
     /// Returns a new reader, positioned at the first of the remaining bytes.
@@ -118,38 +86,26 @@ impl Remainder {
     }
 }
 
-/// Receiver of the pieces of a response. Dropping it stops the read.
-#[derive(Debug)]
-pub(crate) struct Pieces {
-    pub(super) receiver: mpsc::Receiver<Result<Message, Status>>,
-    /// Number of bytes that the response still lacks.
-    left: usize,
-}
+impl Remainder for PinnedRemainder {
+    fn wire_len(&self) -> usize {
+        self.len
+    }
 
-impl Pieces {
-    /// Returns the next part of the response once `unsent`, which counts the earlier parts, is nearly empty. Returns
-    /// `None` after the last.
-    ///
-    /// Other responses of the connection do not delay it, since the memory of the pieces is reserved.
-    pub(crate) fn poll_next(
-        &mut self,
-        cx: &mut Context<'_>,
-        unsent: &ByteBudget,
-    ) -> Poll<Result<Option<Message>, Status>> {
-        if self.left == 0 {
-            return Poll::Ready(Ok(None));
+    fn read_all(&self) -> Result<Vec<Message>, Status> {
+        let (mut reader, mut pieces) = (self.reader(), Vec::new());
+        while !reader.ranges.is_empty() {
+            pieces.push(reader.next_piece()?);
         }
-        if unsent.bytes() >= UNSENT_BYTES_MAX {
-            unsent.wake_on_release(cx.waker());
-            return Poll::Pending;
-        }
-        let piece = ready!(self.receiver.poll_recv(cx)).ok_or(WRONG_LENGTH)??;
-        self.left = (self.left.checked_sub(piece.wire_len())).ok_or(WRONG_LENGTH)?;
-        Poll::Ready(Ok(Some(piece)))
+        let len: usize = pieces.iter().map(Message::wire_len).sum();
+        (len == self.len).then_some(pieces).ok_or(WRONG_LENGTH)
+    }
+
+    fn start(&self) -> Pieces {
+        self.start_with(DELAY_MAX)
     }
 }
 
-/// Position in a [`Remainder`].
+/// Position in a [`PinnedRemainder`].
 struct PieceReader {
     read: PinnedRead,
     ranges: VecDeque<UnreadRange>,

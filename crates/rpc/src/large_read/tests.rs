@@ -8,6 +8,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::*;
 use crate::blocking::tests::pool;
+use crate::remainder::Pieces;
 use crate::send_buffer::ByteBudget;
 
 /// Store with values of four pieces.
@@ -57,6 +58,13 @@ impl Filled {
         let pool = pool(1);
         let read = LargeRead::measure(&pool, move |limit| reader.pin_range(&all(0), limit));
         without_kept(read.await.unwrap())
+    }
+
+    /// Returns the response with all keys, apart from its first bytes.
+    async fn remainder(&self) -> PinnedRemainder {
+        let read = self.measure_all().await;
+        let outline = encode::range_outline(&header(), &read.ranges[0]);
+        read.split(outline).1
     }
 }
 
@@ -133,8 +141,10 @@ async fn transaction_has_the_same_bytes_whether_it_is_kept_or_not() {
 async fn unread_response_fails_only_if_it_delays_a_compaction() {
     let mut filled = Filled::new();
     let start = async || {
-        let mut message = filled.measure_all().await.into_range_response(&header());
-        (message.take_remainder().unwrap()).start_with(Duration::from_millis(1))
+        filled
+            .remainder()
+            .await
+            .start_with(Duration::from_millis(1))
     };
     let (late, unread) = (start().await, start().await);
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -147,11 +157,11 @@ async fn unread_response_fails_only_if_it_delays_a_compaction() {
 }
 
 /// Takes each piece 40 ms after it is ready. No single wait reaches the limit of 100 ms, but their sum does.
-async fn read_slowly(mut message: Message) -> Result<(), Status> {
-    let mut pieces = (message.take_remainder().unwrap()).start_with(Duration::from_millis(100));
+async fn read_slowly(remainder: PinnedRemainder) -> Result<(), Status> {
+    let mut pieces = remainder.start_with(Duration::from_millis(100));
     let unsent = ByteBudget::new(None);
     loop {
-        while pieces.receiver.is_empty() && !pieces.receiver.is_closed() {
+        while !pieces.has_next() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         tokio::time::sleep(Duration::from_millis(40)).await;
@@ -164,16 +174,16 @@ async fn read_slowly(mut message: Message) -> Result<(), Status> {
 #[tokio::test]
 async fn steady_slow_client_delays_a_compaction_for_a_limited_time() {
     let mut filled = Filled::new();
-    let message = filled.measure_all().await.into_range_response(&header());
+    let remainder = filled.remainder().await;
     let mut job = filled.overtake();
-    assert_eq!(read_slowly(message).await, Err(Status::COMPACTED));
+    assert_eq!(read_slowly(remainder).await, Err(Status::COMPACTED));
     assert!(matches!(job.run().unwrap(), CompactionProgress::Done(_)));
 }
 
 #[tokio::test]
 async fn slow_client_keeps_a_replaced_store_for_a_limited_time() {
     let filled = Filled::new();
-    let message = filled.measure_all().await.into_range_response(&header());
+    let remainder = filled.remainder().await;
     drop(filled.store);
-    assert_eq!(read_slowly(message).await, Err(Status::COMPACTED));
+    assert_eq!(read_slowly(remainder).await, Err(Status::COMPACTED));
 }

@@ -5,20 +5,19 @@
 mod health_checks;
 mod log_events;
 mod maintenance;
-mod member;
-mod negotiate;
 mod refusals;
 mod registry;
+mod request_kinds;
 mod thread_metrics;
 mod v2_store;
 
 pub(crate) use health_checks::HealthCheck;
 pub use log_events::{HealthReport, MetricsOptions, Report, Reporter};
 pub use maintenance::{DefragmentGuard, MaintenanceMetrics};
-pub use member::member_source;
-pub(crate) use negotiate::content_type;
 pub use quorate_metrics::{Histogram, HistogramSnapshot, MetricKind, TextEncoder};
 pub(crate) use refusals::RefusedCall;
 pub use registry::Registry;
+pub(crate) use request_kinds::{REQUEST_KINDS, ReadKind};
 pub use thread_metrics::ThreadMetrics;
-pub(crate) use thread_metrics::{CallStart, ReadKind, StreamApi, WatchSendCounts};
+pub(crate) use thread_metrics::{CallStart, StreamApi, ThreadGauges, WatchSendCounts};
+pub(crate) use v2_store::V2StoreCounters;

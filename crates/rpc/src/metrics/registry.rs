@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::health_checks::{HealthCheck, HealthCounters};
 use super::log_events::MetricsOptions;
 use super::maintenance::MaintenanceMetrics;
-use super::thread_metrics::{
-    DurationHistogram, REQUEST_KINDS, StreamApi, ThreadGauges, request_kind_name,
-};
+use super::request_kinds::REQUEST_KINDS;
+use super::thread_metrics::{DurationHistogram, StreamApi, ThreadGauges};
 use super::v2_store::V2StoreCounters;
 use super::{TextEncoder, ThreadMetrics, refusals};
 use crate::method::Method;
@@ -205,12 +204,12 @@ impl Registry {
     /// kinds that were never requested.
     fn write_requests(&self, text: &mut TextEncoder) {
         text.etcd_metric("etcd_server_request_duration_seconds");
-        for kind in 0..REQUEST_KINDS {
+        for (kind, name) in REQUEST_KINDS.iter().enumerate() {
             for is_ok in [false, true] {
                 let times = self.sum_durations(|t| t.request_durations(kind, is_ok));
                 if times.count > 0 {
                     let success = if is_ok { "true" } else { "false" };
-                    let labels = [success, request_kind_name(kind)];
+                    let labels = [success, name];
                     text.labelled_histogram(&labels, &times);
                 }
             }
@@ -314,9 +313,7 @@ impl Registry {
 mod tests {
     use std::time::Duration;
 
-    use quorate_core::OpCounts;
-
-    use super::super::thread_metrics::ReadKind;
+    use super::super::request_kinds::ReadKind;
     use super::*;
     use crate::metadata::ClientApiVersion;
 
@@ -376,10 +373,7 @@ mod tests {
     #[test]
     fn reads_and_requests_are_counted_by_type() {
         let registry = Registry::new(2);
-        let work = OpCounts {
-            ranges: 2,
-            ..OpCounts::default()
-        };
+        let work = (2, true);
         for thread in 0..2 {
             let thread = registry.thread(thread);
             thread.record_range(true, Duration::from_micros(50));

@@ -3,12 +3,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_core::{OpCounts, Request};
 use quorate_metrics::OneThread;
 
 use super::log_events::{MetricsOptions, Report};
 use super::refusals::Refusals;
-use crate::clock::Clock;
+use super::request_kinds::{REQUEST_KINDS, ReadKind};
+use crate::Clock;
 use crate::metadata::ClientApiVersion;
 use crate::method::Method;
 use crate::status::Code;
@@ -90,39 +90,6 @@ pub(crate) struct CallStart {
     exact: Option<Instant>,
 }
 
-/// Kind of a read that the store answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadKind {
-    Range,
-    Txn,
-}
-
-impl ReadKind {
-    /// Returns the index of the request kind. The kinds of replicated requests come first.
-    fn kind(self) -> usize {
-        match self {
-            Self::Range => Request::OPS,
-            Self::Txn => Request::OPS + 1,
-        }
-    }
-}
-
-/// Number of request kinds with duration histograms.
-pub(super) const REQUEST_KINDS: usize = Request::OPS + 2;
-
-/// Returns etcd's name of a request kind.
-///
-/// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Range`, `Txn`, `getRequestType`.
-pub(super) fn request_kind_name(kind: usize) -> &'static str {
-    match kind {
-        kind if kind == ReadKind::Range.kind() => "Range",
-        kind if kind == ReadKind::Txn.kind() => "ReadonlyTxn",
-        // The apply metrics call `AuthStatus` "unknown", but the request metrics name it.
-        kind if Request::op_name(kind) == "unknown" => "AuthStatus",
-        kind => Request::op_name(kind),
-    }
-}
-
 /// Streaming API whose failures are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamApi {
@@ -152,13 +119,13 @@ pub(crate) struct WatchSendCounts {
 
 /// Gauges of a thread's watch hub and runtime.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ThreadGauges {
-    pub(super) streams: u64,
-    pub(super) watchers: u64,
-    pub(super) slow_watchers: u64,
-    pub(super) pending_events: u64,
-    pub(super) events_sent: u64,
-    pub(super) tasks: u64,
+pub(crate) struct ThreadGauges {
+    pub(crate) streams: u64,
+    pub(crate) watchers: u64,
+    pub(crate) slow_watchers: u64,
+    pub(crate) pending_events: u64,
+    pub(crate) events_sent: u64,
+    pub(crate) tasks: u64,
 }
 
 /// Metrics of one connection thread.
@@ -202,7 +169,9 @@ impl ThreadMetrics {
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             versions: Mutex::default(),
-            requests: (0..REQUEST_KINDS).map(|_| [millis(), millis()]).collect(),
+            requests: (0..REQUEST_KINDS.len())
+                .map(|_| [millis(), millis()])
+                .collect(),
             ranges: [fine(), fine()],
             key_ranges: Counter::default(),
             read_txns: Counter::default(),
@@ -301,17 +270,18 @@ impl ThreadMetrics {
         self.requests[op][usize::from(was_accepted)].record_duration(took);
     }
 
-    /// Records a read from the store: the duration of the whole call and its operations. Returns true if it was slow.
+    /// Records a read from the store: the duration of the whole call, its number of ranges, and whether it counts as a
+    /// transaction. Returns true if it was slow.
     pub(crate) fn record_read(
         &self,
         read: ReadKind,
         is_ok: bool,
         took: Duration,
-        work: OpCounts,
+        (ranges, is_txn): (u64, bool),
     ) -> bool {
         self.requests[read.kind()][usize::from(is_ok)].record_duration(took);
-        self.key_ranges.add(work.ranges);
-        self.read_txns.add(u64::from(work.is_txn()));
+        self.key_ranges.add(ranges);
+        self.read_txns.add(u64::from(is_txn));
         let is_slow = took > self.options.slow_read;
         if is_slow {
             self.slow_reads.add(1);
@@ -380,14 +350,14 @@ impl ThreadMetrics {
     }
 
     /// Sets the gauges of the thread's watch hub and runtime.
-    pub(crate) fn set_gauges(&self, stats: quorate_mvcc::WatchStats, tasks: usize) {
+    pub(crate) fn set_gauges(&self, gauges: ThreadGauges) {
         let values = [
-            to_u64(stats.streams),
-            to_u64(stats.watchers),
-            to_u64(stats.slow_watchers),
-            to_u64(stats.pending_events),
-            stats.events_sent,
-            to_u64(tasks),
+            gauges.streams,
+            gauges.watchers,
+            gauges.slow_watchers,
+            gauges.pending_events,
+            gauges.events_sent,
+            gauges.tasks,
         ];
         for (slot, value) in self.gauges.iter().zip(values) {
             slot.set(value);

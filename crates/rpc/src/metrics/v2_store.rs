@@ -2,16 +2,15 @@
 //!
 //! Differs from etcd 3.7, which counts the steps by which it writes the list of members into a snapshot.
 use quorate_metrics::{Counter, TextEncoder};
-use quorate_v2::Action;
 
-/// Actions that a client can ask for, apart from reads.
-const WRITES: [Action; 6] = [
-    Action::CompareAndDelete,
-    Action::CompareAndSwap,
-    Action::Create,
-    Action::Delete,
-    Action::Set,
-    Action::Update,
+/// Names of the actions that a client can ask for, apart from reads.
+const WRITES: [&str; 6] = [
+    "compareAndDelete",
+    "compareAndSwap",
+    "create",
+    "delete",
+    "set",
+    "update",
 ];
 
 /// Numbers of requests, successful or not.
@@ -29,7 +28,7 @@ impl V2StoreCounters {
         self.reads[usize::from(is_recursive)].add(1);
     }
 
-    pub(crate) fn count_write(&self, action: Action) {
+    pub(crate) fn count_write(&self, action: &str) {
         if let Some(at) = WRITES.iter().position(|counted| *counted == action) {
             self.writes[at].add(1);
         }
@@ -42,7 +41,7 @@ impl V2StoreCounters {
         }
         text.etcd_metric("etcd_debugging_store_writes_total");
         for (action, count) in WRITES.into_iter().zip(&self.writes) {
-            text.labelled_sample(&[action.name()], count.get());
+            text.labelled_sample(&[action], count.get());
         }
     }
 }

@@ -20,11 +20,11 @@ use super::credentials::identify;
 use super::defragment::DefragmentLog;
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
+use crate::Clock;
 use crate::blocking::{BlockingPool, drop_on_pool};
 use crate::call::{Call, ClientCertificate};
-use crate::clock::Clock;
 use crate::leader_client::LeaderLink;
-use crate::metrics::{Registry, ThreadMetrics};
+use crate::metrics::{Registry, ThreadGauges, ThreadMetrics};
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
 use crate::shared_resources::SharedResources;
 use crate::status::Status;
@@ -350,7 +350,14 @@ impl Context {
                 .metrics()
                 .num_alive_tasks();
             let stats = self.watch_driver.hub.borrow().stats();
-            self.metrics.set_gauges(stats, tasks);
+            self.metrics.set_gauges(ThreadGauges {
+                streams: stats.streams as u64,
+                watchers: stats.watchers as u64,
+                slow_watchers: stats.slow_watchers as u64,
+                pending_events: stats.pending_events as u64,
+                events_sent: stats.events_sent,
+                tasks: tasks as u64,
+            });
             self.auth().sweep_tokens(now_ms);
             // Otherwise an idle thread would keep the stores that a snapshot has replaced: their memory, and their file.
             drop(self.stores());

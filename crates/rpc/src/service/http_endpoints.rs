@@ -4,10 +4,11 @@ use std::time::Instant;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
+use super::negotiate::content_type;
 use super::read_metrics;
 use crate::alarm_text::{alarm_name, alarm_text};
 use crate::message::Message;
-use crate::metrics::{HealthCheck, HealthReport, Report, content_type};
+use crate::metrics::{HealthCheck, HealthReport, Report};
 use crate::redirect::redirect;
 use crate::service_api::{HttpRequest, HttpResponse};
 use crate::status::Status;

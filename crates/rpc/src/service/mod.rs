@@ -14,6 +14,7 @@ mod load_shedder;
 mod lock;
 mod lock_queue;
 mod maintenance;
+mod negotiate;
 mod on_leader;
 mod range_stream;
 mod read_metrics;
@@ -35,8 +36,8 @@ use quorate_core::Handles;
 
 use self::context::Context;
 use self::lock_queue::Caller;
+use crate::Clock;
 use crate::call::Call;
-use crate::clock::Clock;
 use crate::http_route::{HttpRoute, V2Api};
 use crate::metadata::{ClientApiVersion, Metadata};
 use crate::method::Method;

@@ -29,7 +29,7 @@ pub(super) fn record_range(
         ranges: 1,
         ..OpCounts::default()
     };
-    if !metrics.record_read(ReadKind::Range, result.is_ok(), took, work) {
+    if !metrics.record_read(ReadKind::Range, result.is_ok(), took, counts_of(work)) {
         return result.map(|(answer, _)| answer);
     }
     let result = result.map(|(answer, kvs)| {
@@ -61,7 +61,7 @@ pub(super) fn record_txn(
         .map_or_else(|_| OpCounts::default(), |(_, (work, _))| *work);
     let is_slow = context
         .metrics
-        .record_read(ReadKind::Txn, result.is_ok(), took, work);
+        .record_read(ReadKind::Txn, result.is_ok(), took, counts_of(work));
     if !is_slow {
         return result.map(|(answer, _)| answer);
     }
@@ -94,4 +94,27 @@ fn report_slow_read(
         error,
     });
     result.map(|(answer, _)| answer)
+}
+
+/// Returns the number of ranges of a read, and whether it counts as a transaction.
+fn counts_of(work: OpCounts) -> (u64, bool) {
+    (work.ranges, work.is_txn())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::Request;
+
+    use crate::metrics::REQUEST_KINDS;
+
+    #[test]
+    fn each_kind_of_replicated_request_has_its_histogram() {
+        let name = |op| match Request::op_name(op) {
+            // The apply metrics call `AuthStatus` "unknown", but the request metrics name it.
+            "unknown" => "AuthStatus",
+            name => name,
+        };
+        let names = (0..Request::OPS).map(name).chain(["Range", "ReadonlyTxn"]);
+        assert_eq!(REQUEST_KINDS, names.collect::<Vec<_>>());
+    }
 }

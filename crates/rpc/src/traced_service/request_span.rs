@@ -36,7 +36,7 @@ impl RequestSpan {
             Method::KvDeleteRange => (delete_range(call, &decode(body).ok()?), true),
             Method::KvTxn => {
                 let request = decode(body).ok()?;
-                let is_read_only = quorate_mvcc::is_read_only(&request);
+                let is_read_only = has_only_ranges(&request);
                 (txn(call, &request, is_read_only), !is_read_only)
             }
             Method::KvCompact => (compact(call, &decode(body).ok()?), true),
@@ -96,6 +96,12 @@ impl RequestSpan {
             _ => {}
         }
     }
+}
+
+/// Returns true if both branches of a transaction only read, so that it does not go through the log.
+fn has_only_ranges(txn: &pb::TxnRequest) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
 /// Returns true if the error comes from applying a proposal, judged by its code. Returns false if the proposal was not

@@ -54,7 +54,7 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
         Call::Write(write) => {
             let event = replicate(api, exchange, write).await;
             stats.count(write.operation.action(), event.is_ok());
-            counters.count_write(write.operation.action());
+            counters.count_write(write.operation.action().name());
             Ok(event_reply(api, client, &event?, request.omits_nodes))
         }
     }

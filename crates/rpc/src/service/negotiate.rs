@@ -30,7 +30,7 @@ const CLAUSES_MAX: usize = 32;
 /// Like etcd, this server does not offer OpenMetrics. Source: prometheus/common expfmt `Negotiate`.
 ///
 /// Differs from etcd: clients that request Protobuf get text too, since every scraper accepts it.
-pub(crate) fn content_type(accept: &str) -> &'static str {
+pub(super) fn content_type(accept: &str) -> &'static str {
     let mut clauses: Vec<Clause<'_>> = accept
         .split(',')
         .take(CLAUSES_MAX)

@@ -358,6 +358,18 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn response_that_exceeds_the_budget_leaves_room_for_other_reads() {
+        let (budget, [slow, own]) = connections();
+        let limit = Duration::from_secs(30);
+        let _unread = slow.reserve(1024).await.unwrap();
+        let largest = tokio::time::timeout(limit, own.reserve(BUDGET_KIB)).await;
+        assert!(largest.is_ok(), "it waits for no slow reader");
+        let other = ConnectionUsage::new(budget);
+        let read = tokio::time::timeout(limit, other.reserve(1024)).await;
+        assert!(read.is_ok(), "no read waits for it");
+    }
+
     #[test]
     fn slow_reader_timeout_decreases_while_requests_wait_for_memory() {
         let limits = [500, 1_000, 2_000, 4_000, 9_000]

@@ -382,4 +382,30 @@ mod tests {
             std::mem::swap(&mut served, &mut waiting);
         }
     }
+
+    #[tokio::test]
+    async fn slow_upload_gives_its_memory_to_a_request_that_waits() {
+        let [mut slow, mut fast] = connections(MIB).map(|quota| quota.new_permit());
+        assert!(has_memory(&mut slow, MIB) && !has_memory(&mut fast, MIB));
+        let served = std::future::poll_fn(|cx| {
+            slow.count_piece();
+            assert!(slow.poll_refusal(cx).is_pending());
+            fast.poll_reserve(cx, MIB)
+        });
+        let limit = Duration::from_secs(30);
+        tokio::time::timeout(limit, served).await.unwrap();
+        assert!(has_memory(&mut slow, MIB));
+    }
+
+    #[test]
+    fn slow_uploads_give_way_only_while_their_own_budget_has_room() {
+        let mut permits = connections::<{ SLOW_FACTOR + 2 }>(MIB).map(|quota| quota.new_permit());
+        for count in 1..permits.len() {
+            let [slow, next] = permits.get_disjoint_mut([count - 1, count]).unwrap();
+            assert!(has_memory(slow, MIB) && !has_memory(next, MIB));
+            let reservation = slow.reservation.as_mut().unwrap();
+            reservation.give_way(&slow.quota.process);
+            assert_eq!(has_memory(next, MIB), count <= SLOW_FACTOR);
+        }
+    }
 }

@@ -192,4 +192,16 @@ mod tests {
         drop(unread);
         hold(on(1), 2).await;
     }
+
+    #[tokio::test]
+    async fn only_a_response_that_the_member_sends_in_pieces_waits_long_for_a_slow_client() {
+        let on = reservations(LONG);
+        let _unread = hold(on(1), CONNECTION_MIB as usize).await;
+        let whole = timeout(LONG / 20, on(1).wait(WHOLE_BYTES_MAX));
+        tokio::select! {
+            biased;
+            () = on(1).wait(WHOLE_BYTES_MAX + 1) => panic!("it has no room"),
+            waited = whole => waited.unwrap(),
+        }
+    }
 }

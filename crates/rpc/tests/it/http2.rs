@@ -1,10 +1,12 @@
 //! Frames written by hand: what clients send that no library here lets one send.
 use bytes::Bytes;
-use quorate_rpc::Options;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use quorate_rpc::{Options, V2Options};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{TestServer, framed, run};
+use crate::member::{Setup, TestMember};
+use crate::tls::Authority;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -20,12 +22,23 @@ const END_HEADERS: u8 = 4;
 /// One frame: kind, flags, stream and payload.
 type Frame = (u8, u8, u32, Vec<u8>);
 
+/// Returns a header field: the bytes that stand for its name, and its value as a literal.
+fn text(name: &[u8], value: &[u8]) -> Vec<u8> {
+    [name, &[u8::try_from(value.len()).unwrap()], value].concat()
+}
+
 /// A client that sends and gets frames.
-struct Client(TcpStream);
+struct Client<T = TcpStream>(T);
 
 impl Client {
     async fn connect(server: &TestServer) -> Self {
-        let mut client = Self(TcpStream::connect(server.addr).await.unwrap());
+        Self::open(TcpStream::connect(server.addr).await.unwrap()).await
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Client<T> {
+    async fn open(socket: T) -> Self {
+        let mut client = Self(socket);
         client.0.write_all(PREFACE).await.unwrap();
         client.send(SETTINGS, 0, 0, &[]).await;
         client
@@ -36,14 +49,11 @@ impl Client {
         let header = [&len[1..], &[kind, flags], &stream.to_be_bytes()].concat();
         let frame = [&header, payload].concat();
         self.0.write_all(&frame).await.unwrap();
+        self.0.flush().await.unwrap();
     }
 
     /// Calls Range with this authority, without its message.
     async fn call(&mut self, stream: u32, authority: &[u8]) {
-        let text = |first: &[u8], text: &[u8]| {
-            let len = u8::try_from(text.len()).unwrap();
-            [first, &[len], text].concat()
-        };
         let header = [
             // POST over http.
             vec![0x83, 0x86],
@@ -128,5 +138,30 @@ fn a_request_gets_a_larger_window_when_a_round_trip_is_long() {
         client.call(3, b"near").await;
         client.send(DATA, END_STREAM, 3, &framed(b"fine")).await;
         assert!(client.next(DATA).await.3.ends_with(b"fine"));
+    });
+}
+
+#[test]
+fn target_of_an_http_request_may_have_quotes_and_angle_brackets() {
+    let authority = Authority::new();
+    let member = TestMember::with_setup(&Setup {
+        tls: Some(authority.acceptor()),
+        v2: Some(V2Options::new("m", "/v2store", || 1, Vec::new)),
+        ..Setup::default()
+    });
+    run(async {
+        member.client().await;
+        let mut client = Client::open(authority.dial(member.addr, "", b"h2").await).await;
+        let target = br#"/v2/keys/<`a`>?value={"a#":1}"#;
+        // PUT over https.
+        let header = [text(&[2], b"PUT"), vec![0x87], text(&[4], target)].concat();
+        client
+            .send(HEADERS, END_HEADERS | END_STREAM, 1, &header)
+            .await;
+        let body = client.next(DATA).await.3;
+        let created: serde_json::Value =
+            serde_json::from_slice(&body).unwrap_or_else(|_| panic!("{}", body.escape_ascii()));
+        assert_eq!(created["node"]["key"], "/<`a`>");
+        assert_eq!(created["node"]["value"], r#"{"a#":1}"#);
     });
 }

@@ -126,3 +126,23 @@ fn refused_writer_is_counted_with_its_address() {
         }
     });
 }
+
+#[test]
+fn bodies_that_do_not_fit_together_are_served_in_turn() {
+    let mut setup = Setup {
+        v2: Some(V2Options::new("m", "/v2store", || 1, Vec::new)),
+        ..Setup::default()
+    };
+    setup.options.thread_unfinished_max_bytes = 100_000;
+    let member = TestMember::with_setup(&setup);
+    let form = format!("value={}", "v".repeat(150_000));
+    run(async {
+        member.client().await;
+        let writes = (0..4).map(async |number| {
+            let socket = send(&member, &format!("PUT /v2/keys/{number}"), "", &form).await;
+            let created = response(socket).await;
+            assert!(created.starts_with("HTTP/1.1 201 "), "{created:.300}");
+        });
+        futures_util::future::join_all(writes).await;
+    });
+}

@@ -342,3 +342,42 @@ fn compaction_during_a_large_response_cancels_its_watcher_and_keeps_the_stream()
         assert_eq!((response.watch_id, response.events.len()), (1, 1));
     });
 }
+
+#[test]
+fn unread_watch_streams_hold_back_no_call_of_their_connection() {
+    use prost::Message as _;
+
+    use crate::echo_server::{framed, post, unary};
+    let mut setup = crate::member::Setup::default();
+    setup.options.connection_unsent_max_bytes = 512 * 1024;
+    let member = TestMember::with_setup(&setup);
+    run(async {
+        let writer = member.client().await;
+        let socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
+        // As with gRPC's clients, unread data uses up only the window of its stream.
+        let mut builder = h2::client::Builder::new();
+        builder.initial_connection_window_size(1 << 30);
+        let (client, connection) = builder.handshake(socket).await.unwrap();
+        tokio::task::spawn_local(connection);
+        let mut unread = Vec::new();
+        for _ in 0..5 {
+            let mut ready = client.clone().ready().await.unwrap();
+            let request = post(WATCH).body(()).unwrap();
+            let (response, mut send) = ready.send_request(request, false).unwrap();
+            let request = framed(&create(key("w")).encode_to_vec());
+            send.send_data(request, false).unwrap();
+            let mut body = response.await.unwrap().into_body();
+            let _created = body.data().await.unwrap().unwrap();
+            unread.push((body, send));
+        }
+        writer.put("w", &"v".repeat(200_000)).await.unwrap();
+        // Once each event has begun, their rests exceed the limit of the connection.
+        for (body, _) in &mut unread {
+            body.data().await.unwrap().unwrap();
+        }
+        for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"] {
+            let for_key_a = b"\x0a\x01a";
+            assert_eq!(unary(&client, path, for_key_a).await.status().0, 0);
+        }
+    });
+}

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_background::{Throttle, lower_thread_priority};
+use quorate_frontend::{Code, Status};
 use tokio::sync::oneshot;
-
-use crate::status::{Code, Status};
 
 type Job = Box<dyn FnOnce() + Send>;
 

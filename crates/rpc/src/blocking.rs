@@ -1,14 +1,14 @@
 //! Work that would block a connection thread, run on the blocking pool.
 use std::sync::Arc;
 
+use quorate_frontend::connection_info::CallOrigin;
+use quorate_frontend::memory_budget::{
+    BUDGET_KIB, ConnectionUsage, MemoryPermit, RESPONSE_KIB_MAX, kib,
+};
+use quorate_frontend::{Message, Registry, Status};
 use quorate_mvcc::{Error, ReadLimit};
 
-use crate::connection_info::CallOrigin;
 use crate::fair_semaphore::FairSemaphore;
-use crate::memory_budget::{BUDGET_KIB, ConnectionUsage, MemoryPermit, RESPONSE_KIB_MAX, kib};
-use crate::message::Message;
-use crate::metrics::Registry;
-use crate::status::Status;
 
 /// Least number of permits for each kind of work, so that a long piece of work does not hold up all others.
 const PERMITS_MIN: usize = 2;

@@ -4,11 +4,12 @@
 mod streamed;
 
 use bytes::Bytes;
+use quorate_frontend::Message;
+use quorate_frontend::message::MessageBuilder;
 use quorate_mvcc::{OpResult, RangeResult, TxnResult, WatchResponse};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 pub(crate) use self::streamed::{MeasuredRange, Outline, range_outline, range_piece, txn_outline};
-use crate::message::{Message, MessageBuilder};
 use crate::watch_merge::group_responses;
 
 /// Tags: field number and wire type 0 (varint) or 2 (length-delimited).

@@ -11,10 +11,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::FairQueue;
+use quorate_frontend::connection_info::CallOrigin;
 use quorate_metrics::Counter;
 use tokio::sync::oneshot;
-
-use crate::connection_info::CallOrigin;
 
 /// Number of started waits after which the calls and connections that no longer wait are forgotten.
 const SWEEP_TICKETS: u64 = 256;

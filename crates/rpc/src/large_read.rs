@@ -9,6 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_frontend::memory_budget::{MemoryPermit, RESPONSE_KIB_MAX, kib};
+use quorate_frontend::message::MESSAGE_MAX_BYTES;
+use quorate_frontend::{Message, Status};
 use quorate_mvcc::{
     Error, LeaseChanges, OpResult, PinnedRead, RangeCursor, RangeResult, ReadLimit, TxnResult,
 };
@@ -17,9 +20,6 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 use self::body::PinnedRemainder;
 use crate::blocking::{BlockingPool, LARGE_READ};
 use crate::encode::{self, MeasuredRange, Outline};
-use crate::memory_budget::{MemoryPermit, RESPONSE_KIB_MAX, kib};
-use crate::message::{MESSAGE_MAX_BYTES, Message};
-use crate::status::Status;
 
 /// Size of a piece, in bytes of memory. It may be larger by one key-value.
 const PIECE_BYTES: usize = 512 * 1024;

@@ -10,6 +10,8 @@
 //!        -> encode: reuses bytes that are already encoded -> socket
 //! ```
 //!
+//! The front end, up to `service_api`, is the crate `quorate-frontend`. This crate has the services, and exports both.
+//!
 //! Each connection belongs to one thread, which has its own runtime, counters, watch hub and mailbox. Calls share only
 //! the raft loop's queue and the readers of the stores.
 //!
@@ -89,85 +91,36 @@
 //! ```
 
 mod alarm_text;
-mod api_server;
 mod background;
 mod blocking;
-mod call;
-mod client_http;
-mod coarse_clock;
-mod connection_info;
-mod deadline;
 mod encode;
 mod fair_semaphore;
-pub mod fuzz;
-mod gateway;
-mod gzip;
-mod http1;
-mod http2;
-mod http_route;
 mod large_read;
 mod leader_client;
-mod lent_call;
 mod member_metrics;
-mod memory_budget;
-mod message;
-mod message_reader;
-mod metadata;
-mod method;
-mod metrics;
-mod metrics_listener;
-mod net;
-mod options;
-mod pprof_endpoints;
 mod raft_client;
-mod redirect;
-mod remainder;
 mod renamed;
-mod request_budget;
-mod send_buffer;
-mod server_budgets;
 mod service;
-mod service_api;
-mod shared_count;
 mod shared_resources;
-mod shedder;
-mod status;
-mod thread_state;
-mod trace_headers;
-mod traced_service;
 mod watch_merge;
 
 // Public signatures use types of these crates.
 pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
-pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX};
-pub use call::Call;
-pub use client_http::HttpOptions;
-pub use connection_info::Traffic;
-pub use http_route::{HttpRoute, V2Api};
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
 pub use member_metrics::member_source;
-pub use message::Message;
-pub use metadata::{ClientApiVersion, Metadata};
-pub use method::{Method, MethodKind, MethodLookup};
-pub use metrics::{
-    DefragmentGuard, HealthReport, Histogram, HistogramSnapshot, MaintenanceMetrics, MetricKind,
-    MetricsOptions, Registry, Report, Reporter, TextEncoder, ThreadMetrics,
-};
-pub use metrics_listener::MetricsListener;
-pub use options::{GRPC_OVERHEAD_BYTES, Options, STREAMS_MAX};
-pub use pprof_endpoints::ProfiledService;
 #[doc(inline)]
-pub use quorate_net::Clock;
+pub use quorate_frontend::{
+    ApiServer, Call, ClientApiVersion, Clock, Code, ConnectionThread, DefragmentGuard,
+    GRPC_OVERHEAD_BYTES, HealthReport, Histogram, HistogramSnapshot, HttpOptions, HttpRequest,
+    HttpResponse, HttpRoute, LoadShedder, LocalBoxFuture, MaintenanceMetrics, Message, Metadata,
+    Method, MethodKind, MethodLookup, MetricKind, MetricsListener, MetricsOptions, Options,
+    ProfiledService, Registry, Report, Reporter, RequestStream, ResponseSink, STREAMS_MAX, Service,
+    Status, Stop, THREADS_MAX, TextEncoder, ThreadMetrics, TraceHeaders, TracedService, Traffic,
+    UnaryResponse, V2Api, fuzz,
+};
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 pub use service::{
     DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Options,
 };
-pub use service_api::{
-    HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
-};
-pub use shedder::LoadShedder;
-pub use status::{Code, Status};
-pub use trace_headers::TraceHeaders;
-pub use traced_service::TracedService;

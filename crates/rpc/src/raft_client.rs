@@ -25,14 +25,12 @@ use quorate_core::{
     Admission, AdmissionLimits, ApplyResult, Error, Proposal, ReplySink, Request, RequestQueue,
     Submission, SubmitResult, Token,
 };
+use quorate_frontend::connection_info::CallOrigin;
+use quorate_frontend::shared_count::SharedCount;
+use quorate_frontend::{Status, THREADS_MAX, ThreadMetrics};
 
 use self::waiters::{Stage, Waiters, thread_of};
-use crate::api_server::THREADS_MAX;
-use crate::connection_info::CallOrigin;
-use crate::metrics::ThreadMetrics;
-use crate::shared_count::SharedCount;
 use crate::shared_resources::ResourceSlot;
-use crate::status::Status;
 
 mod admission;
 mod classify;

@@ -2,13 +2,12 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use quorate_frontend::memory_budget::ConnectionUsage;
+use quorate_frontend::{Call, Registry};
 use tokio::sync::Semaphore;
 
 use crate::background::BackgroundThread;
 use crate::blocking::{BlockingPool, WorkPermits};
-use crate::call::Call;
-use crate::memory_budget::ConnectionUsage;
-use crate::metrics::Registry;
 
 /// Limits, locks and the background thread of one member.
 #[derive(Debug)]

@@ -12,11 +12,11 @@ const TEST_LINES_MAX: usize = 1500;
 const LONG_FILES: &[(&str, usize, &str)] = &[
     ("crates/backend/src/paged_file.rs", 720, "one page format: its encoder, decoder and checks belong together"),
     ("crates/ctl/src/cli/commands.rs", 700, "a table of commands and their flags"),
+    ("crates/frontend/src/status.rs", 600, "a table of errors with their codes and texts"),
     ("crates/lease/src/lessor.rs", 600, "one type whose operations share every field"),
     ("crates/mvcc/src/index/tree.rs", 600, "one tree: insertion, deletion and counting keep one set of invariants"),
     ("crates/mvcc/src/watch/hub.rs", 600, "one type whose operations share every field"),
     ("crates/mvcc/src/store.rs", 620, "one type whose operations share every field"),
-    ("crates/rpc/src/status.rs", 600, "a table of errors with their codes and texts"),
     ("crates/wal/src/recovery.rs", 650, "the decision table of opening, read from top to bottom"),
     ("crates/wal/src/wal.rs", 600, "one type whose operations share every field"),
 ];

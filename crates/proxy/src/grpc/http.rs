@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use quorate_client::http_get;
+use quorate_frontend::{HttpRequest, HttpResponse, Metadata, Method, Status, TextEncoder};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_rpc::{HttpRequest, HttpResponse, Metadata, Method, Status, TextEncoder};
 use serde_json::json;
 use tokio::time::timeout;
 

@@ -9,11 +9,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_frontend::{Call, Code, Method, Status};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue};
-use quorate_rpc::{Call, Code, Method, Status};
 
 use super::message::{decode, encode};
 use super::namespace::Namespace;

@@ -4,9 +4,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use quorate_frontend::{Call, Metadata, Method, Status};
 use quorate_log::{Level, Logger, Record};
 use quorate_proto::etcdserverpb as pb;
-use quorate_rpc::{Call, Metadata, Method, Status};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

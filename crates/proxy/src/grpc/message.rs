@@ -1,8 +1,8 @@
 //! Conversions between bytes and messages.
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType, skip_field};
+use quorate_frontend::{Code, Message, Status};
 use quorate_proto::Decodable;
-use quorate_rpc::{Code, Message, Status};
 
 pub(super) fn decode<M: Decodable>(bytes: &Bytes) -> Result<M, Status> {
     quorate_proto::decode(bytes).map_err(|error| {

@@ -20,11 +20,11 @@ use std::thread;
 
 use parking_lot::{Mutex, RwLock};
 use quorate_dns::Resolver;
+use quorate_frontend::{ApiServer, Clock, HttpOptions, ProfiledService, Registry, Traffic};
 use quorate_go_std::Url;
 use quorate_log::Logger;
 use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
-use quorate_rpc::{ApiServer, Clock, HttpOptions, ProfiledService, Registry, Traffic};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 

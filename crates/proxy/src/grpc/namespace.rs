@@ -4,11 +4,11 @@
 //!
 //! Differs from etcd: locks and elections are in the namespace too. Otherwise `Unlock` could delete any key.
 use bytes::Bytes;
+use quorate_frontend::{Method, Status};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use quorate_rpc::{Method, Status};
 
 use super::message::rewrite;
 

@@ -62,7 +62,7 @@ const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 pub(crate) struct Options {
     pub(super) listen_address: String,
     pub(super) metrics_url: Option<String>,
-    pub(super) server: quorate_rpc::Options,
+    pub(super) server: quorate_frontend::Options,
     pub(super) server_tls: TlsOptions,
     /// Directory and validity in years of a self-signed certificate.
     pub(super) self_signed: Option<(PathBuf, u64)>,
@@ -133,8 +133,11 @@ fn client_settings(flags: &Flags) -> Result<Settings, String> {
     Ok(settings)
 }
 
-fn server_options(flags: &Flags, max_request_bytes: usize) -> Result<quorate_rpc::Options, String> {
-    let mut options = quorate_rpc::Options {
+fn server_options(
+    flags: &Flags,
+    max_request_bytes: usize,
+) -> Result<quorate_frontend::Options, String> {
+    let mut options = quorate_frontend::Options {
         max_request_bytes,
         ..Default::default()
     };

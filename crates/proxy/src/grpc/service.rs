@@ -4,13 +4,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_go_std::GoDuration;
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_rpc::{
+use quorate_frontend::{
     Call, Code, HttpRequest, HttpResponse, LocalBoxFuture, Message, Metadata, Method, MethodKind,
     Registry, RequestStream, ResponseSink, Service, Status, UnaryResponse,
 };
+use quorate_go_std::GoDuration;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request;
 use tokio::time::Instant;
 
 use super::cache::KeyRange;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{RawChannel, RawError, RawResponses, Settings};
+use quorate_frontend::{Call, ClientApiVersion, Code, Metadata, Method, Status};
 use quorate_proto::Decodable;
-use quorate_rpc::{Call, ClientApiVersion, Code, Metadata, Method, Status};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
 

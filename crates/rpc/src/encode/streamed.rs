@@ -1,13 +1,14 @@
 //! Encoders of responses whose key-values are measured first and sent in pieces.
 use bytes::Bytes;
+use quorate_frontend::Message;
+use quorate_frontend::message::MessageBuilder;
+use quorate_frontend::message_reader::PREFIX_BYTES;
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::{
     FIXED_BYTES, field_len, header_len, nested_header, number_len, tag, unsigned, write_header,
     write_len, write_number, write_shared_field,
 };
-use crate::message::{Message, MessageBuilder};
-use crate::message_reader::PREFIX_BYTES;
 
 /// Result of a range without its key-values.
 #[derive(Clone, Debug, Default)]

@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_frontend::memory_budget::MemoryPermit;
+use quorate_frontend::remainder::{Pieces, Remainder, WRONG_LENGTH};
+use quorate_frontend::{Message, Status};
 use quorate_mvcc::{Error, PinnedRead, RangeCursor};
 use tokio::sync::mpsc;
 
 use super::{PIECE_BYTES, STEP_TIME, memory_bytes};
 use crate::blocking::BlockingPool;
 use crate::encode;
-use crate::memory_budget::MemoryPermit;
-use crate::message::Message;
-use crate::remainder::{Pieces, Remainder, WRONG_LENGTH};
-use crate::status::Status;
 
 /// Total time that a response waits for its client while it delays a compaction, or keeps a store that a snapshot has
 /// replaced. Then the response is cut off.

@@ -3,13 +3,13 @@ use std::path::Path;
 
 use quorate_backend::Backend;
 use quorate_disk::SimDisk;
+use quorate_frontend::remainder::Pieces;
+use quorate_frontend::send_buffer::ByteBudget;
 use quorate_mvcc::{CompactionJob, CompactionProgress, Store};
 use quorate_proto::etcdserverpb as pb;
 
 use super::*;
 use crate::blocking::tests::pool;
-use crate::remainder::Pieces;
-use crate::send_buffer::ByteBudget;
 
 /// Store with values of four pieces.
 struct Filled {

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 use quorate_core::{
     Admission, AdmissionError, Error, Flow, OPERATION_COST, Proposal, Submission, SubmitResult,
 };
+use quorate_frontend::connection_info::{CallOrigin, InputBacklog};
+use quorate_frontend::metrics::RefusedCall;
 
 use super::waiters::Stage;
 use super::{Queued, RaftClient, classify};
-use crate::connection_info::{CallOrigin, InputBacklog};
-use crate::metrics::RefusedCall;
 
 /// Most waiting writes that one exchange refuses, so that the thread serves its connections in between.
 const REFUSALS_MAX: usize = 256;

@@ -5,16 +5,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_auth::{Access, Identity, TOKEN_LETTERS, password, token_fingerprint};
 use quorate_core::{ApplyResult, AuthResponse, Request};
+use quorate_frontend::{Call, Code, Message, Method, Status, UnaryResponse};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::context::{Context, decode, decode_ref};
 use super::kv::panic_on_unexpected_result;
-use crate::call::Call;
-use crate::message::Message;
-use crate::method::Method;
-use crate::service_api::UnaryResponse;
-use crate::status::{Code, Status};
 
 /// Maximum length of the name of a user or role, in bytes.
 ///

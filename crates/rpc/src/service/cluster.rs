@@ -5,18 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_auth::{Operation, Stage};
 use quorate_core::{Error, MemberChange, Submission, SubmitResult};
+use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_go_std::Url;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
 use super::on_leader::run_on_leader;
-use crate::call::Call;
 use crate::leader_client::LeaderError;
-use crate::message::Message;
 use crate::raft_client::unexpected_result_status;
-use crate::service_api::UnaryResponse;
-use crate::status::Status;
 
 /// Maximum time to find out which member listens at a peer URL. Mostly there is none, which shows at once.
 const PEER_URL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,6 +10,9 @@ use quorate_core::{
     AdmissionLimits, Handles, MemberStatus, StoreHandles, Submission, SubmitResult,
     request_timeout_ms,
 };
+use quorate_frontend::call::ClientCertificate;
+use quorate_frontend::metrics::ThreadGauges;
+use quorate_frontend::{Call, Clock, Registry, Status, ThreadMetrics};
 use quorate_mvcc::validate::Limits;
 use quorate_mvcc::{Reader, WatchOptions};
 use quorate_proto::etcdserverpb::ResponseHeader;
@@ -20,14 +23,10 @@ use super::credentials::identify;
 use super::defragment::DefragmentLog;
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
-use crate::Clock;
 use crate::blocking::{BlockingPool, drop_on_pool};
-use crate::call::{Call, ClientCertificate};
 use crate::leader_client::LeaderLink;
-use crate::metrics::{Registry, ThreadGauges, ThreadMetrics};
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
 use crate::shared_resources::SharedResources;
-use crate::status::Status;
 
 /// Interval at which expired tokens are removed, in milliseconds.
 const TOKEN_SWEEP_MS: u64 = 1_000;
@@ -128,7 +127,7 @@ impl Context {
         options: ServiceOptions,
     ) -> Rc<Self> {
         let watch_options = WatchOptions {
-            fragment_bytes: options.max_request_bytes + crate::options::GRPC_OVERHEAD_BYTES,
+            fragment_bytes: options.max_request_bytes + quorate_frontend::GRPC_OVERHEAD_BYTES,
             progress_interval_ms: options
                 .watch_progress_interval_ms
                 .max(WatchOptions::PROGRESS_INTERVAL_MS_MIN),

@@ -1,7 +1,7 @@
 //! Credentials of a call, and the user that they name.
 use quorate_auth::{AuthReader, Error, Identity, token_fingerprint};
-
-use crate::call::{Call, ClientCertificate};
+use quorate_frontend::Call;
+use quorate_frontend::call::ClientCertificate;
 
 /// Returns a call from the same connection whose credentials never expire, for a user whose proof was checked before. Each
 /// request with them is checked against the permissions that the user has at that time.

@@ -8,14 +8,11 @@ use quorate_backend::{
     DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep, Error, Sizes,
 };
 use quorate_background::Throttle;
+use quorate_frontend::{Call, Code, Message, Status, UnaryResponse};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::context::Context;
-use crate::call::Call;
-use crate::message::Message;
-use crate::service_api::UnaryResponse;
-use crate::status::{Code, Status};
 
 /// Pause before the next attempt while the server defragments by itself.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);

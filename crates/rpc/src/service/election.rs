@@ -1,5 +1,6 @@
 //! The service `Election`.
 use bytes::Bytes;
+use quorate_frontend::{Message, RequestStream, ResponseSink, Status};
 use quorate_mvcc::{WatchCreate, WatchResponse};
 use quorate_proto::concurrency::{KeyQueue, QueuedKey};
 use quorate_proto::etcdserverpb as pb;
@@ -13,9 +14,6 @@ use quorate_proto::v3electionpb::{
 use super::context::decode;
 use super::kv;
 use super::lock_queue::Caller;
-use crate::message::Message;
-use crate::service_api::{RequestStream, ResponseSink};
-use crate::status::Status;
 
 /// Handles `Campaign`: waits until the request's lease leads the election. Returns at once if it leads already.
 ///

@@ -3,15 +3,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_frontend::{Message, RequestStream, ResponseSink, Status, UnaryResponse};
 use quorate_proto::grpc::health::v1::health_check_response::ServingStatus;
 use quorate_proto::grpc::health::v1::{
     HealthCheckRequest, HealthCheckResponse, HealthListResponse,
 };
 
 use super::context::{Context, decode};
-use crate::message::Message;
-use crate::service_api::{RequestStream, ResponseSink, UnaryResponse};
-use crate::status::Status;
 
 /// Interval at which a watched status is polled if defragmentations change it.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);

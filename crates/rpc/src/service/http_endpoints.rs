@@ -1,17 +1,15 @@
 //! HTTP/1.1 endpoints: health, version and metrics.
 use std::time::Instant;
 
+use quorate_frontend::metrics::HealthCheck;
+use quorate_frontend::redirect::redirect;
+use quorate_frontend::{HealthReport, HttpRequest, HttpResponse, Message, Report, Status};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
 use super::negotiate::content_type;
 use super::read_metrics;
 use crate::alarm_text::{alarm_name, alarm_text};
-use crate::message::Message;
-use crate::metrics::{HealthCheck, HealthReport, Report};
-use crate::redirect::redirect;
-use crate::service_api::{HttpRequest, HttpResponse};
-use crate::status::Status;
 
 const PLAIN_TEXT: (&str, &str) = ("content-type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("x-content-type-options", "nosniff");
@@ -309,7 +307,9 @@ fn has_query_key(request: &HttpRequest, key: &str) -> bool {
 fn query_values(request: &HttpRequest, key: &str) -> Vec<String> {
     query_pairs(request)
         .filter(|(name, value)| *name == key && !value.is_empty())
-        .map(|(_, value)| crate::metadata::decode_grpc_message(value.replace('+', " ").as_bytes()))
+        .map(|(_, value)| {
+            quorate_frontend::metadata::decode_grpc_message(value.replace('+', " ").as_bytes())
+        })
         .collect()
 }
 

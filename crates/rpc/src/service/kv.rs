@@ -13,6 +13,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_auth::{Identity, Operation};
 use quorate_core::{ApplyResult, Request, put_cost, response_limit, txn_cost};
+use quorate_frontend::memory_budget::{MemoryPermit, kib};
+use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_mvcc::{
     Error, ReadLimit, deleted_key_put, is_read_only, is_serializable as is_txn_serializable,
     may_read_much, validate,
@@ -22,12 +24,7 @@ use quorate_proto::etcdserverpb as pb;
 use self::read::read_inline_or_on_pool;
 use super::context::{Context, decode, decode_ref};
 use crate::blocking::{BlockingPool, SMALL_READ};
-use crate::call::Call;
 use crate::encode;
-use crate::memory_budget::{MemoryPermit, kib};
-use crate::message::Message;
-use crate::service_api::UnaryResponse;
-use crate::status::Status;
 
 /// Returns true if `body` is a valid range request with `serializable` set, which needs no quorum.
 pub(super) fn is_serializable(body: &Bytes) -> bool {

@@ -5,19 +5,16 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use quorate_auth::{Operation, Stage};
 use quorate_core::{ApplyResult, Request, Submission, SubmitResult};
+use quorate_frontend::metrics::StreamApi;
+use quorate_frontend::{Call, Code, Message, RequestStream, ResponseSink, Status, UnaryResponse};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, decode_ref};
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use super::on_leader::run_on_leader;
-use crate::call::Call;
 use crate::leader_client::LeaseTime;
-use crate::message::Message;
-use crate::metrics::StreamApi;
 use crate::raft_client::unexpected_result_status;
-use crate::service_api::{RequestStream, ResponseSink, UnaryResponse};
-use crate::status::{Code, Status};
 
 /// Most renewals of one stream that are in progress at once.
 const RENEWALS_MAX: usize = 1_024;

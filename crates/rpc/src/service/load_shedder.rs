@@ -8,14 +8,13 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quorate_frontend::shedder::WriteFilter;
+use quorate_frontend::{Call, LoadShedder, Method};
 use quorate_mvcc::is_read_only;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
-use crate::call::Call;
-use crate::method::Method;
 use crate::raft_client::{PassedWrites, WriteSource, first_key_of_txn};
-use crate::shedder::{LoadShedder, WriteFilter};
 
 /// First byte of a put or a delete as clients encode them: the tag of the key.
 const KEY_TAG: u8 = 1 << 3 | 2;

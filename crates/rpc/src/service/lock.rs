@@ -1,12 +1,11 @@
 //! The service `Lock`.
 use bytes::Bytes;
+use quorate_frontend::{Message, Status};
 use quorate_proto::concurrency::KeyQueue;
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use super::context::decode;
 use super::lock_queue::Caller;
-use crate::message::Message;
-use crate::status::Status;
 
 /// Handles `Lock`: waits until the request's lease holds the lock, and responds with its key. Grants a lease if the
 /// request has none. Fails if the key is deleted during the wait, for example with its lease.

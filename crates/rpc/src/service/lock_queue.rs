@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_auth::Operation;
+use quorate_frontend::message_reader::PREFIX_BYTES;
+use quorate_frontend::{Call, Code, Status, UnaryResponse};
 use quorate_mvcc::WatchCreate;
 use quorate_proto::Decodable;
 use quorate_proto::concurrency::{Added, KeyQueue, Position, QueuedKey};
@@ -14,10 +16,6 @@ use super::context::{Context, decode};
 use super::credentials::as_verified_user;
 use super::key_watch::KeyWatch;
 use super::{kv, lease};
-use crate::call::Call;
-use crate::message_reader::PREFIX_BYTES;
-use crate::service_api::UnaryResponse;
-use crate::status::{Code, Status};
 
 /// Time to live of a lease that the server grants, in seconds. Only the client can renew it.
 ///

@@ -7,17 +7,14 @@ use quorate_auth::Operation;
 use quorate_core::{
     ApplyResult, DEFAULT_QUOTA_BYTES, DowngradeAction, Request, Submission, SubmitResult,
 };
+use quorate_frontend::{Call, Code, Message, Status, UnaryResponse};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
 use super::kv::panic_on_unexpected_result;
 use crate::alarm_text::alarm_text;
-use crate::call::Call;
-use crate::message::Message;
 use crate::raft_client::unexpected_result_status;
-use crate::service_api::UnaryResponse;
-use crate::status::{Code, Status};
 
 /// Entry among the errors of a status while the database is nearly full. Differs from etcd, which has no such warning.
 const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quota or more";

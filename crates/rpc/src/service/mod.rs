@@ -33,21 +33,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_core::Handles;
+use quorate_frontend::{
+    Call, ClientApiVersion, Clock, HttpRequest, HttpResponse, HttpRoute, LoadShedder,
+    LocalBoxFuture, Metadata, Method, Registry, RequestStream, ResponseSink, Service, Status,
+    UnaryResponse, V2Api,
+};
 
 use self::context::Context;
 use self::lock_queue::Caller;
-use crate::Clock;
-use crate::call::Call;
-use crate::http_route::{HttpRoute, V2Api};
-use crate::metadata::{ClientApiVersion, Metadata};
-use crate::method::Method;
-use crate::metrics::Registry;
 use crate::raft_client::Mailboxes;
-use crate::service_api::{
-    HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
-};
-use crate::shedder::LoadShedder;
-use crate::status::Status;
 
 /// Services of one connection thread.
 pub struct Services {

@@ -2,12 +2,12 @@
 use std::time::Duration;
 
 use quorate_core::{Error, Submission, SubmitResult, Token};
+use quorate_frontend::Status;
 use quorate_proto::MemberId;
 
 use super::context::Context;
 use crate::leader_client::{LeaderClient, LeaderError, LeaderFuture};
 use crate::raft_client::unexpected_result_status;
-use crate::status::Status;
 
 /// Pause before a request is sent again to a leader that does not respond.
 ///

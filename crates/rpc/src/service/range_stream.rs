@@ -4,15 +4,12 @@ use std::rc::Rc;
 
 use quorate_auth::Operation;
 use quorate_core::MemberStatus;
+use quorate_frontend::{Call, Message, RequestStream, ResponseSink, Status};
 use quorate_mvcc::{Error, RangeStream, RangeStreamOptions, validate};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, header};
-use crate::call::Call;
 use crate::encode;
-use crate::message::Message;
-use crate::service_api::{RequestStream, ResponseSink};
-use crate::status::Status;
 
 /// Handles `RangeStream`: sends a range in chunks, as fast as the client reads them. Fails after the last chunk if the
 /// auth store has changed meanwhile.

@@ -2,12 +2,11 @@
 use std::time::Instant;
 
 use quorate_core::{OpCounts, range_text, txn_text};
+use quorate_frontend::metrics::ReadKind;
+use quorate_frontend::{Message, Report, Status};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
-use crate::message::Message;
-use crate::metrics::{ReadKind, Report};
-use crate::status::Status;
 
 /// Result of a read: its response, and a summary of the response for the log.
 type ReadResult = Result<(Message, String), Status>;
@@ -104,8 +103,7 @@ fn counts_of(work: OpCounts) -> (u64, bool) {
 #[cfg(test)]
 mod tests {
     use quorate_core::Request;
-
-    use crate::metrics::REQUEST_KINDS;
+    use quorate_frontend::metrics::REQUEST_KINDS;
 
     #[test]
     fn each_kind_of_replicated_request_has_its_histogram() {

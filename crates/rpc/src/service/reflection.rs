@@ -6,14 +6,11 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_frontend::{Code, Message, Method, RequestStream, ResponseSink, Status};
 use quorate_proto::FILE_DESCRIPTOR_SET;
 use quorate_proto::grpc::reflection::{v1, v1alpha};
 
 use super::context::decode;
-use crate::message::Message;
-use crate::method::Method;
-use crate::service_api::{RequestStream, ResponseSink};
-use crate::status::{Code, Status};
 
 /// Parts of `google/protobuf/descriptor.proto` that are needed here. Files are kept in encoded form and are returned
 /// unchanged.

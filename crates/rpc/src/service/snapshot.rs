@@ -7,13 +7,10 @@ use bytes::Bytes;
 use quorate_auth::Operation;
 use quorate_background::Throttle;
 use quorate_core::{BboltEncoder, BboltSizer, ImageError, ImageHash};
+use quorate_frontend::{Call, Code, Message, RequestStream, ResponseSink, Status};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
-use crate::call::Call;
-use crate::message::Message;
-use crate::service_api::{RequestStream, ResponseSink};
-use crate::status::{Code, Status};
 
 /// Number of image bytes in a message.
 ///

@@ -11,17 +11,15 @@ use std::time::Instant;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_auth::Operation;
+use quorate_frontend::message::MessageBuilder;
+use quorate_frontend::metrics::{StreamApi, WatchSendCounts};
+use quorate_frontend::{Call, Code, Message, RequestStream, ResponseSink, Status};
 use quorate_mvcc::{DeferredResponse, ResponsePart, StreamId, WatchCreate, WatchResponse};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::context::{Context, decode};
-use crate::call::Call;
 use crate::encode;
-use crate::message::{Message, MessageBuilder};
-use crate::metrics::{StreamApi, WatchSendCounts};
-use crate::service_api::{RequestStream, ResponseSink};
-use crate::status::{Code, Status};
 
 /// Maximum size of the responses taken from the hub at one time, in bytes, so that many streams can share the thread.
 const TAKE_MAX_BYTES: usize = 128 * 1024;

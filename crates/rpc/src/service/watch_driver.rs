@@ -14,6 +14,7 @@ use std::task::{self, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use quorate_core::{CurrentStores, RequestQueue};
+use quorate_frontend::{Code, Status};
 use quorate_mvcc::{
     DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchCreate, WatchHub, WatchOptions,
 };
@@ -22,7 +23,6 @@ use tokio::time::{Sleep, sleep};
 
 use crate::blocking::drop_on_pool;
 use crate::raft_client::RaftClient;
-use crate::status::{Code, Status};
 
 /// Approximate time that a client needs to read one watch response. After sending many responses, the driver pauses for
 /// that time, so that a client with many watchers gets fewer and larger responses. After a quiet moment, events are

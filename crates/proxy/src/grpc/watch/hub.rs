@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use quorate_frontend::Status;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchResponse};
-use quorate_rpc::Status;
 use tokio::sync::Notify;
 
 use super::batch::Batch;
@@ -300,7 +300,7 @@ impl Hub {
             return self.remove_watchers(id, |watcher| {
                 Some(match watcher.is_created {
                     true => Item::Failed(Status::new(
-                        quorate_rpc::Code::Unavailable,
+                        quorate_frontend::Code::Unavailable,
                         format!(
                             "grpc-proxy: cannot resume a watch: {}",
                             response.cancel_reason

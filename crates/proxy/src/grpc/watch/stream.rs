@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
+use quorate_frontend::{Message, Metadata, RequestStream, ResponseSink, Status};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, ResponseHeader, WatchResponse};
-use quorate_rpc::{Message, Metadata, RequestStream, ResponseSink, Status};
 
 use super::batch::Batch;
 use super::hub::{Hub, Id, Item, Selector};

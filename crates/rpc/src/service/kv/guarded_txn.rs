@@ -4,15 +4,13 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_auth::Operation;
+use quorate_frontend::{Call, Message, Status};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 
 use super::replicate_txn;
 use crate::blocking::LARGE_READ;
-use crate::call::Call;
-use crate::message::Message;
 use crate::service::context::Context;
-use crate::status::Status;
 
 /// Most proposals of a transaction whose compares keep changing between their evaluation and its application.
 const ATTEMPTS_MAX: usize = 16;

@@ -4,15 +4,13 @@
 //! much, and meet the quota again afterwards.
 use std::rc::Rc;
 
+use quorate_frontend::{Call, Status, UnaryResponse};
 use quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 
 use super::{exceeds_quota, reject_over_quota};
-use crate::call::Call;
 use crate::service::context::Context;
-use crate::service_api::UnaryResponse;
-use crate::status::Status;
 
 /// Most bytes that the proposed puts of all threads write again. Each thread may always propose one request.
 const PROPOSED_BYTES_MAX: usize = 16 << 20;

@@ -5,18 +5,15 @@ use std::time::Instant;
 
 use quorate_auth::Identity;
 use quorate_core::{MemberStatus, OpCounts};
+use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
 use quorate_proto::etcdserverpb as pb;
 
 use crate::blocking::{BlockingPool, SMALL_READ};
-use crate::call::Call;
 use crate::encode;
 use crate::large_read::LargeRead;
-use crate::message::Message;
 use crate::service::context::{Context, header};
 use crate::service::read_metrics;
-use crate::service_api::UnaryResponse;
-use crate::status::Status;
 
 /// A request that only reads.
 pub(super) trait ReadRequest: Send + Sync + 'static {

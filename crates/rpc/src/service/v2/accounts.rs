@@ -1,13 +1,12 @@
 //! The endpoints below `/v2/auth`.
 use quorate_auth::password;
+use quorate_frontend::{Call, Status};
 use quorate_v2::{AuthCall, AuthRequest, AuthTarget, Error};
 
 use super::access::{Need, to_message};
 use super::response::{self, Reply, with_cluster_id};
 use super::{Api, Exchange, cluster_error};
-use crate::call::Call;
 use crate::service::auth::random_bytes;
-use crate::status::Status;
 
 /// Authorizes and answers a request for `path` below `/v2/auth`.
 pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::{ApplyResult, Request};
+use quorate_frontend::connection_info::CallOrigin;
 use quorate_v2::{Error, ExpiryQueue, KeyPath};
 
 use super::Api;
-use crate::connection_info::CallOrigin;
 
 /// Interval at which due nodes are removed. etcd's is twice as long.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -2,6 +2,9 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_frontend::Status;
+use quorate_frontend::gateway::ClientConnection;
+use quorate_frontend::request_budget::RequestPermit;
 use quorate_mvcc::{Error as StoreError, ReadLimit};
 use quorate_v2::{
     Action, Call, Error, ErrorCode, Event, KeyPath, KeyRequest, Operation, Tree, Write, is_form,
@@ -11,9 +14,6 @@ use super::access::Need;
 use super::response::{self, Reply, key_error, key_success};
 use super::{Api, Exchange, cluster_error, watch};
 use crate::blocking::SMALL_READ;
-use crate::gateway::ClientConnection;
-use crate::request_budget::RequestPermit;
-use crate::status::Status;
 
 /// Bytes of memory that a listing needs for each byte that it reads: records, nodes and JSON.
 const LISTING_BYTES_PER_BYTE: usize = 4;

@@ -3,6 +3,8 @@ use std::time::Duration;
 
 use quorate_auth::Operation;
 use quorate_core::{MemberChange, Submission, SubmitResult};
+use quorate_frontend::Status;
+use quorate_frontend::gateway::HttpBody;
 use quorate_go_std::Url;
 use quorate_go_std::json::escape_html;
 use quorate_proto::{MemberId, etcdserverpb as pb};
@@ -12,10 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::access::{Need, denied_by_v3, to_message};
 use super::response::{self, Reply, with_cluster_id};
 use super::{Api, Exchange};
-use crate::gateway::HttpBody;
 use crate::raft_client::unexpected_result_status;
 use crate::service::cluster::reject_urls_in_use;
-use crate::status::Status;
 
 #[derive(Serialize)]
 struct Member<'a> {

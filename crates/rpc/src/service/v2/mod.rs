@@ -30,6 +30,10 @@ use bytes::Bytes;
 use hyper::http::request::Parts;
 use quorate_auth::Identity;
 use quorate_core::{ApplyResult, Request, txn_cost};
+use quorate_frontend::gateway::{ClientConnection, HttpBody, RequestBody};
+use quorate_frontend::http_route::{RouteFuture, RouteHandler, RouteRequest};
+use quorate_frontend::request_budget::RequestPermit;
+use quorate_frontend::{Call, HttpRoute, Status};
 use quorate_mvcc::TxnResult;
 use quorate_proto::etcdserverpb::{AlarmType, TxnRequest};
 use quorate_v2::{Error, ErrorCode, Plan, Tree, clean_path, unescape_path};
@@ -40,11 +44,6 @@ use self::response::{Reply, method_not_allowed, moved};
 use self::watch::Watchers;
 use super::context::Context;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
-use crate::call::Call;
-use crate::gateway::{ClientConnection, HttpBody, RequestBody};
-use crate::http_route::{HttpRoute, RouteFuture, RouteHandler, RouteRequest};
-use crate::request_budget::RequestPermit;
-use crate::status::Status;
 
 /// Maximum size of the body of a request, in bytes.
 ///

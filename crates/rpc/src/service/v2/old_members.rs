@@ -8,13 +8,13 @@ use futures_util::stream;
 use http_body_util::StreamBody;
 use hyper::header::USER_AGENT;
 use hyper::http::request::Parts;
+use quorate_frontend::gateway::{BodyError, HttpBody};
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{MemberId, Version};
 use quorate_v2::{Error, ErrorCode};
 
 use super::Api;
 use super::response::{self, Reply, with_cluster_id};
-use crate::gateway::{BodyError, HttpBody};
 
 /// First version of etcd without a v2 store.
 const WITHOUT_V2_STORE: Version = Version { major: 3, minor: 6 };

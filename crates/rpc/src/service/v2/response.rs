@@ -10,15 +10,14 @@ use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Response, StatusCode};
 use quorate_core::MemberStatus;
+use quorate_frontend::client_http::plain_error;
+use quorate_frontend::gateway::{BodyError, ClientConnection, HttpBody};
+use quorate_frontend::message::MessageBuilder;
+use quorate_frontend::message_reader::PREFIX_BYTES;
+use quorate_frontend::send_buffer::SendBuf;
+use quorate_frontend::{Message, http1};
 use quorate_go_std::path::escape_path;
 use quorate_v2::Error;
-
-use crate::client_http::plain_error;
-use crate::gateway::{BodyError, ClientConnection, HttpBody};
-use crate::http1;
-use crate::message::{Message, MessageBuilder};
-use crate::message_reader::PREFIX_BYTES;
-use crate::send_buffer::SendBuf;
 
 /// Size of the parts of a large body, in bytes. Smaller bodies are sent at once.
 const PART_BYTES: usize = 64 * 1024;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_frontend::gateway::HttpBody;
 use quorate_go_std::GoDuration;
 use quorate_go_std::time::format_rfc3339;
 use quorate_proto::MemberId;
@@ -16,7 +17,6 @@ use serde_json::json;
 
 use super::response::{self, Reply};
 use super::{Api, Exchange, FollowerStats};
-use crate::gateway::HttpBody;
 
 /// Interval at which the leader and the connections are sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);

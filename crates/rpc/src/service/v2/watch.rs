@@ -6,13 +6,13 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
+use quorate_frontend::gateway::{BodyError, ClientConnection, HttpBody};
+use quorate_frontend::send_buffer::BudgetPermit;
 use quorate_v2::{Error, HistorySearch, Watch, WatchHub, WatchOutput, WatcherId};
 
 use super::old_members::OldMembers;
 use super::response::{Reply, key_success};
 use super::{Api, cluster_error};
-use crate::gateway::{BodyError, ClientConnection, HttpBody};
-use crate::send_buffer::BudgetPermit;
 
 /// Maximum number of waiting watches in the process.
 const WATCHERS_MAX: usize = 100_000;

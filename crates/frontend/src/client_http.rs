@@ -1,0 +1,304 @@
+//! HTTP requests on the client listeners: access rules, and the choice between the gateway and the other endpoints.
+use std::rc::Rc;
+use std::sync::Arc;
+
+use hyper::header::{HOST, HeaderValue, ORIGIN};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Response, StatusCode};
+#[cfg(feature = "member")]
+use quorate_auth::AuthReader;
+use tokio::sync::watch;
+
+use crate::call::ClientCertificate;
+use crate::connection_info::ConnectionInfo;
+use crate::gateway::{self, ClientConnection, Gateway, HttpBody, RequestBody};
+use crate::http_route::RouteRequest;
+use crate::http1;
+use crate::metadata::Metadata;
+use crate::redirect::{redirect, redirect_to};
+use crate::service_api::{HttpRequest, HttpResponse, Service};
+use crate::thread_state::ThreadState;
+
+/// Begin of the paths of older clients, which mean the same as those of the gateway.
+const BETA_PREFIX: &str = "/v3beta/";
+
+/// Header fields that allow web pages of other origins to call, apart from their origin.
+///
+/// Source: etcd v3.7.1 server/embed/serve.go `addCORSHeader`.
+const CORS: [(&str, &str); 2] = [
+    (
+        "access-control-allow-methods",
+        "POST, GET, OPTIONS, PUT, DELETE",
+    ),
+    (
+        "access-control-allow-headers",
+        "accept, content-type, authorization",
+    ),
+];
+
+/// Error for a client of the gateway that has a certificate with a common name, and no token.
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
+/// Options for HTTP requests of clients, apart from gRPC.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HttpOptions {
+    /// Origins whose web pages may call (`cors`). All may if the list is empty or contains `*`.
+    pub cors: Vec<String>,
+    /// Accepted host names (`host-whitelist`). All are if the list is empty or contains `*`, and over TLS.
+    pub host_whitelist: Vec<String>,
+    /// True if the JSON gateway is served (`enable-grpc-gateway`).
+    pub has_gateway: bool,
+    #[cfg(feature = "member")]
+    client_cert_auth: Option<AuthReader>,
+}
+
+impl HttpOptions {
+    /// Makes the JSON gateway reject requests without a token or password if the client's certificate has a common name, while
+    /// authentication is on. Such a client expects to act as that user (`client-cert-auth`), but the gateway only takes tokens.
+    ///
+    /// Differs from etcd, which also rejects them with a token or password.
+    #[cfg(feature = "member")]
+    pub fn reject_common_names(&mut self, auth: AuthReader) {
+        self.client_cert_auth = Some(auth);
+    }
+
+    /// Returns true if both `client-cert-auth` and authentication are on.
+    fn has_users_by_certificate(&self) -> bool {
+        #[cfg(feature = "member")]
+        if let Some(auth) = &self.client_cert_auth {
+            return auth.is_enabled();
+        }
+        false
+    }
+}
+
+impl Default for HttpOptions {
+    fn default() -> Self {
+        Self {
+            cors: Vec::new(),
+            host_whitelist: Vec::new(),
+            has_gateway: true,
+            #[cfg(feature = "member")]
+            client_cert_auth: None,
+        }
+    }
+}
+
+/// Returns true if an allow list is empty, or contains `*` or `value`.
+fn allows(list: &[String], value: &str) -> bool {
+    list.is_empty()
+        || list
+            .iter()
+            .any(|allowed| allowed == "*" || allowed == value)
+}
+
+/// Handler of the HTTP requests that one connection thread receives.
+pub(crate) struct ClientHttp<S> {
+    service: Rc<S>,
+    gateway: Gateway<S>,
+    options: Arc<HttpOptions>,
+}
+
+impl<S: Service> ClientHttp<S> {
+    pub(crate) fn new(
+        service: Rc<S>,
+        thread: Rc<ThreadState>,
+        options: Arc<HttpOptions>,
+        stop: watch::Receiver<bool>,
+    ) -> Self {
+        Self {
+            gateway: Gateway::new(service.clone(), thread, stop),
+            service,
+            options,
+        }
+    }
+
+    pub(crate) fn gateway(&self) -> &Gateway<S> {
+        &self.gateway
+    }
+
+    /// Checks the host of a request, and passes it to a route, the JSON gateway or the service. Answers `OPTIONS` and
+    /// redirects itself, and adds the CORS header fields.
+    ///
+    /// Source: etcd v3.7.1 server/embed/serve.go `accessController.ServeHTTP`.
+    pub(crate) async fn respond(
+        &self,
+        request: hyper::Request<RequestBody>,
+        client: &ClientConnection,
+    ) -> Response<HttpBody> {
+        let (head, body) = request.into_parts();
+        let host = host_name(&head.headers);
+        if !client.info().is_tls && !allows(&self.options.host_whitelist, host) {
+            tracing::warn!(
+                host,
+                "rejecting HTTP request to prevent DNS rebinding attacks"
+            );
+            return http1::respond(unknown_host(host), false);
+        }
+        let mut routes = self.service.http_routes().iter();
+        if let Some(route) = routes.find(|route| route.0.serves(head.uri.path()))
+            && head.method != hyper::Method::OPTIONS
+        {
+            let mut response = route.0.respond(route_request(&head, body, client)).await;
+            self.allow_origin(&head.headers, response.headers_mut());
+            return response;
+        }
+        let mut request = http1::to_http_request(&head);
+        if let Some(path) = request.path.strip_prefix(BETA_PREFIX) {
+            request.path = format!("{}{path}", gateway::PREFIX).into();
+        }
+        let is_gateway = self.options.has_gateway && request.path.starts_with(gateway::PREFIX);
+        // The preflight request of a browser never has the token of the request that follows.
+        if is_gateway
+            && self.has_unused_common_name(client.info())
+            && head.method != hyper::Method::OPTIONS
+            && !gateway::has_credentials(&request.path, &head.headers)
+        {
+            return http1::respond(plain_error(400, COMMON_NAME_IGNORED), false);
+        }
+        let mut response = if &*request.method == "OPTIONS" {
+            Response::new(HttpBody::full(""))
+        } else if let Some(redirection) = self.redirect(&request) {
+            http1::respond(redirection, false)
+        } else if is_gateway && gateway::is_websocket(&head.headers) {
+            gateway::accept_websocket(&request.path, &head)
+        } else if is_gateway {
+            self.gateway
+                .respond(
+                    (&request.method, &request.path),
+                    &head.headers,
+                    body,
+                    client,
+                )
+                .await
+        } else {
+            let may_compress = http1::may_compress(&head);
+            http1::respond(self.service.http(request).await, may_compress)
+        };
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            self.allow_origin(&head.headers, response.headers_mut());
+        }
+        response
+    }
+
+    /// Returns true if gRPC calls without a token would act as the user of this client's certificate: it has a common name, and
+    /// both `client-cert-auth` and authentication are on.
+    fn has_unused_common_name(&self, client: &ConnectionInfo) -> bool {
+        client
+            .common_name
+            .as_ref()
+            .is_some_and(|name| !name.is_empty())
+            && self.options.has_users_by_certificate()
+    }
+
+    /// Returns the redirect from `/v3` to `/v3/`, or from a path with redundant segments; `None` for other paths.
+    fn redirect(&self, request: &HttpRequest) -> Option<HttpResponse> {
+        let is_gateway = gateway::PREFIX.strip_suffix('/') == Some(&*request.path);
+        if self.options.has_gateway && is_gateway {
+            return Some(redirect_to(request, gateway::PREFIX));
+        }
+        redirect(request)
+    }
+
+    /// Adds the CORS header fields to the response if all origins are allowed, or if that of the request is.
+    fn allow_origin(&self, request: &HeaderMap, response: &mut HeaderMap) {
+        let any = HeaderValue::from_static("*");
+        let is_any = allows(&self.options.cors, "*");
+        let origin = if is_any {
+            Some(&any)
+        } else {
+            request.get(ORIGIN)
+        };
+        let is_allowed = |origin: &&HeaderValue| {
+            let origin = origin.to_str();
+            is_any || origin.is_ok_and(|origin| allows(&self.options.cors, origin))
+        };
+        if let Some(origin) = origin.filter(is_allowed) {
+            response.insert("access-control-allow-origin", origin.clone());
+            for (name, value) in CORS {
+                response.insert(name, HeaderValue::from_static(value));
+            }
+        }
+    }
+}
+
+/// Returns a request in the form in which a route gets it.
+fn route_request<'a>(
+    head: &'a Parts,
+    body: RequestBody,
+    client: &'a ClientConnection,
+) -> RouteRequest<'a> {
+    let mut call = client.new_call(Metadata::default());
+    call.certificate = (client.info().common_name.clone()).map(|common_name| ClientCertificate {
+        common_name,
+        is_of_gateway: false,
+    });
+    RouteRequest {
+        head,
+        body,
+        client,
+        call,
+    }
+}
+
+/// Returns the host that a request names, without its port.
+fn host_name(headers: &HeaderMap) -> &str {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let host = host.unwrap_or("");
+    if let Some((address, _)) = host
+        .strip_prefix('[')
+        .and_then(|host| host.split_once("]:"))
+    {
+        return address;
+    }
+    match host.split_once(':') {
+        Some((name, port)) if !port.contains(':') => name,
+        _ => host,
+    }
+}
+
+/// Returns the response for a host that is not in the whitelist. The owner of a web page can let a host name of his own
+/// resolve to this server, and the page could then read its data.
+fn unknown_host(host: &str) -> HttpResponse {
+    let text = format!(
+        "The host name {host:?} is not allowed. Add it to --host-whitelist, or use another name of this server."
+    );
+    plain_error(421, &text)
+}
+
+/// Returns a response with this status, whose body is `text` as one line of plain text.
+///
+/// Source: Go 1.26 net/http/server.go `Error`.
+pub fn plain_error(status: u16, text: &str) -> HttpResponse {
+    HttpResponse {
+        status,
+        headers: vec![
+            ("content-type", "text/plain; charset=utf-8".into()),
+            ("x-content-type-options", "nosniff".into()),
+        ],
+        body: format!("{text}\n").into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_names_come_without_port() {
+        for (host, name) in [
+            ("localhost:2379", "localhost"),
+            ("localhost", "localhost"),
+            ("[::1]:2379", "::1"),
+            ("[::1]", "[::1]"),
+            ("::1", "::1"),
+            ("", ""),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(HOST, HeaderValue::from_static(host));
+            assert_eq!(host_name(&headers), name);
+        }
+        assert_eq!(host_name(&HeaderMap::new()), "");
+    }
+}

@@ -1,0 +1,243 @@
+//! A running call, and the body of its HTTP response.
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use bytes::Buf as _;
+use quorate_proto::MessageDescriptor;
+
+use super::PendingResponses;
+use super::body::BodyError;
+use super::call_record::CallRecord;
+use super::connection::ClientConnection;
+use super::json_writer::{JsonWriter, Malformed};
+use super::response::status_json;
+use crate::message_reader::PREFIX_BYTES;
+use crate::method::MethodKind;
+use crate::send_buffer::{BudgetPermit, SendBuf};
+use crate::service_api::LocalBoxFuture;
+use crate::status::Status;
+
+/// Size from which on a part of a response is sent, in bytes.
+const PART_BYTES: usize = 64 * 1024;
+
+/// Size from which on a line of a stream is sent in several parts, in bytes. It has room for the largest default value.
+///
+/// etcd sends each line as one chunk of HTTP/1.1, and some clients take each chunk for a response.
+const LINE_BYTES: usize = 4 * 1024 * 1024;
+
+/// Call that a service handles.
+pub(super) struct RunningCall {
+    record: Rc<CallRecord>,
+    client: ClientConnection,
+    handler: LocalBoxFuture<Result<(), Status>>,
+    /// Ready when the call must end, with the reason.
+    end: LocalBoxFuture<Status>,
+}
+
+impl RunningCall {
+    pub(super) fn new(
+        record: Rc<CallRecord>,
+        client: ClientConnection,
+        handler: LocalBoxFuture<Result<(), Status>>,
+        end: LocalBoxFuture<Status>,
+    ) -> Self {
+        Self {
+            record,
+            client,
+            handler,
+            end,
+        }
+    }
+
+    /// Polls the handler, and records the result. The call also ends at its timeout, at a stop of the server, or when
+    /// the client closes the connection.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        let end = match self.handler.as_mut().poll(cx) {
+            Poll::Ready(end) => end,
+            Poll::Pending => match self.end.as_mut().poll(cx) {
+                Poll::Ready(status) => Err(status),
+                // Until the request's body has ended, its reader notices a client that closes the connection.
+                Poll::Pending
+                    if self.record.is_body_ended.get() && self.client.poll_end(cx).is_ready() =>
+                {
+                    Err(Status::CONTEXT_CANCELED)
+                }
+                Poll::Pending => return Poll::Pending,
+            },
+        };
+        // Streams are never slow: their clients decide how long they last.
+        let _ = self.record.end(&end);
+        Poll::Ready(end)
+    }
+}
+
+/// Responses of a call as JSON. It runs the call while it waits for the next response.
+pub struct CallBody {
+    call: Option<RunningCall>,
+    client: ClientConnection,
+    responses: Rc<PendingResponses>,
+    output: &'static MessageDescriptor,
+    /// True if each response is a line of its own.
+    is_stream: bool,
+    current: Option<SendBuf>,
+    writer: Option<JsonWriter>,
+    /// Error that follows the responses.
+    error: Option<Status>,
+    text: String,
+    /// True if `text` must be sent before more is added.
+    is_part_complete: bool,
+    /// Counts the last part until the next one is requested.
+    last_part: BudgetPermit,
+}
+
+impl Drop for CallBody {
+    fn drop(&mut self) {
+        self.responses.close();
+    }
+}
+
+impl CallBody {
+    pub(super) fn new(
+        call: RunningCall,
+        responses: Rc<PendingResponses>,
+        output: &'static MessageDescriptor,
+        client: ClientConnection,
+    ) -> Self {
+        Self {
+            last_part: client.unsent().hold(0),
+            client,
+            is_stream: call.record.method().kind() != MethodKind::Unary,
+            call: Some(call),
+            responses,
+            output,
+            current: None,
+            writer: None,
+            error: None,
+            text: String::new(),
+            is_part_complete: false,
+        }
+    }
+
+    /// Runs the call until it has a response or ends. Returns an error only if the call fails before its first response.
+    pub(super) fn poll_begin(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        if let Some(call) = &mut self.call {
+            match call.poll(cx) {
+                Poll::Ready(end) => {
+                    self.call = None;
+                    self.error = end.err();
+                }
+                Poll::Pending if self.responses.check_empty(cx) => return Poll::Pending,
+                Poll::Pending => {}
+            }
+        }
+        match self.error.take_if(|_| self.responses.check_empty(cx)) {
+            Some(status) => Poll::Ready(Err(status)),
+            None => Poll::Ready(Ok(())),
+        }
+    }
+
+    /// Returns true if the call has ended, and all its responses and its error have been converted to JSON.
+    pub(super) fn is_finished(&self, cx: &Context<'_>) -> bool {
+        self.call.is_none()
+            && self.writer.is_none()
+            && self.current.is_none()
+            && self.responses.check_empty(cx)
+            && self.error.is_none()
+    }
+
+    /// Converts the pending responses. Returns the whole JSON text if the call has ended and the text fits one part, or
+    /// `None` if the body must be streamed. Fails if a response is malformed.
+    pub(super) fn take_short_text(
+        &mut self,
+        cx: &Context<'_>,
+    ) -> Result<Option<String>, BodyError> {
+        self.write().map_err(|Malformed| BodyError)?;
+        let is_finished = self.is_finished(cx);
+        Ok(is_finished.then(|| std::mem::take(&mut self.text)))
+    }
+
+    /// Returns the next part of the JSON text, or `None` at its end. For a stream, a part has at most one line.
+    pub(super) fn poll_text(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<String, BodyError>>> {
+        self.last_part.resize(0);
+        loop {
+            if self.write().is_err() {
+                return Poll::Ready(Some(Err(BodyError)));
+            }
+            let Some(call) = self.call.as_mut().filter(|_| !self.is_part_complete) else {
+                break;
+            };
+            match call.poll(cx) {
+                Poll::Ready(end) => {
+                    self.call = None;
+                    self.error = end.err();
+                }
+                Poll::Pending if !self.responses.check_empty(cx) => {}
+                Poll::Pending if self.text.is_empty() => return Poll::Pending,
+                Poll::Pending => break,
+            }
+        }
+        self.is_part_complete = false;
+        let text = std::mem::take(&mut self.text);
+        self.last_part.resize(text.len());
+        Poll::Ready((!text.is_empty()).then_some(Ok(text)))
+    }
+
+    /// Converts pending responses, and then the call's error, to JSON in `text`, until nothing is left or `text` must be sent.
+    fn write(&mut self) -> Result<(), Malformed> {
+        while !self.is_part_complete {
+            if self.current.is_none() {
+                self.current = self.responses.take();
+            }
+            let Some(source) = &mut self.current else {
+                if self.writer.is_some() && self.call.is_none() {
+                    // The call has ended between two pieces of a message.
+                    return Err(Malformed);
+                }
+                if let Some(status) = self.error.take() {
+                    self.text += &status_json(&status, true);
+                }
+                return Ok(());
+            };
+            if self.writer.is_none() {
+                if source.remaining() < PREFIX_BYTES {
+                    self.current = None;
+                    continue;
+                }
+                // The messages come with the prefix that gRPC needs: a flag and the length.
+                source.advance(1);
+                let len = usize::try_from(source.get_u32()).map_err(|_| Malformed)?;
+                if self.is_stream {
+                    self.text.push_str("{\"result\":");
+                }
+                self.writer = Some(JsonWriter::new(self.output, len, &mut self.text));
+            }
+            // A long line is a copy for this client alone, so it is only made while there is enough memory.
+            let unsent = self.client.unsent();
+            let is_whole_line = self.is_stream
+                && !unsent.is_paused()
+                && !unsent.connection_usage().budget().is_low();
+            let max_bytes = if is_whole_line {
+                LINE_BYTES
+            } else {
+                PART_BYTES
+            };
+            if let Some(writer) = &mut self.writer
+                && writer.write(source, &mut self.text, max_bytes)?
+            {
+                self.writer = None;
+                if self.is_stream {
+                    self.text.push_str("}\n");
+                }
+            }
+            if self.writer.is_some() && !source.has_remaining() && self.text.len() < max_bytes {
+                self.current = None;
+                continue;
+            }
+            self.is_part_complete = self.is_stream || self.text.len() >= PART_BYTES;
+        }
+        Ok(())
+    }
+}

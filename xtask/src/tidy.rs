@@ -2,6 +2,7 @@
 
 mod crates;
 mod library;
+mod metrics;
 mod repository;
 mod sources;
 mod tree;
@@ -24,6 +25,7 @@ const RULES: &[Rule] = &[
     crates::check_error_enums,
     crates::check_test_binaries,
     library::check_lib_files,
+    metrics::metrics_come_from_the_table,
     sources::check_whitespace,
     sources::check_file_lengths,
     sources::check_names,

@@ -31,6 +31,8 @@ pub struct ClientWatcher {
     /// True if the current stream has confirmed the creation of the watcher.
     is_created: bool,
     is_fragmented: bool,
+    /// True if the member that serves it may have a damaged value.
+    may_meet_damage: bool,
 }
 
 /// Kind of a watch response.
@@ -63,6 +65,7 @@ impl ClientWatcher {
             possible_positions: BTreeSet::new(),
             is_created: false,
             is_fragmented: false,
+            may_meet_damage: false,
         }
     }
 
@@ -74,6 +77,12 @@ impl ClientWatcher {
     /// Returns true if the current stream has confirmed the creation of the watcher.
     pub fn is_created(&self) -> bool {
         self.is_created
+    }
+
+    /// Sets whether the member that serves the watcher may have a damaged value. It may then leave out a previous value, or
+    /// cancel the watcher as compacted.
+    pub fn set_may_meet_damage(&mut self, may_meet_damage: bool) {
+        self.may_meet_damage = may_meet_damage;
     }
 
     /// Returns the create request that resumes the watcher on another stream.
@@ -165,7 +174,7 @@ impl ClientWatcher {
         response: &WatchResponse,
     ) -> Result<WatchResponseKind, String> {
         let at = response.compact_revision;
-        if !model.was_compacted_at(at) {
+        if !model.was_compacted_at(at) && !self.may_meet_damage {
             return Err(format!("is told of a compaction at {at} that never was"));
         }
         if self.next_revision >= at {
@@ -331,7 +340,7 @@ impl ClientWatcher {
         let prev = (self.request.prev_kv && !is_creation)
             .then(|| model.keys().at(&change.key, before))
             .flatten();
-        let may_miss = before < compact;
+        let may_miss = before < compact || self.may_meet_damage;
         if event.prev_kv.as_ref() == prev || (event.prev_kv.is_none() && may_miss) {
             return Ok(());
         }

@@ -410,3 +410,18 @@ fn seed_77100983_replaced_leader_keeps_running() {
     let report = run_seed(77_100_983, &ShrinkOptions::default(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
 }
+
+/// A member that starts with an empty disk must not take a late vote for its former process as leave to follow the sender.
+#[test]
+fn seed_32516_member_without_data_gets_a_late_vote() {
+    let report = run_seed(32_516, &ShrinkOptions::default(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+}
+
+/// A member leaves a damaged previous value out of a watch event.
+#[test]
+fn seed_912008610_watcher_meets_a_damaged_previous_value() {
+    let report = run_seed(912_008_610, &ShrinkOptions::default(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+    assert!(report.coverage.count("read was damaged") > 0);
+}

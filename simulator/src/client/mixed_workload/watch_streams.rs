@@ -367,6 +367,7 @@ impl MixedWorkload {
         if response.fragment {
             world.hit("watch response in fragments");
         }
+        watched.set_may_meet_damage(world.may_fail(machine));
         match watched.handle_response(&self.model, response)? {
             WatchResponseKind::Created => world.hit("watcher created"),
             WatchResponseKind::Events(_) => world.hit("watcher told of events"),

@@ -1,7 +1,9 @@
-//! Priority and pauses of background work, such as a defragmentation or the sending of a snapshot.
+//! Priority and pauses of background work, such as a defragmentation or the sending of a snapshot, and the scheduling
+//! policy of the other threads.
 
 mod priority;
 mod renamed;
+mod scheduling;
 mod throttle;
 mod write_latency;
 
@@ -9,5 +11,7 @@ mod write_latency;
 pub use quorate_core;
 
 pub use priority::lower_thread_priority;
+#[doc(hidden)]
+pub use scheduling::{SAMPLE_INTERVAL, Scheduling};
 pub use throttle::Throttle;
 pub use write_latency::record_write_latency;

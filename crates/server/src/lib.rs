@@ -47,7 +47,6 @@ mod proxies;
 pub mod recovery;
 mod renamed;
 mod run;
-mod scheduling;
 mod sd_notify;
 mod signals;
 mod startup_log;

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
+use quorate_background::{SAMPLE_INTERVAL, Scheduling};
 use quorate_node::{ExitReason, Node, NodeEvent};
 use quorate_rpc::Mailboxes;
 use quorate_trace::Exporter;
@@ -19,7 +20,6 @@ use crate::leader_client::PeerLeaderClient;
 use crate::listen::{Listeners, SocketFiles};
 use crate::log::Logger;
 use crate::metrics::{self, MetricsServer};
-use crate::scheduling::{SAMPLE_INTERVAL, Scheduling};
 use crate::tls::{self, Acceptors};
 use crate::{discovery, observability, recovery, startup_log, v2_options};
 
@@ -142,7 +142,7 @@ impl RunningMember {
     ) -> ExitReason {
         // The policy concerns all threads of the process.
         let (mut scheduling, interval) = match self.host {
-            Host::Own => (Some(Scheduling::new()), SAMPLE_INTERVAL),
+            Host::Own => (Some(Scheduling::of_process()), SAMPLE_INTERVAL),
             Host::Other => (None, Duration::MAX),
         };
         loop {

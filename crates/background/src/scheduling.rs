@@ -23,7 +23,7 @@ use std::fs;
 use std::time::Duration;
 
 /// Time between two samples.
-pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of callers waiting for the raft loop at one time from which on threads use the batch policy.
 const MANY_WAITING: usize = 48;
 /// Number of waiting callers below which there are few.
@@ -45,7 +45,7 @@ struct RunQueueDelay {
 }
 
 /// Scheduling policy of the process, and the samples that determine it.
-pub(crate) struct Scheduling {
+pub struct Scheduling {
     /// True if the process started with the normal policy. A policy that an operator has set is kept.
     may_set_policy: bool,
     is_batch: bool,
@@ -56,7 +56,8 @@ pub(crate) struct Scheduling {
 }
 
 impl Scheduling {
-    pub(crate) fn new() -> Self {
+    /// Returns the state of this process before the first sample.
+    pub fn of_process() -> Self {
         Self {
             may_set_policy: has_default_policy(),
             is_batch: false,
@@ -69,7 +70,7 @@ impl Scheduling {
     /// Switches all threads between the normal policy and `SCHED_BATCH` if the load calls for it, unless an operator
     /// has set a policy. `most_waiting` is the largest number of callers that waited at one time since the last sample.
     /// `is_alone` is true for a sole voter.
-    pub(crate) fn update_policy(&mut self, most_waiting: usize, is_alone: bool) {
+    pub fn update_policy(&mut self, most_waiting: usize, is_alone: bool) {
         if self.may_set_policy && self.switch_if_due(most_waiting, is_alone) {
             let policy = if self.is_batch {
                 libc::SCHED_BATCH
@@ -82,7 +83,7 @@ impl Scheduling {
 
     /// Recomputes the least time between two ReadIndex requests, from the time that threads wait for a processor.
     /// Returns it in milliseconds if it has changed.
-    pub(crate) fn update_read_interval(&mut self) -> Option<u64> {
+    pub fn update_read_interval(&mut self) -> Option<u64> {
         let delay = self.is_batch.then(total_run_queue_delay);
         let before = std::mem::replace(&mut self.run_queue_delay, delay);
         let interval_ms = before.zip(delay).map_or(0, |(b, w)| read_interval_ms(b, w));
@@ -171,7 +172,7 @@ mod tests {
     fn scheduling() -> Scheduling {
         Scheduling {
             may_set_policy: false,
-            ..Scheduling::new()
+            ..Scheduling::of_process()
         }
     }
 
@@ -244,7 +245,7 @@ mod tests {
     fn scheduling_policy_is_set_and_reset_on_other_threads() {
         let (ready, is_ready) = std::sync::mpsc::channel();
         let (end, ended) = std::sync::mpsc::channel::<()>();
-        let thread = std::thread::spawn(move || {
+        let thread = std::thread::Builder::new().spawn(move || {
             let own = fs::read_link("/proc/thread-self").unwrap();
             ready.send(own.file_name().unwrap().to_owned()).unwrap();
             let _ = ended.recv();
@@ -255,7 +256,7 @@ mod tests {
             assert_eq!(policy_of(&id), policy);
         }
         drop(end);
-        thread.join().unwrap();
+        thread.unwrap().join().unwrap();
     }
 
     /// Returns the policy of a thread: the 41st field of its stat, see proc(5). The second field may contain spaces,

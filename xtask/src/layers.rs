@@ -58,8 +58,12 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-trace", uses: &["quorate-random", "quorate-proto", "quorate-net"], tokio: Tokio::May },
     Layer { name: "quorate-profile", uses: &["quorate-random", "quorate-proto"], tokio: Tokio::Never },
     Layer { name: "quorate-transport", uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-tls", "quorate-net"], tokio: Tokio::May },
+    // It depends on the stores only with its feature `member`, which `rpc` turns on.
+    Layer { name: "quorate-frontend",
+        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core"],
+        tokio: Tokio::Must },
     Layer { name: "quorate-rpc",
-        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2"],
+        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2", "quorate-frontend"],
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
@@ -68,13 +72,13 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },
     Layer { name: "quorate-proxy",
-        uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-rpc"],
+        uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-frontend"],
         tokio: Tokio::Must },
     Layer { name: "quorate-node",
         uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-background", "quorate-tls", "quorate-net", "quorate-transport"],
         tokio: Tokio::Must },
     Layer { name: "quorate-server",
-        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc"],
+        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc"],
         tokio: Tokio::Must },
 ];
 
@@ -94,7 +98,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("redb", &["quorate-backend"]),
     ("memmap2", &["quorate-disk"]),
     ("tonic", &["quorate-client", "quorate-discovery", "quorate-ctl"]),
-    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node"]),
+    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-frontend", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node"]),
 ];
 
 /// A package and the dependencies in its manifest.

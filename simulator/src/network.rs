@@ -47,6 +47,11 @@ impl Network {
     /// Ends all network faults.
     pub(crate) fn heal(&mut self) {
         (self.loss, self.duplication, self.delay_ms, self.corruption) = (0, 0, 0, 0);
+        self.end_cuts();
+    }
+
+    /// Makes all links deliver again.
+    pub(crate) fn end_cuts(&mut self) {
         self.cuts.clear();
     }
 

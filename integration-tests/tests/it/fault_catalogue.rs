@@ -48,7 +48,8 @@ fn root() -> PathBuf {
 /// Returns the directory that contains the tests with a prefix.
 fn folder(name: &str) -> PathBuf {
     match name {
-        "it" | "deterministic" => root().join("integration-tests/tests").join(name),
+        "it" => root().join("integration-tests/tests/it"),
+        "deterministic" => root().join("simulator/src/world/scenarios"),
         "checker" => root().join("integration-tests/src/checker"),
         _ => root().join("crates").join(name),
     }

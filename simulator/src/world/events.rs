@@ -126,13 +126,13 @@ impl World {
         }
     }
 
-    fn handle_undeliverable(&mut self, event: Event) {
+    pub(super) fn handle_undeliverable(&mut self, event: Event) {
         if let Event::Deliver(delivery) | Event::SnapshotChunk { delivery, .. } = event {
             self.return_to_sender(&delivery);
         }
     }
 
-    fn handle_event(&mut self, number: u64, event: Event) -> EventResult {
+    pub(super) fn handle_event(&mut self, number: u64, event: Event) -> EventResult {
         let Some(machine) = self.machines.get_mut(&number) else {
             return Ok(());
         };

@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Replaces the disk of a machine, and starts its member again later.
-    fn replace_disk(&mut self, number: u64, disk: SimDisk, damage: &'static str) {
+    pub(super) fn replace_disk(&mut self, number: u64, disk: SimDisk, damage: &'static str) {
         self.end_process(number, None);
         let Some(machine) = self.machines.get_mut(&number) else {
             return;

@@ -18,7 +18,7 @@ const SLOW_ANSWER_MS: [u64; 4] = [ANSWER_MS, 50, 400, 900];
 #[derive(Clone, Debug)]
 pub(super) struct MemberList {
     pub(super) from: MemberId,
-    members: Vec<pb::Member>,
+    pub(super) members: Vec<pb::Member>,
 }
 
 impl World {

@@ -33,6 +33,8 @@ mod nemesis;
 mod observe;
 mod operator;
 mod pauses;
+#[cfg(test)]
+mod scenarios;
 mod send;
 mod snapshot_receive;
 mod trace_format;

@@ -302,7 +302,7 @@ impl World {
     }
 
     /// Starts machines for new members, and stops those of removed members.
-    fn start_new_members(&mut self, members: &[pb::Member]) {
+    pub(super) fn start_new_members(&mut self, members: &[pb::Member]) {
         for member in members {
             let id = MemberId(member.id);
             if self.operator.started_members.contains(&member.id) {

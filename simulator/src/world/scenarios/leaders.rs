@@ -6,16 +6,14 @@ use quorate_core::{
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::{LeaseId, MemberId};
 
-use crate::faults::Faults;
-use crate::node::{Settings, peer_url};
-use crate::world::World;
+use super::Scenario;
+use crate::node::peer_url;
 
 const ELECTION_MS: u64 = 100;
 
-fn three_members() -> (World, u64) {
-    let mut world = World::new(42, 3, Faults::NONE, Settings::default());
+fn three_members() -> (Scenario, u64) {
+    let mut world = Scenario::new(42, 3);
     let leader = world.wait_for_leader();
-    world.refresh_links();
     world.put_until_acknowledged("k", "v");
     world.run_ms(100);
     (world, leader)
@@ -28,19 +26,16 @@ fn faults_n1_leader_without_quorum_acknowledges_nothing_and_steps_down() {
     let put = world.put(old, "lost", "1");
     let read = world.read(old);
     world.run_ms(3 * ELECTION_MS);
-    assert!(
-        !world.nodes[&old].member().unwrap().leads(),
-        "it stepped down"
-    );
+    assert!(!world.member(old).leads(), "it stepped down");
     assert!(!world.answers.contains_key(&put) && !world.answers.contains_key(&read));
     let new = world.wait_for_leader();
     assert_ne!(new, old);
     world.put_until_acknowledged("kept", "1");
-    let term = world.nodes[&new].member().unwrap().status().term();
+    let term = world.member(new).status().term();
     world.heal();
     world.run_ms(500);
     assert_eq!(
-        world.nodes[&new].member().unwrap().status().term(),
+        world.member(new).status().term(),
         term,
         "its return disturbs nobody"
     );
@@ -71,7 +66,7 @@ fn timed_out_request_is_never_proposed() {
         key: "late".into(),
         ..Default::default()
     };
-    let reader = world.nodes[&leader].member().unwrap().stores().kv.reader();
+    let reader = world.member(leader).stores().kv.reader();
     assert_eq!(reader.range(&request).unwrap().kvs.len(), 0);
 }
 
@@ -118,9 +113,10 @@ fn faults_n7_leadership_moves_to_requested_member_if_reachable() {
 #[test]
 fn stopping_leader_transfers_leadership_in_half_election_timeout() {
     let (mut world, leader) = three_members();
-    let running = world.node(leader).running.as_mut().unwrap();
-    let target = running.member.transfer_leadership_for_stop().unwrap().0;
-    world.run_actions_after_call(leader);
+    let target = world
+        .call(leader, Member::transfer_leadership_for_stop)
+        .unwrap()
+        .0;
     let limit_ms = ELECTION_MS / 2;
     world.run_until("another leader", limit_ms, |w| w.leader() == Some(target));
     world.heal_and_check();
@@ -132,7 +128,7 @@ fn heartbeats_reads_and_lease_renewals_do_not_wait_for_disk() {
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 2 };
     let token = world.propose(leader, Request::LeaseGrant(grant));
     world.wait(token, 200);
-    let status = world.nodes[&leader].member().unwrap().status();
+    let status = world.member(leader).status();
     let term = status.term();
     world.stall_log(leader, 4 * ELECTION_MS);
     let put = world.put(leader, "stuck", "1");
@@ -160,7 +156,7 @@ fn heartbeats_reads_and_lease_renewals_do_not_wait_for_disk() {
 fn entries_stored_by_follower_quorum_commit_while_leader_disk_stalls() {
     let (mut world, leader) = three_members();
     let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-    let status = world.nodes[&leader].member().unwrap().status();
+    let status = world.member(leader).status();
     let before = status.applied();
     world.stall_log(leader, 8 * ELECTION_MS / 10);
     let own = world.put(leader, "k", "own");
@@ -218,7 +214,7 @@ fn faults_d11_31_replaced_leader_with_stalled_disk_revokes_no_lease() {
 #[test]
 fn leader_with_slow_but_working_disk_stays_leader() {
     let (mut world, leader) = three_members();
-    let status = world.nodes[&leader].member().unwrap().status();
+    let status = world.member(leader).status();
     let term = status.term();
     let puts: Vec<_> = (0..60)
         .map(|i| {
@@ -307,22 +303,12 @@ fn leases_are_renewed_only_by_leader_and_survive_its_crash() {
     let new = world.wait_for_leader();
     world.run_ms(700);
     assert!(
-        world.nodes[&new]
-            .member()
-            .unwrap()
-            .stores()
-            .lessor
-            .exists(LeaseId(9)),
+        world.member(new).stores().lessor.exists(LeaseId(9)),
         "ended early"
     );
     world.run_ms(1_500);
     assert!(
-        !world.nodes[&new]
-            .member()
-            .unwrap()
-            .stores()
-            .lessor
-            .exists(LeaseId(9)),
+        !world.member(new).stores().lessor.exists(LeaseId(9)),
         "ends at last"
     );
     world.heal_and_check();
@@ -333,9 +319,10 @@ fn cancelled_read_gets_no_response() {
     let (mut world, leader) = three_members();
     world.isolate(leader, true, true);
     let token = world.read(leader);
-    world.submit_request(leader, |_| Submission::Cancel {
+    let cancel = Submission::Cancel {
         token: Token(token),
-    });
+    };
+    world.call(leader, |member| member.handle_submissions(vec![cancel]));
     world.heal();
     world.run_ms(500);
     assert!(!world.answers.contains_key(&token));
@@ -346,12 +333,7 @@ fn cancelled_read_gets_no_response() {
 fn downgrade_is_validated_enabled_and_cancelled() {
     let (mut world, leader) = three_members();
     world.run_until("a version", 10_000, |w| {
-        &*w.nodes[&leader]
-            .member()
-            .unwrap()
-            .status()
-            .cluster_version()
-            == "3.7.0"
+        &*w.member(leader).status().cluster_version() == "3.7.0"
     });
     let mut ask = |action, version: &str| {
         let version = version.to_owned();
@@ -376,11 +358,10 @@ fn downgrade_is_validated_enabled_and_cancelled() {
     assert_eq!(ask(A::Cancel, ""), "done");
     assert_eq!(ask(A::Enable, "3.6"), "done");
     world.run_until("the lower version", 10_000, |w| {
-        w.nodes
-            .values()
-            .all(|n| &*n.member().unwrap().status().cluster_version() == "3.6.0")
+        w.members()
+            .all(|m| &*m.status().cluster_version() == "3.6.0")
     });
-    let status = world.nodes[&leader].member().unwrap().status();
+    let status = world.member(leader).status();
     assert_eq!(status.downgrade_target().as_deref(), Some("3.6.0"));
     assert_eq!(&*status.storage_version(), "3.6.0");
     let version = String::new();
@@ -392,12 +373,7 @@ fn downgrade_is_validated_enabled_and_cancelled() {
     });
     assert!(matches!(world.wait(token, 1_000), SubmitResult::Done));
     world.run_until("the version again", 20_000, |w| {
-        &*w.nodes[&leader]
-            .member()
-            .unwrap()
-            .status()
-            .cluster_version()
-            == "3.7.0"
+        &*w.member(leader).status().cluster_version() == "3.7.0"
     });
     world.heal_and_check();
 }
@@ -406,19 +382,15 @@ fn downgrade_is_validated_enabled_and_cancelled() {
 fn second_read_waits_until_read_interval_is_over() {
     const INTERVAL_MS: u64 = 40;
     let (mut world, leader) = three_members();
-    let running = |world: &mut World, act: &dyn Fn(&mut Member)| {
-        act(&mut world.node(leader).running.as_mut().unwrap().member);
-        world.run_actions_after_call(leader);
-    };
-    running(&mut world, &|m| m.set_read_interval(INTERVAL_MS));
+    world.call(leader, |m| m.set_read_interval(INTERVAL_MS));
     let first = world.read(leader);
     assert!(matches!(world.wait(first, 20), SubmitResult::ReadReady));
     let second = world.read(leader);
-    running(&mut world, &Member::handle_reads_due);
+    world.call(leader, Member::handle_reads_due);
     world.run_ms(11);
     assert!(!world.answers.contains_key(&second), "it asks at once");
-    let over_ms = world.now_ms + INTERVAL_MS;
-    running(&mut world, &|m| {
+    let over_ms = world.now_ms() + INTERVAL_MS;
+    world.call(leader, |m| {
         m.handle_time(over_ms);
         m.handle_reads_due();
     });

@@ -1,20 +1,15 @@
 //! Tests of membership changes.
 use quorate_core::{ChangeError, Error, MemberChange, SubmitResult};
-use quorate_integration_tests::Random;
 use quorate_proto::MemberId;
 
-use crate::faults::Faults;
-use crate::lost_data;
-use crate::node::Settings;
-use crate::world::World;
+use super::{Scenario, draw_faults};
+use crate::Random;
+use crate::plan::{Faults, Limits};
+use crate::world::MemberList;
 
-/// Adds a member, starts it and returns its id.
-pub(crate) fn add_member(world: &mut World, at: u64, is_learner: bool) -> u64 {
-    let peer_urls = vec![format!("http://new{}:2380", world.now_ms)];
-    let change = MemberChange::Add {
-        peer_urls,
-        is_learner,
-    };
+/// Adds a member, starts it and returns its machine.
+pub(super) fn add_member(world: &mut Scenario, at: u64, is_learner: bool) -> u64 {
+    let change = world.addition(is_learner);
     let token = world.submit_member_change(at, change);
     match world.wait(token, 3_000) {
         SubmitResult::Members { id, members } => {
@@ -23,23 +18,20 @@ pub(crate) fn add_member(world: &mut World, at: u64, is_learner: bool) -> u64 {
                     .iter()
                     .any(|m| m.id == id.0 && m.is_learner == is_learner)
             );
-            let settings = world.nodes[&at].settings;
-            world.add_machine(id.0, &[], settings);
-            world.refresh_links();
-            id.0
+            world.start_added_members(&members);
+            world.machine_of(id)
         }
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) fn promote(world: &mut World, at: u64, id: u64) -> u64 {
-    let id = MemberId(id);
+pub(super) fn promote(world: &mut Scenario, at: u64, learner: u64) -> u64 {
+    let id = world.machine(learner).member_id;
     world.submit_member_change(at, MemberChange::Promote { id })
 }
 
-fn three_members() -> (World, u64) {
-    let mut world = World::new(77, 3, Faults::NONE, Settings::default());
-    world.refresh_links();
+fn three_members() -> (Scenario, u64) {
+    let mut world = Scenario::new(77, 3);
     let leader = world.wait_for_leader();
     world.put_until_acknowledged("k", "v");
     (world, leader)
@@ -69,33 +61,37 @@ fn members_are_added_promoted_updated_and_removed() {
         outcome,
         SubmitResult::Failed(Error::Membership(ChangeError::NotLearner))
     ));
+    let (member_id, url) = (world.machine(id).member_id, format!("http://m{id}:1"));
     let update = MemberChange::Update {
-        id: MemberId(id),
-        peer_urls: vec!["http://elsewhere:1".into()],
+        id: member_id,
+        peer_urls: vec![url.clone()],
     };
     let token = world.submit_member_change(leader, update);
     assert!(matches!(
         world.wait(token, 2_000),
         SubmitResult::Members { .. }
     ));
-    let status = world.nodes[&id].member().unwrap().status();
+    let status = world.member(id).status();
     world.run_ms(100);
     let updated = status
         .members()
         .iter()
-        .find(|m| m.id == id)
+        .find(|m| m.id == member_id.0)
         .cloned()
         .unwrap();
-    assert_eq!(updated.peer_ur_ls, ["http://elsewhere:1"]);
+    assert_eq!(updated.peer_ur_ls, [url]);
     assert!(!updated.is_learner, "an update makes no learner of a voter");
-    let token = world.submit_member_change(leader, MemberChange::Remove { id: MemberId(id) });
+    let token = world.submit_member_change(leader, MemberChange::Remove { id: member_id });
     assert!(matches!(
         world.wait(token, 2_000),
         SubmitResult::Members { .. }
     ));
     world.run_ms(200);
-    assert!(world.nodes[&id].removed, "it is told that it was removed");
-    let token = world.submit_member_change(leader, MemberChange::Remove { id: MemberId(id) });
+    assert!(
+        world.knows_its_removal(id),
+        "it is told that it was removed"
+    );
+    let token = world.submit_member_change(leader, MemberChange::Remove { id: member_id });
     let outcome = world.wait(token, 2_000);
     assert!(matches!(
         outcome,
@@ -120,7 +116,7 @@ fn faults_37_cluster_works_after_leader_removes_itself() {
         world.wait(token, 2_000),
         SubmitResult::Members { .. }
     ));
-    assert!(world.nodes[&leader].removed);
+    assert!(world.knows_its_removal(leader));
     world.heal_and_check();
     assert_eq!(world.alive().len(), 2);
 }
@@ -130,8 +126,7 @@ fn faults_37_cluster_works_after_leader_removes_itself() {
 #[test]
 fn membership_change_survives_new_leader_with_unapplied_entries() {
     for seed in 0..8 {
-        let mut world = World::new(seed, 3, Faults::NONE, Settings::default());
-        world.refresh_links();
+        let mut world = Scenario::new(seed, 3);
         world.put_until_acknowledged("k", "v");
         let old = world.wait_for_leader();
         world.isolate(old, false, true);
@@ -139,10 +134,7 @@ fn membership_change_survives_new_leader_with_unapplied_entries() {
             world.put(old, "left", &i.to_string());
         }
         world.run_ms(5);
-        let change = MemberChange::Add {
-            peer_urls: vec!["http://new:1".to_owned()],
-            is_learner: true,
-        };
+        let change = world.addition(true);
         let token = world.submit_member_change(1 + old % 3, change);
         let outcome = world.wait(token, 3_000);
         assert!(
@@ -160,10 +152,7 @@ fn membership_change_of_isolated_follower_succeeds_after_reconnect() {
     let (mut world, leader) = three_members();
     let follower = 1 + leader % 3;
     world.isolate(follower, true, true);
-    let change = MemberChange::Add {
-        peer_urls: vec!["http://new:1".to_owned()],
-        is_learner: true,
-    };
+    let change = world.addition(true);
     let token = world.submit_member_change(follower, change);
     world.run_ms(500);
     assert!(!world.answers.contains_key(&token));
@@ -183,11 +172,10 @@ fn membership_change_of_isolated_follower_succeeds_after_reconnect() {
 fn concurrent_membership_changes_append_limited_number_of_entries() {
     const MEMBERS: u64 = 3;
     const CHANGES: u64 = 30;
-    let mut world = World::new(1, MEMBERS, Faults::NONE, Settings::default());
-    world.refresh_links();
+    let mut world = Scenario::new(1, MEMBERS);
     world.put_until_acknowledged("k", "v");
     let leader = world.wait_for_leader();
-    let committed = |world: &World| world.nodes[&leader].member().unwrap().status().committed();
+    let committed = |world: &Scenario| world.member(leader).status().committed();
     let before = committed(&world);
     let changes: Vec<u64> = (0..CHANGES)
         .map(|i| {
@@ -215,16 +203,15 @@ fn concurrent_membership_changes_append_limited_number_of_entries() {
 
 #[test]
 fn membership_changes_that_endanger_quorum_are_rejected() {
-    let settings = Settings {
+    let limits = Limits {
         strict: true,
-        ..Settings::default()
+        ..Limits::default()
     };
-    let mut world = World::new(9, 3, Faults::NONE, settings);
-    world.refresh_links();
+    let mut world = Scenario::with(9, 3, Faults::none(), limits);
     let leader = world.wait_for_leader();
     world.put_until_acknowledged("k", "v");
     world.run_ms(100);
-    let refused = |world: &mut World, change| {
+    let refused = |world: &mut Scenario, change| {
         let token = world.submit_member_change(leader, change);
         match world.wait(token, 100) {
             SubmitResult::Failed(error) => error.to_string(),
@@ -232,7 +219,7 @@ fn membership_changes_that_endanger_quorum_are_rejected() {
         }
     };
     let new = || MemberChange::Add {
-        peer_urls: vec!["http://x:1".into()],
+        peer_urls: vec!["http://m9:1".into()],
         is_learner: false,
     };
     // No member has been connected for five seconds yet.
@@ -247,19 +234,17 @@ fn membership_changes_that_endanger_quorum_are_rejected() {
     // The other members do not know that the new one has started, so it counts as down.
     let down = 1 + leader % 3;
     world.kill(down, false, 100_000);
-    world.refresh_links();
     world.run_ms(200);
     assert_eq!(refused(&mut world, new()), "unhealthy cluster");
 }
 
 #[test]
 fn membership_changes_are_rejected_if_too_few_members_have_started() {
-    let settings = Settings {
+    let limits = Limits {
         strict: true,
-        ..Settings::default()
+        ..Limits::default()
     };
-    let mut world = World::new(9, 3, Faults::NONE, settings);
-    world.refresh_links();
+    let mut world = Scenario::with(9, 3, Faults::none(), limits);
     let leader = world.wait_for_leader();
     world.put_until_acknowledged("k", "v");
     world.run_ms(5_100);
@@ -276,9 +261,9 @@ fn membership_changes_are_rejected_if_too_few_members_have_started() {
         is_learner: false,
     };
     // These members are never started. A third one would make six voters, of which only three have started.
-    ask(new("x")).unwrap();
-    let absent = ask(new("y")).unwrap();
-    let error = ask(new("z")).unwrap_err();
+    ask(new("m7")).unwrap();
+    let absent = ask(new("m8")).unwrap();
+    let error = ask(new("m9")).unwrap_err();
     assert!(matches!(error, Error::NotEnoughStarted), "{error}");
     let started = MemberId(1 + leader % 3);
     let error = ask(MemberChange::Remove { id: started }).unwrap_err();
@@ -287,8 +272,8 @@ fn membership_changes_are_rejected_if_too_few_members_have_started() {
 }
 
 /// Writes until an isolated learner has less than 90 % of the leader's log, even with `more` additional entries.
-fn grow_log(world: &mut World, leader: u64, learner: u64, more: u64) {
-    let applied = |world: &World, id: u64| world.nodes[&id].member().unwrap().status().applied();
+fn grow_log(world: &mut Scenario, leader: u64, learner: u64, more: u64) {
+    let applied = |world: &Scenario, id: u64| world.member(id).status().applied();
     while applied(world, learner) * 10 >= (applied(world, leader) + more) * 9 {
         let token = world.put(leader, "more", "1");
         let outcome = world.wait(token, 100);
@@ -329,10 +314,7 @@ fn learner_is_promoted_only_with_ninety_percent_of_log() {
 fn learner_above_limit_is_rejected() {
     let (mut world, leader) = three_members();
     add_member(&mut world, leader, true);
-    let change = MemberChange::Add {
-        peer_urls: vec!["http://y:1".into()],
-        is_learner: true,
-    };
+    let change = world.addition(true);
     let token = world.submit_member_change(leader, change);
     let outcome = world.wait(token, 2_000);
     assert!(matches!(
@@ -346,17 +328,15 @@ fn learner_above_limit_is_rejected() {
 fn faults_n5_membership_changes_under_faults_lose_no_write() {
     for seed in 500..540 {
         let mut random = Random::new(seed);
-        let faults = Faults {
-            kill_ms: 0,
-            cut_ms: 0,
-            ..Faults::draw(&mut random)
+        let (faults, sync_ms) = draw_faults(&mut random);
+        let limits = Limits {
+            sync_ms,
+            ..Limits::default()
         };
-        let mut world = World::new(seed, 3, faults, Settings::default());
+        let mut world = Scenario::with(seed, 3, faults, limits);
         let mut number = 0;
-        let mut told = Vec::new();
         for _ in 0..60 {
             start_added_members(&mut world);
-            world.refresh_links();
             // Members exchange their lists of members at random. None of them may conclude from these that it has lost its data.
             let alive = world.alive();
             let mut pick = || {
@@ -365,9 +345,8 @@ fn faults_n5_membership_changes_under_faults_lose_no_write() {
                     .copied()
             };
             if let (Some(from), Some(to)) = (pick(), pick()) {
-                told.extend(lost_data::request_member_list(&mut world, from, to));
+                tell_member_list(&mut world, from, to);
             }
-            told.retain(|told| !lost_data::deliver_after_read(&mut world, told));
             let Some(leader) = world.leader() else {
                 world.run_ms(50);
                 continue;
@@ -377,7 +356,7 @@ fn faults_n5_membership_changes_under_faults_lose_no_write() {
                 world.put(leader, &format!("k{}", number % 7), &number.to_string());
                 world.run_ms(5);
             }
-            let Some(member) = world.nodes[&leader].member() else {
+            let Some(member) = world.machine(leader).member() else {
                 continue;
             };
             let members = member.status().members();
@@ -385,62 +364,46 @@ fn faults_n5_membership_changes_under_faults_lose_no_write() {
             let at = usize::try_from(random.below(members.len() as u64)).unwrap();
             let id = MemberId(members[at].id);
             let change = match random.below(4) {
-                0 if voters < 5 => MemberChange::Add {
-                    peer_urls: vec![format!("http://n{number}:1")],
-                    is_learner: random.one_in(2),
-                },
+                0 if voters < 5 => world.addition(random.one_in(2)),
                 1 if voters > 3 => MemberChange::Remove { id },
                 2 => MemberChange::Promote { id },
                 _ => continue,
             };
             world.submit_member_change(leader, change);
             world.run_ms(150);
-            if random.one_in(8) && world.nodes.get(&id.0).is_some_and(|n| n.running.is_some()) {
-                world.kill(id.0, true, 50);
+            let victim = world
+                .world
+                .machine_of(id)
+                .filter(|victim| world.world.is_up(*victim));
+            if let Some(victim) = victim.filter(|_| random.one_in(8)) {
+                world.kill(victim, true, 50);
             }
         }
-        world.faults = Faults::NONE;
+        world.end_faults();
         world.run_ms(1_000);
         start_added_members(&mut world);
         world.wait_for_leader();
         world.run_ms(1_000);
         start_added_members(&mut world);
-        stop_removed_members(&mut world);
+        // Pending changes must finish first.
+        world.run_ms(2_000);
+        start_added_members(&mut world);
         world.heal_and_check();
     }
 }
 
-/// Starts new members that any member knows.
-fn start_added_members(world: &mut World) {
-    let known = world.nodes.values().filter_map(|n| n.member());
-    let mut added: Vec<u64> = known
-        .flat_map(|m| {
-            m.status()
-                .members()
-                .iter()
-                .map(|m| m.id)
-                .collect::<Vec<_>>()
-        })
-        .filter(|id| !world.nodes.contains_key(id))
-        .collect();
-    added.sort_unstable();
-    added.dedup();
-    for id in added {
-        world.add_machine(id, &[], Settings::default());
-    }
+/// Starts the new members that the most advanced member knows, and stops removed ones that never joined.
+pub(super) fn start_added_members(world: &mut Scenario) {
+    let members = world.world.members();
+    world.start_added_members(&members);
 }
 
-/// Stops members that were removed while they were down or isolated. In a real cluster the transport tells them.
-fn stop_removed_members(world: &mut World) {
-    // Pending changes must finish first.
-    world.run_ms(2_000);
-    let leader = world.wait_for_leader();
-    let members = world.nodes[&leader].member().unwrap().status().members();
-    let ids: Vec<u64> = world.nodes.keys().copied().collect();
-    for id in ids {
-        if members.iter().all(|m| m.id != id) {
-            world.node(id).kill(None, true);
-            world.node(id).removed = true;
-        }
-    }
+/// Gives the member on machine `to` the list of members of `from`, and again after a linearizable read.
+fn tell_member_list(world: &mut Scenario, from: u64, to: u64) {
+    let status = world.member(from).status();
+    let (from, members) = (status.member_id(), status.members().to_vec());
+    world
+        .world
+        .handle_member_list(to, MemberList { from, members });
+    world.call(to, |_| {});
 }

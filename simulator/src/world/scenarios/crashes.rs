@@ -2,13 +2,11 @@
 use quorate_core::Request;
 use quorate_proto::etcdserverpb as pb;
 
-use crate::faults::Faults;
-use crate::members::add_member;
-use crate::node::Settings;
-use crate::world::World;
+use super::members::add_member;
+use super::{Scenario, Step};
 
 /// Steps that write to the disk. `snapshots.rs` tests the steps of a follower that receives a snapshot.
-const STEPS: [&str; 4] = ["log", "flush", "compact", "save"];
+const STEPS: [Step; 4] = [Step::Log, Step::Flush, Step::Compact, Step::Save];
 
 /// Number of runs per step. In every second run the member is killed after the step, otherwise before it.
 const SEEDS: u64 = 4;
@@ -23,13 +21,12 @@ enum Role {
 }
 
 /// Creates a cluster and returns a member with this role.
-fn cluster_with_role(role: Role, seed: u64) -> (World, u64) {
+fn cluster_with_role(role: Role, seed: u64) -> (Scenario, u64) {
     let count = match role {
         Role::Single => 1,
         _ => 3,
     };
-    let mut world = World::new(seed, count, Faults::NONE, Settings::default());
-    world.refresh_links();
+    let mut world = Scenario::new(seed, count);
     let leader = world.wait_for_leader();
     world.put_until_acknowledged("k", "0");
     let victim = match role {
@@ -37,13 +34,12 @@ fn cluster_with_role(role: Role, seed: u64) -> (World, u64) {
         Role::Follower => 1 + leader % 3,
         Role::Learner => add_member(&mut world, leader, true),
     };
-    world.refresh_links();
     world.run_ms(300);
     (world, victim)
 }
 
 /// Sends writes, reads, lease grants and compactions.
-fn run_load(world: &mut World, number: u64) {
+fn run_load(world: &mut Scenario, number: u64) {
     let ids = world.alive();
     let voters: Vec<u64> = ids.into_iter().filter(|id| *id <= 3).collect();
     let Some(id) = voters.get(usize::try_from(number % 3).unwrap() % voters.len().max(1)) else {
@@ -78,21 +74,21 @@ fn faults_c2_crash_at_any_durable_step_in_any_role_loses_no_write() {
         for step in STEPS {
             for seed in 0..SEEDS {
                 let (mut world, victim) = cluster_with_role(role, seed);
-                world.faults.sync_ms = 1 + seed * 3;
+                world.set_sync_ms(1 + seed * 3);
                 for number in 0..20 + seed * 3 {
                     run_load(&mut world, number);
                 }
-                world.kill_after_step = seed % 2 == 1;
-                world.kill_at = Some((victim, step));
+                world.faults.kill_after_step = seed % 2 == 1;
+                world.faults.kill_at = Some((victim, step));
                 for number in 100..220 {
                     run_load(&mut world, number);
-                    if world.kill_at.is_none() && number > 180 {
+                    if world.faults.kill_at.is_none() && number > 180 {
                         break;
                     }
                 }
                 assert!(
-                    world.kill_at.is_none(),
-                    "a {role:?} never comes to the step {step}"
+                    world.faults.kill_at.is_none(),
+                    "a {role:?} never comes to the step {step:?}"
                 );
                 hits += 1;
                 world.heal_and_check();

@@ -1,26 +1,30 @@
 //! Clusters under load with random faults, from many seeds.
 use quorate_core::{ApplyResult, Request, SubmitResult};
-use quorate_integration_tests::Random;
 use quorate_proto::etcdserverpb as pb;
 
-use crate::faults::Faults;
-use crate::node::Settings;
-use crate::world::World;
+use super::{Scenario, draw_faults};
+use crate::Random;
+use crate::plan::{FaultKind, Limits};
 
 /// Runs a cluster under load with faults drawn from a seed, and checks it at the end.
-fn run_with_faults(seed: u64, count: u64, ms: u64) -> World {
+fn run_with_faults(seed: u64, count: u64, ms: u64) -> Scenario {
     let mut random = Random::new(seed);
-    let faults = Faults::draw(&mut random);
-    let settings = Settings {
+    let (faults, sync_ms) = draw_faults(&mut random);
+    let faults = faults
+        .with_any(&mut random, FaultKind::Cut, &[2_400, 900])
+        .with_any(&mut random, FaultKind::OneWay, &[2_400, 900])
+        .with_any(&mut random, FaultKind::Kill, &[3_000, 1_200])
+        .with_any(&mut random, FaultKind::Power, &[3_000, 1_200]);
+    let limits = Limits {
+        sync_ms,
         snapshot_count: 10 + random.below(60),
         catchup_entries: 1 + random.below(20),
-        ..Settings::default()
+        ..Limits::default()
     };
-    let mut world = World::new(random.number(), count, faults, settings);
-    let end_ms = world.now_ms + ms;
-    let (mut cut_ms, mut kill_ms) = (world.now_ms, world.now_ms);
+    let mut world = Scenario::with(random.number(), count, faults, limits);
+    let end_ms = world.now_ms() + ms;
     let mut number = 0;
-    while world.now_ms < end_ms {
+    while world.now_ms() < end_ms {
         let step = 1 + random.below(15);
         world.run_ms(step);
         let alive = world.alive();
@@ -48,34 +52,9 @@ fn run_with_faults(seed: u64, count: u64, ms: u64) -> World {
                 world.propose(id, Request::LeaseGrant(grant));
             }
         }
-        inject_faults(&mut world, &mut random, &mut cut_ms, &mut kill_ms);
     }
     world.heal_and_check();
     world
-}
-
-fn inject_faults(world: &mut World, random: &mut Random, cut_ms: &mut u64, kill_ms: &mut u64) {
-    let ids: Vec<u64> = world.nodes.keys().copied().collect();
-    let pick = |random: &mut Random| ids[usize::try_from(random.below(ids.len() as u64)).unwrap()];
-    let (cut, kill) = (world.faults.cut_ms, world.faults.kill_ms);
-    if cut > 0 && world.now_ms >= *cut_ms + cut {
-        *cut_ms = world.now_ms;
-        if random.one_in(2) {
-            world.heal();
-        } else {
-            let both = random.below(3);
-            world.isolate(pick(random), both != 1, both != 2);
-        }
-    }
-    if kill > 0 && world.now_ms >= *kill_ms + kill {
-        *kill_ms = world.now_ms;
-        let (id, power) = (pick(random), random.one_in(2));
-        if world.nodes[&id].running.is_some() {
-            let back = 20 + random.below(400);
-            world.kill(id, power, back);
-        }
-    }
-    world.refresh_links();
 }
 
 #[test]
@@ -85,7 +64,7 @@ fn faults_c1_c3_n1_n2_n3_acknowledged_writes_survive_random_faults() {
         let world = run_with_faults(seed, 3, 3_000);
         writes += world.oracle.write_count();
         reads += world.oracle.reads;
-        installs += world.installs;
+        installs += world.installs();
     }
     println!("{writes} writes, {reads} reads, {installs} snapshots installed");
     assert!(
@@ -116,17 +95,16 @@ fn same_seed_gives_identical_run() {
             run_with_faults(seed, 3, 2_000),
         );
         assert_eq!(
-            (a.trace, a.now_ms, a.oracle.newest_revision()),
-            (b.trace, b.now_ms, b.oracle.newest_revision())
+            (a.world.digest(), a.now_ms(), a.oracle.newest_revision()),
+            (b.world.digest(), b.now_ms(), b.oracle.newest_revision())
         );
     }
 }
 
 #[test]
 fn every_member_serves_writes_and_reads_after_election() {
-    let mut world = World::new(1, 3, Faults::NONE, Settings::default());
+    let mut world = Scenario::new(1, 3);
     world.wait_for_leader();
-    world.refresh_links();
     world.run_ms(200);
     for id in 1..=3 {
         let token = world.put(id, &format!("k{id}"), "v");
@@ -138,7 +116,7 @@ fn every_member_serves_writes_and_reads_after_election() {
         let token = world.read(id);
         assert!(matches!(world.wait(token, 500), SubmitResult::ReadReady));
     }
-    let status = world.nodes[&2].member().unwrap().status();
+    let status = world.member(2).status();
     assert_eq!(&*status.cluster_version(), "3.7.0");
     assert_eq!(
         status

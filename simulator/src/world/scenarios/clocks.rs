@@ -1,33 +1,26 @@
 //! Tests with clocks that run too fast or too slow.
 use quorate_core::{ApplyResult, Request, Submission, SubmitResult, Token};
-use quorate_integration_tests::Random;
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 
-use crate::faults::Faults;
-use crate::node::Settings;
-use crate::world::World;
+use super::Scenario;
+use crate::Random;
 
 const TTL_MS: u64 = 10_000;
 /// Maximum delay of an expiry in milliseconds, in addition to the error of the clocks.
 const LATE_MS: u64 = 2_000;
 
 /// Creates a cluster whose clocks run at these speeds, and makes the given member its leader.
-fn with_clocks(seed: u64, percents: [u64; 3], leader: u64) -> World {
-    let mut world = World::new(seed, 3, Faults::NONE, Settings::default());
+fn with_clocks(seed: u64, percents: [i64; 3], leader: u64) -> Scenario {
+    let mut world = Scenario::new(seed, 3);
     for (id, percent) in (1..).zip(percents) {
-        world.kill(id, false, 60_000);
         world.set_clock(id, percent);
     }
-    for id in 1..=3 {
-        world.start(id);
-    }
-    world.refresh_links();
     make_leader(&mut world, leader);
     world
 }
 
-fn make_leader(world: &mut World, wanted: u64) {
+fn make_leader(world: &mut Scenario, wanted: u64) {
     while world.wait_for_leader() != wanted {
         let now = world.wait_for_leader();
         let target = quorate_proto::MemberId(wanted);
@@ -37,9 +30,9 @@ fn make_leader(world: &mut World, wanted: u64) {
     world.put_until_acknowledged("led", "1");
 }
 
-fn grant_lease_and_get_time(world: &mut World, id: i64) -> u64 {
+fn grant_lease_and_get_time(world: &mut Scenario, id: i64) -> u64 {
     let leader = world.wait_for_leader();
-    let asked_ms = world.now_ms;
+    let asked_ms = world.now_ms();
     let ttl = i64::try_from(TTL_MS / 1_000).unwrap();
     let token = world.propose(
         leader,
@@ -56,22 +49,18 @@ fn grant_lease_and_get_time(world: &mut World, id: i64) -> u64 {
     asked_ms
 }
 
-fn lease_exists(world: &World, id: i64) -> bool {
+fn lease_exists(world: &Scenario, id: i64) -> bool {
     let of = |member: &quorate_core::Member| member.stores().lessor.exists(LeaseId(id));
-    world
-        .nodes
-        .values()
-        .filter_map(|node| node.member())
-        .any(of)
+    world.members().any(of)
 }
 
 /// Waits until a lease has expired and returns the time.
-fn wait_for_lease_expiry(world: &mut World, id: i64) -> u64 {
+fn wait_for_lease_expiry(world: &mut Scenario, id: i64) -> u64 {
     world.run_until("the end of a lease", 4 * TTL_MS, |w| !lease_exists(w, id));
-    world.now_ms
+    world.now_ms()
 }
 
-const DRIFTS: [[u64; 3]; 4] = [
+const DRIFTS: [[i64; 3]; 4] = [
     [90, 100, 110],
     [110, 90, 100],
     [90, 110, 110],
@@ -102,11 +91,11 @@ fn faults_t2_renewed_leases_survive_leader_changes_under_clock_drift() {
         let mut random = Random::new(seed);
         let mut renewed_ms = grant_lease_and_get_time(&mut world, 7);
         let begun_ms = renewed_ms;
-        while world.now_ms < begun_ms + 4 * TTL_MS {
+        while world.now_ms() < begun_ms + 4 * TTL_MS {
             make_leader(&mut world, 1 + random.below(3));
             world.run_ms(TTL_MS / 4);
             let leader = world.wait_for_leader();
-            let asked_ms = world.now_ms;
+            let asked_ms = world.now_ms();
             let id = LeaseId(7);
             let token =
                 world.submit_request(leader, |token: Token| Submission::LeaseRenew { token, id });
@@ -118,7 +107,7 @@ fn faults_t2_renewed_leases_survive_leader_changes_under_clock_drift() {
             assert!(
                 lease_exists(&world, 7),
                 "clocks {percents:?}: ended {} ms after it was renewed",
-                world.now_ms - renewed_ms
+                world.now_ms() - renewed_ms
             );
         }
         let ended_ms = wait_for_lease_expiry(&mut world, 7);

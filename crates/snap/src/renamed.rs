@@ -4,9 +4,11 @@
 use crate::{Error, HashStatus, ImageReader, Quarantined};
 
 /// Former name of [`HashStatus`].
+#[doc(hidden)]
 pub use crate::HashStatus as Seal;
 
 /// Former name of [`Quarantined`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `Quarantined`")]
 pub type SetAside = Quarantined;
 
@@ -15,6 +17,7 @@ impl ImageReader {
     ///
     /// # Errors
     /// Those of [`check_hash`](Self::check_hash).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `check_hash`")]
     pub fn check_seal(&self) -> Result<HashStatus, Error> {
         self.check_hash()

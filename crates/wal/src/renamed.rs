@@ -2,4 +2,5 @@
 //! cannot be imported through a type alias.
 
 /// Former name of [`PrepareStep`](crate::PrepareStep).
+#[doc(hidden)]
 pub use crate::PrepareStep as Preparing;

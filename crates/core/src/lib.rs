@@ -129,7 +129,7 @@
 //!
 //! | work | items |
 //! |---|---|
-//! | store a received snapshot, and install it | [`IncomingImage`], [`BulkLoad`], [`rename_received`], [`rename_received_for_removal`], [`install_image`], [`install_received`] |
+//! | store a received snapshot, and install it | [`IncomingImage`], [`BulkLoad`], [`rename_received`], [`rename_received_for_removal`], [`install_image`], [`install_rows`] |
 //! | check a backup, and create a database or a data directory from it | [`check_image`], [`import_image`], [`restore_backup`] |
 //! | mark a history that was restarted on purpose | [`mark_new_history`], [`has_new_history`] |
 
@@ -212,11 +212,10 @@ pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles}
 pub use ids::{cluster_id, member_id};
 pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
-    IncomingImage, InitialMember, RECEIVED_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,
+    IncomingImage, InitialMember, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,
     RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image, has_new_history,
-    image_file, import_image, install_image, install_image_with, install_received,
-    is_received_file, mark_new_history, received_file, rename_received,
-    rename_received_for_removal, restore_backup,
+    image_file, import_image, install_image, install_image_with, install_rows, is_received_file,
+    mark_new_history, rename_received, rename_received_for_removal, restore_backup, rows_file,
 };
 pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;

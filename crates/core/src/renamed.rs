@@ -32,6 +32,9 @@ pub use crate::BatchPipeline as Carrier;
 /// Former name of [`LogEvent`](crate::LogEvent).
 #[doc(hidden)]
 pub use crate::LogEvent as Notice;
+/// Former name of [`ROWS_SUFFIX`](crate::ROWS_SUFFIX).
+#[doc(hidden)]
+pub use crate::ROWS_SUFFIX as RECEIVED_SUFFIX;
 /// Former name of [`RejectReason`](crate::RejectReason).
 #[doc(hidden)]
 pub use crate::RejectReason as Refusal;
@@ -47,6 +50,12 @@ pub use crate::Sequential as InTurn;
 /// Former name of [`SubmitResult`].
 #[doc(hidden)]
 pub use crate::SubmitResult as Outcome;
+/// Former name of [`install_rows`](crate::install_rows).
+#[doc(hidden)]
+pub use crate::install_rows as install_received;
+/// Former name of [`rows_file`](crate::rows_file).
+#[doc(hidden)]
+pub use crate::rows_file as received_file;
 
 /// Former name of [`DigestComparison`].
 #[doc(hidden)]
@@ -153,10 +162,10 @@ pub type View = MemberStatus;
 #[deprecated(note = "renamed to `DIVERGED_MESSAGE`")]
 pub const DIVERGED: &str = crate::DIVERGED_MESSAGE;
 
-/// Former name of [`RECEIVED_SUFFIX`](crate::RECEIVED_SUFFIX).
+/// Former name of [`ROWS_SUFFIX`](crate::ROWS_SUFFIX).
 #[doc(hidden)]
-#[deprecated(note = "renamed to `RECEIVED_SUFFIX`")]
-pub const RECEIVED_END: &str = crate::RECEIVED_SUFFIX;
+#[deprecated(note = "renamed to `ROWS_SUFFIX`")]
+pub const RECEIVED_END: &str = crate::ROWS_SUFFIX;
 
 /// Former name of [`response_limit`](crate::response_limit).
 #[doc(hidden)]

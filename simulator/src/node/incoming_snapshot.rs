@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_backend::TableRow;
-use quorate_core::{BulkLoad, RowDecoder, received_file};
+use quorate_core::{BulkLoad, RowDecoder, rows_file};
 use quorate_mvcc::KeyIndexBuilder;
 use quorate_server::bootstrap::SnapshotDir;
 
@@ -118,7 +118,7 @@ impl IncomingSnapshots {
 
     /// Drops the key index of a database that was rejected.
     pub(crate) fn drop_index(&mut self, path: &Path) {
-        let is_of_it = |of: u64| path.ends_with(received_file(of));
+        let is_of_it = |of: u64| path.ends_with(rows_file(of));
         drop(self.key_index.take_if(|(of, _)| is_of_it(*of)));
     }
 

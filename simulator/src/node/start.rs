@@ -3,8 +3,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_core::{
-    Config, Member, RECEIVED_SUFFIX, RecoveredLog, StateCheck, Stores, has_new_history,
-    received_file,
+    Config, Member, ROWS_SUFFIX, RecoveredLog, StateCheck, Stores, has_new_history, rows_file,
 };
 use quorate_disk::Disk;
 use quorate_mvcc::WatchHub;
@@ -296,9 +295,9 @@ fn can_run_version(target: &str, cluster: &str, storage: &str) -> bool {
 fn find_leftover_snapshots(names: &[String], opened: &Opened) -> LeftoverSnapshots {
     let mark = opened.log.snapshot.index;
     let applied = opened.stores.backend.durable().index;
-    let marked = received_file(mark);
-    let is_whole = |name: &&String| name.ends_with(RECEIVED_SUFFIX);
-    let is_any = |name: &&String| name.contains(RECEIVED_SUFFIX);
+    let marked = rows_file(mark);
+    let is_whole = |name: &&String| name.ends_with(ROWS_SUFFIX);
+    let is_any = |name: &&String| name.contains(ROWS_SUFFIX);
     LeftoverSnapshots {
         is_unfinished: names.iter().any(|n| is_any(&n) && !is_whole(&n)),
         is_unmarked: names.iter().any(|n| is_whole(&n) && *n != marked),

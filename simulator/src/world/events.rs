@@ -1,7 +1,7 @@
 //! Handling of events on a member, one after the other.
 use std::collections::BTreeMap;
 
-use quorate_core::received_file;
+use quorate_core::rows_file;
 use quorate_proto::MemberId;
 
 use super::trace_format::format_event;
@@ -369,10 +369,7 @@ impl World {
         let (compacts, flushes) = (running.compaction.is_some(), running.flush.is_some());
         let defragments = running.defragmentation.is_some();
         let watches = running.hub.stats().watchers > 0;
-        let received = running
-            .snapshot_dir
-            .snap_dir
-            .join(received_file(install.index));
+        let received = running.snapshot_dir.snap_dir.join(rows_file(install.index));
         let is_received = running.snapshot_dir.disk.exists(&received).unwrap_or(false);
         let stores = running.restore(install.index)?;
         drop(running.member.handle_installed(stores));

@@ -20,9 +20,8 @@ pub use export::{BboltEncoder, BboltSizer};
 pub use import::{BatchPipeline, Import, Sequential, import_image};
 pub use new_history_marker::{has_new_history, mark_new_history};
 pub use received::{
-    BulkLoad, IncomingImage, RECEIVED_SUFFIX, image_file, install_image, install_image_with,
-    install_received, is_received_file, received_file, rename_received,
-    rename_received_for_removal,
+    BulkLoad, IncomingImage, ROWS_SUFFIX, image_file, install_image, install_image_with,
+    install_rows, is_received_file, rename_received, rename_received_for_removal, rows_file,
 };
 pub use restore::{
     BACKEND_FILE, InitialMember, RestoreConfig, Restored, backend_path, restore_backup,

@@ -5,7 +5,7 @@
 //! | it arrives, as transfer `N` | `N.snap.db.tmp`: [`IncomingImage`] | `N.state.db.tmp`: [`BulkLoad`] |
 //! | it is complete and durable | `INDEX.snap.db`, with the index of its message | `INDEX.state.db`, with the index of its state |
 //! | its state is newer than its message | [`rename_received`] | |
-//! | it replaces the database | [`install_image`], by way of `quorate.db.install` | [`install_received`] |
+//! | it replaces the database | [`install_image`], by way of `quorate.db.install` | [`install_rows`] |
 //! | or it is not needed | `INDEX.snap.db.tmp`: [`rename_received_for_removal`] | `INDEX.state.db.tmp`: the same |
 //!
 //! `INDEX` has 16 hexadecimal digits. A start installs the snapshot that is marked in the log, if that is not done yet, and
@@ -28,7 +28,7 @@ use crate::{DIGEST_KEY, digest_of_row};
 
 /// Suffix of a database loaded from a received snapshot, until it is installed or deleted. The names of unfinished
 /// databases contain it too.
-pub const RECEIVED_SUFFIX: &str = ".state.db";
+pub const ROWS_SUFFIX: &str = ".state.db";
 /// Suffix of a received image.
 const IMAGE_SUFFIX: &str = ".snap.db";
 /// Further suffix of a file that is not complete yet, or no longer needed.
@@ -43,8 +43,8 @@ pub fn image_file(index: u64) -> String {
 
 /// Returns the file name, in `member/snap`, of the database loaded from the received snapshot at an index.
 #[must_use]
-pub fn received_file(index: u64) -> String {
-    format!("{index:016x}{RECEIVED_SUFFIX}")
+pub fn rows_file(index: u64) -> String {
+    format!("{index:016x}{ROWS_SUFFIX}")
 }
 
 /// Returns true if a file in `member/snap` belongs to a received snapshot, at any of its steps.
@@ -53,7 +53,7 @@ pub fn is_received_file(name: &str) -> bool {
     let complete = name.strip_suffix(TEMP_SUFFIX).unwrap_or(name);
     // Databases have temporary files of their own, with longer names.
     complete.ends_with(IMAGE_SUFFIX)
-        || name.contains(RECEIVED_SUFFIX)
+        || name.contains(ROWS_SUFFIX)
         || name.starts_with(UNFINISHED_FILE)
 }
 
@@ -140,7 +140,7 @@ impl BulkLoad {
         number: u64,
         options: quorate_backend::Options,
     ) -> Result<Self, ImageError> {
-        let file = TempFile::new(disk, snap_dir, number, RECEIVED_SUFFIX);
+        let file = TempFile::new(disk, snap_dir, number, ROWS_SUFFIX);
         let backend = Backend::open(Arc::clone(disk), &file.path, options)?;
         backend.begin_bulk_load();
         Ok(Self { backend, file })
@@ -163,7 +163,7 @@ impl BulkLoad {
         self.backend.clone()
     }
 
-    /// Records the applied index, makes the database durable, renames it to [`received_file`], and returns its path.
+    /// Records the applied index, makes the database durable, renames it to [`rows_file`], and returns its path.
     /// The caller must have dropped all other handles.
     ///
     /// # Errors
@@ -177,7 +177,7 @@ impl BulkLoad {
         let Self { file, backend } = self;
         finish(&backend, info.applied)?;
         drop(backend);
-        let final_path = file.snap_dir.join(received_file(info.applied.index));
+        let final_path = file.snap_dir.join(rows_file(info.applied.index));
         let renamed = match file.disk.exists(&final_path) {
             Ok(false) => file.persist(&final_path),
             Ok(true) => Err(io::ErrorKind::AlreadyExists.into()),
@@ -264,12 +264,8 @@ pub fn rename_received(
     path: &Path,
     index: u64,
 ) -> io::Result<()> {
-    let is_database = path.to_string_lossy().ends_with(RECEIVED_SUFFIX);
-    let name = if is_database {
-        received_file
-    } else {
-        image_file
-    };
+    let is_database = path.to_string_lossy().ends_with(ROWS_SUFFIX);
+    let name = if is_database { rows_file } else { image_file };
     let final_path = snap_dir.join(name(index));
     if final_path != path {
         disk.rename(path, &final_path)?;
@@ -290,7 +286,7 @@ pub fn rename_received_for_removal(
     index: u64,
 ) -> io::Result<Vec<PathBuf>> {
     let mut renamed = Vec::new();
-    for name in [received_file(index), image_file(index)] {
+    for name in [rows_file(index), image_file(index)] {
         let path = snap_dir.join(&name);
         if disk.exists(&path)? {
             let new_path = snap_dir.join(format!("{name}{TEMP_SUFFIX}"));
@@ -374,13 +370,13 @@ pub fn install_image_with(
 ///
 /// # Durability
 /// After a crash there are either both databases, or only the received one in place of the old one.
-pub fn install_received(
+pub fn install_rows(
     disk: &Arc<dyn Disk>,
     snap_dir: &Path,
     index: u64,
     options: quorate_backend::Options,
 ) -> Result<Option<Backend>, ImageError> {
-    let received = snap_dir.join(received_file(index));
+    let received = snap_dir.join(rows_file(index));
     let finished = snap_dir.join(BACKEND_FILE);
     if !disk.exists(&received).map_err(io_error_at(&received))? {
         return Ok(None);

@@ -62,9 +62,9 @@ fn row_snapshot_in_chunks_of_any_size_restores_equal_backend() {
     let index = backend.applied().index;
     for piece_bytes in [1, 7, 4_096, state.len()] {
         let path = receive(&disk, &state, piece_bytes).unwrap();
-        assert_eq!(path, Path::new(DIR).join(received_file(index)));
-        assert_eq!(names(&disk), [received_file(index).as_str(), "db"]);
-        let installed = install_received(&disk, Path::new(DIR), index, Options::default());
+        assert_eq!(path, Path::new(DIR).join(rows_file(index)));
+        assert_eq!(names(&disk), [rows_file(index).as_str(), "db"]);
+        let installed = install_rows(&disk, Path::new(DIR), index, Options::default());
         let installed = installed.unwrap().unwrap();
         assert_eq!(installed.durable(), backend.applied());
         let found = all_rows(&installed);
@@ -75,7 +75,7 @@ fn row_snapshot_in_chunks_of_any_size_restores_equal_backend() {
         disk.remove_file(&Path::new(DIR).join(BACKEND_FILE))
             .unwrap();
     }
-    let none = install_received(&disk, Path::new(DIR), index, Options::default());
+    let none = install_rows(&disk, Path::new(DIR), index, Options::default());
     assert!(none.unwrap().is_none());
 }
 
@@ -115,7 +115,7 @@ fn failed_write_of_row_snapshot_leaves_no_file() {
             let is_over = sim.operations() < at;
             sim.clear_faults();
             match received {
-                Ok(_) => assert_eq!(names(&disk), [received_file(index)]),
+                Ok(_) => assert_eq!(names(&disk), [rows_file(index)]),
                 Err(_) => {
                     failed += 1;
                     assert!(names(&disk).is_empty(), "{fault:?} at {at}");

@@ -66,7 +66,7 @@ fn files_of_every_step_are_recognized_and_others_are_not() {
         "{names:?}"
     );
     assert!(names.iter().all(|name| is_received_file(name)), "{names:?}");
-    assert!(is_received_file(&received_file(1)) && is_received_file(UNFINISHED_FILE));
+    assert!(is_received_file(&rows_file(1)) && is_received_file(UNFINISHED_FILE));
     let others = [BACKEND_FILE, "db", "0000000000000002-0000000000000005.snap"];
     assert!(!others.into_iter().any(is_received_file));
 }

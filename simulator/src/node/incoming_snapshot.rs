@@ -1,10 +1,10 @@
 //! Snapshots that arrive as rows: each one fills a new database, chunk by chunk.
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use quorate_backend::TableRow;
-use quorate_core::{BulkLoad, RowDecoder, rows_file};
+use quorate_core::{BulkLoad, RowDecoder};
 use quorate_mvcc::KeyIndexBuilder;
 use quorate_server::bootstrap::SnapshotDir;
 
@@ -14,8 +14,6 @@ pub(crate) struct IncomingSnapshots {
     loading: BTreeMap<u64, IncomingSnapshot>,
     /// Number of the newest snapshot.
     newest: u64,
-    /// Log index and key index of the newest complete snapshot.
-    key_index: Option<(u64, KeyIndexBuilder)>,
 }
 
 /// Snapshot that is being loaded into a database.
@@ -95,12 +93,16 @@ impl IncomingSnapshots {
         self.loading.remove(&number);
     }
 
-    /// Makes the database of a complete snapshot durable and returns its path. `index` is the index in the snapshot message: the
-    /// state must not be older.
+    /// Makes the database of a complete snapshot durable and returns its path and key index. `index` is the index in the
+    /// snapshot message: the state must not be older.
     ///
     /// # Errors
     /// The reason why the database cannot be used. Nothing of it is left then.
-    pub(crate) fn persist(&mut self, number: u64, index: u64) -> Result<PathBuf, String> {
+    pub(crate) fn persist(
+        &mut self,
+        number: u64,
+        index: u64,
+    ) -> Result<(PathBuf, KeyIndexBuilder), String> {
         let mut snapshot = self.loading.remove(&number).ok_or("it is gone")?;
         let reader = std::mem::take(&mut snapshot.reader);
         let (rows, state) = reader.finish().map_err(|e| e.to_string())?;
@@ -112,20 +114,7 @@ impl IncomingSnapshots {
             .bulk_load
             .persist(state)
             .map_err(|e| e.to_string())?;
-        self.key_index = Some((state.applied.index, snapshot.key_index));
-        Ok(path)
-    }
-
-    /// Drops the key index of a database that was rejected.
-    pub(crate) fn drop_index(&mut self, path: &Path) {
-        let is_of_it = |of: u64| path.ends_with(rows_file(of));
-        drop(self.key_index.take_if(|(of, _)| is_of_it(*of)));
-    }
-
-    /// Returns the key index of the snapshot at a log index, if it is the newest one.
-    pub(crate) fn take_index(&mut self, index: u64) -> Option<KeyIndexBuilder> {
-        let passed = self.key_index.take_if(|(of, _)| *of == index);
-        passed.map(|(_, passed)| passed)
+        Ok((path, snapshot.key_index))
     }
 }
 

@@ -165,14 +165,14 @@ impl RunningMember {
     ///
     /// # Errors
     /// The reason why the member must stop.
-    pub(crate) fn restore(&mut self, index: u64) -> Result<Stores, String> {
+    pub(crate) fn restore(&mut self, install: SnapshotInstall) -> Result<Stores, String> {
+        let key_index = self.member.take_key_index(install);
         let restored = self
             .snapshot_dir
-            .install(index)
+            .install(install.index)
             .map_err(|e| e.to_string())
             .and_then(|backend| {
                 backend.set_large_value_bytes(self.large_value_bytes);
-                let key_index = self.incoming_snapshots.take_index(index);
                 recovery::restore_with_index(&backend, &self.recovery, key_index)
                     .map_err(|e| e.to_string())
             });

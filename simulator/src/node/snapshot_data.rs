@@ -117,7 +117,6 @@ impl Machine {
         let running = self.running.as_mut().ok_or("it does not run")?;
         let aligned = running.snapshot_dir.match_metadata(message, path);
         if aligned.is_err() && SnapshotDir::is_database(path) {
-            running.incoming_snapshots.drop_index(path);
             let _ = self.disk.remove_file(path);
         }
         aligned
@@ -128,7 +127,6 @@ impl Machine {
         let Some(running) = self.running.as_mut() else {
             return;
         };
-        drop(running.incoming_snapshots.take_index(index));
         // The next start removes files that are left here.
         for path in running
             .snapshot_dir

@@ -266,7 +266,7 @@ impl World {
         if delivery.image.is_some() {
             self.receive_snapshot(number, delivery);
         } else {
-            self.deliver_message(number, *delivery.message);
+            self.deliver_message(number, *delivery.message, None);
         }
         Ok(())
     }
@@ -371,7 +371,7 @@ impl World {
         let watches = running.hub.stats().watchers > 0;
         let received = running.snapshot_dir.snap_dir.join(rows_file(install.index));
         let is_received = running.snapshot_dir.disk.exists(&received).unwrap_or(false);
-        let stores = running.restore(install.index)?;
+        let stores = running.restore(install)?;
         drop(running.member.handle_installed(stores));
         running.compared_index = install.index - 1;
         if running.member.digest_at(install.index).is_none() {

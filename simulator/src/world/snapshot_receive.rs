@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
+use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::Message;
 use quorate_server::bootstrap::SnapshotDir;
@@ -38,7 +39,7 @@ impl World {
         let stored = stored.map_err(|e| e.to_string());
         self.notify_sender(&delivery, stored.is_ok(), RESULT_DELAY_MS);
         match stored {
-            Ok(path) => self.deliver_snapshot(number, delivery, &path),
+            Ok(path) => self.deliver_snapshot(number, delivery, &path, None),
             Err(why) => self.write_trace(|| format!("m{number} cannot store image {index}: {why}")),
         }
     }
@@ -128,10 +129,10 @@ impl World {
             return self.fail(Violation::new("resources return to their floor", text));
         }
         match (kept, end) {
-            (Ok(path), SnapshotEnd::Complete) => {
+            (Ok((path, key_index)), SnapshotEnd::Complete) => {
                 self.hit("state filled a database");
                 self.notify_sender(&delivery, true, RESULT_DELAY_MS);
-                self.deliver_snapshot(number, delivery, &path);
+                self.deliver_snapshot(number, delivery, &path, Some(key_index));
             }
             (Err(why), SnapshotEnd::Complete) => self.reject_row_snapshot(number, &delivery, &why),
             (Err(_), _) => self.hit("state was cut short"),
@@ -177,7 +178,13 @@ impl World {
     }
 
     /// Matches a snapshot with the metadata in its message and passes it to the member.
-    fn deliver_snapshot(&mut self, number: u64, delivery: Delivery, path: &Path) {
+    fn deliver_snapshot(
+        &mut self,
+        number: u64,
+        delivery: Delivery,
+        path: &Path,
+        key_index: Option<KeyIndexBuilder>,
+    ) {
         let Delivery {
             from: sender,
             mut message,
@@ -194,7 +201,7 @@ impl World {
         });
         if aligned.is_ok() {
             self.hit("snapshot received");
-            self.deliver_message(number, *message);
+            self.deliver_message(number, *message, key_index);
         } else if !SnapshotDir::is_database(path)
             && let Some(running) = self.running(number)
         {
@@ -202,15 +209,24 @@ impl World {
         }
     }
 
-    /// Passes a message to a member.
-    pub(super) fn deliver_message(&mut self, number: u64, message: Message) {
+    /// Passes a message to a member. `key_index` belongs to the rows of a snapshot.
+    pub(super) fn deliver_message(
+        &mut self,
+        number: u64,
+        message: Message,
+        key_index: Option<KeyIndexBuilder>,
+    ) {
         let index = message.snapshot_index();
         let term = message.snapshot_metadata().and_then(|m| m.term);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return;
         };
         let before = running.member.status().committed();
-        running.member.handle_messages(vec![message]);
+        if index == 0 {
+            running.member.handle_messages(vec![message]);
+        } else {
+            running.member.handle_snapshot_received(message, key_index);
+        }
         if before < index && running.member.status().committed() >= index {
             // The snapshot replaces the log up to its index. Later entries stay only if the log has the same entry at that index.
             let rest = machine.log.split_off(&(index + 1));

@@ -25,6 +25,7 @@
 //! A received database needs no image. It gets its final name when it is completely synced, including the applied index
 //! and term. An image gets its name at the same point: before raft knows of the snapshot. The received database then
 //! replaces the old one with a single rename. `image/received.rs` has the names and the work on these files.
+use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::{MemberId, raftpb};
 use quorate_wal::Batch;
 use raft::eraftpb::Snapshot;
@@ -49,6 +50,8 @@ pub(super) struct ReceivedSnapshot {
     unsynced: Option<EntryId>,
     /// Position of a snapshot whose mark is durable, and that the stores do not contain yet.
     installing: Option<EntryId>,
+    /// Key index that came with the message of an accepted snapshot, and the log index of that snapshot.
+    key_index: Option<(u64, KeyIndexBuilder)>,
 }
 
 impl ReceivedSnapshot {
@@ -87,6 +90,29 @@ impl ReceivedSnapshot {
 }
 
 impl Member {
+    /// Handles the `MsgSnap` of a received snapshot. `key_index` was built while its rows arrived. It is kept for the
+    /// installation if raft accepts the snapshot, and dropped otherwise.
+    #[doc(hidden)]
+    pub fn handle_snapshot_received(
+        &mut self,
+        message: raftpb::Message,
+        key_index: Option<KeyIndexBuilder>,
+    ) {
+        let index = message.snapshot_index();
+        self.handle_messages(vec![message]);
+        if let Some(key_index) = key_index.filter(|_| self.is_snapshot_wanted(index)) {
+            self.received_snapshot.key_index = Some((index, key_index));
+        }
+    }
+
+    /// Takes the key index that came with the snapshot to install.
+    #[doc(hidden)]
+    pub fn take_key_index(&mut self, install: SnapshotInstall) -> Option<KeyIndexBuilder> {
+        let kept = &mut self.received_snapshot.key_index;
+        let (_, key_index) = kept.take_if(|(index, _)| *index == install.index)?;
+        Some(key_index)
+    }
+
     /// Returns true if a received snapshot is not in the stores yet.
     pub(super) fn is_installing(&self) -> bool {
         self.received_snapshot.is_pending()
@@ -176,6 +202,9 @@ impl Member {
             return stores;
         }
         self.received_snapshot.installing = None;
+        // The same snapshot may have arrived again during the installation.
+        let kept = &mut self.received_snapshot.key_index;
+        kept.take_if(|(index, _)| *index <= position.index);
         let applied_before = self.applied.index;
         let mut old = std::mem::replace(&mut self.stores, stores);
         self.stores.auth.adopt(&old.auth.reader());

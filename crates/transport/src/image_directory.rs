@@ -1,11 +1,11 @@
-//! Directory of received images, for programs that use this crate alone. The server has its own [`ImageStore`], which
+//! Directory of received images, for programs that use this crate alone. The server has its own [`SnapshotStore`], which
 //! also loads rows and works on any disk.
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::{ImageFile, ImageStore};
+use crate::{SnapshotFile, SnapshotStore};
 
 /// Suffix of images that are being received.
 const TEMPORARY_SUFFIX: &str = ".snap.db.tmp";
@@ -48,8 +48,8 @@ impl ImageDirectory {
     }
 }
 
-impl ImageStore for ImageDirectory {
-    fn create(&self) -> io::Result<Box<dyn ImageFile>> {
+impl SnapshotStore for ImageDirectory {
+    fn create(&self) -> io::Result<Box<dyn SnapshotFile>> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let path = self.directory.join(format!("{number}{TEMPORARY_SUFFIX}"));
         let mut options = OpenOptions::new();
@@ -72,7 +72,7 @@ struct TemporaryImage {
     directory: PathBuf,
 }
 
-impl ImageFile for TemporaryImage {
+impl SnapshotFile for TemporaryImage {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)
     }

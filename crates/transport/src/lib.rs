@@ -22,7 +22,7 @@
 //! | size of a message on a stream, in a POST request, before an image | 512 MiB, 64 MiB, 64 MiB; memory grows with the received bytes, not with the announced length |
 //! | incomplete requests | 256 MiB in total |
 //! | connections | 1024, or [`Transport::set_connections_max`]; an idle one is closed after [`Config::read_timeout`], or earlier if another connection needs its slot |
-//! | snapshots received at once | 4, each with a few chunks in memory; the [`ImageStore`] may use more, for example for an incomplete row |
+//! | snapshots received at once | 4, each with a few chunks in memory; the [`SnapshotStore`] may use more, for example for an incomplete row |
 //! | members that are not known from the log | 16 |
 //!
 //! etcd's streams have no checksums, so a changed or lost byte inside a value would be stored as part of the value. Quorate
@@ -30,7 +30,7 @@
 //! [`Config::checksums`]). Members of etcd receive exactly the bytes that etcd would send. The same header shows which peers
 //! support [`Transport::exchange`] and batches of lease requests.
 //!
-//! A snapshot consists of a raft message and etcd's database image. For a peer that has requested checksums, the [`ImageSource`]
+//! A snapshot consists of a raft message and etcd's database image. For a peer that has requested checksums, the [`SnapshotSource`]
 //! may use another format instead of the image. The reason is speed: a receiver can load an image only after it has arrived
 //! completely, and a Quorate follower should catch up in half of etcd's time. If a snapshot fails, the next one to this peer is
 //! an image. After a successful one, the other format is used again.
@@ -44,7 +44,7 @@
 //!
 //! use quorate_transport::quorate_proto::{ClusterId, LeaseId, MemberId, etcdserverpb::Member, raftpb::{Message, MessageType}};
 //! use quorate_transport::{
-//!     BoxFuture, Config, HashKv, ImageFile, ImageSource, ImageStore, OpenedImage, Parts, Receiver, RejectReason, Service,
+//!     BoxFuture, Config, HashKv, SnapshotFile, SnapshotSource, SnapshotStore, OpenedSnapshot, Parts, Receiver, RejectReason, Service,
 //!     TimeToLive, Transport, Versions,
 //! };
 //! use quorate_transport::tokio::{self, sync::mpsc::{UnboundedSender, unbounded_channel}};
@@ -81,12 +81,12 @@
 //!     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RejectReason>> { Box::pin(async { Ok(false) }) }
 //! }
 //!
-//! impl ImageSource for Nothing {
-//!     fn open(&self, _: u64, _: bool) -> io::Result<OpenedImage> { Err(io::ErrorKind::NotFound.into()) }
+//! impl SnapshotSource for Nothing {
+//!     fn open(&self, _: u64, _: bool) -> io::Result<OpenedSnapshot> { Err(io::ErrorKind::NotFound.into()) }
 //! }
 //!
-//! impl ImageStore for Nothing {
-//!     fn create(&self) -> io::Result<Box<dyn ImageFile>> { Err(io::ErrorKind::Unsupported.into()) }
+//! impl SnapshotStore for Nothing {
+//!     fn create(&self) -> io::Result<Box<dyn SnapshotFile>> { Err(io::ErrorKind::Unsupported.into()) }
 //! }
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -147,13 +147,14 @@ pub use {bytes, hyper, quorate_net, quorate_proto, tokio};
 
 pub use config::Config;
 pub use error::{Error, RejectReason};
+#[doc(hidden)]
 pub use image_directory::ImageDirectory;
 pub use inbound::{answer_while_starting, serve_while_starting};
 pub use metrics::{Histogram, PeerMetrics};
 pub use outbound::PeerClient;
 pub use renamed::*;
 pub use traits::{
-    BoxFuture, HashKv, ImageFile, ImageSource, ImageStore, OpenedImage, Receiver, Service,
-    SnapshotFormat, TimeToLive, Versions,
+    BoxFuture, HashKv, OpenedSnapshot, Receiver, Service, SnapshotFile, SnapshotFormat,
+    SnapshotSource, SnapshotStore, TimeToLive, Versions,
 };
 pub use transport::{Parts, Transport};

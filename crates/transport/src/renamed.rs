@@ -5,10 +5,22 @@ use quorate_proto::MemberId;
 
 use crate::{BoxFuture, Transport};
 
+/// Former name of [`OpenedSnapshot`](crate::OpenedSnapshot).
+#[doc(hidden)]
+pub use crate::OpenedSnapshot as OpenedImage;
 /// Former name of [`RejectReason`](crate::RejectReason).
 pub use crate::RejectReason as Refusal;
+/// Former name of [`SnapshotFile`](crate::SnapshotFile).
+#[doc(hidden)]
+pub use crate::SnapshotFile as ImageFile;
 /// Former name of [`SnapshotFormat`](crate::SnapshotFormat).
 pub use crate::SnapshotFormat as SnapshotForm;
+/// Former name of [`SnapshotSource`](crate::SnapshotSource).
+#[doc(hidden)]
+pub use crate::SnapshotSource as ImageSource;
+/// Former name of [`SnapshotStore`](crate::SnapshotStore).
+#[doc(hidden)]
+pub use crate::SnapshotStore as ImageStore;
 
 /// Former name of [`BoxFuture`].
 #[deprecated(note = "renamed to `BoxFuture`")]

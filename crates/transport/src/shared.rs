@@ -17,7 +17,7 @@ use crate::metrics::Registry;
 use crate::outbound::{DialOptions, Pool};
 use crate::peer::{Peer, Remote};
 use crate::stream_writer::QUEUED_BYTES_MAX;
-use crate::{Config, ImageSource, ImageStore, Parts, Receiver, Service};
+use crate::{Config, Parts, Receiver, Service, SnapshotSource, SnapshotStore};
 
 /// Maximum number of concurrent lease requests with a connection of their own. Additional ones wait.
 const LEASE_REQUESTS_MAX: usize = 64;
@@ -31,8 +31,8 @@ pub(crate) struct Shared {
     pub(crate) identity: Identity,
     pub(crate) receiver: Arc<dyn Receiver>,
     pub(crate) service: Arc<dyn Service>,
-    pub(crate) images: Arc<dyn ImageSource>,
-    pub(crate) store: Arc<dyn ImageStore>,
+    pub(crate) images: Arc<dyn SnapshotSource>,
+    pub(crate) store: Arc<dyn SnapshotStore>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Registry,
     pub(crate) handle: Handle,

@@ -18,12 +18,12 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// all connections, so they must not wait for a sync, a socket or another thread.
 pub trait Receiver: Send + Sync + 'static {
     /// Accepts messages in the order in which one connection delivered them. Returns the number of messages that were dropped
-    /// because of a full queue. A `MsgSnap` with an image goes to [`Receiver::snapshot`] instead.
+    /// because of a full queue. A `MsgSnap` with its data goes to [`Receiver::snapshot`] instead.
     fn messages(&self, messages: Vec<Message>) -> usize;
 
-    /// Accepts a `MsgSnap` whose image is durably stored at `image`. This runs on the thread that stored the image and may block.
-    /// It is called for every image that was kept, even if the sender is gone. The sender gets its response after this returns.
-    fn snapshot(&self, message: Message, image: PathBuf);
+    /// Accepts a `MsgSnap` whose data is durably stored at `path`. This runs on the thread that stored it and may block.
+    /// It is called for every snapshot that was kept, even if the sender is gone. The sender gets its response after this returns.
+    fn snapshot(&self, message: Message, path: PathBuf);
 
     /// Reports that a message to the peer was lost, or probably lost.
     fn unreachable(&self, id: MemberId);
@@ -122,17 +122,17 @@ pub struct TimeToLive {
     pub keys: Vec<bytes::Bytes>,
 }
 
-/// Source of the images for outgoing snapshots.
-pub trait ImageSource: Send + Sync + 'static {
-    /// Opens an image of the database at this index or a later one. This runs on a separate thread, which also reads the image.
+/// Source of the data of outgoing snapshots.
+pub trait SnapshotSource: Send + Sync + 'static {
+    /// Opens a snapshot of the database at this index or a later one. This runs on a separate thread, which also reads it.
     ///
     /// If `takes_rows` is true, the receiver is a Quorate member and its last snapshot did not fail. The result may then have
-    /// another format that the receiver's [`ImageStore`] supports. A checksum protects these bytes.
+    /// another format that the receiver's [`SnapshotStore`] supports. A checksum protects these bytes.
     ///
     /// # Errors
     ///
-    /// Any error that prevents reading the image. The snapshot is then reported as failed.
-    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedImage>;
+    /// Any error that prevents reading the snapshot. It is then reported as failed.
+    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedSnapshot>;
 
     /// Opens an image in etcd's format, like [`Self::open`] with `false`, but for a Quorate member. The image may contain rows
     /// that members of etcd do not know. Such rows would change the hash of an etcd member.
@@ -144,7 +144,7 @@ pub trait ImageSource: Send + Sync + 'static {
         deprecated,
         reason = "implementations of the former method keep working"
     )]
-    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedImage> {
+    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedSnapshot> {
         self.open_image_for_kindred(index)
     }
 
@@ -154,7 +154,7 @@ pub trait ImageSource: Send + Sync + 'static {
     ///
     /// Same as [`Self::open`].
     #[deprecated(note = "renamed to `open_image_for_quorate`")]
-    fn open_image_for_kindred(&self, index: u64) -> io::Result<OpenedImage> {
+    fn open_image_for_kindred(&self, index: u64) -> io::Result<OpenedSnapshot> {
         self.open(index, false)
     }
 }
@@ -177,29 +177,29 @@ impl fmt::Display for SnapshotFormat {
     }
 }
 
-/// Image that is ready to be read.
-pub struct OpenedImage {
-    /// Format of the image. It appears in log messages.
+/// Snapshot that is ready to be read.
+pub struct OpenedSnapshot {
+    /// Format of the snapshot. It appears in log messages.
     pub form: SnapshotFormat,
-    /// Size of the image in bytes, if known in advance. Any other size is then an error.
+    /// Size of the snapshot in bytes, if known in advance. Any other size is then an error.
     pub bytes: Option<u64>,
-    /// Bytes of the image.
+    /// Bytes of the snapshot.
     pub body: Box<dyn Read + Send>,
 }
 
-/// Storage for the images of received snapshots.
-pub trait ImageStore: Send + Sync + 'static {
-    /// Creates an empty image. This runs on a thread that may block.
+/// Storage for received snapshots.
+pub trait SnapshotStore: Send + Sync + 'static {
+    /// Creates an empty file. This runs on a thread that may block.
     ///
     /// # Errors
     ///
-    /// Any error that prevents creating the image. The snapshot is then rejected.
-    fn create(&self) -> io::Result<Box<dyn ImageFile>>;
+    /// Any error that prevents creating the file. The snapshot is then rejected.
+    fn create(&self) -> io::Result<Box<dyn SnapshotFile>>;
 }
 
-/// Image that is being received. If it is dropped before [`ImageFile::keep`], nothing remains.
-pub trait ImageFile: Send {
-    /// Appends bytes to the image.
+/// Snapshot that is being received. If it is dropped before [`SnapshotFile::keep`], nothing remains.
+pub trait SnapshotFile: Send {
+    /// Appends bytes to the file.
     ///
     /// # Errors
     ///
@@ -211,10 +211,10 @@ pub trait ImageFile: Send {
         SnapshotFormat::Image
     }
 
-    /// Makes the image durable for this index and returns its path. An existing image with the same index is kept.
+    /// Makes the file durable for this index and returns its path. An existing file with the same index is kept.
     ///
     /// # Errors
     ///
-    /// Any error that prevents making the image durable. Nothing remains in this case.
+    /// Any error that prevents making the file durable. Nothing remains in this case.
     fn keep(self: Box<Self>, index: u64) -> io::Result<PathBuf>;
 }

@@ -19,7 +19,7 @@ use crate::metrics::PeerStatus;
 use crate::peer::{Peer, Remote};
 use crate::shared::Shared;
 use crate::url::PeerUrl;
-use crate::{Config, Error, ImageSource, ImageStore, PeerMetrics, Receiver, Service};
+use crate::{Config, Error, PeerMetrics, Receiver, Service, SnapshotSource, SnapshotStore};
 
 /// Maximum number of members that get responses although they are not known from the log yet.
 const REMOTES_MAX: usize = 16;
@@ -38,9 +38,9 @@ pub struct Parts {
     /// Handles requests from other members.
     pub service: Arc<dyn Service>,
     /// Provides the images for outgoing snapshots.
-    pub images: Arc<dyn ImageSource>,
+    pub images: Arc<dyn SnapshotSource>,
     /// Stores the images of received snapshots.
-    pub store: Arc<dyn ImageStore>,
+    pub store: Arc<dyn SnapshotStore>,
 }
 
 impl Transport {

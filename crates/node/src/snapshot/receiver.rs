@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use quorate_core::{IncomingImage, RowDecoder, Stores, received_file};
+use quorate_core::{IncomingImage, RowDecoder, Stores, rows_file};
 use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::raftpb::Message;
-use quorate_transport::{ImageFile, ImageStore, SnapshotFormat};
+use quorate_transport::{SnapshotFile, SnapshotFormat, SnapshotStore};
 
 use super::SnapshotDir;
 use super::incoming_rows::IncomingRows;
@@ -96,7 +96,7 @@ impl SnapshotReceiver {
     pub(super) fn accept(&self, message: &mut Message, image: &Path) -> Result<(), String> {
         let result = self.snapshot_dir.match_metadata(message, image);
         if result.is_err() && SnapshotDir::is_database(image) {
-            let belongs_to = |of: u64| image.ends_with(received_file(of));
+            let belongs_to = |of: u64| image.ends_with(rows_file(of));
             drop(self.key_index.lock().take_if(|(of, _)| belongs_to(*of)));
             // The next start removes a file that is left.
             let _ = self.snapshot_dir.disk.remove_file(image);
@@ -196,8 +196,8 @@ impl SnapshotReceiver {
     }
 }
 
-impl ImageStore for SnapshotReceiver {
-    fn create(&self) -> io::Result<Box<dyn ImageFile>> {
+impl SnapshotStore for SnapshotReceiver {
+    fn create(&self) -> io::Result<Box<dyn SnapshotFile>> {
         Ok(Box::new(IncomingSnapshot {
             payload: Payload::Unknown(Vec::new()),
             transfer: self.transfers.fetch_add(1, Ordering::Relaxed),
@@ -238,7 +238,7 @@ impl IncomingSnapshot {
     }
 }
 
-impl ImageFile for IncomingSnapshot {
+impl SnapshotFile for IncomingSnapshot {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.payload {
             Payload::Unknown(begin) => {

@@ -15,7 +15,7 @@ use quorate_backend::ReadTxn;
 use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{BboltSizer, ImageError, MemberStatus, RowEncoder, SnapshotSource};
 use quorate_proto::MemberId;
-use quorate_transport::{ImageSource, OpenedImage, SnapshotFormat};
+use quorate_transport::{ImageSource, OpenedSnapshot, SnapshotFormat};
 use tracing::Span;
 
 use crate::error::Failure;
@@ -78,7 +78,7 @@ impl PendingSnapshots {
         &self,
         index: u64,
         measure: fn(ReadTxn) -> BboltSizer,
-    ) -> io::Result<OpenedImage> {
+    ) -> io::Result<OpenedSnapshot> {
         let mut measure = measure(self.take(index)?);
         let mut throttle = self.new_throttle();
         let failed = |e: ImageError| {
@@ -87,7 +87,7 @@ impl PendingSnapshots {
         };
         while throttle.run(|| measure.step()).map_err(failed)? {}
         let stream = measure.finish().map_err(failed)?;
-        Ok(OpenedImage {
+        Ok(OpenedSnapshot {
             form: SnapshotFormat::Image,
             bytes: Some(stream.image_bytes()),
             body: Box::new(ThrottledReader {
@@ -109,12 +109,12 @@ impl PendingSnapshots {
 }
 
 impl ImageSource for PendingSnapshots {
-    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedImage> {
+    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedSnapshot> {
         if !takes_rows {
             return self.open_image(index, BboltSizer::new);
         }
         let stream = RowEncoder::new(self.take(index)?);
-        Ok(OpenedImage {
+        Ok(OpenedSnapshot {
             form: SnapshotFormat::Rows,
             bytes: None,
             body: Box::new(ThrottledReader {
@@ -126,7 +126,7 @@ impl ImageSource for PendingSnapshots {
     }
 
     /// Opens an image that also has the running digest, for a Quorate member that has failed to take rows.
-    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedImage> {
+    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedSnapshot> {
         self.open_image(index, BboltSizer::for_member)
     }
 }

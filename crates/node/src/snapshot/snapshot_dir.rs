@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use quorate_backend::{Backend, Table};
 use quorate_core::{
-    BatchPipeline, Cluster, ClusterMember, ImageError, RECEIVED_SUFFIX, Sequential, image_file,
-    install_image_with, install_received, received_file, rename_received,
-    rename_received_for_removal, update_snapshot_metadata,
+    BatchPipeline, Cluster, ClusterMember, ImageError, ROWS_SUFFIX, Sequential, image_file,
+    install_image_with, install_rows, rename_received, rename_received_for_removal, rows_file,
+    update_snapshot_metadata,
 };
 use quorate_disk::Disk;
 use quorate_proto::raftpb::{ConfState, Message};
@@ -70,7 +70,7 @@ impl SnapshotDir {
         index: u64,
         pipeline: &mut dyn BatchPipeline,
     ) -> Result<Backend, ImageError> {
-        if let Some(backend) = install_received(&self.disk, &self.snap_dir, index, self.options)? {
+        if let Some(backend) = install_rows(&self.disk, &self.snap_dir, index, self.options)? {
             return Ok(backend);
         }
         install_image_with(&self.disk, &self.snap_dir, index, self.options, pipeline)
@@ -82,7 +82,7 @@ impl SnapshotDir {
             let exists = self.disk.exists(&self.snap_dir.join(name));
             exists.unwrap_or(false)
         };
-        if has(received_file(index)) {
+        if has(rows_file(index)) {
             Some(SnapshotFormat::Rows)
         } else {
             has(image_file(index)).then_some(SnapshotFormat::Image)
@@ -110,7 +110,7 @@ impl SnapshotDir {
     /// Returns true if a received file is a database that was built from rows. Such a file never replaces an existing
     /// one, so it belongs to a single transfer. An image may have existed before, and still be needed.
     pub fn is_database(path: &Path) -> bool {
-        path.to_string_lossy().ends_with(RECEIVED_SUFFIX)
+        path.to_string_lossy().ends_with(ROWS_SUFFIX)
     }
 
     /// Renames the received files of a snapshot that is no longer needed. Returns the new paths, which the caller

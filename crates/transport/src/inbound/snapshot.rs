@@ -1,4 +1,4 @@
-//! Receives snapshots: a raft message, followed by the database image or its replacement, which goes to an [`ImageStore`].
+//! Receives snapshots: a raft message, followed by the database image or its replacement, which goes to an [`SnapshotStore`].
 //!
 //! [`receive`] handles the leader's request. It writes the bytes to a new file of the store, makes it durable, and passes the
 //! message and the file to [`Receiver::snapshot`](crate::Receiver::snapshot). Only then does the leader get its response. In the
@@ -22,7 +22,7 @@ use crate::codec::{Decoder, StreamKind};
 use crate::headers::{CLUSTER_ID, SERVER_FROM, TRAILING, checksum_in, id_in};
 use crate::metrics::{Counters, Gauge};
 use crate::shared::Shared;
-use crate::{Error, ImageStore, SnapshotFormat};
+use crate::{Error, SnapshotFormat, SnapshotStore};
 
 /// Maximum size in bytes of the message before an image.
 ///
@@ -293,7 +293,7 @@ async fn store(
 /// Writes the queued chunks to a new image and makes it durable for the raft index `index`. Returns its path and format. Blocks
 /// the thread. Fails if the image is empty or the queue closes before `End`.
 fn write(
-    images: &dyn ImageStore,
+    images: &dyn SnapshotStore,
     mut queue: mpsc::Receiver<WriteCommand>,
     index: u64,
 ) -> io::Result<(PathBuf, SnapshotFormat)> {

@@ -1,7 +1,7 @@
 //! Sends snapshots: a raft message, followed by the database image or its replacement, which is read while it is sent.
 //!
 //! [`Transport::send`](crate::Transport::send) passes each `MsgSnap` to [`SnapshotSender::send`]. Its task chooses the format,
-//! opens the state at the message's index with the [`ImageSource`](crate::ImageSource) (`node/src/snapshot/sender.rs`), and
+//! opens the state at the message's index with the [`SnapshotSource`](crate::SnapshotSource) (`node/src/snapshot/sender.rs`), and
 //! posts both to `/raft/snapshot`. The follower's transport receives that request (`inbound/snapshot.rs`).
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,7 +28,7 @@ use crate::metrics::Gauge;
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
 use crate::timeout::{TimeLimit, timeout};
-use crate::traits::{OpenedImage, SnapshotFormat};
+use crate::traits::{OpenedSnapshot, SnapshotFormat};
 use crate::url::PeerUrl;
 
 /// Size in bytes of the chunks in which an image is read.
@@ -162,13 +162,13 @@ async fn post(
         (false, true) => images.open_image_for_quorate(index),
         _ => images.open(index, takes_rows),
     };
-    let ImageReadAhead {
+    let ReadAhead {
         form,
         bytes,
         pieces: queue,
         bytes_read: read,
         ended,
-    } = ImageReadAhead::begin(open).await?;
+    } = ReadAhead::begin(open).await?;
     // An etcd member would store the checksum as a part of the image. This is checked again, because the peer may have requested
     // checksums while the image was being opened.
     let checksummed = takes_checksums();
@@ -221,7 +221,7 @@ async fn post(
 }
 
 /// Image that is read ahead by a separate thread.
-struct ImageReadAhead {
+struct ReadAhead {
     form: SnapshotFormat,
     bytes: Option<u64>,
     pieces: mpsc::Receiver<io::Result<Bytes>>,
@@ -231,11 +231,11 @@ struct ImageReadAhead {
     ended: oneshot::Receiver<()>,
 }
 
-impl ImageReadAhead {
+impl ReadAhead {
     /// Opens the image on a new thread, which reads it ahead. If the receiver of the chunks is dropped, the thread stops at the
     /// next chunk.
     async fn begin(
-        open: impl FnOnce() -> io::Result<OpenedImage> + Send + 'static,
+        open: impl FnOnce() -> io::Result<OpenedSnapshot> + Send + 'static,
     ) -> Result<Self, Error> {
         let read = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&read);
@@ -247,7 +247,7 @@ impl ImageReadAhead {
             let _end = end;
             // If the caller no longer waits, both the image and the error are dropped.
             match open() {
-                Ok(OpenedImage { form, bytes, body }) => {
+                Ok(OpenedSnapshot { form, bytes, body }) => {
                     if opened.send(Ok((form, bytes))).is_ok() {
                         read_image(bytes, body, &pieces, &count);
                     }

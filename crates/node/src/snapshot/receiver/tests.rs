@@ -95,7 +95,7 @@ fn row_snapshot_becomes_database_with_key_index_and_image_is_stored() {
     let fixture = Fixture::new();
     let (rows_sent, sent) = state(FIRST);
     let path = fixture.receive(&sent, FIRST - 3).unwrap();
-    assert_eq!(path, Path::new(SNAP_DIR).join(received_file(FIRST)));
+    assert_eq!(path, Path::new(SNAP_DIR).join(rows_file(FIRST)));
     let position = fixture
         .receiver
         .snapshot_dir
@@ -118,7 +118,7 @@ fn row_snapshot_becomes_database_with_key_index_and_image_is_stored() {
     assert_eq!(path.parent(), Some(Path::new(SNAP_DIR)));
     assert!(fixture.disk.peek(&path).unwrap() == with_trailing_hash(&image));
     assert!(fixture.receiver.take_index(SECOND).is_none());
-    assert_eq!(fixture.received_databases(), [received_file(FIRST)]);
+    assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
     fixture.assert_measured(2, 2);
 }
 
@@ -210,7 +210,7 @@ fn new_row_snapshot_aborts_earlier_row_snapshot_but_no_image() {
     drop(older);
     newer.append(&second[100..]).unwrap();
     newer.keep(SECOND).unwrap();
-    assert_eq!(fixture.received_databases(), [received_file(SECOND)]);
+    assert_eq!(fixture.received_databases(), [rows_file(SECOND)]);
     assert!(fixture.receiver.take_index(SECOND).is_some());
     image.append(b"more").unwrap();
     assert!(image.keep(9).is_ok(), "images do not mind");
@@ -223,20 +223,16 @@ fn key_index_is_used_only_with_its_own_database() {
     fixture.receive(&first, FIRST).unwrap();
     // The existing database belongs to an earlier transfer, and the index belongs to that database.
     let refused = fixture.receive(&first, FIRST).unwrap_err().to_string();
-    assert!(refused.contains(&received_file(FIRST)), "{refused}");
-    assert_eq!(fixture.received_databases(), [received_file(FIRST)]);
+    assert!(refused.contains(&rows_file(FIRST)), "{refused}");
+    assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
     assert!(fixture.receiver.take_index(FIRST).is_some());
 
     fixture.receive(&second, SECOND).unwrap();
     assert!(fixture.receiver.take_index(FIRST).is_none());
     fixture.receiver.discard_received(SECOND);
     assert!(fixture.receiver.take_index(SECOND).is_none());
-    assert!(
-        !fixture
-            .received_databases()
-            .contains(&received_file(SECOND))
-    );
-    while fixture.received_databases() != [received_file(FIRST)] {
+    assert!(!fixture.received_databases().contains(&rows_file(SECOND)));
+    while fixture.received_databases() != [rows_file(FIRST)] {
         thread::yield_now();
     }
 
@@ -255,7 +251,7 @@ fn key_index_is_used_only_with_its_own_database() {
     };
     fixture.receiver.accept(&mut message, &path).unwrap_err();
     assert!(fixture.receiver.take_index(SECOND).is_none());
-    assert_eq!(fixture.received_databases(), [received_file(FIRST)]);
+    assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
 }
 
 #[test]

@@ -259,10 +259,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::PeerSnapshot(message) if !self.snapshot_receiver.has_received(&message) => {}
             Event::PeerSnapshot(message) => self.member.handle_messages(vec![*message]),
             Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
-            Event::SnapshotSent { id, ok } => {
-                self.peers.pending_snapshots.remove(id);
-                self.member.handle_snapshot_sent(id, ok);
-            }
+            Event::SnapshotSent { id, ok } => self.member.handle_snapshot_sent(id, ok),
             Event::Unreachable(id) => self.member.handle_unreachable(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
             Event::MemberQuotas(reports) => self.member.handle_member_quotas(&reports),

@@ -157,4 +157,6 @@ pub use traits::{
     BoxFuture, HashKv, OpenedSnapshot, Receiver, Service, SnapshotFile, SnapshotFormat,
     SnapshotSource, SnapshotStore, TimeToLive, Versions,
 };
+#[doc(hidden)]
+pub use traits::{OpenSnapshot, WantedData};
 pub use transport::{Parts, Transport};

@@ -7,11 +7,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 
 use crate::Error;
+use crate::OpenSnapshot;
 use crate::codec::StreamKind;
 use crate::metrics::PeerStatus;
 use crate::outbound::{
     LeaseRequest, LeaseTtl, PIPELINE_CONNECTIONS, PendingLeaseRequest, Pipeline, SnapshotSender,
-    lease_queue, run_lease_batches, run_pipeline, run_probe, run_stream,
+    lease_queue, open_from_source, run_lease_batches, run_pipeline, run_probe, run_stream,
 };
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
@@ -108,7 +109,10 @@ impl Peer {
         let mut others = Vec::new();
         for message in messages {
             match message.r#type() {
-                MessageType::MsgSnap => self.snapshot_sender.send(shared, &self.state, message),
+                MessageType::MsgSnap => {
+                    let open = open_from_source(shared, &message);
+                    self.send_snapshot(shared, message, open);
+                }
                 MessageType::MsgApp => appends.push(message),
                 _ => others.push(message),
             }
@@ -134,6 +138,14 @@ impl Peer {
                 "dropped internal Raft message since sending buffer is full"
             );
             self.state.report_lost(dropped);
+        }
+    }
+
+    /// Starts the transfer of a snapshot whose data `open` opens.
+    pub(crate) fn send_snapshot(&self, shared: &Arc<Shared>, message: Message, open: OpenSnapshot) {
+        if !self.state.is_paused() {
+            self.snapshot_sender
+                .send(shared, &self.state, message, open);
         }
     }
 

@@ -177,6 +177,22 @@ impl fmt::Display for SnapshotFormat {
     }
 }
 
+/// Data that the receiver of an outgoing snapshot takes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WantedData {
+    /// Rows, or an image.
+    Rows,
+    /// An image, which may have rows that members of etcd do not know.
+    ImageForQuorate,
+    /// An image with exactly the rows that etcd has.
+    ImageForEtcd,
+}
+
+/// Opens the data of one outgoing snapshot. It runs on a separate thread, which also reads the data.
+#[doc(hidden)]
+pub type OpenSnapshot = Box<dyn FnOnce(WantedData) -> io::Result<OpenedSnapshot> + Send>;
+
 /// Snapshot that is ready to be read.
 pub struct OpenedSnapshot {
     /// Format of the snapshot. It appears in log messages.

@@ -19,7 +19,9 @@ use crate::metrics::PeerStatus;
 use crate::peer::{Peer, Remote};
 use crate::shared::Shared;
 use crate::url::PeerUrl;
-use crate::{Config, Error, PeerMetrics, Receiver, Service, SnapshotSource, SnapshotStore};
+use crate::{
+    Config, Error, OpenSnapshot, PeerMetrics, Receiver, Service, SnapshotSource, SnapshotStore,
+};
 
 /// Maximum number of members that get responses although they are not known from the log yet.
 const REMOTES_MAX: usize = 16;
@@ -117,6 +119,18 @@ impl Transport {
             let to = last.to();
             let first = messages.partition_point(|message| message.to() < to);
             self.send_to(MemberId(to), messages.split_off(first));
+        }
+    }
+
+    /// Sends a `MsgSnap` like [`Transport::send`], but opens its data with `open` and not with [`Parts::images`].
+    #[doc(hidden)]
+    pub fn send_snapshot(&self, message: Message, open: OpenSnapshot) {
+        let to = MemberId(message.to());
+        let peer = self.shared.peers.read().get(&to).cloned();
+        match peer {
+            Some(peer) => peer.send_snapshot(&self.shared, message, open),
+            // Only peers get snapshots, so this reports a failure.
+            None => self.send_to(to, vec![message]),
         }
     }
 

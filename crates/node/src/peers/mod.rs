@@ -16,9 +16,10 @@ use std::time::Instant;
 
 use quorate_core::{Actions, PeerChange};
 use quorate_proto::MemberId;
+use quorate_proto::raftpb::{Message, MessageType};
 use quorate_transport::Transport;
 
-use crate::snapshot::PendingSnapshots;
+use crate::snapshot::SnapshotEncoder;
 
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
@@ -29,7 +30,7 @@ pub(crate) use version_and_hash_checks::Monitor;
 /// Parts of the peer connections that the raft loop uses.
 pub(crate) struct PeerConnections {
     pub(crate) transport: Transport,
-    pub(crate) pending_snapshots: PendingSnapshots,
+    pub(crate) snapshot_encoder: SnapshotEncoder,
     pub(crate) monitor: Monitor,
     /// Keeps the monitor for the requests of other members. Their service has only a weak reference, since the monitor
     /// refers to it through the transport.
@@ -39,15 +40,20 @@ pub(crate) struct PeerConnections {
 }
 
 impl PeerConnections {
-    /// Executes the actions that concern other members: changes peers, stores the states of snapshots, sends messages
+    /// Executes the actions that concern other members: changes peers, sends snapshots and other messages,
     /// and requests versions. Removed peers are dropped after the messages are sent.
     pub(crate) fn perform(&self, actions: &mut Actions) {
         let removed = actions.take_removed_peers();
         for change in std::mem::take(&mut actions.peers) {
             self.apply_peer_change(change);
         }
-        for source in std::mem::take(&mut actions.images) {
-            self.pending_snapshots.insert(source);
+        if !actions.images.is_empty() {
+            let is_snapshot = |message: &mut Message| message.r#type() == MessageType::MsgSnap;
+            let messages = actions.send.extract_if(.., is_snapshot);
+            for (message, source) in messages.zip(actions.images.drain(..)) {
+                let open = self.snapshot_encoder.opener(source.state);
+                self.transport.send_snapshot(message, open);
+            }
         }
         if !actions.send.is_empty() {
             self.transport.send(std::mem::take(&mut actions.send));
@@ -65,14 +71,11 @@ impl PeerConnections {
             PeerChange::Add { id, urls } => self.transport.add_peer(*id, urls),
             PeerChange::Update { id, urls } => self.transport.update_peer(*id, urls),
             PeerChange::Remove { id } => {
-                // A sender that stops with its connection does not report the result of its snapshot.
                 self.transport.remove_peer(*id);
-                self.pending_snapshots.remove(*id);
                 Ok(())
             }
             PeerChange::Clear => {
                 self.transport.clear_peers();
-                self.pending_snapshots.clear();
                 Ok(())
             }
         };

@@ -21,7 +21,7 @@ use crate::crate_options::ms;
 use crate::error::StartError;
 use crate::local_client::LocalClient;
 use crate::queue::Queue;
-use crate::snapshot::{PendingSnapshots, SnapshotReceiver};
+use crate::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
 use crate::version;
 use crate::workers::Workers;
 
@@ -50,7 +50,7 @@ pub(crate) struct StartArgs<'a> {
 /// Returns an error if they cannot be started, or if the initial corruption check fails.
 pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> {
     let view = args.handles.view.clone();
-    let pending_snapshots = PendingSnapshots::new(view.clone(), args.queue.clone());
+    let snapshot_encoder = SnapshotEncoder::new(view.clone(), args.queue.clone());
     let election_ms = ms(args.config.election_timeout());
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
     let shared_monitor = Arc::new(OnceLock::new());
@@ -76,7 +76,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
             timeout,
             members_at_join: args.remotes.into(),
         }),
-        images: Arc::new(pending_snapshots.clone()),
+        images: Arc::new(NoSource),
         store: Arc::new(args.snapshot_receiver.clone()),
     };
     let transport = Transport::start_with_tls(
@@ -114,7 +114,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
     start_checks(args.config, &monitor, args.is_new).inspect_err(|_| transport.stop())?;
     Ok(PeerConnections {
         transport,
-        pending_snapshots,
+        snapshot_encoder,
         monitor,
         _service_monitor: shared_monitor,
         clock_zero: args.clock.instant_of(0),

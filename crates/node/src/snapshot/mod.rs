@@ -11,5 +11,5 @@ mod sender;
 mod snapshot_dir;
 
 pub(crate) use receiver::SnapshotReceiver;
-pub(crate) use sender::PendingSnapshots;
+pub(crate) use sender::{NoSource, SnapshotEncoder};
 pub use snapshot_dir::SnapshotDir;

@@ -1,85 +1,68 @@
-//! The leader's side of a snapshot: holds the state of the database until the transport reads it, and encodes it.
+//! The leader's side of a snapshot: encodes the database for the transport.
 //!
-//! 1. `PeerConnections::perform` puts each read transaction of the member's `Actions::images` into [`PendingSnapshots`]. Then it
-//!    hands the `MsgSnap` to the transport, like any other message. The transaction does not see later writes.
-//! 2. The transport (`transport/src/outbound/snapshot.rs`) calls `open` with the message's index, on the thread `image`. It reads
-//!    the encoded bytes while it sends them.
-use std::collections::BTreeMap;
+//! 1. `PeerConnections::perform` hands each `MsgSnap` to the transport, with its read transaction from the member's
+//!    `Actions::images`. The transaction does not see later writes.
+//! 2. The transport (`transport/src/outbound/snapshot.rs`) calls `open` on the thread `image`. It reads the encoded bytes while it
+//!    sends them.
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use quorate_backend::ReadTxn;
 use quorate_background::{Throttle, lower_thread_priority};
-use quorate_core::{BboltSizer, ImageError, MemberStatus, RowEncoder, SnapshotSource};
-use quorate_proto::MemberId;
-use quorate_transport::{ImageSource, OpenedSnapshot, SnapshotFormat};
+use quorate_core::{BboltSizer, ImageError, MemberStatus, RowEncoder};
+use quorate_transport::{OpenSnapshot, OpenedSnapshot, SnapshotFormat, SnapshotSource, WantedData};
 use tracing::Span;
 
 use crate::error::Failure;
 use crate::queue::{Event, Queue};
 
-/// Holds the database state of each outgoing snapshot, until it is read or a newer one for the same member replaces it.
-/// Cheap to clone.
+/// Encodes outgoing snapshots. Cheap to clone.
 ///
-/// A state keeps pages and memtables of the backend in use, so there is at most one per member. If one cannot be read, this
-/// member stops: its database returns nothing more until it is opened again. A leader that continued without it could
-/// not help followers that need a snapshot. With only a damaged value, it passes on its leadership instead.
+/// A read transaction keeps pages and memtables of the backend in use. The transport has at most one transfer for each member,
+/// and drops the transaction with it. If one cannot be read, this member stops: its database returns nothing more until it is
+/// opened again. A leader that continued without it could not help followers that need a snapshot. With only a damaged value,
+/// it passes on its leadership instead.
 #[derive(Clone)]
-pub(crate) struct PendingSnapshots {
-    by_member: Arc<Mutex<BTreeMap<MemberId, SnapshotSource>>>,
+pub(crate) struct SnapshotEncoder {
     view: Arc<MemberStatus>,
     queue: Queue,
 }
 
-impl PendingSnapshots {
-    /// Creates an empty collection. `view` shows when reading a state must pause for the member's other work.
+impl SnapshotEncoder {
+    /// Creates an encoder. `view` shows when reading must pause for the member's other work.
     pub(crate) fn new(view: Arc<MemberStatus>, queue: Queue) -> Self {
-        Self {
-            by_member: Arc::default(),
-            view,
-            queue,
+        Self { view, queue }
+    }
+
+    /// Returns the function with which the transport opens the snapshot that `txn` reads.
+    pub(crate) fn opener(&self, txn: ReadTxn) -> OpenSnapshot {
+        let this = self.clone();
+        Box::new(move |wanted| this.open(txn, wanted))
+    }
+
+    /// Returns a throttled reader of a snapshot. Lowers the priority of the calling thread, which then reads it.
+    fn open(&self, txn: ReadTxn, wanted: WantedData) -> io::Result<OpenedSnapshot> {
+        lower_thread_priority();
+        match wanted {
+            WantedData::Rows => Ok(OpenedSnapshot {
+                form: SnapshotFormat::Rows,
+                bytes: None,
+                body: Box::new(ThrottledReader {
+                    stream: RowEncoder::new(txn),
+                    throttle: self.new_throttle(),
+                    queue: self.queue.clone(),
+                }),
+            }),
+            // This image also has the running digest.
+            WantedData::ImageForQuorate => self.open_image(BboltSizer::for_member(txn)),
+            WantedData::ImageForEtcd => self.open_image(BboltSizer::new(txn)),
         }
     }
 
-    /// Stores the state for a snapshot until the sender reads it.
-    pub(crate) fn insert(&self, source: SnapshotSource) {
-        self.by_member.lock().insert(source.to, source);
-    }
-
-    /// Drops the state for a member whose snapshot was sent or abandoned.
-    pub(crate) fn remove(&self, id: MemberId) {
-        self.by_member.lock().remove(&id);
-    }
-
-    /// Drops all states.
-    pub(crate) fn clear(&self) {
-        self.by_member.lock().clear();
-    }
-
-    /// Removes and returns the state of a snapshot at `index`, or fails with `NotFound`. Lowers the priority of the
-    /// calling thread, which then reads the state.
-    fn take(&self, index: u64) -> io::Result<ReadTxn> {
-        lower_thread_priority();
-        let mut pending = self.by_member.lock();
-        let found = pending.iter().find(|(_, s)| s.index == index);
-        let found = found.map(|(id, _)| *id);
-        let source = found.and_then(|id| pending.remove(&id)).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::NotFound, "the snapshot's state is gone")
-        })?;
-        Ok(source.state)
-    }
-
-    /// Measures the state of the snapshot at `index` with the sizer that `measure` creates, and returns a throttled
-    /// reader of its image.
-    fn open_image(
-        &self,
-        index: u64,
-        measure: fn(ReadTxn) -> BboltSizer,
-    ) -> io::Result<OpenedSnapshot> {
-        let mut measure = measure(self.take(index)?);
+    /// Measures an image, and returns a throttled reader of it.
+    fn open_image(&self, mut measure: BboltSizer) -> io::Result<OpenedSnapshot> {
         let mut throttle = self.new_throttle();
         let failed = |e: ImageError| {
             stop_if_unreadable(&self.queue, &e);
@@ -108,26 +91,12 @@ impl PendingSnapshots {
     }
 }
 
-impl ImageSource for PendingSnapshots {
-    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedSnapshot> {
-        if !takes_rows {
-            return self.open_image(index, BboltSizer::new);
-        }
-        let stream = RowEncoder::new(self.take(index)?);
-        Ok(OpenedSnapshot {
-            form: SnapshotFormat::Rows,
-            bytes: None,
-            body: Box::new(ThrottledReader {
-                stream,
-                throttle: self.new_throttle(),
-                queue: self.queue.clone(),
-            }),
-        })
-    }
+/// Source for a `MsgSnap` that comes without its data. A node sends none.
+pub(crate) struct NoSource;
 
-    /// Opens an image that also has the running digest, for a Quorate member that has failed to take rows.
-    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedSnapshot> {
-        self.open_image(index, BboltSizer::for_member)
+impl SnapshotSource for NoSource {
+    fn open(&self, _: u64, _: bool) -> io::Result<OpenedSnapshot> {
+        Err(io::Error::other("the snapshot has no data"))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Sends snapshots: a raft message, followed by the database image or its replacement, which is read while it is sent.
 //!
-//! [`Transport::send`](crate::Transport::send) passes each `MsgSnap` to [`SnapshotSender::send`]. Its task chooses the format,
-//! opens the state at the message's index with the [`SnapshotSource`](crate::SnapshotSource) (`node/src/snapshot/sender.rs`), and
-//! posts both to `/raft/snapshot`. The follower's transport receives that request (`inbound/snapshot.rs`).
+//! The transport passes each `MsgSnap` to [`SnapshotSender::send`], with the function that opens its data
+//! (`node/src/snapshot/sender.rs`). Its task chooses the format, opens the data, and posts both to `/raft/snapshot`. The
+//! follower's transport receives that request (`inbound/snapshot.rs`).
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -28,7 +28,7 @@ use crate::metrics::Gauge;
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
 use crate::timeout::{TimeLimit, timeout};
-use crate::traits::{OpenedSnapshot, SnapshotFormat};
+use crate::traits::{OpenSnapshot, OpenedSnapshot, SnapshotFormat, WantedData};
 use crate::url::PeerUrl;
 
 /// Size in bytes of the chunks in which an image is read.
@@ -61,7 +61,13 @@ struct OutgoingSnapshot {
 impl SnapshotSender {
     /// Starts sending a snapshot. A running transfer from an earlier term is aborted, because the peer would reject it. If any
     /// other transfer is running, the new snapshot is reported as failed instead.
-    pub(crate) fn send(&self, shared: &Arc<Shared>, peer: &Arc<PeerState>, message: Message) {
+    pub(crate) fn send(
+        &self,
+        shared: &Arc<Shared>,
+        peer: &Arc<PeerState>,
+        message: Message,
+        open: OpenSnapshot,
+    ) {
         let mut last = self.last.lock();
         let is_under_way = |sending: &&OutgoingSnapshot| sending.in_progress.strong_count() > 0;
         if let Some(sending) = last.as_ref().filter(is_under_way) {
@@ -75,7 +81,13 @@ impl SnapshotSender {
         }
         let under_way = Arc::new(());
         let (term, in_progress) = (message.term(), Arc::downgrade(&under_way));
-        let sending = transfer(Arc::clone(shared), Arc::clone(peer), message, under_way);
+        let sending = transfer(
+            Arc::clone(shared),
+            Arc::clone(peer),
+            message,
+            open,
+            under_way,
+        );
         *last = Some(OutgoingSnapshot {
             term,
             in_progress,
@@ -92,6 +104,16 @@ impl SnapshotSender {
     }
 }
 
+/// Returns the function that opens the data of a message with the transport's [`SnapshotSource`](crate::SnapshotSource).
+pub(crate) fn open_from_source(shared: &Shared, message: &Message) -> OpenSnapshot {
+    let (source, index) = (Arc::clone(&shared.images), message.snapshot_index());
+    Box::new(move |wanted| match wanted {
+        WantedData::Rows => source.open(index, true),
+        WantedData::ImageForQuorate => source.open_image_for_quorate(index),
+        WantedData::ImageForEtcd => source.open(index, false),
+    })
+}
+
 /// Sends one snapshot and reports the result to raft.
 ///
 /// `under_way` is the caller's guard against a second transfer to this peer. It is dropped before the report, because
@@ -100,12 +122,18 @@ impl SnapshotSender {
 /// # Cancel safety
 ///
 /// Cancel safe for the peer, which discards the incomplete snapshot. Raft gets no report in this case.
-async fn transfer(shared: Arc<Shared>, peer: Arc<PeerState>, message: Message, under_way: Arc<()>) {
+async fn transfer(
+    shared: Arc<Shared>,
+    peer: Arc<PeerState>,
+    message: Message,
+    open: OpenSnapshot,
+    under_way: Arc<()>,
+) {
     let began = Instant::now();
     let inflight = Gauge::increment(&peer.counters, |counters| &counters.snapshots_being_sent);
     let index = message.snapshot_index();
     let url = peer.picker.pick();
-    let sent = post(&shared, &peer, &url, message).await;
+    let sent = post(&shared, &peer, &url, message, open).await;
     peer.record_snapshot_result(sent.is_ok());
     drop(inflight);
     drop(under_way);
@@ -151,16 +179,17 @@ async fn post(
     peer: &PeerState,
     url: &PeerUrl,
     message: Message,
+    open: OpenSnapshot,
 ) -> Result<SentSnapshot, Error> {
     let index = message.snapshot_index();
     let takes_checksums = || shared.config.checksums && peer.takes_checksums();
     let takes_rows = takes_checksums() && !peer.snapshot_failed();
     // Only Quorate members request checksums.
     let to_quorate = peer.takes_checksums();
-    let images = Arc::clone(&shared.images);
-    let open = move || match (takes_rows, to_quorate) {
-        (false, true) => images.open_image_for_quorate(index),
-        _ => images.open(index, takes_rows),
+    let wanted = match (takes_rows, to_quorate) {
+        (true, _) => WantedData::Rows,
+        (false, true) => WantedData::ImageForQuorate,
+        (false, false) => WantedData::ImageForEtcd,
     };
     let ReadAhead {
         form,
@@ -168,7 +197,7 @@ async fn post(
         pieces: queue,
         bytes_read: read,
         ended,
-    } = ReadAhead::begin(open).await?;
+    } = ReadAhead::begin(move || open(wanted)).await?;
     // An etcd member would store the checksum as a part of the image. This is checked again, because the peer may have requested
     // checksums while the image was being opened.
     let checksummed = takes_checksums();

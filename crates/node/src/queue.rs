@@ -20,6 +20,7 @@ use quorate_proto::raftpb::Message;
 use quorate_wal::Synced;
 
 use crate::error::Failure;
+use crate::snapshot::ReceivedSnapshot;
 
 /// Largest number of submissions in the queue.
 const MAX_SUBMISSIONS: usize = 100_000;
@@ -55,7 +56,7 @@ pub(crate) enum Event {
         term: u64,
     },
     /// A leader sent a snapshot. Its data is stored durably under the index of the message.
-    PeerSnapshot(Box<Message>),
+    PeerSnapshot(Box<ReceivedSnapshot>),
     /// The image of the snapshot with this index was rejected. It may have been received before, and still be needed.
     SnapshotRejected(u64),
     /// A snapshot for a member has arrived, or never will.

@@ -255,9 +255,9 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Flushed => self.member.handle_flushed(),
             Event::Compacted => self.member.handle_compacted(),
             Event::SnapshotSaved { index, term } => self.member.handle_snapshot_saved(index, term),
-            // The files of this snapshot were removed meanwhile, so the message is dropped. The leader sends it again.
-            Event::PeerSnapshot(message) if !self.snapshot_receiver.has_received(&message) => {}
-            Event::PeerSnapshot(message) => self.member.handle_messages(vec![*message]),
+            Event::PeerSnapshot(snapshot) => {
+                self.snapshot_receiver.pass_to(&mut self.member, *snapshot)
+            }
             Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
             Event::SnapshotSent { id, ok } => self.member.handle_snapshot_sent(id, ok),
             Event::Unreachable(id) => self.member.handle_unreachable(id),
@@ -424,7 +424,8 @@ impl<O: ReplySink> RaftLoop<O> {
             self.disk_threads.wal.send(WalCommand::Release(index));
         }
         if let Some(install) = actions.install {
-            self.snapshot_receiver.install(install.index);
+            let key_index = self.member.take_key_index(install);
+            self.snapshot_receiver.install(install.index, key_index);
         }
         for index in actions.unused_images {
             self.snapshot_receiver.discard_received(index);

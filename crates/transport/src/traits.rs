@@ -233,4 +233,16 @@ pub trait SnapshotFile: Send {
     ///
     /// Any error that prevents making the file durable. Nothing remains in this case.
     fn keep(self: Box<Self>, index: u64) -> io::Result<PathBuf>;
+
+    /// Keeps the file, and passes it to the receiver with its message. A store may pass on more than the path.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Self::keep`].
+    #[doc(hidden)]
+    fn deliver(self: Box<Self>, message: Message, receiver: &dyn Receiver) -> io::Result<()> {
+        let path = self.keep(message.snapshot_index())?;
+        receiver.snapshot(message, path);
+        Ok(())
+    }
 }

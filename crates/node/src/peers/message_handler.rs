@@ -24,7 +24,7 @@ impl Receiver for PeerMessageHandler {
     }
 
     fn snapshot(&self, message: Message, image: PathBuf) {
-        self.snapshot_receiver.receive(message, &image);
+        self.snapshot_receiver.receive(message, &image, None);
     }
 
     fn unreachable(&self, id: MemberId) {

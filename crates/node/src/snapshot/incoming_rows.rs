@@ -12,6 +12,7 @@ use quorate_mvcc::KeyIndexBuilder;
 
 use super::SnapshotReceiver;
 use super::parallel_load::bulk_load;
+use super::receiver::LoadedKeys;
 
 /// Largest number of batches of rows that wait to be loaded.
 const QUEUED_BATCHES_MAX: usize = 8;
@@ -79,9 +80,9 @@ impl IncomingRows {
         load_result.map_err(|_| gone())?.map_err(io::Error::other)
     }
 
-    /// Loads the last rows, makes the database durable, and returns its path. Fails if its state is older than `index`.
-    /// Stores the key index only after that, so that it belongs to no other database.
-    pub(super) fn persist(mut self: Box<Self>, index: u64) -> io::Result<PathBuf> {
+    /// Loads the last rows, makes the database durable, and returns its path and key index. Fails if its state is older than
+    /// `index`.
+    pub(super) fn persist(mut self: Box<Self>, index: u64) -> io::Result<(PathBuf, LoadedKeys)> {
         let (rows, state) = std::mem::take(&mut self.reader)
             .finish()
             .map_err(io::Error::other)?;
@@ -95,8 +96,8 @@ impl IncomingRows {
         let persisted = load.persist(state);
         metrics.observe_received_sync(started);
         let path = persisted.map_err(io::Error::other)?;
-        self.receiver.store_index(state.applied.index, key_index);
-        Ok(path)
+        let number = self.number;
+        Ok((path, LoadedKeys { key_index, number }))
     }
 }
 

@@ -10,6 +10,6 @@ mod receiver;
 mod sender;
 mod snapshot_dir;
 
-pub(crate) use receiver::SnapshotReceiver;
+pub(crate) use receiver::{ReceivedSnapshot, SnapshotReceiver};
 pub(crate) use sender::{NoSource, SnapshotEncoder};
 pub use snapshot_dir::SnapshotDir;

@@ -1,10 +1,9 @@
 //! The follower's side of a snapshot, from its first bytes to the restored stores. Slow work runs on separate threads.
 //!
-//! 1. The transport calls `create` for a request, `append` for its bytes, and `keep` at its end. An image is stored as it is.
-//!    Rows are decoded, and the thread `fill` loads them into a new database and a new key index while they arrive. `keep` syncs
-//!    the file, and names it after its log index.
-//! 2. The transport passes the raft message and the file to [`SnapshotReceiver::receive`], which queues the message for the
-//!    raft loop.
+//! 1. The transport calls `create` for a request, `append` for its bytes, and `deliver` at its end. An image is stored as it is.
+//!    Rows are decoded, and the thread `fill` loads them into a new database and a new key index while they arrive. `deliver`
+//!    syncs the file, and names it after its log index.
+//! 2. [`SnapshotReceiver::receive`] queues the raft message and the key index for the raft loop.
 //! 3. If raft accepts it, the member records it in the log (`core/src/member/received_snapshot.rs`). The raft loop then calls
 //!    [`SnapshotReceiver::install`], which puts the new database in the place of the old one, and restores all stores from it.
 //! 4. The raft loop passes the stores to `Member::handle_installed`, and the old ones to [`SnapshotReceiver::finish_install`].
@@ -14,11 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use parking_lot::Mutex;
-use quorate_core::{IncomingImage, RowDecoder, Stores, rows_file};
+use quorate_core::{IncomingImage, Member, RowDecoder, Stores};
 use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::raftpb::Message;
-use quorate_transport::{SnapshotFile, SnapshotFormat, SnapshotStore};
+use quorate_transport::{Receiver, SnapshotFile, SnapshotFormat, SnapshotStore};
 
 use super::SnapshotDir;
 use super::incoming_rows::IncomingRows;
@@ -45,8 +43,20 @@ pub(crate) struct SnapshotReceiver {
     transfers: Arc<AtomicU64>,
     /// Number of the newest row snapshot.
     pub(super) newest_rows: Arc<AtomicU64>,
-    /// Key index of the newest received row snapshot, with the log index of the database that it belongs to.
-    key_index: Arc<Mutex<Option<(u64, KeyIndexBuilder)>>>,
+}
+
+/// A snapshot whose data is stored durably under the index of its message.
+pub(crate) struct ReceivedSnapshot {
+    message: Message,
+    keys: Option<LoadedKeys>,
+}
+
+/// Key index that was built while rows arrived.
+#[derive(Debug)]
+pub(crate) struct LoadedKeys {
+    pub(super) key_index: KeyIndexBuilder,
+    /// Number of that row snapshot.
+    pub(super) number: u64,
 }
 
 impl SnapshotReceiver {
@@ -68,17 +78,19 @@ impl SnapshotReceiver {
             metrics,
             transfers: Arc::default(),
             newest_rows: Arc::default(),
-            key_index: Arc::default(),
         }
     }
 
     /// Checks a received snapshot and passes it to the raft loop, or logs why it is rejected. Runs on the caller's
     /// thread, so that the snapshot is queued before the leader gets its response. Otherwise the leader would send
     /// entries that this member rejects, and start again.
-    pub(crate) fn receive(&self, mut message: Message, image: &Path) {
+    pub(crate) fn receive(&self, mut message: Message, image: &Path, keys: Option<LoadedKeys>) {
         let index = message.snapshot_index();
         match self.accept(&mut message, image) {
-            Ok(()) => self.queue.push(Event::PeerSnapshot(Box::new(message))),
+            Ok(()) => {
+                let snapshot = ReceivedSnapshot { message, keys };
+                self.queue.push(Event::PeerSnapshot(Box::new(snapshot)));
+            }
             Err(why) => {
                 tracing::warn!(error = %why, path = %image.display(), "refused a snapshot from the leader");
                 if !SnapshotDir::is_database(image) {
@@ -96,8 +108,6 @@ impl SnapshotReceiver {
     pub(super) fn accept(&self, message: &mut Message, image: &Path) -> Result<(), String> {
         let result = self.snapshot_dir.match_metadata(message, image);
         if result.is_err() && SnapshotDir::is_database(image) {
-            let belongs_to = |of: u64| image.ends_with(rows_file(of));
-            drop(self.key_index.lock().take_if(|(of, _)| belongs_to(*of)));
             // The next start removes a file that is left.
             let _ = self.snapshot_dir.disk.remove_file(image);
         }
@@ -106,7 +116,7 @@ impl SnapshotReceiver {
 
     /// Starts a thread that installs the received snapshot at `index`, and passes the restored stores to the raft loop.
     /// A failure stops the member.
-    pub(crate) fn install(&self, index: u64) {
+    pub(crate) fn install(&self, index: u64, key_index: Option<KeyIndexBuilder>) {
         self.metrics.set_installing(true);
         self.spawn("install", move |this| {
             let _span = tracing::info_span!("install_snapshot", index).entered();
@@ -119,7 +129,7 @@ impl SnapshotReceiver {
                 form,
                 "applying snapshot"
             );
-            let restored = this.restore(index);
+            let restored = this.restore(index, key_index);
             match restored {
                 Ok(stores) => {
                     this.queue.push(Event::SnapshotInstalled(Box::new(stores)));
@@ -133,29 +143,21 @@ impl SnapshotReceiver {
     /// Replaces the database with the received snapshot at `index`, and restores all stores from it, as a start does.
     ///
     /// A database that was loaded from rows is renamed over the old one. An image is first checked and loaded into a new one.
-    pub(super) fn restore(&self, index: u64) -> Result<Stores, Failure> {
+    pub(super) fn restore(
+        &self,
+        index: u64,
+        key_index: Option<KeyIndexBuilder>,
+    ) -> Result<Stores, Failure> {
         let mut parallel_load = ParallelLoad::new(&self.recovery.kv);
         let backend = self.snapshot_dir.install_with(index, &mut parallel_load);
         let backend = backend.map_err(Failure::InstallSnapshot)?;
         tracing::info!("applySnapshot: opened snapshot backend");
-        let key_index = parallel_load.key_index.or_else(|| self.take_index(index));
+        let key_index = parallel_load.key_index.or(key_index);
         (self.restore)(&backend, &self.recovery, key_index).map_err(Failure::RestoreSnapshot)
-    }
-
-    /// Stores the key index of a received row snapshot, until the snapshot is installed or another one arrives.
-    pub(super) fn store_index(&self, index: u64, key_index: KeyIndexBuilder) {
-        *self.key_index.lock() = Some((index, key_index));
-    }
-
-    /// Removes and returns the stored key index, if it belongs to the snapshot at log index `index`.
-    fn take_index(&self, index: u64) -> Option<KeyIndexBuilder> {
-        let passed = self.key_index.lock().take_if(|(of, _)| *of == index);
-        passed.map(|(_, passed)| passed)
     }
 
     /// Removes the received files of a snapshot that is no longer needed.
     pub(crate) fn discard_received(&self, index: u64) {
-        drop(self.take_index(index));
         let log_failure = move |e: io::Error| {
             tracing::warn!(error = %e, index, "cannot remove the image of a snapshot");
         };
@@ -173,12 +175,21 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Returns true if the received file of this message's snapshot still exists. It may have been removed since it
-    /// arrived.
-    pub(crate) fn has_received(&self, message: &Message) -> bool {
-        self.snapshot_dir
+    /// Passes a snapshot to the member, unless its file was removed since it arrived. The leader then sends it again.
+    pub(crate) fn pass_to(&self, member: &mut Member, snapshot: ReceivedSnapshot) {
+        let ReceivedSnapshot { message, keys } = snapshot;
+        if self
+            .snapshot_dir
             .format_of(message.snapshot_index())
             .is_some()
+        {
+            member.handle_snapshot_received(message, keys.and_then(|keys| self.if_newest(keys)));
+        }
+    }
+
+    /// Returns the key index, unless newer rows have begun to arrive. They may have taken the name of its database.
+    fn if_newest(&self, keys: LoadedKeys) -> Option<KeyIndexBuilder> {
+        (keys.number == self.newest_rows.load(Ordering::Relaxed)).then_some(keys.key_index)
     }
 
     /// Ends an installation and closes the stores that were replaced. They stay open as long as readers use them.
@@ -198,12 +209,7 @@ impl SnapshotReceiver {
 
 impl SnapshotStore for SnapshotReceiver {
     fn create(&self) -> io::Result<Box<dyn SnapshotFile>> {
-        Ok(Box::new(IncomingSnapshot {
-            payload: Payload::Unknown(Vec::new()),
-            transfer: self.transfers.fetch_add(1, Ordering::Relaxed),
-            receiver: self.clone(),
-            started: self.metrics.now(),
-        }))
+        Ok(Box::new(IncomingSnapshot::new(self)))
     }
 }
 
@@ -224,6 +230,37 @@ enum Payload {
 }
 
 impl IncomingSnapshot {
+    fn new(receiver: &SnapshotReceiver) -> Self {
+        Self {
+            payload: Payload::Unknown(Vec::new()),
+            transfer: receiver.transfers.fetch_add(1, Ordering::Relaxed),
+            receiver: receiver.clone(),
+            started: receiver.metrics.now(),
+        }
+    }
+
+    /// Makes the file durable for this index. Returns its path, and the key index if it has rows.
+    fn persist(mut self, index: u64) -> io::Result<(PathBuf, Option<LoadedKeys>)> {
+        if let Payload::Unknown(begin) = &mut self.payload {
+            let begin = std::mem::take(begin);
+            self.detect_format(&[])?;
+            self.append(&begin)?;
+        }
+        let metrics = &self.receiver.metrics;
+        let kept = match self.payload {
+            Payload::Unknown(_) => unreachable!("it was decided"),
+            Payload::Image(image) => {
+                let started = metrics.now();
+                let kept = image.persist(index);
+                metrics.observe_received_sync(started);
+                kept.map(|path| (path, None))
+            }
+            Payload::Rows(rows) => rows.persist(index).map(|(path, keys)| (path, Some(keys))),
+        }?;
+        metrics.observe_received_save(self.started);
+        Ok(kept)
+    }
+
     /// Decides from the first bytes whether rows or an image arrive, and prepares to store that format.
     fn detect_format(&mut self, first_bytes: &[u8]) -> io::Result<()> {
         self.payload = if RowDecoder::is_row_format(first_bytes) {
@@ -262,25 +299,15 @@ impl SnapshotFile for IncomingSnapshot {
         }
     }
 
-    fn keep(mut self: Box<Self>, index: u64) -> io::Result<PathBuf> {
-        if let Payload::Unknown(begin) = &mut self.payload {
-            let begin = std::mem::take(begin);
-            self.detect_format(&[])?;
-            self.append(&begin)?;
-        }
-        let metrics = &self.receiver.metrics;
-        let kept = match self.payload {
-            Payload::Unknown(_) => unreachable!("it was decided"),
-            Payload::Image(image) => {
-                let started = metrics.now();
-                let kept = image.persist(index);
-                metrics.observe_received_sync(started);
-                kept
-            }
-            Payload::Rows(state) => state.persist(index),
-        }?;
-        metrics.observe_received_save(self.started);
-        Ok(kept)
+    fn keep(self: Box<Self>, index: u64) -> io::Result<PathBuf> {
+        self.persist(index).map(|(path, _)| path)
+    }
+
+    fn deliver(self: Box<Self>, message: Message, _: &dyn Receiver) -> io::Result<()> {
+        let receiver = self.receiver.clone();
+        let (path, keys) = self.persist(message.snapshot_index())?;
+        receiver.receive(message, &path, keys);
+        Ok(())
     }
 }
 

@@ -4,7 +4,6 @@
 //! message and the file to [`Receiver::snapshot`](crate::Receiver::snapshot). Only then does the leader get its response. In the
 //! server, all these calls end in `node/src/snapshot/receiver.rs`.
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -22,7 +21,7 @@ use crate::codec::{Decoder, StreamKind};
 use crate::headers::{CLUSTER_ID, SERVER_FROM, TRAILING, checksum_in, id_in};
 use crate::metrics::{Counters, Gauge};
 use crate::shared::Shared;
-use crate::{Error, SnapshotFormat, SnapshotStore};
+use crate::{Error, SnapshotFile, SnapshotFormat, SnapshotStore};
 
 /// Maximum size in bytes of the message before an image.
 ///
@@ -262,11 +261,11 @@ async fn store(
     let (pieces, queue) = mpsc::channel(PIECES_AHEAD_MAX);
     let (images, receiver) = (Arc::clone(&shared.store), Arc::clone(&shared.receiver));
     let writing = tokio::task::spawn_blocking(move || {
-        let (image, form) = write(&*images, queue, message.snapshot_index())?;
+        let file = write(&*images, queue)?;
+        let form = file.form();
         // This runs on the writing thread, because the request may be cancelled at any time. The receiver must get every image
         // that was kept.
-        receiver.snapshot(message, image);
-        Ok::<_, io::Error>(form)
+        file.deliver(message, &*receiver).map(|()| form)
     });
     let transfer = async move {
         let mut data = Some(rest);
@@ -290,13 +289,12 @@ async fn store(
     Ok(written?)
 }
 
-/// Writes the queued chunks to a new image and makes it durable for the raft index `index`. Returns its path and format. Blocks
-/// the thread. Fails if the image is empty or the queue closes before `End`.
+/// Writes the queued chunks to a new file, and returns it. Blocks the thread. Fails if there are no bytes, or the queue closes
+/// before `End`.
 fn write(
     images: &dyn SnapshotStore,
     mut queue: mpsc::Receiver<WriteCommand>,
-    index: u64,
-) -> io::Result<(PathBuf, SnapshotFormat)> {
+) -> io::Result<Box<dyn SnapshotFile>> {
     let mut image = images.create()?;
     let mut is_empty = true;
     loop {
@@ -308,10 +306,7 @@ fn write(
             Some(WriteCommand::End) if is_empty => {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "no image"));
             }
-            Some(WriteCommand::End) => {
-                let form = image.form();
-                return Ok((image.keep(index)?, form));
-            }
+            Some(WriteCommand::End) => return Ok(image),
             None => {
                 return Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_backend::Backend;
-use quorate_core::{BulkLoad, ImageError};
+use quorate_core::{BulkLoad, ImageError, rows_file};
 use quorate_disk::{CrashPolicy, Disk, Fault, OperationKind, SimDisk};
 use quorate_proto::raftpb::{Message, Snapshot, SnapshotMetadata};
 
@@ -38,12 +38,38 @@ impl Fixture {
         Self { disk, receiver }
     }
 
-    fn receive(&self, bytes: &[u8], index: u64) -> io::Result<PathBuf> {
-        let mut arrival = self.receiver.create()?;
+    fn receive(&self, bytes: &[u8], index: u64) -> io::Result<(PathBuf, Option<LoadedKeys>)> {
+        let mut arrival = IncomingSnapshot::new(&self.receiver);
         for piece in bytes.chunks(1_000) {
             arrival.append(piece)?;
         }
-        arrival.keep(index)
+        arrival.persist(index)
+    }
+
+    /// Delivers a snapshot with a message for `index`, as the transport does. Returns what the raft loop gets.
+    fn deliver(&self, bytes: &[u8], index: u64) -> Option<Box<ReceivedSnapshot>> {
+        let (path, keys) = self.receive(bytes, FIRST).unwrap();
+        let metadata = SnapshotMetadata {
+            index: Some(index),
+            ..SnapshotMetadata::default()
+        };
+        let message = Message {
+            snapshot: Some(Snapshot {
+                data: None,
+                metadata: Some(metadata),
+            }),
+            ..Message::default()
+        };
+        self.receiver.receive(message, &path, keys);
+        let mut taken = InboxBatch::default();
+        let now = self.receiver.metrics.now();
+        self.receiver
+            .queue
+            .wait_and_take(now, None, false, &mut taken);
+        match taken.events.pop()? {
+            Event::PeerSnapshot(snapshot) => Some(snapshot),
+            _ => panic!("another event"),
+        }
     }
 
     /// Returns the files of received databases.
@@ -81,7 +107,6 @@ impl Fixture {
     fn assert_clean(&self, what: &str) {
         assert_eq!(self.received_databases(), [""; 0], "{what}");
         assert_eq!(self.images(), 0, "{what}");
-        assert!(self.receiver.key_index.lock().is_none(), "{what}");
         assert_eq!(Arc::strong_count(&self.receiver.snapshot_dir), 1, "{what}");
     }
 }
@@ -94,7 +119,7 @@ fn state(index: u64) -> (Rows, Vec<u8>) {
 fn row_snapshot_becomes_database_with_key_index_and_image_is_stored() {
     let fixture = Fixture::new();
     let (rows_sent, sent) = state(FIRST);
-    let path = fixture.receive(&sent, FIRST - 3).unwrap();
+    let (path, keys) = fixture.receive(&sent, FIRST - 3).unwrap();
     assert_eq!(path, Path::new(SNAP_DIR).join(rows_file(FIRST)));
     let position = fixture
         .receiver
@@ -109,15 +134,14 @@ fn row_snapshot_becomes_database_with_key_index_and_image_is_stored() {
         rows(&backend) == rows_sent,
         "durable before anybody is told"
     );
-    assert!(fixture.receiver.take_index(FIRST - 3).is_none());
-    assert!(fixture.receiver.take_index(FIRST).is_some());
+    assert!(keys.is_some());
     assert_eq!(fixture.images(), 0);
 
     let (_, image) = state_of_leader(SECOND, SentForm::Image);
-    let path = fixture.receive(&image, SECOND).unwrap();
+    let (path, keys) = fixture.receive(&image, SECOND).unwrap();
     assert_eq!(path.parent(), Some(Path::new(SNAP_DIR)));
     assert!(fixture.disk.peek(&path).unwrap() == with_trailing_hash(&image));
-    assert!(fixture.receiver.take_index(SECOND).is_none());
+    assert!(keys.is_none());
     assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
     fixture.assert_measured(2, 2);
 }
@@ -134,7 +158,7 @@ fn snapshot_install_counts_as_in_progress_until_it_is_finished() {
     };
     fixture.receive(&state(FIRST).1, FIRST).unwrap();
     assert!(is_shown(0));
-    fixture.receiver.install(FIRST);
+    fixture.receiver.install(FIRST, None);
     let mut taken = InboxBatch::default();
     let far = fixture.receiver.metrics.now() + Duration::from_secs(60);
     fixture
@@ -203,15 +227,15 @@ fn new_row_snapshot_aborts_earlier_row_snapshot_but_no_image() {
     older.append(&first[..first.len() / 2]).unwrap();
     let mut image = fixture.receiver.create().unwrap();
     image.append(&[0; 100]).unwrap();
-    let mut newer = fixture.receiver.create().unwrap();
+    let mut newer = IncomingSnapshot::new(&fixture.receiver);
     newer.append(&second[..100]).unwrap();
     let ended = older.append(&first[first.len() / 2..]).unwrap_err();
     assert!(ended.to_string().contains("another snapshot"), "{ended}");
     drop(older);
     newer.append(&second[100..]).unwrap();
-    newer.keep(SECOND).unwrap();
+    let (_, keys) = newer.persist(SECOND).unwrap();
     assert_eq!(fixture.received_databases(), [rows_file(SECOND)]);
-    assert!(fixture.receiver.take_index(SECOND).is_some());
+    assert!(fixture.receiver.if_newest(keys.unwrap()).is_some());
     image.append(b"more").unwrap();
     assert!(image.keep(9).is_ok(), "images do not mind");
 }
@@ -220,37 +244,24 @@ fn new_row_snapshot_aborts_earlier_row_snapshot_but_no_image() {
 fn key_index_is_used_only_with_its_own_database() {
     let fixture = Fixture::new();
     let ((_, first), (_, second)) = (state(FIRST), state(SECOND));
-    fixture.receive(&first, FIRST).unwrap();
-    // The existing database belongs to an earlier transfer, and the index belongs to that database.
+    let earlier = fixture.deliver(&first, FIRST).unwrap();
+    // The existing database belongs to an earlier transfer.
     let refused = fixture.receive(&first, FIRST).unwrap_err().to_string();
     assert!(refused.contains(&rows_file(FIRST)), "{refused}");
     assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
-    assert!(fixture.receiver.take_index(FIRST).is_some());
 
-    fixture.receive(&second, SECOND).unwrap();
-    assert!(fixture.receiver.take_index(FIRST).is_none());
+    let later = fixture.deliver(&second, SECOND).unwrap();
+    assert_eq!(later.message.snapshot_index(), SECOND);
+    assert!(fixture.receiver.if_newest(earlier.keys.unwrap()).is_none());
+    assert!(fixture.receiver.if_newest(later.keys.unwrap()).is_some());
     fixture.receiver.discard_received(SECOND);
-    assert!(fixture.receiver.take_index(SECOND).is_none());
     assert!(!fixture.received_databases().contains(&rows_file(SECOND)));
     while fixture.received_databases() != [rows_file(FIRST)] {
         thread::yield_now();
     }
 
     // A message with a newer index than its snapshot is rejected, and the received file is removed.
-    let path = fixture.receive(&second, SECOND).unwrap();
-    let metadata = SnapshotMetadata {
-        index: Some(SECOND + 1),
-        ..SnapshotMetadata::default()
-    };
-    let mut message = Message {
-        snapshot: Some(Snapshot {
-            data: None,
-            metadata: Some(metadata),
-        }),
-        ..Message::default()
-    };
-    fixture.receiver.accept(&mut message, &path).unwrap_err();
-    assert!(fixture.receiver.take_index(SECOND).is_none());
+    assert!(fixture.deliver(&second, SECOND + 1).is_none());
     assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
 }
 
@@ -265,7 +276,7 @@ fn disk_fault_at_any_operation_leaves_durable_database_or_none() {
             let arrived = fixture.receive(&sent, FIRST);
             let was_hit = fixture.disk.operations() > at;
             fixture.disk.clear_faults();
-            if let Ok(path) = &arrived {
+            if let Ok((path, _)) = &arrived {
                 let crashed: Arc<dyn Disk> = Arc::new(fixture.disk.crash(&CrashPolicy::KeepNone));
                 let options = fixture.receiver.snapshot_dir.options;
                 let backend = Backend::open(crashed, path, options).unwrap();

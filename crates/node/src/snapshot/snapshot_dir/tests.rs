@@ -239,7 +239,7 @@ impl Fixture {
             assert_eq!(metadata.conf_state.unwrap(), conf_state());
             save(&mut opened, *index)?;
             marked = *index;
-            let stores = receiver.restore(*index).map_err(|e| e.to_string())?;
+            let stores = receiver.restore(*index, None).map_err(|e| e.to_string())?;
             assert_eq!(stores.backend.applied().index, *index);
             assert_eq!(stores.backend.applied().digest, *index * 7);
             opened.stores = stores;

@@ -24,6 +24,7 @@ mod data_dir_lock;
 mod defragment;
 mod disk_threads;
 mod error;
+mod feed;
 mod force_new_cluster;
 mod found_or_join;
 mod local_client;
@@ -53,6 +54,8 @@ pub use defragment::{
     log_finished as log_defragment_finished, log_started as log_defragment_started,
 };
 pub use error::{ExitReason, Failure, StartError};
+#[doc(hidden)]
+pub use feed::{Feed, Feeds};
 pub use node::{Node, NodeEvent, Options, start};
 pub use peers::Capabilities;
 pub use runtime_thread::RuntimeThread;

@@ -17,6 +17,7 @@ use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, MemoryBudgets};
 use crate::crate_options::member_config;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
+use crate::feed::Feeds;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::Logger;
 use crate::metrics::{self, Metrics};
@@ -72,6 +73,7 @@ pub struct Node {
     handles: Handles,
     transport: Transport,
     capabilities: PeerCapabilities,
+    feeds: Feeds,
     metrics: Metrics,
     clock: Clock,
     queue: Queue,
@@ -145,6 +147,7 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
     )
     .map_err(StartError::Thread)?;
     let on_event = Arc::clone(&options.on_event);
+    let (feeds, feed_channels) = Feeds::new(queue.clone(), config.wal_dir());
     let raft_loop = SharedRaftLoop::new(RaftLoop {
         member,
         queue: queue.clone(),
@@ -157,6 +160,7 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
         clock,
         peers,
         snapshot_receiver,
+        feeds: feed_channels,
         operator_log,
         removed_ms: None,
         rejected_at_ms: None,
@@ -168,6 +172,7 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
         handles,
         transport,
         capabilities,
+        feeds,
         metrics,
         clock,
         queue,
@@ -259,6 +264,13 @@ impl Node {
     #[must_use]
     pub fn capabilities_of(&self, id: MemberId) -> Option<Capabilities> {
         self.capabilities.get(id, self.transport.active_since(id)?)
+    }
+
+    /// Returns the handle that opens feeds of committed entries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn feeds(&self) -> &Feeds {
+        &self.feeds
     }
 
     /// Returns the clock of the raft loop.

@@ -89,6 +89,8 @@ pub(crate) enum Event {
     SnapshotInstalled(Box<Stores>),
     /// Batches of linearizable reads must start at least this many milliseconds apart.
     ReadInterval(u64),
+    /// The reader of a feed has sent a command.
+    FeedCommand,
     /// A thread has failed for good, so the member must stop.
     Fatal(Failure),
     /// An operator requested a stop, and the clients need time to finish. Another member should become leader.

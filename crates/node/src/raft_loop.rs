@@ -18,6 +18,7 @@ use quorate_net::Clock;
 
 use crate::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
 use crate::error::{ExitReason, Failure};
+use crate::feed::FeedChannels;
 use crate::operator_log::OperatorLog;
 use crate::peers::PeerConnections;
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
@@ -64,6 +65,7 @@ pub(crate) struct RaftLoop<O> {
     /// Connections to other members.
     pub(crate) peers: PeerConnections,
     pub(crate) snapshot_receiver: SnapshotReceiver,
+    pub(crate) feeds: FeedChannels,
     pub(crate) operator_log: OperatorLog,
     /// Time since when this member, which has applied its own removal, reaches others and is not rejected, without a pause.
     pub(crate) removed_ms: Option<u64>,
@@ -278,6 +280,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Removed => {
                 self.rejected_at_ms.get_or_insert(self.clock.now_ms());
             }
+            Event::FeedCommand => self.feeds.handle_commands(&mut self.member),
             Event::Fatal(why) => return Some(ExitReason::Fatal(why)),
             Event::ReadInterval(interval_ms) => {
                 self.read_interval = (interval_ms > 0).then(|| Duration::from_millis(interval_ms));
@@ -356,7 +359,10 @@ impl<O: ReplySink> RaftLoop<O> {
             match self.perform_and_append(actions, is_own_thread) {
                 Err(why) => return Some(ExitReason::Fatal(why)),
                 Ok(Some(synced)) => self.member.handle_synced(&synced),
-                Ok(None) => return None,
+                Ok(None) => {
+                    self.feeds.deliver_replies(&mut self.member);
+                    return None;
+                }
             }
         }
     }

@@ -2,7 +2,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use quorate_core::{DIVERGED_MESSAGE, ImageError};
+use quorate_core::{DIVERGED_MESSAGE, FailureKind, ImageError};
 use quorate_proto::MemberId;
 
 use crate::{bootstrap, config, recovery};
@@ -76,9 +76,9 @@ pub enum ExitReason {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The member has decided to stop.
-    #[error("{0}")]
-    Member(String),
+    /// The member has decided to stop, for this kind of cause and with this description.
+    #[error("{1}")]
+    Member(FailureKind, String),
     /// The member's state differs from that of a majority, in these parts.
     #[error("{DIVERGED_MESSAGE} ({0})")]
     Diverged(String),

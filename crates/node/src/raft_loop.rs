@@ -354,7 +354,8 @@ impl<O: ReplySink> RaftLoop<O> {
             let mut actions = self.member.take_actions();
             if let Some(why) = actions.fatal.take() {
                 self.perform(actions);
-                return Some(ExitReason::Fatal(Failure::Member(why)));
+                let kind = self.member.failure_kind().expect("it has failed");
+                return Some(ExitReason::Fatal(Failure::Member(kind, why)));
             }
             match self.perform_and_append(actions, is_own_thread) {
                 Err(why) => return Some(ExitReason::Fatal(why)),

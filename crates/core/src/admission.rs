@@ -2,8 +2,9 @@
 use std::collections::VecDeque;
 
 use self::backlog::{Backlog, Waiting};
+use self::error::has_passed_log;
 use self::window::Window;
-use crate::{Error, SubmitResult};
+use crate::SubmitResult;
 
 mod backlog;
 mod error;
@@ -486,23 +487,6 @@ impl<T> Admission<T> {
             self.connections.deactivate(flow.connection);
         }
     }
-}
-
-/// Returns true if a proposal with this result was applied, with or without an error.
-fn has_passed_log(outcome: &SubmitResult) -> bool {
-    !matches!(
-        outcome,
-        SubmitResult::Failed(
-            Error::TooManyRequests
-                | Error::RequestTooLarge
-                | Error::ProposalDropped
-                | Error::DeadlineExceeded
-                | Error::Timeout
-                | Error::TimeoutLeaderFail
-                | Error::TimeoutConnectionLost
-                | Error::Stopped
-        )
-    )
 }
 
 #[cfg(test)]

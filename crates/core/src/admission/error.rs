@@ -1,5 +1,5 @@
 //! Reasons for refusing a write.
-use crate::Error;
+use crate::{Error, SubmitResult};
 
 /// Reason why a call is not admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,4 +36,21 @@ impl From<AdmissionError> for Error {
             }
         }
     }
+}
+
+/// Returns true if a proposal with this result was applied, with or without an error.
+pub(super) fn has_passed_log(outcome: &SubmitResult) -> bool {
+    !matches!(
+        outcome,
+        SubmitResult::Failed(
+            Error::TooManyRequests
+                | Error::RequestTooLarge
+                | Error::ProposalDropped
+                | Error::DeadlineExceeded
+                | Error::Timeout
+                | Error::TimeoutLeaderFail
+                | Error::TimeoutConnectionLost
+                | Error::Stopped
+        )
+    )
 }

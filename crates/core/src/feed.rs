@@ -69,7 +69,7 @@ impl FeedError {
 #[derive(Debug)]
 pub struct FeedReply(pub(crate) Location);
 
-/// Where the entries of a reply are.
+/// Place of the entries of a reply.
 #[derive(Debug)]
 pub(crate) enum Location {
     Memory(Vec<CommittedEntry>),

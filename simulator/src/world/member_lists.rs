@@ -1,5 +1,5 @@
 //! Requests for the member lists of unknown members. A member that is contacted by another one, of which it does not know that it
-//! ever ran, requests its list of members, like in the server (`server/src/peers/member_list_probe.rs`). The list may show that
+//! ever ran, requests its list of members, like in the server (`node/src/peers/member_list_probe.rs`). The list may show that
 //! the requesting member has lost its data.
 use quorate_core::{Submission, SubmitResult, Token};
 use quorate_proto::MemberId;

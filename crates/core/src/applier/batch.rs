@@ -27,7 +27,7 @@ pub(crate) struct ApplyBatch {
     effects: Effects,
 }
 
-/// What differs between members that apply the same entry. None of it enters the digest.
+/// Values that differ between members which apply the same entry. None of them enters the digest.
 #[derive(Clone, Copy)]
 pub(crate) struct LocalContext<'a> {
     pub(crate) now_ms: u64,
@@ -38,7 +38,7 @@ pub(crate) struct LocalContext<'a> {
     pub(crate) response_limit: Option<ReadLimit>,
 }
 
-/// What an entry contained, and what the stores made of it.
+/// Content of an executed entry, with its result.
 pub(crate) enum EntryOutcome<'a> {
     /// An entry without data.
     Empty,
@@ -63,7 +63,7 @@ pub(crate) struct AppliedChange {
     pub(crate) result: Result<PeerChange, ChangeError>,
 }
 
-/// What a batch did to the storage version.
+/// Effect of a batch on the storage version.
 pub(crate) enum StorageVersion {
     /// It needs no change.
     Current,

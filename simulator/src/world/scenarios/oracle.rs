@@ -9,7 +9,7 @@ use quorate_proto::mvccpb::KeyValue;
 use crate::check::check_agreement;
 use crate::{Machine, World};
 
-/// What must hold if a request succeeds.
+/// Condition that must hold if a request succeeds.
 pub(super) enum Expected {
     /// All members store this put.
     Stored(pb::PutRequest),

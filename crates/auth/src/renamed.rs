@@ -6,6 +6,7 @@ use quorate_proto::LeaseId;
 use crate::{Access, AuthReader, AuthStore, Error, Identity, KeyRange, Operation, Stage};
 
 /// Former name of [`KeyRange`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `KeyRange`")]
 pub type Span<'a> = KeyRange<'a>;
 
@@ -14,6 +15,7 @@ impl AuthReader {
     ///
     /// # Errors
     /// Those of [`authorize`](Self::authorize).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `authorize`")]
     pub fn gate(
         &self,
@@ -29,6 +31,7 @@ impl AuthReader {
     ///
     /// # Errors
     /// Those of [`authorize_accesses`](Self::authorize_accesses).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `authorize_accesses`")]
     pub fn check(
         &self,
@@ -45,6 +48,7 @@ impl AuthStore {
     ///
     /// # Errors
     /// Those of [`authorize`](Self::authorize).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `authorize`")]
     pub fn gate(
         &self,
@@ -60,6 +64,7 @@ impl AuthStore {
     ///
     /// # Errors
     /// Those of [`authorize_accesses`](Self::authorize_accesses).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `authorize_accesses`")]
     pub fn check(
         &self,

@@ -11,13 +11,16 @@ use crate::peer_connections::PeerConnectionOptions;
 
 /// Former name of [`MetricsLevel`](crate::MetricsLevel). An enum is exported a second time, because its variants cannot be
 /// imported through a type alias.
+#[doc(hidden)]
 pub use crate::member_config::MetricsLevel as Metrics;
 
 /// Former name of [`InitialClusterConfig`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `InitialClusterConfig`")]
 pub type Bootstrap = InitialClusterConfig;
 
 /// Former name of [`PeerConnectionOptions`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `PeerConnectionOptions`")]
 pub type LinkOptions = PeerConnectionOptions;
 
@@ -26,12 +29,14 @@ impl Config {
     ///
     /// # Errors
     /// Those of [`parse_initial_cluster`](Self::parse_initial_cluster).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `parse_initial_cluster`")]
     pub fn bootstrap(&self, until: Instant) -> Result<InitialClusterConfig, Error> {
         self.parse_initial_cluster(until)
     }
 
     /// Former name of [`startup_record`](Self::startup_record).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `startup_record`")]
     pub fn start_line(&self, member_initialized: bool) -> Record {
         self.startup_record(member_initialized)

@@ -12,21 +12,26 @@ use crate::{
 };
 
 /// Former name of [`CompactionProgress`](crate::CompactionProgress).
+#[doc(hidden)]
 pub use crate::CompactionProgress as Progress;
 
 /// Former name of [`LeaseChanges`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `LeaseChanges`")]
 pub type Changes = LeaseChanges;
 
 /// Former name of [`RangeSummary`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `RangeSummary`")]
 pub type RangeEnd = RangeSummary;
 
 /// Former name of [`KeyIndexBuilder`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `KeyIndexBuilder`")]
 pub type Restoring = KeyIndexBuilder;
 
 /// Former name of [`WriteResult`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `WriteResult`")]
 pub type Written<R> = WriteResult<R>;
 
@@ -35,6 +40,7 @@ impl Reader {
     ///
     /// # Errors
     /// Those of [`response_bytes`](Self::response_bytes).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `response_bytes`")]
     pub fn answer_bytes(&self, request: &TxnRequest, limit: ReadLimit) -> Result<usize, Error> {
         self.response_bytes(request, limit)
@@ -46,6 +52,7 @@ impl Store {
     ///
     /// # Errors
     /// Those of [`restore_with_index`](Self::restore_with_index).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `restore_with_index`")]
     pub fn restore_passed(
         backend: &Backend,
@@ -59,6 +66,7 @@ impl Store {
     ///
     /// # Errors
     /// Those of [`txn_without_responses`](Self::txn_without_responses).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `txn_without_responses`")]
     pub fn txn_without_answers(
         &mut self,
@@ -72,6 +80,7 @@ impl Store {
 
 impl<H: History> WatchHub<H> {
     /// Former name of [`replace_source`](Self::replace_source).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `replace_source`")]
     pub fn restored(&mut self, source: H) {
         self.replace_source(source);

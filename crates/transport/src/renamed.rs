@@ -9,11 +9,13 @@ use crate::{BoxFuture, Transport};
 #[doc(hidden)]
 pub use crate::OpenedSnapshot as OpenedImage;
 /// Former name of [`RejectReason`](crate::RejectReason).
+#[doc(hidden)]
 pub use crate::RejectReason as Refusal;
 /// Former name of [`SnapshotFile`](crate::SnapshotFile).
 #[doc(hidden)]
 pub use crate::SnapshotFile as ImageFile;
 /// Former name of [`SnapshotFormat`](crate::SnapshotFormat).
+#[doc(hidden)]
 pub use crate::SnapshotFormat as SnapshotForm;
 /// Former name of [`SnapshotSource`](crate::SnapshotSource).
 #[doc(hidden)]
@@ -23,11 +25,13 @@ pub use crate::SnapshotSource as ImageSource;
 pub use crate::SnapshotStore as ImageStore;
 
 /// Former name of [`BoxFuture`].
+#[doc(hidden)]
 #[deprecated(note = "renamed to `BoxFuture`")]
 pub type Answer<T> = BoxFuture<T>;
 
 impl Transport {
     /// Former name of [`is_quorate`](Self::is_quorate).
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `is_quorate`")]
     #[must_use]
     pub fn is_kindred(&self, id: MemberId) -> bool {

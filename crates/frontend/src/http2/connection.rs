@@ -1,6 +1,5 @@
 //! Task of one HTTP/2 connection: reads requests, polls their calls and writes the responses.
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -18,6 +17,7 @@ use super::call::{CallContext, RunningCall, Stream, Unary};
 use super::config::config;
 use super::connection_handle::ConnectionState;
 use super::fairness::{Turn, Turns};
+use super::held_back::{HeldBack, Incoming};
 use super::ping_policy::PingPolicy;
 use super::request::{certificate, validate_headers};
 use super::response::send_trailers_only;
@@ -59,17 +59,8 @@ const SLICES_MAX: usize = 64;
 /// Most bytes that one poll of the task writes, so that other connections are served too.
 const WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Most bytes of decoded headers of calls that wait for their client to read responses. More close the connection.
-const HELD_BACK_MAX_BYTES: usize = 8 * 1024 * 1024;
-
-/// Size that a waiting call counts in addition to its header, in bytes.
-const HELD_BACK_EACH_BYTES: usize = 512;
-
 /// Reason in the GOAWAY frame for a client that pings too often. The official clients then ping half as often.
 const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
-
-/// Stream and header of a call that has not started.
-type Incoming = (StreamId, Arc<RequestHead>);
 
 /// Way in which a connection ends.
 enum End {
@@ -104,8 +95,7 @@ pub(crate) struct Connection<S, T> {
     /// Counts the output that the socket has not accepted yet.
     unwritten: BudgetPermit,
     /// Calls that start once the client has read its responses.
-    held_back: VecDeque<Incoming>,
-    held_back_bytes: usize,
+    held_back: HeldBack,
     state: Rc<ConnectionState>,
     is_closing: bool,
     _live: ConnectionGuard,
@@ -154,8 +144,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             calls: FuturesUnordered::new(),
             service,
             http,
-            held_back: VecDeque::new(),
-            held_back_bytes: 0,
+            held_back: HeldBack::default(),
             state,
             is_closing: false,
             _live: thread.begin_connection(),
@@ -309,15 +298,13 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             let Some(incoming) = self.http2.http2().accept() else {
                 return Ok(false);
             };
-            self.held_back_bytes += held_back_bytes(&incoming);
-            self.held_back.push_back(incoming);
-            if self.held_back_bytes > HELD_BACK_MAX_BYTES {
+            self.held_back.push(incoming);
+            if self.held_back.is_over_limit() {
                 return Err(End::Lost);
             }
             return Ok(true);
         }
-        let oldest = self.held_back.pop_front();
-        self.held_back_bytes -= oldest.as_ref().map_or(0, held_back_bytes);
+        let oldest = self.held_back.pop();
         let Some(incoming) = oldest.or_else(|| self.http2.http2().accept()) else {
             return Ok(false);
         };
@@ -494,13 +481,6 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         let stream = Stream::new(context, method, response, handler);
         self.calls.push(RunningCall::Stream(Box::new(stream)));
     }
-}
-
-/// Returns the size that a waiting call counts, in bytes.
-fn held_back_bytes((_, head): &Incoming) -> usize {
-    let fields = head.fields.iter();
-    let header: usize = fields.map(|f| f.name.len() + f.value.len()).sum();
-    header + head.path.len() + HELD_BACK_EACH_BYTES
 }
 
 #[cfg(test)]

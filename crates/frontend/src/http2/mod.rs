@@ -4,6 +4,7 @@ mod config;
 mod connection;
 mod connection_handle;
 mod fairness;
+mod held_back;
 mod http_request;
 mod inbound;
 mod ping_policy;

@@ -26,7 +26,7 @@ pub(crate) struct ResourceSlot(Mutex<Weak<SharedResources>>);
 
 impl ResourceSlot {
     /// Returns the resources of the running services, or new ones if there are none.
-    pub(crate) fn get_or_create(&self, registry: &Registry) -> Arc<SharedResources> {
+    pub(crate) fn share(&self, registry: &Registry) -> Arc<SharedResources> {
         let mut slot = self.0.lock();
         slot.upgrade().unwrap_or_else(|| {
             let resources = Arc::new(SharedResources {
@@ -60,10 +60,10 @@ mod tests {
     fn resources_are_shared_within_a_member_and_end_with_its_services() {
         let registry = Registry::new(1);
         let (member, other) = (ResourceSlot::default(), ResourceSlot::default());
-        let threads = [(); 2].map(|()| member.get_or_create(&registry));
+        let threads = [(); 2].map(|()| member.share(&registry));
         let _defragmenting = threads[0].defragment_lock.clone().try_acquire_owned();
         assert!(threads[1].defragment_lock.try_acquire().is_err());
-        let other = other.get_or_create(&registry);
+        let other = other.share(&registry);
         assert!(other.defragment_lock.try_acquire().is_ok());
         drop(threads);
         assert!(member.0.lock().upgrade().is_none());

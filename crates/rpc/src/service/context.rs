@@ -146,7 +146,7 @@ impl Context {
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
         let (queue, metrics) = (handles.intake.clone(), registry.thread(thread));
         Rc::new(Self {
-            resources: mailboxes.resources.get_or_create(&registry),
+            resources: mailboxes.resources.share(&registry),
             has_client_cert_auth: Cell::new(false),
             raft_client: RaftClient::new(thread, queue, mailboxes, limits, metrics.clone()),
             metrics,

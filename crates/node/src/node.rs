@@ -51,6 +51,9 @@ pub struct Options<'a, R> {
     pub peer_connections_max: usize,
     /// True if the start waits while the data directory is in use, and false if it fails.
     pub waits_for_data_dir: bool,
+    /// True if a sole voter is ready without waiting for a tick. Members of a cluster that it has forgotten then have no time to
+    /// show it that it has lost its data, before it serves.
+    pub hurries: bool,
     /// Restores the state, at the start and from each received snapshot.
     pub restore: Restore,
     /// Takes the results of submissions.
@@ -165,6 +168,7 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
         removed_ms: None,
         rejected_at_ms: None,
         read_interval: None,
+        ticks_early: options.hurries,
         on_ready: Some(Box::new(move || on_event(NodeEvent::Ready))),
     });
     let engine = spawn_engine(raft_loop, options.on_event)?;

@@ -71,6 +71,8 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) removed_ms: Option<u64>,
     /// Time at which another member rejected this one.
     pub(crate) rejected_at_ms: Option<u64>,
+    /// True if the next tick is due as soon as this member leads alone. It publishes itself at that tick.
+    pub(crate) ticks_early: bool,
     /// Called once, after the member has published itself.
     pub(crate) on_ready: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -136,6 +138,9 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
                 let raft_loop = slot.take().map(|running| running.raft_loop);
                 drop(slot);
                 return raft_loop.expect("just seen").shut_down(exit_reason);
+            }
+            if loop_state.raft_loop.take_early_tick() {
+                next_tick = Instant::now();
             }
             let allows_inline = loop_state.allows_inline();
             let read_interval = loop_state.raft_loop.read_interval;
@@ -296,6 +301,13 @@ impl<O: ReplySink> RaftLoop<O> {
             }
         }
         None
+    }
+
+    /// Returns true once, when the tick that [`Self::ticks_early`] asks for is due.
+    fn take_early_tick(&mut self) -> bool {
+        let is_due = self.ticks_early && self.member.status().reads_are_linearizable();
+        self.ticks_early &= !is_due && self.on_ready.is_some();
+        is_due
     }
 
     /// Returns true if this member was removed from the cluster and should stop now, because its grace period is over.

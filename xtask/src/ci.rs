@@ -83,6 +83,11 @@ const STEPS: &[Step] = &[
         run: |_| clippy(),
     },
     Step {
+        name: "proxy alone",
+        is_slow: true,
+        run: |_| proxy_alone(),
+    },
+    Step {
         name: "package",
         is_slow: true,
         run: |_| package(),
@@ -202,6 +207,12 @@ fn clippy() -> Outcome {
         "-D",
         "warnings",
     ]))
+}
+
+/// Checks the front end without its feature `member`, which any build of the whole workspace turns on.
+fn proxy_alone() -> Outcome {
+    let lints = ["--", "-D", "warnings"];
+    run_command(cargo().args(["clippy", "--package", "quorate-proxy"]).args(lints))
 }
 
 /// Builds all programs and tests with one command. Another selection of targets would enable other features of the

@@ -162,10 +162,10 @@ pub type View = MemberStatus;
 #[deprecated(note = "renamed to `DIVERGED_MESSAGE`")]
 pub const DIVERGED: &str = crate::DIVERGED_MESSAGE;
 
-/// Former name of [`RECEIVED_SUFFIX`](crate::RECEIVED_SUFFIX).
+/// Former name of [`ROWS_SUFFIX`](crate::ROWS_SUFFIX).
 #[doc(hidden)]
-#[deprecated(note = "renamed to `RECEIVED_SUFFIX`")]
-pub const RECEIVED_END: &str = crate::RECEIVED_SUFFIX;
+#[deprecated(note = "renamed to `ROWS_SUFFIX`")]
+pub const RECEIVED_END: &str = crate::ROWS_SUFFIX;
 
 /// Former name of [`response_limit`](crate::response_limit).
 #[doc(hidden)]

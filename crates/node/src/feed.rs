@@ -207,6 +207,7 @@ mod tests {
             peer_tls: ClientTls::new(&TlsOptions::default(), &[]).unwrap(),
             peer_connections_max: 1,
             waits_for_data_dir: false,
+            hurries: true,
             restore: recovery::restore,
             replies: Results(results),
             on_event: Arc::new(move |event| events.send(event).unwrap_or_default()),

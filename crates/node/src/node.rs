@@ -10,18 +10,21 @@ use quorate_disk::{File, RealDisk};
 use quorate_metrics::TextEncoder;
 use quorate_net::{Clock, Listener};
 use quorate_proto::{MemberId, TXN_STACK_BYTES};
+use quorate_snap::Snapshotter;
 use quorate_tls::ClientTls;
 use quorate_transport::Transport;
+use quorate_wal::Wal;
 
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, MemoryBudgets};
 use crate::crate_options::member_config;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
-use crate::feed::Feeds;
+use crate::feed::{FeedChannels, Feeds};
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::Logger;
 use crate::metrics::{self, Metrics};
-use crate::peers::{self, Capabilities, PeerCapabilities};
+use crate::operator_log::OperatorLog;
+use crate::peers::{self, Capabilities, PeerCapabilities, PeerConnections};
 use crate::queue::{Event, Queue};
 use crate::raft_logger::RaftLogger;
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
@@ -33,7 +36,7 @@ use crate::workers::Workers;
 
 mod open;
 
-use open::{DataDir, open_data_dir};
+use open::open_data_dir;
 
 /// Options for [`start`].
 pub struct Options<'a, R> {
@@ -94,28 +97,24 @@ pub struct Node {
 ///
 /// # Errors
 /// Returns the reason why the node did not start.
-pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<Node, StartError> {
+pub fn start<R: ReplySink + Send + 'static>(
+    mut options: Options<'_, R>,
+) -> Result<Node, StartError> {
     let (config, logger, metrics) = (options.config, options.logger, Metrics::new());
-    let DataDir {
-        opened,
-        recovery,
-        remotes,
-    } = open_data_dir(&options, &metrics)
+    let data_dir = open_data_dir(&options, &metrics)
         .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))?;
+    let opened = data_dir.opened;
     startup_log::log_data_dir(config, logger, &opened);
     startup_log::log_serving(config, logger, &opened);
     let operator_log = startup_log::operator_log(config, logger, &opened);
-    let (clock, member_config) = (
-        Clock::start(),
-        member_config(config, &options.budgets, &opened),
-    );
+    let member_config = member_config(config, &options.budgets, &opened);
+    let clock = Clock::start();
     let member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
-    let handles = handles_of(&member, &queue);
-    let (workers, local_client) = (Workers::new(&queue), LocalClient::new(queue.clone()));
+    let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
     let snapshot_receiver = SnapshotReceiver::new(
         opened.place,
-        recovery,
+        data_dir.recovery,
         options.restore,
         queue.clone(),
         workers.clone(),
@@ -125,66 +124,96 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
     let peers = peers::start(peers::StartArgs {
         config,
         handles: &handles,
-        local_client: &local_client,
+        local_client: &LocalClient::new(queue.clone()),
         snapshot_receiver: &snapshot_receiver,
         queue: &queue,
         clock,
         runtime: peers_runtime.handle(),
         workers: &workers,
         connections_max: options.peer_connections_max,
-        listeners: options.peer_listeners,
+        listeners: std::mem::take(&mut options.peer_listeners),
         tls: &options.peer_tls,
-        remotes: &remotes,
+        remotes: &data_dir.remotes,
         is_new: opened.is_new,
     })?;
-    let (transport, capabilities) = (peers.transport.clone(), peers.monitor.capabilities.clone());
-    transport.limit_queued_bytes(options.budgets.peer_messages);
-    let disk_options = disk_thread_options(config);
-    let disk_threads = DiskThreads::start(
-        opened.wal,
-        opened.snapshotter,
-        &handles,
-        &queue,
-        &metrics,
-        &disk_options,
-    )
-    .map_err(StartError::Thread)?;
-    let on_event = Arc::clone(&options.on_event);
     let (feeds, feed_channels) = Feeds::new(queue.clone(), config.wal_dir());
-    let raft_loop = SharedRaftLoop::new(RaftLoop {
-        member,
-        queue: queue.clone(),
-        disk_threads,
-        reply_sink: ReplyRouter {
-            api_sink: options.replies,
-            local_client,
-        },
-        tick: config.heartbeat_interval,
+    let mut node = Node {
+        handles,
+        transport: peers.transport.clone(),
+        capabilities: peers.monitor.capabilities.clone(),
+        feeds,
+        metrics,
         clock,
+        queue,
+        engine: None,
+        peers_runtime: Some(peers_runtime),
+        workers,
+        _lock: opened.lock,
+    };
+    let parts = LoopParts {
+        member,
+        wal: opened.wal,
+        snapshotter: opened.snapshotter,
         peers,
         snapshot_receiver,
         feeds: feed_channels,
         operator_log,
+    };
+    node.engine = Some(start_raft_loop(&node, options, parts)?);
+    Ok(node)
+}
+
+/// Parts that go to the raft loop and to its disk threads.
+struct LoopParts {
+    member: Member,
+    wal: Wal,
+    snapshotter: Snapshotter,
+    peers: PeerConnections,
+    snapshot_receiver: SnapshotReceiver,
+    feeds: FeedChannels,
+    operator_log: OperatorLog,
+}
+
+/// Starts the disk threads, and the thread of the raft loop, which it returns.
+fn start_raft_loop<R: ReplySink + Send + 'static>(
+    node: &Node,
+    options: Options<'_, R>,
+    parts: LoopParts,
+) -> Result<JoinHandle<ExitReason>, StartError> {
+    node.transport
+        .limit_queued_bytes(options.budgets.peer_messages);
+    let disk_options = disk_thread_options(options.config);
+    let disk_threads = DiskThreads::start(
+        parts.wal,
+        parts.snapshotter,
+        &node.handles,
+        &node.queue,
+        &node.metrics,
+        &disk_options,
+    )
+    .map_err(StartError::Thread)?;
+    let on_event = Arc::clone(&options.on_event);
+    let raft_loop = SharedRaftLoop::new(RaftLoop {
+        member: parts.member,
+        queue: node.queue.clone(),
+        disk_threads,
+        reply_sink: ReplyRouter {
+            api_sink: options.replies,
+            local_client: parts.peers.monitor.local_client.clone(),
+        },
+        tick: options.config.heartbeat_interval,
+        clock: node.clock,
+        peers: parts.peers,
+        snapshot_receiver: parts.snapshot_receiver,
+        feeds: parts.feeds,
+        operator_log: parts.operator_log,
         removed_ms: None,
         rejected_at_ms: None,
         read_interval: None,
         ticks_early: options.hurries,
         on_ready: Some(Box::new(move || on_event(NodeEvent::Ready))),
     });
-    let engine = spawn_engine(raft_loop, options.on_event)?;
-    Ok(Node {
-        handles,
-        transport,
-        capabilities,
-        feeds,
-        metrics,
-        clock,
-        queue,
-        engine: Some(engine),
-        peers_runtime: Some(peers_runtime),
-        workers,
-        _lock: opened.lock,
-    })
+    spawn_engine(raft_loop, options.on_event)
 }
 
 /// Creates the member, which applies the committed entries of its log.

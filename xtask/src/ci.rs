@@ -212,7 +212,11 @@ fn clippy() -> Outcome {
 /// Checks the front end without its feature `member`, which any build of the whole workspace turns on.
 fn proxy_alone() -> Outcome {
     let lints = ["--", "-D", "warnings"];
-    run_command(cargo().args(["clippy", "--package", "quorate-proxy"]).args(lints))
+    run_command(
+        cargo()
+            .args(["clippy", "--package", "quorate-proxy"])
+            .args(lints),
+    )
 }
 
 /// Builds all programs and tests with one command. Another selection of targets would enable other features of the

@@ -52,7 +52,9 @@ fn row(flag: &Flag) -> String {
     }
     match flag.yaml_key {
         YamlKey::Same => {}
-        YamlKey::CommaString => meaning += " In the configuration file it is one string with commas.",
+        YamlKey::CommaString => {
+            meaning += " In the configuration file it is one string with commas."
+        }
         YamlKey::At(key) => meaning += &format!(" Key: `{key}`."),
         YamlKey::Absent => meaning += " Not in the configuration file.",
     }

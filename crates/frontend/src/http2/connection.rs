@@ -4,13 +4,12 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures_util::stream::{FuturesUnordered, Stream as _};
-use quorate_http2::{ErrorCode, PREFACE, RequestHead, StreamId};
+use quorate_http2::{ErrorCode, PREFACE, RequestHead};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
 use super::call::{CallContext, RunningCall, Stream, Unary};
@@ -485,6 +484,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use bytes::Bytes;
     use tokio::io::AsyncWriteExt as _;
 

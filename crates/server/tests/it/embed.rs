@@ -131,7 +131,11 @@ fn member_advertises_the_ports_that_it_has_got() {
 
 #[test]
 fn sole_member_is_ready_before_its_first_heartbeat() {
-    let server = start(&["--heartbeat-interval=10000", "--election-timeout=50000", SMALL]);
+    let server = start(&[
+        "--heartbeat-interval=10000",
+        "--election-timeout=50000",
+        SMALL,
+    ]);
     let ready = server.unwrap().wait_until_ready(Duration::from_secs(9));
     ready.unwrap();
 }

@@ -27,6 +27,8 @@ pub(crate) use snapshot_data::{
 };
 pub(crate) use start::{CLUSTER_VERSION, StartReport};
 
+/// Length of a pause that a member notices, in ticks: more than three by its own clock, which may be slow.
+const NOTICED_PAUSE_TICKS: u64 = 4;
 /// Damage of a machine whose member continues with a different state than the others.
 pub(crate) const STATE_DIVERGED: &str = "state went another way";
 
@@ -76,6 +78,8 @@ pub struct Machine {
     pub(crate) epoch: u64,
     /// Time until which the process is paused.
     pub(crate) paused_until_ms: u64,
+    /// Time at which the last pause began.
+    paused_since_ms: u64,
     /// True if no event was delayed by the current pause yet.
     pub(crate) is_pause_uncounted: bool,
     /// Delay of older messages and ticks after a pause, in milliseconds. Client requests are handled before them.
@@ -147,6 +151,7 @@ impl Machine {
             running: None,
             epoch: 0,
             paused_until_ms: 0,
+            paused_since_ms: 0,
             is_pause_uncounted: false,
             message_delay_after_pause_ms: 0,
             inbox_full_from_ms: u64::MAX,
@@ -195,6 +200,20 @@ impl Machine {
 
     pub(crate) fn is_paused(&self, now_ms: u64) -> bool {
         now_ms < self.paused_until_ms
+    }
+
+    /// Returns true if the machine is in a pause that is long enough for its member to notice it.
+    pub(crate) fn is_paused_noticeably(&self, now_ms: u64) -> bool {
+        let noticed_ms = self.paused_since_ms + NOTICED_PAUSE_TICKS * self.limits.tick_ms;
+        self.is_paused(now_ms) && self.paused_until_ms >= noticed_ms
+    }
+
+    /// Begins a pause, or extends the current one.
+    pub(crate) fn pause_until(&mut self, now_ms: u64, until_ms: u64) {
+        if !self.is_paused(now_ms) {
+            self.paused_since_ms = now_ms;
+        }
+        self.paused_until_ms = self.paused_until_ms.max(until_ms);
     }
 
     /// Returns the additional time that every action takes now, in milliseconds.

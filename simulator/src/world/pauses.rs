@@ -18,7 +18,7 @@ impl World {
         let elections = random.choose(&[5, 5, 5, 20]);
         let until_ms = self.now_ms + random.between(10, elections * election_ms);
         if let Some(machine) = self.machines.get_mut(&victim) {
-            machine.paused_until_ms = machine.paused_until_ms.max(until_ms);
+            machine.pause_until(self.now_ms, until_ms);
             machine.is_pause_uncounted = true;
             machine.message_delay_after_pause_ms = random.choose(&[0, 3]);
         }
@@ -35,7 +35,7 @@ impl World {
         };
         machine.clock.stop_until(now_ms, until_ms);
         if !is_alone {
-            machine.paused_until_ms = machine.paused_until_ms.max(until_ms);
+            machine.pause_until(self.now_ms, until_ms);
             machine.message_delay_after_pause_ms = random.choose(&[0, 3]);
         }
         if self.is_up(victim) {
@@ -76,7 +76,7 @@ impl World {
         let Some(machine) = self.machines.get_mut(&victim) else {
             return;
         };
-        machine.paused_until_ms = machine.paused_until_ms.max(until_ms);
+        machine.pause_until(self.now_ms, until_ms);
         machine.is_pause_uncounted = true;
         machine.message_delay_after_pause_ms = 0;
         machine.inbox_full_from_ms = full_ms.map_or(u64::MAX, |full_ms| now_ms + full_ms);

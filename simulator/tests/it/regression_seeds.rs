@@ -425,3 +425,10 @@ fn seed_912008610_watcher_meets_a_damaged_previous_value() {
     assert_eq!(report.ended, RunResult::Clean);
     assert!(report.coverage.count("read was damaged") > 0);
 }
+
+/// A leader that is cut off renews leases until raft notices that, also after a pause of less than a tick.
+#[test]
+fn seed_912016664_short_pause_of_a_leader_that_is_cut_off() {
+    let report = run_seed(912_016_664, &ShrinkOptions::default(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+}

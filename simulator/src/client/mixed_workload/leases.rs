@@ -46,7 +46,7 @@ pub(super) struct PendingLeaseRequest {
     applied_index: u64,
     /// Time at which the current receiver got the request.
     asked_ms: u64,
-    /// The same time if the receiver was paused then, otherwise `None`.
+    /// The same time if the receiver was in a pause that it can notice, otherwise `None`.
     paused_at_ms: Option<u64>,
     forwards: u32,
 }
@@ -335,7 +335,9 @@ impl MixedWorkload {
         pending.applied_index = Self::applied_index(world, machine).unwrap_or(0);
         let (now_ms, asked) = (world.now_ms(), world.machine(machine));
         pending.asked_ms = now_ms;
-        pending.paused_at_ms = asked.is_some_and(|m| m.is_paused(now_ms)).then_some(now_ms);
+        pending.paused_at_ms = asked
+            .is_some_and(|m| m.is_paused_noticeably(now_ms))
+            .then_some(now_ms);
         let id = LeaseId(pending.id);
         let token = world.submit(machine, |token| match pending.op {
             LeaseOp::Renew => Submission::LeaseRenew { token, id },

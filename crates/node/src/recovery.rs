@@ -47,16 +47,19 @@ pub(crate) fn restore(
     options: &Options,
     key_index: Option<KeyIndexBuilder>,
 ) -> Result<Stores, Error> {
-    let mut lessor = quorate_lease::Lessor::restore(backend, options.lease).unwrap();
+    let mut lessor =
+        quorate_lease::Lessor::restore(backend, options.lease).map_err(Error::Lease)?;
     let (kv, attachments) =
-        quorate_mvcc::Store::restore_with_index(backend, options.kv.clone(), key_index).unwrap();
+        quorate_mvcc::Store::restore_with_index(backend, options.kv.clone(), key_index)
+            .map_err(Error::Kv)?;
     lessor.attach_restored(attachments);
     Ok(Stores {
         backend: backend.clone(),
         kv,
         lessor,
-        auth: quorate_auth::AuthStore::restore(backend, options.auth).unwrap(),
-        alarms: quorate_core::Alarms::restore(backend).unwrap(),
-        cluster: quorate_core::Cluster::restore(backend, options.max_learners).unwrap(),
+        auth: quorate_auth::AuthStore::restore(backend, options.auth).map_err(Error::Auth)?,
+        alarms: quorate_core::Alarms::restore(backend).map_err(Error::Alarms)?,
+        cluster: quorate_core::Cluster::restore(backend, options.max_learners)
+            .map_err(Error::Cluster)?,
     })
 }

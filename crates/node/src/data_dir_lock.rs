@@ -17,6 +17,8 @@ use crate::recovery::Restore;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of retries if a file is still in use although the lock of the directory is free.
 const FILE_IN_USE_RETRIES: u32 = 50;
+/// Time that even a start which does not wait allows. A child that the program is starting holds its locks until it runs.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// Time after which etcd logs that it waits.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
@@ -39,7 +41,7 @@ pub(crate) fn open_when_unlocked(
     let opened = loop {
         let converted = etcd_files::take_over(options, config);
         let error = match converted.and_then(|()| bootstrap::open(disk, options, restore)) {
-            Err(error @ Error::InUse(_)) if waits => error,
+            Err(error @ Error::InUse(_)) if waits || started.elapsed() < SHORT_WAIT => error,
             Err(error) if error.is_file_in_use() && retries_left > 0 => {
                 retries_left -= 1;
                 error
@@ -64,7 +66,7 @@ pub(crate) fn open_when_unlocked(
                     "db file is flocked by another process, or taking too long"
                 );
             }
-            if !bootstrap::is_locked(disk, &options.data_dir)? {
+            if !waits || !bootstrap::is_locked(disk, &options.data_dir)? {
                 break;
             }
         }

@@ -31,15 +31,28 @@ const MEMBERS: [(&str, &str); 3] = [
 
 type Rows = BTreeMap<(Table, Bytes), Bytes>;
 
+/// Opens a database. A child that another test is starting may hold its lock for a moment.
+fn open_backend(path: &Path) -> Backend {
+    let open = || Backend::open(Arc::new(RealDisk), path, Options::default());
+    for _ in 0..100 {
+        match open() {
+            Err(quorate_backend::Error::Locked { .. }) => {
+                std::thread::sleep(std::time::Duration::from_millis(50))
+            }
+            opened => return opened.unwrap(),
+        }
+    }
+    open().unwrap()
+}
+
 fn open(path: &Path) -> ReadTxn {
-    let backend = Backend::open(Arc::new(RealDisk), path, Options::default()).unwrap();
-    backend.read().unwrap()
+    open_backend(path).read().unwrap()
 }
 
 /// Creates a backup of a cluster with one member, which had another member before.
 fn make_backup(dir: &Path) -> PathBuf {
     let path = dir.join("old.db");
-    let backend = Backend::open(Arc::new(RealDisk), &path, Options::default()).unwrap();
+    let backend = open_backend(&path);
     let mut txn = backend.begin_apply(90, 7);
     for main in 2..60 {
         let record = KeyValue {

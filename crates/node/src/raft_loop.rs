@@ -198,7 +198,9 @@ impl<O: ReplySink> LoopState<O> {
         let unapplied = status.appended().saturating_sub(status.applied());
         let is_busy = unapplied > INLINE_UNAPPLIED_MAX;
         let is_stopping = self.stopping.is_transferring() || self.exit_reason.is_some();
-        !appends_inline && !is_busy && !self.had_slow_inline_run && !is_stopping
+        // Only the raft thread can take an early tick.
+        let needs_raft_thread = appends_inline || self.raft_loop.ticks_early;
+        !needs_raft_thread && !is_busy && !self.had_slow_inline_run && !is_stopping
     }
 
     /// Runs one iteration: passes the input to the member, executes its actions, and sets `exit_reason` if the loop

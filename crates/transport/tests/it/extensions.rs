@@ -92,6 +92,8 @@ fn exchange_returns_intact_response_or_error() {
     one.add_at(2, &proxy.url);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
+    let is_quorate = || one.transport.is_quorate(MemberId(2));
+    wait(&runtime, "the peer counts as Quorate", is_quorate);
     let ask = |id| {
         let body = Bytes::from_static(b"?");
         let timeout = Duration::from_secs(5);

@@ -68,7 +68,11 @@ impl SnapshotEncoder {
             stop_if_unreadable(&self.queue, &e);
             io::Error::other(e)
         };
-        while throttle.run(|| measure.step()).map_err(failed)? {}
+        while throttle.run(|| measure.step()).map_err(failed)? {
+            if throttle.view.is_stopping() {
+                return Err(io::Error::other("the member stops"));
+            }
+        }
         let stream = measure.finish().map_err(failed)?;
         Ok(OpenedSnapshot {
             form: SnapshotFormat::Image,

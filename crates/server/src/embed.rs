@@ -9,6 +9,7 @@ use quorate_node::{ExitReason, Failure, url_texts};
 use quorate_proto::TXN_STACK_BYTES;
 use tempfile::TempDir;
 
+use crate::bound_urls::ANY_PORT_URL;
 use crate::config::{self, Config, Loaded};
 use crate::error::{Cause, Error, StartError};
 use crate::log::Logger;
@@ -20,10 +21,10 @@ const TEMPORARY: &str = "<temporary>";
 /// Flags that come before those of the caller.
 const DEFAULT_FLAGS: [(&str, &str); 5] = [
     ("data-dir", TEMPORARY),
-    ("listen-client-urls", "http://127.0.0.1:0"),
-    ("advertise-client-urls", "http://127.0.0.1:0"),
-    ("listen-peer-urls", "http://127.0.0.1:0"),
-    ("initial-advertise-peer-urls", "http://127.0.0.1:0"),
+    ("listen-client-urls", ANY_PORT_URL),
+    ("advertise-client-urls", ANY_PORT_URL),
+    ("listen-peer-urls", ANY_PORT_URL),
+    ("initial-advertise-peer-urls", ANY_PORT_URL),
 ];
 
 /// Handle of a member that runs in this process. Dropping it stops the member.
@@ -73,10 +74,11 @@ impl Progress {
 ///
 /// The member has its own threads, so the caller needs no tokio runtime, and may be in one. It differs from the program:
 ///
-/// - An advertised URL with port 0, which is the default, stands for the URLs that the member listens on.
+/// - By default it advertises the URLs that it listens on. An advertised URL with port 0 gets the port of the first listener.
+///   The cluster keeps the first peer URL, so a member that keeps its directory and has peers needs a fixed peer port.
 /// - `ETCD_*` variables are not read. With `--config-file`, the defaults are those of the program.
-/// - It logs through [`tracing`], and ignores the flags of the log.
-/// - It handles no signals and changes no setting of the process, so `--memory-mlock` is an error.
+/// - It logs through [`tracing`], and ignores the format and the outputs of the log.
+/// - It handles no signals and changes no setting of the process, so `--memory-mlock` is an error, and it serves no profiles.
 /// - A data directory that is in use is an error.
 /// - Each member divides the whole memory limit for itself. Give several busy ones a share each, with `--memory-limit`.
 ///
@@ -134,7 +136,11 @@ fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
         Loaded::Start { config, .. } if config.memory_mlock => {
             Err("--memory-mlock would lock the memory of the whole program".to_owned())
         }
-        Loaded::Start { config, notices } => {
+        Loaded::Start {
+            mut config,
+            notices,
+        } => {
+            config.observability.has_profiles = false;
             notices.iter().for_each(|notice| logger.write(notice));
             Ok(*config)
         }
@@ -204,7 +210,7 @@ impl Server {
         &self.client_urls
     }
 
-    /// Returns the URLs that the member advertises to other members.
+    /// Returns the URLs at which other members reach this one.
     #[must_use]
     pub fn peer_urls(&self) -> &[String] {
         &self.peer_urls
@@ -228,7 +234,7 @@ impl Server {
     }
 
     /// Stops the member as SIGTERM stops the program, and waits until its threads have ended and its files are closed.
-    /// It can then be started again.
+    /// It can then be started again. A hash that a client has requested may still read the database for a while.
     ///
     /// # Errors
     /// Returns an error if the member had failed or was removed, or if its last flush fails.

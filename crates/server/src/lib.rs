@@ -30,6 +30,7 @@
 
 mod api_options;
 pub mod bootstrap;
+mod bound_urls;
 mod certificate_reload;
 mod connection_limits;
 mod connection_threads;

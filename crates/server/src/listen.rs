@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use quorate_net::{Listener, SocketOptions, TlsAcceptor};
 use quorate_rpc::Traffic;
 
+use crate::bound_urls::has_port_0;
 use crate::config::{Config, TlsConfig, Url};
 use crate::startup_log::listen_error;
 use crate::tls::Acceptors;
@@ -65,52 +66,6 @@ impl Listeners {
             socket_files,
         })
     }
-
-    /// Returns the URLs of the listeners for gRPC, with the ports that they have got.
-    pub(crate) fn client_urls(&self) -> Vec<String> {
-        let for_grpc = self
-            .clients
-            .iter()
-            .filter(|(_, traffic)| *traffic != Traffic::Http);
-        for_grpc.map(|(listener, _)| url_of(listener)).collect()
-    }
-
-    /// Replaces advertised URLs with port 0 by the URLs of the listeners, also in the initial cluster.
-    pub(crate) fn advertise_bound_ports(&self, config: &mut Config) {
-        let has_port_0 = |urls: &[Url]| urls.iter().any(|url| !url.is_unix() && url.port() == 0);
-        let parse = |urls: &[String]| urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-        if has_port_0(&config.advertise_client_urls) {
-            config.advertise_client_urls = parse(&self.client_urls());
-        }
-        if has_port_0(&config.initial_advertise_peer_urls) {
-            let urls: Vec<String> = self.peers.iter().map(url_of).collect();
-            let own = format!("{}=", config.name);
-            let others = config
-                .initial_cluster
-                .split(',')
-                .filter(|member| !member.starts_with(&own));
-            let own_urls = urls.iter().map(|url| format!("{own}{url}"));
-            let members: Vec<String> = others.map(str::to_owned).chain(own_urls).collect();
-            // Discovery needs an empty initial cluster.
-            if !config.initial_cluster.is_empty() {
-                config.initial_cluster = members.join(",");
-            }
-            config.initial_advertise_peer_urls = parse(&urls);
-        }
-    }
-}
-
-/// Returns the URL of a listener, with the port that it has got.
-fn url_of(listener: &Listener) -> String {
-    let address = listener.address();
-    let is_tcp = address.parse::<std::net::SocketAddr>().is_ok();
-    let scheme = match (is_tcp, listener.accepts_tls()) {
-        (true, false) => "http",
-        (true, true) => "https",
-        (false, false) => "unix",
-        (false, true) => "unixs",
-    };
-    format!("{scheme}://{address}")
 }
 
 /// Checks that URLs with TLS have a certificate, and that no address is in both `--listen-client-urls` and
@@ -136,7 +91,9 @@ fn check_urls(config: &Config) -> Result<(), String> {
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url";
         return Err(text.to_owned());
     }
-    let is_shared = |url: &&Url| grpc_urls.iter().any(|other| address(other) == address(url));
+    let is_shared = |url: &&Url| {
+        grpc_urls.iter().any(|other| address(other) == address(url)) && !has_port_0(url)
+    };
     match http_urls.iter().find(is_shared) {
         Some(url) => Err(format!(
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"

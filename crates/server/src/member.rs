@@ -21,7 +21,7 @@ use crate::listen::{Listeners, SocketFiles};
 use crate::log::Logger;
 use crate::metrics::{self, MetricsServer};
 use crate::tls::{self, Acceptors};
-use crate::{discovery, observability, recovery, startup_log, v2_options};
+use crate::{bound_urls, discovery, observability, recovery, startup_log, v2_options};
 
 /// Largest `--max-request-bytes`. The log accepts larger entries than that.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
@@ -81,7 +81,7 @@ impl RunningMember {
         let (threads, budgets) = (resources.threads, resources.budgets);
         let (acceptors, listeners) = open_listeners(&mut config, logger, host, threads)?;
         let credentials = Credentials::open(&config, &acceptors).map_err(StartError::Setup)?;
-        let client_urls = listeners.client_urls();
+        let client_urls = bound_urls::client_urls(&listeners);
         // The additional mailbox is for the metrics listeners.
         let mailboxes = Mailboxes::new(threads + 1).with_waiting_bytes_max(budgets.waiting_writes);
         let node = quorate_node::start(quorate_node::Options {
@@ -218,7 +218,7 @@ fn open_listeners(
     let acceptors = Acceptors::start(config, logger, threads).map_err(StartError::Setup)?;
     let listeners = Listeners::open(config, &acceptors).map_err(StartError::Setup)?;
     if host == Host::Other {
-        listeners.advertise_bound_ports(config);
+        bound_urls::advertise(&listeners, config);
     }
     // Discovery comes after binding, so that a member registers only addresses that it has. It comes before the
     // credentials, because DNS may set the name that the certificates of peers must have.

@@ -130,6 +130,19 @@ fn member_advertises_the_ports_that_it_has_got() {
 }
 
 #[test]
+fn advertised_host_stays_and_an_initial_cluster_that_does_not_fit_is_refused() {
+    let server = ready(&[
+        "--advertise-client-urls=http://localhost:0",
+        "--listen-client-http-urls=http://127.0.0.1:0",
+        SMALL,
+    ]);
+    let named = server.client_urls()[0].replace("127.0.0.1", "localhost");
+    assert_eq!(members(&server)[0].client_ur_ls, [named]);
+    let error = start(&["--initial-cluster=default=http://127.0.0.1:1"]).unwrap_err();
+    assert!(error.to_string().contains("--initial-cluster"), "{error}");
+}
+
+#[test]
 fn sole_member_is_ready_before_its_first_heartbeat() {
     let server = start(&[
         "--heartbeat-interval=10000",

@@ -1,0 +1,83 @@
+//! URLs of an embedded member, with the ports that its listeners have got.
+use std::net::{Ipv4Addr, SocketAddr};
+
+use quorate_net::Listener;
+use quorate_rpc::Traffic;
+
+use crate::config::{Config, Url};
+use crate::listen::Listeners;
+
+/// Default of the URLs that an embedded member listens on and advertises.
+pub(crate) const ANY_PORT_URL: &str = "http://127.0.0.1:0";
+
+/// Returns true if the system chooses the port of this URL.
+pub(crate) fn has_port_0(url: &Url) -> bool {
+    !url.is_unix() && url.port() == 0
+}
+
+/// Returns the URLs of the listeners for gRPC.
+pub(crate) fn client_urls(listeners: &Listeners) -> Vec<String> {
+    let for_grpc = listeners
+        .clients
+        .iter()
+        .filter(|(_, traffic)| *traffic != Traffic::Http);
+    for_grpc.map(|(listener, _)| url_of(listener)).collect()
+}
+
+/// Puts the ports of the listeners into the advertised URLs with port 0, also in the initial cluster.
+pub(crate) fn advertise(listeners: &Listeners, config: &mut Config) {
+    let peer_urls: Vec<_> = listeners.peers.iter().map(url_of).collect();
+    let replace = |urls: &[Url], bound: &[String]| {
+        let texts = urls.iter().flat_map(|url| with_ports(url, bound));
+        texts.filter_map(|text| Url::parse(&text).ok()).collect()
+    };
+    config.advertise_client_urls = replace(&config.advertise_client_urls, &client_urls(listeners));
+    config.initial_advertise_peer_urls = replace(&config.initial_advertise_peer_urls, &peer_urls);
+    let own = format!("{}=", config.name);
+    let replace_own = |member: &str| match member.strip_prefix(&own).map(Url::parse) {
+        Some(Ok(url)) => with_ports(&url, &peer_urls)
+            .iter()
+            .map(|url| format!("{own}{url}"))
+            .collect(),
+        _ => vec![member.to_owned()],
+    };
+    let members: Vec<_> = config
+        .initial_cluster
+        .split(',')
+        .flat_map(replace_own)
+        .collect();
+    config.initial_cluster = members.join(",");
+}
+
+/// Returns the URLs for which an advertised one stands, if `bound` are those of the listeners. The default stands for all of
+/// them. Any other URL with port 0 gets the first port.
+fn with_ports(url: &Url, bound: &[String]) -> Vec<String> {
+    if url.as_str() == ANY_PORT_URL {
+        return bound.to_vec();
+    }
+    let mut tcp = bound
+        .iter()
+        .filter_map(|text| Url::parse(text).ok())
+        .filter(|url| !url.is_unix());
+    match (url.as_str().rsplit_once(':'), tcp.next()) {
+        (Some((head, _)), Some(first)) if has_port_0(url) => {
+            vec![format!("{head}:{}", first.port())]
+        }
+        _ => vec![url.as_str().to_owned()],
+    }
+}
+
+/// Returns the URL of a listener. One that listens on all addresses has that of the loopback interface.
+fn url_of(listener: &Listener) -> String {
+    let (address, secure) = (
+        listener.address(),
+        if listener.accepts_tls() { "s" } else { "" },
+    );
+    match address.parse::<SocketAddr>() {
+        Ok(all) if all.ip().is_unspecified() => {
+            format!("http{secure}://{}:{}", Ipv4Addr::LOCALHOST, all.port())
+        }
+        Ok(one) => format!("http{secure}://{one}"),
+        Err(_) => format!("unix{secure}://{address}"),
+    }
+}

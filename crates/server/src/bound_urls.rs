@@ -10,6 +10,9 @@ use crate::listen::Listeners;
 /// Default of the URLs that an embedded member listens on and advertises.
 pub(crate) const ANY_PORT_URL: &str = "http://127.0.0.1:0";
 
+/// Default of `--initial-cluster`, which does not follow the advertised URLs.
+const UNSET_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
+
 /// Returns true if the system chooses the port of this URL.
 pub(crate) fn has_port_0(url: &Url) -> bool {
     !url.is_unix() && url.port() == 0
@@ -34,6 +37,10 @@ pub(crate) fn advertise(listeners: &Listeners, config: &mut Config) {
     config.advertise_client_urls = replace(&config.advertise_client_urls, &client_urls(listeners));
     config.initial_advertise_peer_urls = replace(&config.initial_advertise_peer_urls, &peer_urls);
     let own = format!("{}=", config.name);
+    if config.initial_cluster == UNSET_INITIAL_CLUSTER {
+        let urls = config.initial_advertise_peer_urls.iter();
+        config.initial_cluster = Vec::from_iter(urls.map(|url| format!("{own}{url}"))).join(",");
+    }
     let replace_own = |member: &str| match member.strip_prefix(&own).map(Url::parse) {
         Some(Ok(url)) => with_ports(&url, &peer_urls)
             .iter()

@@ -529,7 +529,8 @@ fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
-    assert!(one.transport.is_quorate(MemberId(2)));
+    let is_quorate = || one.transport.is_quorate(MemberId(2));
+    wait(&runtime, "the peer counts as Quorate", is_quorate);
     for (from, named, status) in [(9, 9, 204), (9, 8, 400), (2, 2, 400)] {
         let body = message(MessageType::MsgHeartbeat, from, 1, 0).encode_to_vec();
         let head = format!(

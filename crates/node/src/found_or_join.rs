@@ -11,6 +11,7 @@ use tokio::time::timeout_at;
 
 use crate::bootstrap::Start;
 use crate::config::{self, Config, InitialClusterConfig, Url};
+use crate::startup_log::url_texts;
 use crate::version;
 
 /// Time in which each other member must respond whether this member has run before. Source: etcd v3.7.1
@@ -31,10 +32,6 @@ pub(crate) fn new_cluster(config: &Config, initial: &InitialClusterConfig) -> St
     let members: Vec<(String, Vec<String>)> = members.map(texts).collect();
     let members = members.iter().map(|(name, urls)| (&name[..], urls.clone()));
     Start::new_cluster(members, &initial.token, &config.name)
-}
-
-fn url_texts(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(|url| url.as_str().to_owned()).collect()
 }
 
 /// Id and members of a running cluster, as one of its members reports them.

@@ -6,7 +6,7 @@ use quorate_proto::{LeaseId, MemberId};
 use quorate_transport::{Error, RejectReason};
 
 use crate::TEST_TIMEOUT;
-use crate::member::{TestMember, config, runtime, wait, wait_for_links};
+use crate::member::{TestMember, config, runtime, wait, wait_for_links, wait_for_quorate};
 use crate::proxy::{NetworkCondition, Proxy};
 
 #[test]
@@ -92,8 +92,7 @@ fn exchange_returns_intact_response_or_error() {
     one.add_at(2, &proxy.url);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
-    let is_quorate = || one.transport.is_quorate(MemberId(2));
-    wait(&runtime, "the peer counts as Quorate", is_quorate);
+    wait_for_quorate(&runtime, &one, 2);
     let ask = |id| {
         let body = Bytes::from_static(b"?");
         let timeout = Duration::from_secs(5);
@@ -129,13 +128,12 @@ fn quorate_peer_may_restart_as_an_etcd_member() {
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
-    let is_quorate = || one.transport.is_quorate(MemberId(2));
-    wait(&runtime, "the peer counts as Quorate", is_quorate);
+    wait_for_quorate(&runtime, &one, 2);
     two.transport.remove_peer(MemberId(1));
     let etcd = start(2, false);
     etcd.add(&one);
     let urls = [etcd.url.clone()];
     one.transport.update_peer(MemberId(2), &urls).unwrap();
     wait_for_links(&runtime, &[&one, &etcd]);
-    assert!(!is_quorate());
+    assert!(!one.transport.is_quorate(MemberId(2)));
 }

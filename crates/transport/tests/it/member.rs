@@ -359,6 +359,13 @@ pub(crate) fn wait_for_links(runtime: &Runtime, members: &[&TestMember]) {
     });
 }
 
+/// Waits until `member` knows that its peer `id` is a Quorate member. It may learn that after the streams are open.
+pub(crate) fn wait_for_quorate(runtime: &Runtime, member: &TestMember, id: u64) {
+    wait(runtime, "the peer counts as Quorate", || {
+        member.transport.is_quorate(MemberId(id))
+    });
+}
+
 pub(crate) fn message(kind: MessageType, from: u64, to: u64, index: u64) -> Message {
     Message {
         r#type: Some(kind.into()),

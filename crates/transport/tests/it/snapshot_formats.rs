@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
-use quorate_proto::MemberId;
 use quorate_transport::{ImageFile, ImageStore};
 
-use crate::member::{TestMember, config, runtime, snapshot, wait, wait_for_links};
+use crate::member::{
+    TestMember, config, runtime, snapshot, wait, wait_for_links, wait_for_quorate,
+};
 
 /// Image store that rejects all images while the flag is true.
 struct RejectingStore(Arc<AtomicBool>);
@@ -44,9 +45,7 @@ fn peer_that_rejected_row_snapshot_gets_image_next() {
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
-    wait(&runtime, "they know each other's kind", || {
-        one.transport.is_quorate(MemberId(2))
-    });
+    wait_for_quorate(&runtime, &one, 2);
     *one.images.bytes.lock().unwrap() = 300_000;
     let mut index = 3;
     let mut send = |ok: bool| {

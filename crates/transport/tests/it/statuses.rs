@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 
 use crate::TEST_TIMEOUT;
 use crate::member::{
-    CLUSTER, TestMember, config, message, runtime, snapshot, wait, wait_for_links,
+    CLUSTER, TestMember, config, message, runtime, snapshot, wait, wait_for_links, wait_for_quorate,
 };
 
 /// Headers of a member of the same cluster.
@@ -529,8 +529,7 @@ fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
-    let is_quorate = || one.transport.is_quorate(MemberId(2));
-    wait(&runtime, "the peer counts as Quorate", is_quorate);
+    wait_for_quorate(&runtime, &one, 2);
     for (from, named, status) in [(9, 9, 204), (9, 8, 400), (2, 2, 400)] {
         let body = message(MessageType::MsgHeartbeat, from, 1, 0).encode_to_vec();
         let head = format!(

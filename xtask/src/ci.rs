@@ -22,7 +22,7 @@ const PACKAGES: &[&str] = &[
 ];
 
 /// Features that build the programs for packages and for fuzzing, which other builds leave out.
-const FEATURES: &str = "xtask/dist,xtask/fuzz";
+pub(crate) const FEATURES: &str = "xtask/dist,xtask/fuzz";
 
 /// Manifest of the code generator. It is outside of the workspace.
 const PROTOGEN: &str = "tools/protogen/Cargo.toml";

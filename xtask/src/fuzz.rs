@@ -1,6 +1,7 @@
 //! Runs the program with the fuzz targets; see `src/bin/fuzz`.
 
 use crate::Outcome;
+use crate::ci::FEATURES;
 use crate::workspace::{cargo, run_command};
 
 /// Runs the program with the given arguments.
@@ -28,7 +29,7 @@ pub(crate) fn smoke() -> Outcome {
         "--quiet",
         "--workspace",
         "--features",
-        "xtask/dist,xtask/fuzz",
+        FEATURES,
         "--bin",
         "fuzz",
     ]);

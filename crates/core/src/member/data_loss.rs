@@ -80,6 +80,8 @@ pub(super) struct DataLossDetector {
     suspicions: BTreeMap<u64, Suspicion>,
     /// Rejected messages that show a loss of data, with the reason of their rejection.
     evidence: Option<(RejectReason, MessageSeries)>,
+    /// Entry that the last append was meant to follow.
+    leader_entry: Option<LeaderEntry>,
     /// Time at which this member stops, with the reason.
     scheduled_failure: Option<(u64, String)>,
 }
@@ -90,6 +92,14 @@ struct Suspicion {
     term: u64,
     members: Vec<pb::Member>,
     description: String,
+}
+
+/// Entry in the log of the leader of `leader_term`.
+#[derive(Clone, Copy, Debug)]
+struct LeaderEntry {
+    leader_term: u64,
+    index: u64,
+    term: u64,
 }
 
 /// Member that has contacted an initial member without history.
@@ -150,6 +160,7 @@ impl DataLossDetector {
             senders: None,
             suspicions: BTreeMap::new(),
             evidence: None,
+            leader_entry: None,
             scheduled_failure: None,
         }
     }
@@ -175,6 +186,15 @@ impl DataLossDetector {
     /// Returns true if this member will stop soon. New requests would be lost.
     pub(super) fn is_failure_scheduled(&self) -> bool {
         self.scheduled_failure.is_some()
+    }
+
+    /// Records which entry a leader's append follows.
+    pub(super) fn record_append(&mut self, append: &Message) {
+        self.leader_entry = Some(LeaderEntry {
+            leader_term: append.term(),
+            index: append.index(),
+            term: append.log_term(),
+        });
     }
 
     /// Discards the evidence of this kind, because a message has contradicted it.
@@ -416,6 +436,17 @@ impl Member {
         loss.map_or(MemberListVerdict::Consistent, MemberListVerdict::DataLost)
     }
 
+    /// Returns true if a heartbeat commits an entry of its sender in whose place this log has an uncommitted one of
+    /// another term. Heartbeats commit only what this member has acknowledged.
+    pub(super) fn commits_other_entry(&self, heartbeat: &Message) -> bool {
+        let log = &self.node.raft.raft_log;
+        self.data_loss.leader_entry.is_some_and(|entry| {
+            entry.leader_term == heartbeat.term()
+                && (log.committed + 1..=heartbeat.commit()).contains(&entry.index)
+                && !log.match_term(entry.index, entry.term)
+        })
+    }
+
     /// Counts a message that was rejected as `Ahead` or `Conflict` as evidence of lost data, and stops this member once
     /// the loss is certain. Ignores other reasons.
     pub(super) fn check_data_loss(&mut self, why: RejectReason) {
@@ -425,7 +456,7 @@ impl Member {
                 format!("a follower has committed more than this leader's log holds, which ends at {last}")
             }
             RejectReason::Ahead => format!(
-                "the leader knows of entries that were stored here, but the log ends at {last}"
+                "the leader knows of entries that were stored here, but the log lacks them; it ends at {last}"
             ),
             RejectReason::Conflict => {
                 "the leader's log contradicts what is committed here (if most of the others lost their data, keep this member's)"

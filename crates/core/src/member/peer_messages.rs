@@ -54,7 +54,7 @@ impl Member {
 
     /// Validates one message and passes it to raft, or keeps it until raft can handle it. Some messages are dropped
     /// without an error.
-    fn handle_message(&mut self, message: raftpb::Message) -> Result<(), RejectReason> {
+    fn handle_message(&mut self, mut message: raftpb::Message) -> Result<(), RejectReason> {
         let cluster = &self.stores.cluster;
         let own = self.config.member_id;
         let kind = message_validation::validate(&message, own, |id| cluster.is_removed(id))?;
@@ -63,6 +63,9 @@ impl Member {
             return Ok(());
         }
         self.check_against_log(kind, &message)?;
+        if kind == raftpb::MessageType::MsgHeartbeat {
+            self.limit_heartbeat_commit(&mut message);
+        }
         let is_leader = self.is_leader();
         let message = message_to_raft(message).ok_or(RejectReason::UnknownType)?;
         match message.get_msg_type() {
@@ -92,6 +95,15 @@ impl Member {
             }
         }
         Ok(())
+    }
+
+    /// Lets a heartbeat commit nothing unless this log ends with an entry of its sender. The leader commits what this member
+    /// has acknowledged, but an older copy of its data may have other entries there. Appends commit only what they match.
+    fn limit_heartbeat_commit(&self, heartbeat: &mut raftpb::Message) {
+        let log = &self.node.raft.raft_log;
+        if log.last_term() != heartbeat.term() {
+            heartbeat.commit = Some(heartbeat.commit().min(log.committed));
+        }
     }
 
     /// Rejects members with another history. A leader that is the only voter also rejects unknown members: nobody can
@@ -147,13 +159,14 @@ impl Member {
                 Err(RejectReason::Ahead)
             }
             T::MsgHeartbeat if term >= raft.term => {
-                if message.commit.unwrap_or(0) > last {
+                if message.commit() > last || self.commits_other_entry(message) {
                     return Err(RejectReason::Ahead);
                 }
                 self.data_loss.clear_evidence(RejectReason::Ahead);
                 Ok(())
             }
             T::MsgApp if term >= raft.term => {
+                self.data_loss.record_append(message);
                 let committed = raft.raft_log.committed;
                 let conflicts = |e: &raftpb::Entry| {
                     let (index, term) = (e.index.unwrap_or(0), e.term.unwrap_or(0));

@@ -258,6 +258,37 @@ fn member_stops_if_leader_refers_to_its_lost_entries() {
     assert_lost(&mut member);
 }
 
+/// The copy ends with an entry that a later leader has replaced, and this member has acknowledged the replacement.
+#[test]
+fn older_copy_of_the_same_length_commits_nothing_and_stops() {
+    let (mut member, mut wal) = follower();
+    let append_after = |index, log_term, term| Message {
+        index: Some(index),
+        log_term: Some(log_term),
+        entries: vec![Entry {
+            r#type: Some(EntryType::EntryNormal.into()),
+            term: Some(term),
+            index: Some(index + 1),
+            data: None,
+        }],
+        term: Some(term),
+        ..from_leader(MessageType::MsgApp)
+    };
+    member.handle_messages(vec![append_after(0, 0, 2)]);
+    let persist = member.take_actions().persist;
+    member.handle_synced(&wal.append(&persist).unwrap());
+    let mut ticks = 0;
+    deliver_one_per_tick(&mut member, &mut ticks, vec![heartbeat(LEADER, 3, 1); 9]);
+    assert_eq!(member.status().committed(), 0);
+    assert_eq!(take_fatal(&mut member), None, "the entry may be right");
+    member.handle_messages(vec![append_after(1, 3, 3)]);
+    deliver_one_per_tick(&mut member, &mut ticks, vec![heartbeat(LEADER, 3, 0); 9]);
+    assert_eq!(take_fatal(&mut member), None, "it has acknowledged nothing");
+    deliver_one_per_tick(&mut member, &mut ticks, vec![heartbeat(LEADER, 3, 1); 3]);
+    assert_lost(&mut member);
+    assert_eq!(member.status().committed(), 0);
+}
+
 /// Followers may store a leader's entries before its own log does. If the leader is killed then, it lacks entries that
 /// they acknowledge.
 #[test]

@@ -5,7 +5,7 @@
 //!
 //! | states | conclusion |
 //! |---|---|
-//! | all are equal | none; the digests of these members are ignored until their next epoch |
+//! | all are equal | none; the digests that differed are ignored until their next epoch |
 //! | the same, a majority has responded, and there is an alarm `CORRUPT` that names no member | the alarm ends |
 //! | a majority agrees, and other members differ | these stop |
 //! | voters differ, and no majority agrees, twice in a row | an alarm `CORRUPT` that names no member |
@@ -121,13 +121,14 @@ impl StateCheck {
         self.next_ms = now_ms + PAUSE_RATIO_MIN * now_ms.saturating_sub(self.started_ms);
         let is_member = |id: &MemberId| states.members.iter().any(|m| m.id == id.0);
         self.cleared_until.retain(|id, _| is_member(id));
-        for id in states.ids(true) {
+        let was_suspected = |id: &MemberId| self.last_reason.contains(&(*id, true));
+        for id in states.equal_ids().filter(was_suspected) {
             self.cleared_until.insert(id, epoch_end(states.index));
         }
         let verdict = states.verdict();
         let confirmed = self.confirmations.confirm(verdict.clone());
         Conclusion {
-            ends_alarm: states.has_agreeing_majority() && states.ids(false).next().is_none(),
+            ends_alarm: states.has_agreeing_majority() && states.differing_ids().next().is_none(),
             verdict: match verdict {
                 // A member that was behind may still give one side the majority.
                 Verdict::Unknown(_) => confirmed.unwrap_or_default(),
@@ -157,7 +158,7 @@ impl CapturedStates<'_> {
             verdict => return verdict,
         };
         if self.has_agreeing_majority() {
-            diverged.extend(self.ids(false).filter(|id| !self.is_voter(*id)));
+            diverged.extend(self.differing_ids().filter(|id| !self.is_voter(*id)));
         }
         match diverged.is_empty() {
             true => Verdict::Agreed,
@@ -179,24 +180,26 @@ impl CapturedStates<'_> {
         voters.map(|m| MemberId(m.id))
     }
 
-    /// Returns the members whose state is equal to the leader's, or those whose state is not.
-    fn ids(&self, are_equal: bool) -> impl Iterator<Item = MemberId> {
-        let of_leader = self
-            .summaries
-            .get(&self.leader)
-            .map(StateSummary::fingerprint);
-        let is_wanted =
-            move |summary: &StateSummary| (Some(summary.fingerprint()) == of_leader) == are_equal;
-        let wanted = self
-            .summaries
-            .iter()
-            .filter(move |(_, summary)| is_wanted(summary));
-        wanted.map(|(id, _)| *id)
+    /// Returns the members whose state is equal to the leader's.
+    fn equal_ids(&self) -> impl Iterator<Item = MemberId> {
+        let ids = self.summaries.keys().copied();
+        ids.filter(|id| self.has_state_of_leader(*id))
+    }
+
+    /// Returns the members whose state is not known to be the leader's.
+    fn differing_ids(&self) -> impl Iterator<Item = MemberId> {
+        let ids = self.summaries.keys().copied();
+        ids.filter(|id| !self.has_state_of_leader(*id))
+    }
+
+    fn has_state_of_leader(&self, id: MemberId) -> bool {
+        let fingerprint = |id| self.summaries.get(&id).map(StateSummary::fingerprint);
+        fingerprint(id) == fingerprint(self.leader)
     }
 
     /// Returns true if a majority of the voters has the leader's state.
     fn has_agreeing_majority(&self) -> bool {
-        let agreeing = self.ids(true).filter(|id| self.is_voter(*id));
+        let agreeing = self.equal_ids().filter(|id| self.is_voter(*id));
         agreeing.count() > self.voters().count() / 2
     }
 }
@@ -277,6 +280,16 @@ mod tests {
         compare(&mut check, 2_000, "v7 v7 v7");
         assert!(!check.handle_digests(60_000, &response(Some(epoch_end(10))), &[]));
         assert!(check.handle_digests(61_000, &response(Some(epoch_end(10) + 1)), &[]));
+    }
+
+    #[test]
+    fn comparison_for_another_member_leaves_an_equal_digest_watched() {
+        let mut check = StateCheck::default();
+        let (id, differs_at) = (MemberId(3), Some(9));
+        let responses = [response(None)[0], DigestResponse { id, differs_at }];
+        assert!(check.handle_digests(1_000, &responses, &[]));
+        compare(&mut check, 1_000, "v7 v7 v8");
+        assert!(check.handle_digests(2_000, &response(Some(20)), &[]));
     }
 
     #[test]

@@ -57,6 +57,7 @@ mod lease_lists;
 mod leases;
 mod log_snapshots;
 mod member_changes;
+mod message_series;
 mod metrics;
 mod nospace_alarm;
 mod outgoing_messages;

@@ -13,7 +13,7 @@
 //! | the same without a read, while this member leads and has applied all committed entries | as above, or this member was replaced as leader and does not know it yet | this member stops if a later read shows that it still leads, even if the other one has published itself here meanwhile |
 //! | the same, but the list also contains a member that was removed here | the other member is behind | none |
 //! | the same, but this history was restarted on purpose, from a backup or by `--force-new-cluster` | the other member belongs to the previous history | it is ignored until its list fits |
-//! | the leader refers to entries that this member acknowledged, but does not have in its log, [`EVIDENCE_MIN`] times | this member has lost them | it stops |
+//! | the leader refers to entries that this member acknowledged, but does not have in its log, several times | this member has lost them | it stops |
 //! | the leader sends entries that contradict committed ones here, for [`CONTRADICTION_MS`] | one of the two has lost committed entries | this member stops, unless the leader has found out meanwhile that it is the one |
 //! | a follower has committed more entries than this leader has in its log, as often | the voters of this leader have lost them | this member stops |
 //! | one such message alone | a bit may have changed in transit | the message is rejected |
@@ -33,14 +33,13 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
+use super::message_series::MessageSeries;
 use super::publish_attributes::PublishState;
 use crate::actions::{FailureKind, LogEvent};
 use crate::digest::INITIAL_TERM;
 use crate::has_started::HasStarted as _;
 use crate::message_validation::RejectReason;
 
-/// Number of ticks with a message that shows a loss after which the loss is certain. A contradicting message resets the count.
-const EVIDENCE_MIN: u32 = 3;
 /// Time in which a leader that contradicts committed entries can find out that it has lost them itself, in milliseconds: enough to ask
 /// this member for its list twice. If this member stopped at once, nobody might be left who has the data.
 const CONTRADICTION_MS: u64 = 5_000;
@@ -109,41 +108,6 @@ enum Sender {
     Unchecked(MessageSeries),
     /// Its messages are accepted.
     Accepted,
-}
-
-/// Messages of one kind that arrived without a long gap.
-#[derive(Clone, Copy, Debug)]
-struct MessageSeries {
-    /// Number of ticks in which one arrived.
-    count: u32,
-    first_ms: u64,
-    last_ms: u64,
-}
-
-impl MessageSeries {
-    /// Returns `previous` with one more message, counting at most one per tick. Starts a new series after a gap of more
-    /// than `gap_ms`.
-    fn extended(previous: Option<Self>, now_ms: u64, tick_ms: u64, gap_ms: u64) -> Self {
-        match previous.filter(|series| now_ms <= series.last_ms + gap_ms) {
-            None => Self {
-                count: 1,
-                first_ms: now_ms,
-                last_ms: now_ms,
-            },
-            // Heartbeats may arrive a little early or late.
-            Some(series) if now_ms < series.last_ms + tick_ms / 2 => series,
-            Some(series) => Self {
-                count: series.count + 1,
-                last_ms: now_ms,
-                ..series
-            },
-        }
-    }
-
-    /// Returns true if the series has [`EVIDENCE_MIN`] messages and began at least `ms` ago.
-    fn has_lasted(&self, now_ms: u64, ms: u64) -> bool {
-        self.count >= EVIDENCE_MIN && now_ms >= self.first_ms + ms
-    }
 }
 
 impl DataLossDetector {

@@ -154,7 +154,11 @@ impl Target {
             return Ok(());
         };
         let (from, to) = (part.display(), path.display());
-        fs::rename(part, path).map_err(|e| format!("could not rename {from} to {to} ({e})"))
+        fs::rename(part, path).map_err(|e| format!("could not rename {from} to {to} ({e})"))?;
+        // Not every directory can be read or synced, and etcdctl does not try.
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        let _ = File::open(dir.unwrap_or(".".as_ref())).and_then(|dir| dir.sync_all());
+        Ok(())
     }
 
     /// Removes the temporary file.

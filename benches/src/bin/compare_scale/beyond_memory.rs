@@ -12,16 +12,10 @@ use crate::client::{PREFIX, complete, fill};
 pub(crate) const CASE: Case = Case {
     name: "beyond-memory",
     rows: &[
-        (
-            "p99 of 500 puts/s of 10 KiB, with 0.1 / 64 GiB, ms",
-            "≤ 2x of the small database",
-        ),
-        (
-            "p99 of 500 gets/s of 1,000 hot keys, with 0.1 / 64 GiB, ms",
-            "≤ 2x of the small database",
-        ),
-        ("memory with 64 GiB, GB", ""),
-        ("restart with 64 GiB, s", ""),
+        "p99 of 500 puts/s of 10 KiB, with 0.1 / 64 GiB, ms",
+        "p99 of 500 gets/s of 1,000 hot keys, with 0.1 / 64 GiB, ms",
+        "memory with 64 GiB, GB",
+        "restart with 64 GiB, s",
     ],
     run,
 };

@@ -12,8 +12,8 @@ use crate::client::TIMEOUT;
 pub(crate) const CASE: Case = Case {
     name: "connections",
     rows: &[
-        ("10,000 idle connections without TLS, KiB each", "≤ 8"),
-        ("10,000 idle connections with TLS, KiB each", "≤ 20"),
+        "10,000 idle connections without TLS, KiB each",
+        "10,000 idle connections with TLS, KiB each",
     ],
     run,
 };

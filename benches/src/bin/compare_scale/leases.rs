@@ -13,12 +13,9 @@ use crate::client::{Client, PREFIX, PREFIX_END, complete, create_watch, fill};
 pub(crate) const CASE: Case = Case {
     name: "leases",
     rows: &[
-        ("a million leases, bytes each", "≤ 128"),
-        (
-            "100,000 more leases that end in one second: all gone after",
-            "≤ 1.5 s",
-        ),
-        ("p99 of 500 puts/s before / while they end, ms", "≤ 1.3x"),
+        "a million leases, bytes each",
+        "100,000 more leases that end in one second: all gone after",
+        "p99 of 500 puts/s before / while they end, ms",
     ],
     run,
 };

@@ -9,10 +9,7 @@ use crate::client::{PREFIX, PREFIX_END, TIMEOUT, fill};
 
 pub(crate) const CASE: Case = Case {
     name: "lists",
-    rows: &[(
-        "8 unary lists of 1 GB at once: extra memory",
-        "≤ 0.2 GB, none refused",
-    )],
+    rows: &["8 unary lists of 1 GB at once: extra memory"],
     run,
 };
 

@@ -46,8 +46,8 @@ const CASES: [Case; 9] = [
 struct Case {
     /// Name for `--only`.
     name: &'static str,
-    /// Description and aim of each row.
-    rows: &'static [(&'static str, &'static str)],
+    /// Description of each row.
+    rows: &'static [&'static str],
     /// Starts a server, and appends one cell for each row.
     run: fn(&Settings, ServerOptions, &mut Vec<String>) -> Outcome<()>,
 }
@@ -75,8 +75,8 @@ fn main() -> Outcome<()> {
         );
     }
     let names: Vec<&str> = servers.iter().map(|(name, _)| *name).collect();
-    println!("| case | {} | aim |", names.join(" | "));
-    println!("|---|---|{}", "---|".repeat(names.len()));
+    println!("| case | {} |", names.join(" | "));
+    println!("|---|{}", "---|".repeat(names.len()));
     let is_wanted = |case: &&Case| {
         settings.wants(case.name)
             && (case.name != beyond_memory::CASE.name || !settings.wants_all())
@@ -91,9 +91,9 @@ fn main() -> Outcome<()> {
             }
             eprintln!("{} of {name} took {:.0?}", case.name, begun.elapsed());
         }
-        for (row, (description, aim)) in case.rows.iter().enumerate() {
+        for (row, description) in case.rows.iter().enumerate() {
             let cells: Vec<&str> = columns.iter().map(|cells| cells[row].as_str()).collect();
-            println!("| {description} | {} | {aim} |", cells.join(" | "));
+            println!("| {description} | {} |", cells.join(" | "));
         }
     }
     Ok(())

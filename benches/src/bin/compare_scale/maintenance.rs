@@ -14,13 +14,10 @@ use crate::client::{Client, fill};
 pub(crate) const CASE: Case = Case {
     name: "maintenance",
     rows: &[
-        (
-            "longest time without a put, 2 GiB, 2,000 puts/s: nothing / compaction / defragment / client snapshot, ms",
-            "≤ 10 ms more than with nothing",
-        ),
-        ("p99 of these puts, ms", "≤ 1.3x of that with nothing"),
-        ("duration of the compaction / the defragmentation, s", ""),
-        ("snapshot while 2,000 puts/s come", "≤ 8 s"),
+        "longest time without a put, 2 GiB, 2,000 puts/s: nothing / compaction / defragment / client snapshot, ms",
+        "p99 of these puts, ms",
+        "duration of the compaction / the defragmentation, s",
+        "snapshot while 2,000 puts/s come",
     ],
     run,
 };

@@ -19,28 +19,13 @@ use crate::client::{Client, complete};
 pub(crate) const CASE: Case = Case {
     name: "overload",
     rows: &[
-        ("peak of puts on one processor, 1,000 clients, /s", ""),
-        (
-            "puts acknowledged within 2 s, offered 0.5 / 1 / 2 / 4 / 10x of the peak, /s",
-            "at 2x, 4x and 10x ≥ 85 % of the best",
-        ),
-        (
-            "puts that were really offered, sent or not, in multiples of the peak",
-            "",
-        ),
-        (
-            "puts that the server's flow control let through, in multiples of the peak",
-            "",
-        ),
-        ("the generator's use of its processor, %", ""),
-        (
-            "a polite client (100 puts/s) at these loads, p99 in ms",
-            "≤ 20",
-        ),
-        (
-            "leases lost of 100 at these loads, renewed on one stream",
-            "0",
-        ),
+        "peak of puts on one processor, 1,000 clients, /s",
+        "puts acknowledged within 2 s, offered 0.5 / 1 / 2 / 4 / 10x of the peak, /s",
+        "puts that were really offered, sent or not, in multiples of the peak",
+        "puts that the server's flow control let through, in multiples of the peak",
+        "the generator's use of its processor, %",
+        "a polite client (100 puts/s) at these loads, p99 in ms",
+        "leases lost of 100 at these loads, renewed on one stream",
     ],
     run,
 };

@@ -13,10 +13,7 @@ use crate::client::{Client, PREFIX};
 
 pub(crate) const CASE: Case = Case {
     name: "quota",
-    rows: &[(
-        "operator's steps after the quota was hit and keys were deleted",
-        "0",
-    )],
+    rows: &["operator's steps after the quota was hit and keys were deleted"],
     run,
 };
 

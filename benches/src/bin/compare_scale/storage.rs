@@ -13,14 +13,8 @@ use crate::client::{Client, fill};
 pub(crate) const CASE: Case = Case {
     name: "storage",
     rows: &[
-        (
-            "restart with 6 GiB of 10 KiB values, warm / cold, s",
-            "≤ 1 / ≤ 3",
-        ),
-        (
-            "disk without the log, 1.3 GB live of 6 GiB written: full / after compaction / after defragment, GB",
-            "≤ 6.5 / ≤ 2 / 1.4",
-        ),
+        "restart with 6 GiB of 10 KiB values, warm / cold, s",
+        "disk without the log, 1.3 GB live of 6 GiB written: full / after compaction / after defragment, GB",
     ],
     run,
 };

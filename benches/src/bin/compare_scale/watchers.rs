@@ -10,7 +10,7 @@ use crate::client::{Client, create_watch};
 
 pub(crate) const CASE: Case = Case {
     name: "watchers",
-    rows: &[("a million watchers on as many keys, bytes each", "≤ 200")],
+    rows: &["a million watchers on as many keys, bytes each"],
     run,
 };
 

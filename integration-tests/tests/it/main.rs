@@ -10,6 +10,7 @@ mod crash;
 mod ctl;
 mod defragment;
 mod discovery;
+mod embedded;
 mod fault_catalogue;
 mod host_features;
 mod listeners;

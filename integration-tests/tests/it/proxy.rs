@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::{Binary, Client, Server, ServerSetup, free_port};
+use quorate_integration_tests::{Binary, Client, ServerSetup, free_port};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -13,6 +13,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
+use crate::embedded::Embedded;
 use crate::tls::{Secured, ctl};
 
 /// Time limit of everything that a test waits for.
@@ -93,17 +94,6 @@ impl Drop for Proxy {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-pub(crate) fn start_server() -> (ServerSetup, Server) {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&[
-        "--bcrypt-cost=4",
-        "--heartbeat-interval=20",
-        "--election-timeout=200",
-    ]);
-    let server = setup.start().unwrap();
-    (setup, server)
 }
 
 pub(crate) async fn until(condition: impl AsyncFn() -> bool) {
@@ -199,11 +189,11 @@ async fn read_serializable(client: &Client, metadata: &MetadataMap) -> Result<Ve
 
 #[tokio::test]
 async fn gateway_skips_a_failed_endpoint_and_takes_it_back() {
-    let (setup, _server) = start_server();
+    let server = Embedded::start(&[]);
     let down = format!("127.0.0.1:{}", free_port());
     let gateway = Proxy::spawn(
         "gateway",
-        &format!("{down},http://{}", setup.endpoint()),
+        &format!("{down},http://{}", server.endpoint()),
         "--retry-delay=50ms",
     );
     gateway.wait_for_log("ready to proxy client requests");
@@ -219,10 +209,10 @@ async fn gateway_skips_a_failed_endpoint_and_takes_it_back() {
 
 #[tokio::test]
 async fn namespace_holds_keys_and_leases() {
-    let (setup, _server) = start_server();
-    let proxy = Proxy::grpc(&setup.endpoint(), "--namespace=app/");
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "--namespace=app/");
     let client = proxy.client().await;
-    ctl(&setup.endpoint(), None, "put other hidden").unwrap();
+    ctl(&server.endpoint(), None, "put other hidden").unwrap();
     let lease = grant(&client).await;
     let all = pb::RangeRequest {
         key: "\0".into(),
@@ -282,7 +272,7 @@ async fn namespace_holds_keys_and_leases() {
     let time = ctl(&proxy.endpoint, None, &line).unwrap();
     assert!(time.contains("attached keys([key])"), "{time}");
     assert!(
-        ctl(&setup.endpoint(), None, "get app/key")
+        ctl(&server.endpoint(), None, "get app/key")
             .unwrap()
             .starts_with("app/key")
     );
@@ -290,8 +280,8 @@ async fn namespace_holds_keys_and_leases() {
 
 #[tokio::test]
 async fn namespace_holds_locks_and_elections() {
-    let (setup, _server) = start_server();
-    let proxy = Proxy::grpc(&setup.endpoint(), "--namespace=app/");
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "--namespace=app/");
     let client = proxy.client().await;
     let lease = grant(&client).await;
     let held: lock::LockResponse = call(
@@ -312,7 +302,7 @@ async fn namespace_holds_locks_and_elections() {
     let won: election::CampaignResponse =
         call(&client, "/v3electionpb.Election/Campaign", campaign).await;
     let keys = || {
-        ctl(&setup.endpoint(), None, "get a --from-key --keys-only")
+        ctl(&server.endpoint(), None, "get a --from-key --keys-only")
             .unwrap()
             .split_whitespace()
             .collect::<Vec<_>>()
@@ -336,8 +326,8 @@ async fn namespace_holds_locks_and_elections() {
 
 #[tokio::test]
 async fn lease_is_renewed_through_the_proxy() {
-    let (setup, _server) = start_server();
-    let proxy = Proxy::grpc(&setup.endpoint(), "");
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "");
     let client = proxy.client().await;
     let lease = grant(&client).await;
     let (requests, mut renewals) = client
@@ -359,8 +349,8 @@ async fn lease_is_renewed_through_the_proxy() {
 
 #[tokio::test]
 async fn cache_follows_writes_and_permissions() {
-    let (setup, _server) = start_server();
-    let proxy = Proxy::grpc(&setup.endpoint(), "");
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "");
     let (reader, writer, nobody) = (
         proxy.client().await,
         proxy.client().await,
@@ -379,7 +369,7 @@ async fn cache_follows_writes_and_permissions() {
     })
     .await;
     put(
-        &Client::connect(&setup.endpoint()).await.unwrap(),
+        &Client::connect(&server.endpoint()).await.unwrap(),
         "key",
         "4",
     )
@@ -409,7 +399,9 @@ async fn cache_follows_writes_and_permissions() {
 
 #[tokio::test]
 async fn proxies_list_each_other_and_report_health() {
-    let (setup, mut server) = start_server();
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = setup.with_args(&["--heartbeat-interval=20", "--election-timeout=200"]);
+    let mut server = setup.start().unwrap();
     let metrics = format!("127.0.0.1:{}", free_port());
     let flags = "--advertise-client-url=SELF --resolver-prefix=proxies --resolver-ttl=30";
     let first = Proxy::grpc(
@@ -492,10 +484,10 @@ fn both_sides_use_tls_and_the_proxy_has_no_user() {
 
 #[tokio::test]
 async fn write_waits_until_leasing_client_has_dropped_its_key() {
-    let (setup, _server) = start_server();
+    let server = Embedded::start(&[]);
     let flags = "--namespace=app/ --experimental-leasing-prefix=owners/";
-    let proxy = Proxy::grpc(&setup.endpoint(), flags);
-    let direct = |line: &str| ctl(&setup.endpoint(), None, line).unwrap();
+    let proxy = Proxy::grpc(&server.endpoint(), flags);
+    let direct = |line: &str| ctl(&server.endpoint(), None, line).unwrap();
     let value = |key: &str| direct(&format!("get {key} --print-value-only"));
     assert_eq!(put(&proxy.client().await, "key", "old").await, 2);
     let writes = [

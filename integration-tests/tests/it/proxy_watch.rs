@@ -8,7 +8,8 @@ use tonic::Streaming;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
-use crate::proxy::{Proxy, TIMEOUT, enable_auth, put, start_server, until};
+use crate::embedded::Embedded;
+use crate::proxy::{Proxy, TIMEOUT, enable_auth, put, until};
 use crate::tls::{ctl, members, start_all};
 
 const UPSTREAM_WATCHERS: &str = "quorate_grpc_proxy_upstream_watchers";
@@ -99,8 +100,8 @@ fn create(key: &'static str) -> WatchCreateRequest {
 
 #[tokio::test]
 async fn stream_has_the_ids_progress_and_errors_of_a_member() {
-    let (setup, _server) = start_server();
-    let proxy = Proxy::grpc(&setup.endpoint(), "--namespace=app/");
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "--namespace=app/");
     let client = proxy.client().await;
     let mut watch = Watch::on_key(&client).await;
     let seventh = RequestUnion::CreateRequest(WatchCreateRequest {
@@ -150,8 +151,8 @@ async fn stream_has_the_ids_progress_and_errors_of_a_member() {
 
 #[tokio::test]
 async fn many_clients_share_one_watcher_but_never_a_permission() {
-    let (setup, _server) = start_server();
-    let proxy = Proxy::grpc(&setup.endpoint(), "");
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "");
     let mut opening = tokio::task::JoinSet::new();
     for _ in 0..100 {
         let client = proxy.client().await;
@@ -181,8 +182,8 @@ async fn many_clients_share_one_watcher_but_never_a_permission() {
 
 #[tokio::test]
 async fn slow_reader_delays_nobody_and_misses_nothing() {
-    let (setup, _server) = start_server();
-    let proxy = Proxy::grpc(&setup.endpoint(), "");
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "");
     let client = proxy.client().await;
     let (mut fast, mut slow) = (
         Watch::on_key(&client).await,

@@ -4,7 +4,7 @@ use quorate_proto::etcdserverpb as pb;
 use crate::ClusterMember;
 
 /// A member as it is stored, or as clients see it.
-pub(crate) trait HasStarted {
+pub trait HasStarted {
     /// Returns the client URLs that the member has published.
     fn published_urls(&self) -> &[String];
 

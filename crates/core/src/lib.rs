@@ -209,6 +209,8 @@ pub use error::Error;
 #[doc(hidden)]
 pub use feed::{FEEDS_MAX, FeedError, FeedId, FeedReply};
 pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles};
+#[doc(hidden)]
+pub use has_started::HasStarted;
 pub use ids::{cluster_id, member_id};
 pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,

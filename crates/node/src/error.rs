@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use quorate_core::{DIVERGED_MESSAGE, FailureKind, ImageError};
 use quorate_proto::MemberId;
 
+use crate::found_or_join::JoinError;
 use crate::{bootstrap, config, recovery};
 
 /// Reason why a node did not start.
@@ -28,7 +29,10 @@ pub enum StartError {
     InitialCluster(config::Error),
     /// The member may neither found its cluster nor join it.
     #[error("{0}")]
-    Join(String),
+    Join(JoinError),
+    /// The runtime for the questions to other members cannot be started.
+    #[error("cannot ask other members: {0}")]
+    Runtime(io::Error),
     /// The directory of the log cannot be read.
     #[error("{0}")]
     FindLog(quorate_wal::Error),

@@ -26,7 +26,7 @@ mod disk_threads;
 mod error;
 mod feed;
 mod force_new_cluster;
-mod found_or_join;
+pub mod found_or_join;
 mod local_client;
 mod metrics;
 mod no_sync;

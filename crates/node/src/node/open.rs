@@ -67,11 +67,10 @@ fn kind_of_start<R>(options: &Options<'_, R>, disk: &dyn Disk) -> Result<Start, 
     };
     match config.parse_initial_cluster(Instant::now() + lookup_max) {
         Ok(initial) if has_log && initial.joins => Ok(Start::Restart),
-        Ok(initial) if has_log => Ok(found_or_join::new_cluster(config, &initial)),
+        Ok(initial) if has_log => Ok(found_or_join::new_cluster(&config.name, &initial)),
         Ok(initial) => {
             let (tls, listeners) = (&options.peer_tls, &options.peer_listeners);
             found_or_join::bootstrap_without_wal(config, tls, &initial, listeners)
-                .map_err(StartError::Join)
         }
         Err(_) if has_log => Ok(Start::Restart),
         Err(e) => Err(StartError::InitialCluster(e)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_core::{MemberStatus, Submission, SubmitResult};
+use quorate_core::{HasStarted, MemberStatus, Submission, SubmitResult};
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_transport::PeerClient;
@@ -159,7 +159,7 @@ impl MemberListProbe {
     fn is_known(&self, id: MemberId) -> bool {
         let members = self.view.members();
         let known = members.iter().find(|m| m.id == id.0);
-        known.is_some_and(|m| !m.client_ur_ls.is_empty())
+        known.is_some_and(HasStarted::has_started)
     }
 
     /// Requests the member list of `id`, and passes it to the raft loop twice: at once, and again if a linearizable

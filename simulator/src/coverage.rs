@@ -46,6 +46,9 @@ pub const NAMES: &[&str] = &[
     "disk stalled for an election timeout", "member refused to start on a damaged disk",
     "member stopped at a failed disk", "member stopped at the state of a snapshot", "member stopped on a damaged disk", "cluster stopped beyond the atlas",
     "sound majority served beyond the atlas", "damaged majority went on beyond the atlas",
+    // First starts.
+    "member started after it had asked the others", "member could not join, and tried again",
+    "joining member did not fit the version", "member without its data was refused at its start",
     // Members whose state differs.
     "leader found that its state differs", "member whose state differs was told to stop", "member whose state differs stopped",
     "member whose state differs was taken away",

@@ -141,6 +141,7 @@ mod applier;
 mod auth_operation;
 mod auto_compaction;
 mod cluster;
+mod comparison;
 mod config;
 mod corruption_check;
 mod digest;
@@ -202,6 +203,10 @@ pub use api::{
 pub use applier::{Applier, ApplyError, CommittedEntry};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
+#[doc(hidden)]
+pub use comparison::{
+    ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
+};
 pub use config::{Bounds, Config, request_timeout_ms};
 pub use corruption_check::{CorruptionMonitor, DIVERGED_MESSAGE, DigestComparison, Verdict};
 pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_digest_until};
@@ -233,9 +238,7 @@ pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use renamed::*;
 pub use size_text::humanized;
 #[doc(hidden)]
-pub use state_check::{
-    CapturedStates, Conclusion, DigestResponse, StateCheck, has_unattributed_alarm,
-};
+pub use state_check::DigestResponse;
 #[doc(hidden)]
 pub use state_summary::{StateCapture, StateSummary};
 pub use status::MemberStatus;

@@ -37,29 +37,29 @@ pub struct DigestResponse {
 
 /// Summaries of the members that have captured their state at one entry.
 #[derive(Clone, Copy, Debug)]
-pub struct CapturedStates<'a> {
+pub(crate) struct CapturedStates<'a> {
     /// Index of the entry.
-    pub index: u64,
+    pub(crate) index: u64,
     /// The leader, which has proposed it.
-    pub leader: MemberId,
+    pub(crate) leader: MemberId,
     /// All members of the cluster.
-    pub members: &'a [pb::Member],
+    pub(crate) members: &'a [pb::Member],
     /// The summaries, with that of the leader.
-    pub summaries: &'a BTreeMap<MemberId, StateSummary>,
+    pub(crate) summaries: &'a BTreeMap<MemberId, StateSummary>,
 }
 
 /// Action of the leader after a comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Conclusion {
+pub(crate) struct Conclusion {
     /// Members that have diverged.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// True if a majority and all other compared members agree, so that an alarm which names no member is void.
-    pub ends_alarm: bool,
+    pub(crate) ends_alarm: bool,
 }
 
 /// State of a member's comparisons.
 #[derive(Debug, Default)]
-pub struct StateCheck {
+pub(crate) struct StateCheck {
     /// Index up to which a member's digest may differ, because its state was found equal.
     cleared_until: BTreeMap<MemberId, u64>,
     /// True while an alarm from before this member's start needs a comparison.
@@ -74,7 +74,7 @@ pub struct StateCheck {
 
 /// Returns true if there is an alarm `CORRUPT` that names no member.
 #[must_use]
-pub fn has_unattributed_alarm(alarms: &[pb::AlarmMember]) -> bool {
+pub(crate) fn has_unattributed_alarm(alarms: &[pb::AlarmMember]) -> bool {
     let corrupt = i32::from(AlarmType::Corrupt);
     alarms
         .iter()
@@ -84,7 +84,7 @@ pub fn has_unattributed_alarm(alarms: &[pb::AlarmMember]) -> bool {
 impl StateCheck {
     /// Creates the state of a member that starts with these alarms.
     #[must_use]
-    pub fn new(alarms: &[pb::AlarmMember]) -> Self {
+    pub(crate) fn new(alarms: &[pb::AlarmMember]) -> Self {
         Self {
             has_old_alarm: has_unattributed_alarm(alarms),
             ..Self::default()
@@ -92,7 +92,7 @@ impl StateCheck {
     }
 
     /// Takes the digests of one round and the current alarms. Returns true if the leader must compare the states now.
-    pub fn handle_digests(
+    pub(crate) fn handle_digests(
         &mut self,
         now_ms: u64,
         responses: &[DigestResponse],
@@ -117,7 +117,7 @@ impl StateCheck {
     }
 
     /// Takes the result of a comparison, and returns what the leader must do.
-    pub fn handle_states(&mut self, now_ms: u64, states: CapturedStates<'_>) -> Conclusion {
+    pub(crate) fn handle_states(&mut self, now_ms: u64, states: CapturedStates<'_>) -> Conclusion {
         self.next_ms = now_ms + PAUSE_RATIO_MIN * now_ms.saturating_sub(self.started_ms);
         let is_member = |id: &MemberId| states.members.iter().any(|m| m.id == id.0);
         self.cleared_until.retain(|id, _| is_member(id));
@@ -142,7 +142,7 @@ impl CapturedStates<'_> {
     /// Returns true if the member `id` must stop when the leader tells it to: it differs from a majority, or, if it
     /// cannot reach one, from the leader.
     #[must_use]
-    pub fn has_diverged(&self, id: MemberId) -> bool {
+    pub(crate) fn has_diverged(&self, id: MemberId) -> bool {
         matches!(self.verdict(), Verdict::Others(ids) | Verdict::Unknown(ids) if ids.contains(&id))
     }
 

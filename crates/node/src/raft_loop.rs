@@ -345,6 +345,7 @@ impl<O: ReplySink> RaftLoop<O> {
         }
         if ticks > 0 {
             self.log_damage();
+            self.peers.monitor.ask_quotas_when_due(&mut self.member);
         }
         ticks > 0
     }

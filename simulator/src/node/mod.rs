@@ -63,6 +63,8 @@ pub struct Machine {
     pub(crate) cluster_id: ClusterId,
     pub(crate) start: Start,
     pub(crate) disk: SimDisk,
+    /// True if no member was started on the disk yet.
+    pub(crate) is_disk_new: bool,
     pub(crate) clock: Clock,
     pub(crate) limits: Limits,
     /// Version of its member, and highest cluster version that the member supports.
@@ -141,6 +143,7 @@ impl Machine {
             cluster_id: ClusterId(identity.cluster_id),
             start,
             disk,
+            is_disk_new: true,
             clock: Clock::new(now_ms),
             limits,
             version: CLUSTER_VERSION.to_owned(),

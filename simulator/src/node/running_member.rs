@@ -3,8 +3,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_backend::{DefragmentJob, FlushJob};
 use quorate_core::{
-    CurrentStores, Member, PeerChange, SnapshotInstall, SnapshotToSave, StateCheck, Stores,
-    Submission,
+    CurrentStores, Member, MemberComparison, PeerChange, SnapshotInstall, SnapshotToSave, Stores,
+    Submission, Token,
 };
 use quorate_disk::File;
 use quorate_mvcc::{CompactionJob, CompactionProgress, Reader, WatchHub};
@@ -74,8 +74,8 @@ pub(crate) struct RunningMember {
     /// Start of the waiting time after which a removed member stops. It starts again while the member reaches nobody.
     pub(crate) removed_ms: Option<u64>,
     pub(crate) was_leader: bool,
-    /// Results of its digest comparisons.
-    pub(crate) state_check: StateCheck,
+    /// MemberComparison that waits for the result of its proposal with this token.
+    pub(crate) proposing_comparison: Option<(Token, MemberComparison)>,
     /// Applied index after the last step.
     pub(crate) last_applied: u64,
 }

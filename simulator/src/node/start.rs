@@ -2,9 +2,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::{
-    Config, Member, ROWS_SUFFIX, RecoveredLog, StateCheck, Stores, has_new_history, rows_file,
-};
+use quorate_core::{Config, Member, ROWS_SUFFIX, RecoveredLog, Stores, has_new_history, rows_file};
 use quorate_disk::Disk;
 use quorate_mvcc::WatchHub;
 use quorate_proto::etcdserverpb as pb;
@@ -54,6 +52,7 @@ impl Machine {
     /// The reason why it cannot start, in the words of the server.
     pub(crate) fn start_from_disk(&mut self, now_ms: u64) -> Result<StartReport, String> {
         self.epoch += 1;
+        self.is_disk_new = false;
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let options = self.bootstrap_options(&disk);
         let (names, _) = self.files();
@@ -160,7 +159,7 @@ impl Machine {
             large_value_bytes: self.limits.large_value_bytes,
             keep_snapshots: self.limits.snapshots_kept,
             has_released: false,
-            state_check: StateCheck::new(&member.status().alarms()),
+            proposing_comparison: None,
             member,
             wal,
             snapshotter,

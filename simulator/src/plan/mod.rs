@@ -56,6 +56,9 @@ pub struct Plan {
     pub is_restored: bool,
     /// True if each member has its own flags, and each initial one its own names for the others.
     pub has_mixed_flags: bool,
+    /// True if a member without data asks the others before it starts. Otherwise it starts at once with its right id, and
+    /// must find out later whether it has lost data.
+    pub asks_before_start: bool,
 }
 
 impl Plan {
@@ -96,6 +99,7 @@ impl Plan {
             is_beyond,
             is_restored: Random::for_purpose(seed, "restored").one_in(4),
             has_mixed_flags: Random::for_purpose(seed, "mixed flags").one_in(2),
+            asks_before_start: Random::for_purpose(seed, "asks before start").one_in(2),
         }
     }
 
@@ -115,6 +119,7 @@ impl Plan {
             is_beyond: false,
             is_restored: false,
             has_mixed_flags: false,
+            asks_before_start: false,
         }
     }
 

@@ -267,6 +267,7 @@ impl World {
         if self.finish_member_list_read(number, token, &outcome) {
             return;
         }
+        self.finish_comparison_proposal(number, token, &outcome);
         self.operator.forget(token);
         if self.operator.owns(token) {
             return self.handle_operator_reply(token, outcome);

@@ -1,173 +1,155 @@
-//! Comparison of the members' running digests and states, like in the server's monitor, and members whose state was corrupted on
-//! purpose.
-use std::collections::BTreeMap;
-
+//! Runs each member's [`MemberComparison`] with the others, and corrupts the state of members on purpose.
 use quorate_core::{
-    CapturedStates, DIVERGED_MESSAGE, DigestResponse, Proposal, Request, StateCapture,
-    StateSummary, Submission, Verdict, has_unattributed_alarm,
+    ComparisonReport, ComparisonTask, DIVERGED_MESSAGE, DigestResponse, Member, MemberComparison,
+    Proposal, Request, StateSummary, Submission, SubmitResult, SummaryProgress, TaskResult, Token,
+    Verdict,
 };
 use quorate_proto::MemberId;
-use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 
 use super::{Event, World};
 use crate::check::Violation;
 use crate::node::STATE_DIVERGED;
 use crate::{Canary, Machine, Random};
 
-/// Interval of the comparisons on a member's own clock, in milliseconds, as in the server.
-const COMPARE_INTERVAL_MS: u64 = 1_000;
 /// Maximum time until the others respond, in milliseconds.
-const ANSWER_MS_MAX: u64 = 4;
-/// Time between two looks whether the members have captured their states, in milliseconds, and the number of looks.
-const POLL_MS: u64 = 20;
-const POLLS_MAX: u64 = 20;
+const ANSWER_MS_MAX: u64 = 40;
+/// One request for a summary in so many finds the member still reading its keys.
+const PENDING_ONE_IN: u64 = 4;
 
 /// Reason for stopping a member before it sends its wrong state to others.
 pub(super) const STOPPED_BY_OPERATOR: &str = "taken away by its operator";
 
-/// Step of a comparison.
+/// A comparison, with the task that it waits for.
 #[derive(Debug)]
-pub(super) enum ComparisonStep {
-    /// A comparison is due: the leader requests the index and digest of the others.
-    Start,
-    /// The others have responded with an index and the digest at that index.
-    Compare(Vec<(MemberId, u64, u64)>),
-    /// The leader waits until the members have captured their states after the entry `after`, for this number of further looks.
-    Capture { after: u64, polls: u64 },
-}
-
-impl ComparisonStep {
-    /// Returns a number for the digest of the run.
-    pub(super) fn digest(&self) -> u64 {
-        match self {
-            Self::Start => 0,
-            Self::Capture { after, polls } => after ^ polls,
-            Self::Compare(points) => {
-                let folded = points.iter().map(|(_, index, digest)| index ^ digest);
-                folded.fold(1, |all, one| all.rotate_left(7) ^ one)
-            }
-        }
-    }
+pub(super) struct ComparisonStep {
+    comparison: MemberComparison,
+    pub(super) task: ComparisonTask,
 }
 
 impl World {
-    /// Schedules the next comparison of a member.
-    pub(super) fn schedule_comparison(&mut self, number: u64) {
-        let machine = self.machines.get(&number);
-        let ms = machine.map_or(COMPARE_INTERVAL_MS, |m| {
-            m.clock.true_ms(COMPARE_INTERVAL_MS)
-        });
-        self.after(ms, number, Event::Compare(ComparisonStep::Start));
-    }
-
-    /// Runs a step of a leader's corruption check.
-    pub(super) fn continue_comparison(&mut self, number: u64, step: ComparisonStep) {
-        match step {
-            ComparisonStep::Start => {
-                self.schedule_comparison(number);
-                let others = self.peers_of_leader(number).unwrap_or_default();
-                let points = others.iter().filter_map(|id| self.peer_digest(number, *id));
-                let next_step = ComparisonStep::Compare(points.collect());
-                if !others.is_empty() {
-                    let ms = 1 + self.comparison_random.below(ANSWER_MS_MAX);
-                    self.after(ms, number, Event::Compare(next_step));
-                }
-            }
-            ComparisonStep::Compare(points) => self.compare_digests(number, &points),
-            ComparisonStep::Capture { after, polls } => {
-                match self.summaries(number, after, polls > 0) {
-                    Some((index, summaries)) => self.compare_states(number, index, &summaries),
-                    None if polls > 0 => {
-                        let polls = polls - 1;
-                        self.after(
-                            POLL_MS,
-                            number,
-                            Event::Compare(ComparisonStep::Capture { after, polls }),
-                        );
-                    }
-                    None => {}
-                }
-            }
+    /// Starts the comparisons of a member that has started.
+    pub(super) fn start_comparisons(&mut self, number: u64) {
+        if let Some(running) = self.running(number) {
+            let comparison = MemberComparison::new(&running.member.status());
+            self.begin_next_task(number, comparison, TaskResult::Done);
         }
     }
 
-    /// Returns the ids of the other members that have started, if the member on machine `number` leads.
-    fn peers_of_leader(&self, number: u64) -> Option<Vec<MemberId>> {
-        let member = self.machines.get(&number)?.member()?;
-        let own = member.status().member_id();
-        let members = member.status().members();
-        let others = members.iter().filter(|m| !m.client_ur_ls.is_empty());
-        let others = others
-            .map(|m| MemberId(m.id))
-            .filter(|id| *id != own)
-            .collect();
-        member.leads().then_some(others)
-    }
-
-    /// Returns the applied index and the digest of member `id`, as machine `number` would fetch them. Returns `None` if `id`
-    /// does not respond or does not know that digest.
-    fn peer_digest(&self, number: u64, id: MemberId) -> Option<(MemberId, u64, u64)> {
-        let to = self.reachable_machine(number, id)?;
-        let member = self.machines.get(&to)?.member()?;
-        let index = member.status().applied();
-        Some((id, index, member.digest_at(index)?))
-    }
-
-    /// Compares a leader's digests with the responses in `points`, and lets the members capture their states if that is due.
-    fn compare_digests(&mut self, number: u64, points: &[(MemberId, u64, u64)]) {
-        let now_ms = self.now_ms;
-        let Some(running) = self.running(number) else {
+    /// Passes a result to a comparison of the member on machine `number`, and schedules the end of its next task.
+    fn begin_next_task(
+        &mut self,
+        number: u64,
+        mut comparison: MemberComparison,
+        result: TaskResult,
+    ) {
+        let own_ms = self.member_now_ms(number);
+        let Some((machine, member)) = self.machine(number).and_then(|m| Some((m, m.member()?)))
+        else {
             return;
         };
-        let member = &running.member;
-        let response = |&(id, index, theirs): &(MemberId, u64, u64)| DigestResponse {
-            id,
-            differs_at: member
-                .digest_at(index)
-                .and_then(|own| (own != theirs).then_some(index)),
+        let is_connected = |id| self.reachable_machine(number, id).is_some();
+        let Some(task) = comparison.next(own_ms, result, &member.status(), is_connected) else {
+            return;
         };
-        let responses: Vec<_> = points.iter().map(response).collect();
-        let status = member.status();
-        if running
-            .state_check
-            .handle_digests(now_ms, &responses, &status.alarms())
+        let ms = match task {
+            ComparisonTask::Wait(ms) => machine.clock.true_ms(ms),
+            ComparisonTask::Propose(request) => {
+                let token = self.propose_as_root(number, *request);
+                if let (Some(token), Some(running)) = (token, self.running(number)) {
+                    running.proposing_comparison = Some((token, comparison));
+                }
+                return;
+            }
+            ComparisonTask::Report(_) | ComparisonTask::Stop(_) => 0,
+            _ => 1 + self.comparison_random.below(ANSWER_MS_MAX),
+        };
+        let step = ComparisonStep { comparison, task };
+        self.after(ms, number, Event::Compare(Box::new(step)));
+    }
+
+    /// Continues the comparison that waits for the proposal with `token`, if there is one.
+    pub(super) fn finish_comparison_proposal(
+        &mut self,
+        number: u64,
+        token: Token,
+        outcome: &SubmitResult,
+    ) {
+        let is_its = |(own, _): &mut (Token, MemberComparison)| *own == token;
+        let running = self.running(number);
+        if let Some((_, comparison)) = running.and_then(|r| r.proposing_comparison.take_if(is_its))
         {
-            self.propose_as_root(number, StateCapture::request());
-            let (after, polls) = (status.applied(), POLLS_MAX);
-            self.after(
-                POLL_MS,
-                number,
-                Event::Compare(ComparisonStep::Capture { after, polls }),
-            );
+            let result = match outcome {
+                SubmitResult::Failed(_) => TaskResult::Failed,
+                _ => TaskResult::Done,
+            };
+            self.begin_next_task(number, comparison, result);
         }
     }
 
-    /// Returns the index of a leader's capture after the entry `after`, and the summaries of the members that have it.
-    /// Returns `None` if there is no such capture, or if the leader `may_wait` for a member that is behind.
-    fn summaries(
-        &self,
-        number: u64,
-        after: u64,
-        may_wait: bool,
-    ) -> Option<(u64, BTreeMap<MemberId, StateSummary>)> {
-        let capture = self
-            .machines
-            .get(&number)?
-            .member()?
-            .status()
-            .state_capture()?;
-        let index = Some(capture.index()).filter(|index| *index > after)?;
-        let others = self.peers_of_leader(number)?.into_iter();
-        let others = others.filter_map(|id| self.reachable_machine(number, id));
-        let mut summaries = BTreeMap::new();
-        for machine in others.chain([number]).map(|to| &self.machines[&to]) {
-            if may_wait && machine.member()?.status().applied() < index {
-                return None;
+    /// Completes a task with the present state of the members, and begins the next one.
+    pub(super) fn continue_comparison(&mut self, number: u64, step: ComparisonStep) {
+        let mut result = TaskResult::Done;
+        match step.task {
+            ComparisonTask::Wait(_) | ComparisonTask::Propose(_) => {}
+            ComparisonTask::AskDigests(ids) => {
+                let responses = ids
+                    .iter()
+                    .filter_map(|id| self.digest_response(number, *id));
+                result = TaskResult::Digests(responses.collect());
             }
-            summaries
-                .extend(summary_of(machine, index).map(|summary| (machine.member_id, summary)));
+            ComparisonTask::AskSummaries(index, ids) => {
+                let response = |id| (id, self.summary_progress(number, id, index));
+                result = TaskResult::Summaries(ids.into_iter().map(response).collect());
+            }
+            ComparisonTask::Report(report) => self.check_report(number, &report),
+            ComparisonTask::TellDiverged(index, ids) => {
+                for id in ids {
+                    if let Some(to) = self.reachable_machine(number, id) {
+                        self.hit("member whose state differs was told to stop");
+                        self.begin_next_task(
+                            to,
+                            MemberComparison::self_check(index),
+                            TaskResult::Done,
+                        );
+                    }
+                }
+            }
+            ComparisonTask::Stop(_) => self.stop_diverged(number),
         }
-        Some((index, summaries))
+        self.begin_next_task(number, step.comparison, result);
+    }
+
+    /// Compares the newest digest of member `id` with that of the member on machine `number`. Returns `None` if `id` does
+    /// not respond.
+    fn digest_response(&self, number: u64, id: MemberId) -> Option<DigestResponse> {
+        let (own, other) = (
+            self.machine(number)?.member()?,
+            self.reachable_member(number, id)?,
+        );
+        let index = other.status().applied();
+        let digests = own.digest_at(index).zip(other.digest_at(index));
+        let differs_at = digests.and_then(|(own, other)| (own != other).then_some(index));
+        Some(DigestResponse { id, differs_at })
+    }
+
+    /// Returns the response of member `id`, which may be the one on machine `number`, to a request for its summary.
+    fn summary_progress(&mut self, number: u64, id: MemberId, index: u64) -> SummaryProgress {
+        let is_own = self.machine(number).is_some_and(|m| m.member_id == id);
+        let Some(to) = is_own
+            .then_some(number)
+            .or_else(|| self.reachable_machine(number, id))
+        else {
+            return SummaryProgress::Done(None);
+        };
+        match self.comparison_random.one_in(PENDING_ONE_IN) {
+            true => SummaryProgress::Pending,
+            false => SummaryProgress::Done(summary_of(&self.machines[&to], index)),
+        }
+    }
+
+    /// Returns the member `id` if it would respond now to a request from machine `number`.
+    pub(super) fn reachable_member(&self, number: u64, id: MemberId) -> Option<&Member> {
+        self.machine(self.reachable_machine(number, id)?)?.member()
     }
 
     /// Returns the machine of member `id` if it would respond now to a request from machine `number`.
@@ -183,68 +165,24 @@ impl World {
         answers.then_some(to)
     }
 
-    /// Compares the states of the members, and acts on the result.
-    fn compare_states(
-        &mut self,
-        number: u64,
-        index: u64,
-        summaries: &BTreeMap<MemberId, StateSummary>,
-    ) {
-        let now_ms = self.now_ms;
-        let Some(running) = self.running(number) else {
-            return;
-        };
-        let status = running.member.status();
-        let states = CapturedStates {
-            index,
-            leader: status.member_id(),
-            members: &status.members(),
-            summaries,
-        };
-        let conclusion = running.state_check.handle_states(now_ms, states);
-        self.write_trace(|| {
-            format!(
-                "m{number} compares {} states at entry {index}",
-                summaries.len()
-            )
-        });
-        if conclusion.ends_alarm {
-            self.hit("states were equal although digests differed");
-            if has_unattributed_alarm(&status.alarms()) {
-                self.change_corrupt_alarm(number, AlarmAction::Deactivate);
-            }
-        }
-        if conclusion.verdict != Verdict::Agreed {
-            self.act_on_verdict(number, conclusion.verdict);
-        }
-    }
-
-    fn act_on_verdict(&mut self, number: u64, verdict: Verdict) {
-        self.write_trace(|| format!("m{number} finds members that differ: {verdict:?}"));
-        self.add_to_digest(&verdict);
-        let mut running = self.machines.values().filter(|m| m.running.is_some());
-        if running.all(|m| !self.may_diverge(m)) {
-            let text = format!("m{number} finds members that differ, and none does: {verdict:?}");
-            return self.fail(Violation::new("who is sound is not suspected", text));
-        }
+    /// Checks that a comparison suspects a member only if one may differ.
+    fn check_report(&mut self, number: u64, report: &ComparisonReport) {
+        let (index, verdict) = (report.index, &report.verdict);
+        self.write_trace(|| format!("m{number} compares states at entry {index}: {verdict:?}"));
+        self.add_to_digest(verdict);
+        let leads = self.running(number).is_some_and(|r| r.member.leads());
+        let are_equal = report.differences.iter().all(|(_, parts)| parts.is_empty());
         match verdict {
-            Verdict::Agreed => {}
-            Verdict::Own => {
-                self.hit("leader found that its state differs");
-                self.stop_diverged(number);
-            }
-            Verdict::Others(ids) => {
-                for id in ids {
-                    if let Some(to) = self.reachable_machine(number, id) {
-                        self.hit("member whose state differs was told to stop");
-                        self.stop_diverged(to);
-                    }
-                }
-            }
-            Verdict::Unknown(_) => {
-                self.hit("nobody could say whose state differs");
-                self.change_corrupt_alarm(number, AlarmAction::Activate);
-            }
+            Verdict::Agreed if are_equal => self.hit("states were equal although digests differed"),
+            Verdict::Own if leads => self.hit("leader found that its state differs"),
+            Verdict::Unknown(_) => self.hit("nobody could say whose state differs"),
+            _ => {}
+        }
+        // A member may have stopped or got a snapshot since its summary.
+        let may_differ = self.has_diverged || self.machines.values().any(|m| self.may_diverge(m));
+        if *verdict != Verdict::Agreed && !may_differ {
+            let text = format!("m{number} finds members that differ, and none does: {verdict:?}");
+            self.fail(Violation::new("who is sound is not suspected", text));
         }
     }
 
@@ -261,17 +199,7 @@ impl World {
         self.after(1, number, Event::Fatal(DIVERGED_MESSAGE.to_owned()));
     }
 
-    /// Raises or ends the CORRUPT alarm that names no member.
-    fn change_corrupt_alarm(&mut self, number: u64, action: AlarmAction) {
-        let request = Request::Alarm(pb::AlarmRequest {
-            action: action.into(),
-            member_id: 0,
-            alarm: pb::AlarmType::Corrupt.into(),
-        });
-        self.propose_as_root(number, request);
-    }
-
-    fn propose_as_root(&mut self, number: u64, request: Request) {
+    fn propose_as_root(&mut self, number: u64, request: Request) -> Option<Token> {
         let auth = self.auth(number).filter(|auth| auth.is_enabled());
         let identity = auth.map_or(quorate_auth::Identity::NONE, |auth| auth.root_identity());
         self.submit_as_operator(number, |token| {
@@ -281,7 +209,7 @@ impl World {
                 raw: None,
                 identity,
             })
-        });
+        })
     }
 
     /// Corrupts the state of a member, like a bug in applying entries would. Its digest and its summaries are wrong from its next
@@ -300,6 +228,7 @@ impl World {
             return;
         }
         self.write_trace(|| format!("m{victim}'s state goes another way"));
+        self.has_diverged = true;
         self.kill(victim);
         if let Some(machine) = self.machines.get_mut(&victim) {
             machine.damage = Some(STATE_DIVERGED);

@@ -43,6 +43,7 @@ impl World {
             Event::Fault(kind) => return self.inject_fault(kind),
             Event::Operator => return self.run_operator(),
             Event::Start => return self.start(number, epoch),
+            Event::Inquire(inquiry) => return self.continue_inquiry(number, epoch, *inquiry),
             _ => {}
         }
         let now_ms = self.now_ms;
@@ -92,7 +93,12 @@ impl World {
     fn trace_event(&mut self, number: u64, event: &Event) {
         let is_small = matches!(
             event,
-            Event::Tick | Event::Inbox | Event::Watch | Event::PrepareSegment | Event::Compare(_)
+            Event::Tick
+                | Event::Inbox
+                | Event::Watch
+                | Event::PrepareSegment
+                | Event::Compare(_)
+                | Event::MemberQuotas(_)
         );
         if !self.trace.is_on() || is_small && !self.trace.is_verbose() {
             return;
@@ -151,7 +157,8 @@ impl World {
             Event::Unreachable(id) => running.member.handle_unreachable(id),
             Event::Fatal(why) => return Err(why),
             Event::MemberList(list) => self.handle_member_list(number, list),
-            Event::Compare(step) => self.continue_comparison(number, step),
+            Event::Compare(step) => self.continue_comparison(number, *step),
+            Event::MemberQuotas(ids) => self.report_quotas(number, &ids),
             Event::WriteLog => return self.complete_log_write(number),
             Event::Flush => return self.flush(number),
             Event::Compact => return self.compact(number),
@@ -172,7 +179,11 @@ impl World {
             Event::Kill if self.nemesis.is_over() => {}
             Event::Kill => self.kill(number),
             Event::RemovalNotice => self.remove_for_good(number, "is told that it was removed"),
-            Event::Alarm(_) | Event::Fault(_) | Event::Operator | Event::Start => {}
+            Event::Alarm(_)
+            | Event::Fault(_)
+            | Event::Operator
+            | Event::Start
+            | Event::Inquire(_) => {}
         }
         Ok(())
     }
@@ -205,6 +216,7 @@ impl World {
         }
         let next_ms = machine.clock.true_ms(running.next_tick_ms - own_ms);
         self.exchange_member_lists(number);
+        self.ask_quotas_when_due(number);
         if self.is_rejected_as_removed(number) {
             return self.remove_for_good(number, "is told that it was removed, as it dials");
         }

@@ -18,14 +18,23 @@ const RESTART_MS: u64 = 100;
 impl World {
     /// Starts the member on machine `number` if it is down, may start again, and the machine is still in `epoch`.
     pub(super) fn start(&mut self, number: u64, epoch: u64) {
-        let now_ms = self.now_ms;
-        let is_due = self
-            .machines
-            .get(&number)
-            .is_some_and(|m| m.running.is_none() && m.epoch == epoch && m.status == Status::Down);
-        if !is_due {
-            return;
+        match self.machine_to_start(number, epoch) {
+            Some(m) if self.plan.asks_before_start && m.is_disk_new => self.begin_inquiry(number),
+            Some(_) => self.open_and_run(number),
+            None => {}
         }
+    }
+
+    /// Returns the machine `number` if its member is down, may start again, and the machine is still in `epoch`.
+    pub(super) fn machine_to_start(&self, number: u64, epoch: u64) -> Option<&Machine> {
+        let is_due =
+            |m: &&Machine| m.running.is_none() && m.epoch == epoch && m.status == Status::Down;
+        self.machines.get(&number).filter(is_due)
+    }
+
+    /// Starts a member with the data on its disk.
+    pub(super) fn open_and_run(&mut self, number: u64) {
+        let now_ms = self.now_ms;
         let has_other_limits = self.draw_limits_again(number);
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
@@ -57,7 +66,7 @@ impl World {
         self.count_start(number, &found, has_other_limits);
         let first = 1 + self.random.below(self.plan.limits.tick_ms);
         self.after(first, number, Event::Tick);
-        self.schedule_comparison(number);
+        self.start_comparisons(number);
         self.finish_event(number, Ok(()));
     }
 

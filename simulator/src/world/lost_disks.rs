@@ -146,6 +146,7 @@ impl World {
         };
         (machine.disk, machine.damage) = (disk, Some(damage));
         (machine.durable, machine.next_version) = (DurableLog::default(), None);
+        machine.is_disk_new = damage == EMPTY_DISK;
         machine.log.clear();
         self.write_trace(|| format!("m{number}'s {damage}"));
         let ms = self.draw_downtime_ms();

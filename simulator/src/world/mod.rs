@@ -26,6 +26,7 @@ mod digest;
 mod disk_damage;
 mod event_queue;
 mod events;
+mod first_start;
 mod lifecycle;
 mod lost_disks;
 mod member_lists;
@@ -33,6 +34,7 @@ mod nemesis;
 mod observe;
 mod operator;
 mod pauses;
+mod quotas;
 #[cfg(test)]
 mod scenarios;
 mod send;
@@ -46,6 +48,7 @@ use configuration::Configuration;
 use corruption_check::ComparisonStep;
 use digest::Digest;
 use event_queue::QueuedEvent;
+use first_start::Inquiry;
 use lost_disks::DiskCopy;
 use member_lists::MemberList;
 use nemesis::Nemesis;
@@ -142,8 +145,12 @@ enum Event {
     Fatal(String),
     /// The list of members of another member arrives.
     MemberList(MemberList),
-    /// The next step of a digest comparison is due.
-    Compare(ComparisonStep),
+    /// A task of a comparison of members is done.
+    Compare(Box<ComparisonStep>),
+    /// These members respond with the usage of their quotas.
+    MemberQuotas(Vec<MemberId>),
+    /// A member without data gets a response, or has waited long enough.
+    Inquire(Box<Inquiry>),
     WriteLog,
     Flush,
     Compact,
@@ -222,6 +229,8 @@ pub struct World {
     events: u64,
     /// Number of snapshots that running members have installed.
     installs: u64,
+    /// True once the state of a member was corrupted on purpose.
+    has_diverged: bool,
     /// Cut links that have not lost a message yet: the machine, and the name for the coverage report.
     uncounted_cuts: Vec<(u64, &'static str)>,
     /// Planted bug that the checks must find.
@@ -265,6 +274,7 @@ impl World {
             digest: Digest::new(plan.seed),
             events: 0,
             installs: 0,
+            has_diverged: false,
             uncounted_cuts: Vec::new(),
             canary: None,
             plan,

@@ -371,7 +371,7 @@ impl World {
         self.after(1, number, Event::ReplaceWithOlder);
     }
 
-    /// Gives a member the versions and quota usage of the other members, as far as it reaches them. For a leader, also
+    /// Gives a member the versions of the other members, as far as it reaches them. For a leader, also
     /// continues a downgrade.
     pub(super) fn report_versions(&mut self, number: u64) {
         let now_ms = self.now_ms;
@@ -385,7 +385,7 @@ impl World {
         let asked: Vec<_> = others
             .map(|m| (MemberId(m.id), running.machine_of(MemberId(m.id))))
             .collect();
-        let (answers, quotas): (Vec<_>, Vec<_>) = asked
+        let answers: Vec<_> = asked
             .into_iter()
             .map(|(id, machine)| {
                 let answers = machine.filter(|to| {
@@ -400,14 +400,11 @@ impl World {
                     CLUSTER_VERSION => SERVER_VERSION.to_owned(),
                     older => older.to_owned(),
                 });
-                let member = answers.and_then(|to| self.machines.get(&to)?.member());
-                let quota = member.and_then(|member| member.status().quota_usage());
-                ((id, version), (id, quota))
+                (id, version)
             })
             .collect();
         self.replace_for_downgrade(number);
         if let Some(running) = self.running(number) {
-            running.member.handle_member_quotas(&quotas);
             running.member.handle_member_versions(&answers);
         }
     }

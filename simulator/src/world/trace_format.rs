@@ -5,7 +5,7 @@ use quorate_core::{DowngradeAction, LogEvent, MemberChange, MemberChangeKind, Su
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::Message;
 
-use super::{ComparisonStep, Event};
+use super::Event;
 use crate::model::tag_of;
 
 /// Describes a request to a member.
@@ -94,15 +94,11 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::Unreachable(id) => return format!("hears that member {id} cannot be reached"),
         Event::Fatal(why) => return format!("is to end: {why}"),
         Event::MemberList(list) => return format!("hears who the members are from {}", list.from),
-        Event::Compare(ComparisonStep::Compare(points)) => {
-            let points = points.iter();
-            let points = points.map(|(_, index, digest)| format!("{digest:x} at entry {index}"));
-            let points: Vec<_> = points.collect();
-            return format!("hears digests of others: {}", or_none(&points.join(", ")));
-        }
         Event::Fault(kind) => return format!("meets a fault: {}", kind.name()),
         Event::Alarm(alarm) => return format!("hears alarm {alarm}"),
-        Event::Compare(ComparisonStep::Start) => "asks others for their digests",
+        Event::Compare(step) => return format!("compares members: {:?}", step.task),
+        Event::MemberQuotas(_) => "hears the quotas of others",
+        Event::Inquire(_) => "waits for its first start",
         Event::Tick => "hears its clock tick",
         Event::Inbox => "reads what it is asked",
         Event::WriteLog => "writes its log",
@@ -119,7 +115,6 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::ReplaceWithOlder => "is to give way to an older version",
         Event::Kill => "is to be killed",
         Event::Operator => "hears from the operator",
-        Event::Compare(ComparisonStep::Capture { .. }) => "asks for the states of others",
     };
     text.to_owned()
 }

@@ -21,10 +21,14 @@ use quorate_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAct
 use super::Member;
 use crate::actions::LogEvent;
 use crate::applier::Effects;
+use crate::has_started::HasStarted as _;
 use crate::quota::{QuotaUsage, Space};
 use crate::waiters::Waiter;
 use crate::{Alarms, AutoCompaction, Request};
 
+/// Milliseconds from the reports of the other members to the next request for them, and the same during an alarm.
+const REQUEST_INTERVAL_MS: u64 = 1_000;
+const ALARM_REQUEST_INTERVAL_MS: u64 = 200;
 /// Milliseconds between two warnings that the database is nearly full.
 const WARNING_INTERVAL_MS: u64 = 600_000;
 /// Milliseconds between a deletion and its compaction. Watchers get the events meanwhile, and a script that deletes and then
@@ -45,6 +49,10 @@ pub(super) struct QuotaMonitor {
     next_warning_ms: u64,
     /// Last reports of the other Quorate members; `None` for one that did not respond.
     reports: BTreeMap<MemberId, Option<QuotaUsage>>,
+    /// Time at which they arrived.
+    reported_ms: u64,
+    /// True while the driver collects new ones.
+    is_requesting: bool,
     /// Quotas of other members that were logged because they differ.
     logged_limits: BTreeMap<MemberId, Option<i64>>,
     /// Index of this leader's last proposal. It decides again after that is applied.
@@ -88,6 +96,30 @@ impl QuotaMonitor {
 }
 
 impl Member {
+    /// Returns the members whose [`QuotaUsage`] the driver must request now, if this leader needs it. Call it after a tick,
+    /// and pass the responses to [`Self::handle_member_quotas`].
+    #[doc(hidden)]
+    pub fn take_quota_request(
+        &mut self,
+        is_quorate: impl Fn(MemberId) -> bool,
+    ) -> Option<Vec<MemberId>> {
+        let interval_ms = match self.shared_status.alarms().is_empty() {
+            true => REQUEST_INTERVAL_MS,
+            false => ALARM_REQUEST_INTERVAL_MS,
+        };
+        let monitor = &self.quota_monitor;
+        let is_due = !monitor.is_requesting && self.now_ms >= monitor.reported_ms + interval_ms;
+        if !is_due || !self.is_leader() || self.is_single_member() {
+            return None;
+        }
+        self.quota_monitor.is_requesting = true;
+        // A member that never started cannot be full, whatever program it will run.
+        let members = self.stores.cluster.members();
+        let known = members.filter(|m| !m.has_started() || is_quorate(MemberId(m.id)));
+        let ids = known.map(|m| MemberId(m.id));
+        Some(ids.filter(|id| *id != self.config.member_id).collect())
+    }
+
     /// Stores the [`QuotaUsage`] of other members, which a leader needs about once a second. Logs quotas that differ
     /// from this member's.
     ///
@@ -95,6 +127,7 @@ impl Member {
     /// member is missing, NOSPACE alarms stay until they are disarmed.
     pub fn handle_member_quotas(&mut self, reports: &[(MemberId, Option<QuotaUsage>)]) {
         let monitor = &mut self.quota_monitor;
+        (monitor.is_requesting, monitor.reported_ms) = (false, self.now_ms);
         monitor.reports = reports.iter().copied().collect();
         let is_listed = |id: &MemberId| monitor.reports.contains_key(id);
         monitor.logged_limits.retain(|id, _| is_listed(id));

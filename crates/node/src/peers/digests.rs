@@ -1,15 +1,12 @@
-//! Compares the running digests of Quorate members all the time. A difference leads to a comparison of their states
-//! (`states.rs`).
+//! Requests for the running digests of Quorate members, and their responses.
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use quorate_core::{DigestResponse, StateCheck, Submission, SubmitResult};
+use quorate_core::{DigestResponse, Submission, SubmitResult};
 use quorate_proto::MemberId;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Monitor;
-use crate::crate_options::ms;
 use crate::local_client::LocalClient;
 
 /// Topic of a request for the newest digest. It has no body.
@@ -18,8 +15,6 @@ pub(super) const DIGEST_TOPIC: &str = "running-digest";
 /// this member's digest is unknown.
 pub(super) const EARLIER_TOPICS: [&str; 2] = ["digest", "diverged"];
 
-/// Time between two comparisons.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -67,33 +62,11 @@ pub(super) async fn handle_digest_request(client: &LocalClient) -> Bytes {
 }
 
 impl Monitor {
-    /// Starts a task that compares the members' digests every `COMPARE_INTERVAL` while this member leads, and their states
-    /// when [`StateCheck`] asks for that.
-    pub(super) fn compare_digests(&self) {
-        let this = self.clone();
-        let mut check = StateCheck::new(&self.view.alarms());
-        self.runtime.spawn(async move {
-            let zero = Instant::now();
-            let mut interval = tokio::time::interval(COMPARE_INTERVAL);
-            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            loop {
-                interval.tick().await;
-                let responses = this.digest_responses().await;
-                if check.handle_digests(ms(zero.elapsed()), &responses, &this.view.alarms()) {
-                    this.compare_states(&mut check, zero).await;
-                }
-            }
-        });
-    }
-
-    /// Requests the digests of the other members in parallel if this one leads, and compares each with its own at the same
-    /// index. Leaves out members that do not respond.
-    async fn digest_responses(&self) -> Vec<DigestResponse> {
-        if !self.leads() {
-            return Vec::new();
-        }
+    /// Requests the digests of these members in parallel, and compares each with its own at the same index. Leaves out
+    /// members that do not respond.
+    pub(super) async fn digest_responses(&self, ids: Vec<MemberId>) -> Vec<DigestResponse> {
         let mut requests = JoinSet::new();
-        for id in self.comparable_members() {
+        for id in ids {
             let this = self.clone();
             requests.spawn(async move { this.digest_response(id).await });
         }
@@ -113,20 +86,6 @@ impl Monitor {
             None => None,
         };
         Some(DigestResponse { id, differs_at })
-    }
-
-    /// Returns the other Quorate members that are connected. Leaves out those without client URLs in this member's list:
-    /// they may hold entries that a majority has lost, and must not be stopped for that.
-    pub(super) fn comparable_members(&self) -> Vec<MemberId> {
-        let members = self.view.members();
-        let published = members.iter().filter(|m| !m.client_ur_ls.is_empty());
-        let is_connected = |id: &MemberId| {
-            self.transport.is_quorate(*id) && self.transport.active_since(*id).is_some()
-        };
-        published
-            .map(|m| MemberId(m.id))
-            .filter(is_connected)
-            .collect()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Connects the raft loop with the other members.
 mod capabilities;
+mod comparison;
 mod digests;
 mod member_list_probe;
 mod message_handler;

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use quorate_core::{MemberStatus, QuotaUsage, Space};
+use quorate_core::{Member, MemberStatus, QuotaUsage, Space};
 use quorate_proto::MemberId;
 use tokio::task::JoinSet;
 
@@ -12,9 +12,6 @@ use crate::queue::Event;
 /// Topic of the request. It has no body.
 pub(super) const QUOTA_TOPIC: &str = "quota";
 
-/// Time between two rounds of requests, and the same during an alarm.
-const INTERVAL: Duration = Duration::from_secs(1);
-const ALARM_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -27,35 +24,22 @@ pub(super) fn handle_quota_request(status: &MemberStatus) -> Bytes {
 }
 
 impl Monitor {
-    /// Starts a task that periodically requests the quota usage of the other members while this one leads, and passes
-    /// it to the raft loop.
-    pub(super) fn collect_quotas(&self) {
-        let this = self.clone();
-        self.runtime.spawn(async move {
-            loop {
-                let has_alarm = !this.view.alarms().is_empty();
-                tokio::time::sleep(if has_alarm { ALARM_INTERVAL } else { INTERVAL }).await;
-                if this.leads() && this.view.members().len() > 1 {
-                    let reports = this.quotas_of_others().await;
-                    this.queue.push(Event::MemberQuotas(reports));
-                }
-            }
-        });
+    /// Starts a task that requests the quota usage of other members and passes it to the raft loop, if `member` needs it.
+    pub(crate) fn ask_quotas_when_due(&self, member: &mut Member) {
+        if let Some(ids) = member.take_quota_request(|id| self.transport.is_quorate(id)) {
+            let this = self.clone();
+            self.runtime.spawn(async move {
+                let reports = this.quotas_of(ids).await;
+                this.queue.push(Event::MemberQuotas(reports));
+            });
+        }
     }
 
-    /// Requests the quota usage of all other Quorate members in parallel. It is `None` for a member that is not
-    /// connected or gives no valid response.
-    async fn quotas_of_others(&self) -> Vec<(MemberId, Option<QuotaUsage>)> {
+    /// Requests the quota usage of these members in parallel. It is `None` for a member that is not connected or gives no
+    /// valid response.
+    async fn quotas_of(&self, ids: Vec<MemberId>) -> Vec<(MemberId, Option<QuotaUsage>)> {
         let mut requests = JoinSet::new();
-        let members = self.view.members();
-        // A member that never started cannot be full, whatever program it will run.
-        let known = members
-            .iter()
-            .filter(|m| m.client_ur_ls.is_empty() || self.transport.is_quorate(MemberId(m.id)));
-        for id in known
-            .map(|m| MemberId(m.id))
-            .filter(|id| *id != self.view.member_id())
-        {
+        for id in ids {
             let transport = self.transport.clone();
             requests.spawn(async move {
                 // A request to an unreachable member would delay the reports of the others.

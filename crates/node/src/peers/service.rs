@@ -11,7 +11,7 @@ use quorate_proto::{LeaseId, MemberId};
 use quorate_transport::{BoxFuture, HashKv, RejectReason, Service, TimeToLive, Versions};
 use tokio::time::Instant;
 
-use super::{Monitor, capabilities, digests, quotas, states};
+use super::{Monitor, capabilities, comparison, digests, quotas, states};
 use crate::local_client::LocalClient;
 use crate::version;
 
@@ -284,7 +284,7 @@ impl Service for PeerService {
                 (states::STATE_TOPIC, Some(monitor)) => {
                     Ok(monitor.handle_state_request(&body).await)
                 }
-                (states::DIVERGED_TOPIC, Some(monitor)) => {
+                (comparison::DIVERGED_TOPIC, Some(monitor)) => {
                     monitor.handle_diverged(&body).await;
                     Ok(Bytes::new())
                 }

@@ -131,7 +131,7 @@ fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), StartErr
     Ok(())
 }
 
-/// Starts the periodic requests for digests, quotas and capabilities, and the hash checks that the configuration enables. On a
+/// Starts the periodic requests for digests and capabilities, and the hash checks that the configuration enables. On a
 /// restart with `InitialCorruptCheck`, first waits for that check and returns its error.
 fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), StartError> {
     if config.feature_gates.is_enabled(Gate::InitialCorruptCheck) && !is_new {
@@ -139,8 +139,7 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
             .runtime
             .block_on(version_and_hash_checks::check_at_start(monitor))?;
     }
-    monitor.compare_digests();
-    monitor.collect_quotas();
+    monitor.compare_members();
     monitor.collect_capabilities();
     if !config.corrupt_check_time.is_zero() {
         monitor.check_periodically(config.corrupt_check_time);

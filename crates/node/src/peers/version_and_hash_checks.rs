@@ -270,14 +270,9 @@ impl Monitor {
 
     /// Proposes a CORRUPT alarm for the member `id`; 0 means that the corrupt member is unknown. A failure is only
     /// logged.
-    pub(super) async fn raise_corrupt_alarm(&self, id: MemberId) {
-        self.change_corrupt_alarm(AlarmAction::Activate, id).await;
-    }
-
-    /// Proposes to raise or to end a CORRUPT alarm. A failure is only logged.
-    pub(super) async fn change_corrupt_alarm(&self, action: AlarmAction, id: MemberId) {
+    async fn raise_corrupt_alarm(&self, id: MemberId) {
         let request = Request::Alarm(pb::AlarmRequest {
-            action: action.into(),
+            action: AlarmAction::Activate.into(),
             member_id: id.0,
             alarm: pb::AlarmType::Corrupt.into(),
         });

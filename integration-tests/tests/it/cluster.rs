@@ -17,16 +17,15 @@ use crate::tls::Secured;
 
 /// Duration of the faults per scenario.
 const SCENARIO_TIME: Duration = Duration::from_secs(8);
-/// Scenarios for clusters of three members. The next list is for clusters of five.
+/// Scenarios that every run of continuous integration has.
+const MAIN_SCENARIOS: &[&str] = &["kill-all", "kill-leader", "isolate", "snapshot", "replace"];
+/// Further scenarios for clusters of three members. The next list is for clusters of five.
 const SCENARIOS_OF_THREE: &[&str] = &[
     "calm",
     "kill",
-    "kill-all",
-    "kill-leader",
     "pause",
     "rolling-restart",
     "cut-one-link",
-    "isolate",
     "one-way",
     "swallow",
     "reset",
@@ -36,11 +35,9 @@ const SCENARIOS_OF_THREE: &[&str] = &[
     "loss",
     "slow-disk",
     "disk-full",
-    "snapshot",
     "snapshot-storm",
     "transfer",
     "learner",
-    "replace",
     "lose",
 ];
 const SCENARIOS_OF_FIVE: &[&str] = &["kill", "isolate", "one-way", "snapshot"];
@@ -86,6 +83,14 @@ fn scenarios_named(names: &[&str]) -> impl Iterator<Item = &'static Scenario> {
 
 fn quorate() -> Binary {
     Binary::quorate().unwrap()
+}
+
+#[test]
+fn three_members_keep_guarantees_under_the_main_faults() {
+    run_each(
+        &options(vec![quorate()], 3, SCENARIO_TIME),
+        scenarios_named(MAIN_SCENARIOS),
+    );
 }
 
 #[test]

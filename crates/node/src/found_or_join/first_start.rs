@@ -47,7 +47,7 @@ pub struct Settings {
 pub enum Question {
     /// The id and the members of the cluster, at this peer URL.
     Members(String),
-    /// Whether a downgrade is enabled, at one of these peer URLs.
+    /// The state of a downgrade, at one of these peer URLs.
     Downgrade(Vec<String>),
     /// The version of the cluster, from this member at one of these peer URLs.
     ClusterVersion(MemberId, Vec<String>),
@@ -66,7 +66,7 @@ pub enum Response {
     ClusterVersion(String),
 }
 
-/// What the driver does next.
+/// Next step of the driver.
 #[derive(Debug, PartialEq)]
 pub enum Step {
     /// Send this question, which fails after so many milliseconds, and poll again at once.

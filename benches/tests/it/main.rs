@@ -178,7 +178,7 @@ fn table_has_the_figures_of_one_server_and_the_failure_of_the_other() -> Outcome
     let table = String::from_utf8(output.stdout)?;
     let row = table.lines().next_back().unwrap_or_default();
     let cells: Vec<&str> = row.split(" | ").collect();
-    assert_eq!(cells.len(), 4, "{table}");
+    assert_eq!(cells.len(), 3, "{table}");
     assert!(cells[1].contains(" of 8 refused"), "{table}");
     assert!(
         cells[2].contains("the server ended with exit status: 1"),

@@ -38,6 +38,7 @@ simulator canary                               lies that the checks must see thr
   --operations N           operations that clients begin at most
   --members N              members that found the cluster
   --length-ms N            length of the first phase
+  --unasked                members without data start without asking the others
   --all                    a trace with every tick, to see where two runs part
   --quiet                  no trace, no coverage
   --keep-going             do not stop at the first that fails
@@ -88,6 +89,7 @@ fn parse(args: &[String]) -> Result<Arguments, String> {
             "--operations" => arguments.narrow.operations = Some(number(value()?)?),
             "--members" => arguments.narrow.members = Some(number(value()?)?),
             "--length-ms" => arguments.narrow.length_ms = Some(number(value()?)?),
+            "--unasked" => arguments.narrow.is_unasked = true,
             "--without" => {
                 for name in value()?.split(',') {
                     let kind = FaultKind::named(name);
@@ -202,6 +204,9 @@ fn flags(options: &ShrinkOptions) -> String {
     add("operations", options.operations);
     add("members", options.members);
     add("length-ms", options.length_ms);
+    if options.is_unasked {
+        text.push_str(" --unasked");
+    }
     if !options.without.is_empty() {
         let names: BTreeSet<_> = options.without.iter().map(|k| k.name()).collect();
         let names: Vec<_> = names.into_iter().collect();

@@ -23,6 +23,8 @@ pub struct ShrinkOptions {
     pub members: Option<u64>,
     /// Length of the first phase, in simulated milliseconds.
     pub length_ms: Option<u64>,
+    /// True if members without data start without asking the others.
+    pub is_unasked: bool,
 }
 
 /// Settings that are fixed before a run begins.
@@ -99,7 +101,8 @@ impl Plan {
             is_beyond,
             is_restored: Random::for_purpose(seed, "restored").one_in(4),
             has_mixed_flags: Random::for_purpose(seed, "mixed flags").one_in(2),
-            asks_before_start: Random::for_purpose(seed, "asks before start").one_in(2),
+            asks_before_start: !options.is_unasked
+                && Random::for_purpose(seed, "asks before start").one_in(2),
         }
     }
 

@@ -2,19 +2,27 @@
 use quorate_simulator::plan::{FaultKind, ShrinkOptions};
 use quorate_simulator::{RunResult, Trace, run_seed};
 
+/// Returns options without the questions before a first start, which would lead the seeds away from their cases.
+fn unasked() -> ShrinkOptions {
+    ShrinkOptions {
+        is_unasked: true,
+        ..ShrinkOptions::default()
+    }
+}
+
 fn assert_clean(seed: u64, seconds: u64) {
     let length_ms = seconds * 1_000;
     let options = ShrinkOptions {
         length_ms: Some(length_ms),
         // These faults would lead the seeds away from their cases.
         without: [FaultKind::EmptyDisk, FaultKind::OldCopy].into(),
-        ..ShrinkOptions::default()
+        ..unasked()
     };
     let report = run_seed(seed, &options, Trace::Off);
     assert_eq!(
         report.ended,
         RunResult::Clean,
-        "cargo xtask sim --seed {seed} --length-ms {length_ms} --without empty-disk,old-copy"
+        "cargo xtask sim --seed {seed} --length-ms {length_ms} --unasked --without empty-disk,old-copy"
     );
     assert!(report.committed > 30, "seed {seed} does something");
 }
@@ -396,7 +404,7 @@ fn seed_71000207_revocation_of_many_expired_leases_takes_long() {
 fn seed_5798_only_initial_member_without_data_follows_nobody() {
     let options = ShrinkOptions {
         length_ms: Some(5_000),
-        ..ShrinkOptions::default()
+        ..unasked()
     };
     let report = run_seed(5_798, &options, Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
@@ -407,21 +415,21 @@ fn seed_5798_only_initial_member_without_data_follows_nobody() {
 /// A leader whose machine stood still must not take a newer member list for a loss of its own data.
 #[test]
 fn seed_77100983_replaced_leader_keeps_running() {
-    let report = run_seed(77_100_983, &ShrinkOptions::default(), Trace::Off);
+    let report = run_seed(77_100_983, &unasked(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
 }
 
 /// A member that starts with an empty disk must not take a late vote for its former process as leave to follow the sender.
 #[test]
 fn seed_32516_member_without_data_gets_a_late_vote() {
-    let report = run_seed(32_516, &ShrinkOptions::default(), Trace::Off);
+    let report = run_seed(32_516, &unasked(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
 }
 
 /// A member leaves a damaged previous value out of a watch event.
 #[test]
 fn seed_912008610_watcher_meets_a_damaged_previous_value() {
-    let report = run_seed(912_008_610, &ShrinkOptions::default(), Trace::Off);
+    let report = run_seed(912_008_610, &unasked(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
     assert!(report.coverage.count("read was damaged") > 0);
 }
@@ -429,6 +437,6 @@ fn seed_912008610_watcher_meets_a_damaged_previous_value() {
 /// A leader that is cut off renews leases until raft notices that, also after a pause of less than a tick.
 #[test]
 fn seed_912016664_short_pause_of_a_leader_that_is_cut_off() {
-    let report = run_seed(912_016_664, &ShrinkOptions::default(), Trace::Off);
+    let report = run_seed(912_016_664, &unasked(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
 }

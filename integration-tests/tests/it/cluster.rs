@@ -4,7 +4,6 @@
 //! is available, the same runs check the harness and the checker themselves, and mixed clusters are tested too.
 #![expect(clippy::print_stdout, reason = "figures are shown")]
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_integration_tests::checker::{Corruption, check};
@@ -13,6 +12,7 @@ use quorate_integration_tests::cluster::{
 };
 use quorate_integration_tests::{Binary, skip};
 
+use crate::machine::lock_machine;
 use crate::tls::Secured;
 
 /// Duration of the faults per scenario.
@@ -50,12 +50,6 @@ fn options(binaries: Vec<Binary>, members: usize, time: Duration) -> ChaosOption
         time,
         lie: None,
     }
-}
-
-/// Locks the machine for one test, since a cluster needs it for itself.
-pub(crate) fn lock_machine() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs scenarios one after the other and prints their reports.

@@ -26,7 +26,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_snap::ImageReader;
 use tonic::{Code, Status};
 
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::metrics::http_get;
 use crate::raw_requests::{connect, send};
@@ -282,7 +282,7 @@ fn assert_replaced(cluster: &mut Cluster, leader: Place, damaged: Place) {
 /// each start, while the others continue.
 #[test]
 fn diverged_follower_stops_and_others_continue() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut cluster = start_three_members(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
@@ -314,7 +314,7 @@ fn diverged_follower_stops_and_others_continue() {
 /// A digest is only a reason to compare the states.
 #[test]
 fn member_with_another_digest_and_the_same_state_continues() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut cluster = start_three_members(&[]);
     let (leader, other) = leader_and_follower(&cluster);
     fill(&cluster, leader, 20);
@@ -342,7 +342,7 @@ fn member_with_another_digest_and_the_same_state_continues() {
 /// Anybody who can reach the peer port can send this notification, so a member must check its own state before it stops.
 #[test]
 fn false_divergence_notification_stops_no_member() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     // The proxies of the test harness accept only connections from members.
     let setup = ClusterSetup {
         is_direct: true,
@@ -375,7 +375,7 @@ fn false_divergence_notification_stops_no_member() {
 /// D3, D5: if the leader's state differs, the leader must stop.
 #[test]
 fn diverged_leader_stops_and_others_continue() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut cluster = start_three_members(&[]);
     let (_, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
@@ -404,7 +404,7 @@ fn diverged_leader_stops_and_others_continue() {
 /// rejected.
 #[test]
 fn corrupt_alarm_names_no_member_without_agreeing_majority() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut cluster = start_three_members(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
@@ -433,7 +433,7 @@ fn corrupt_alarm_names_no_member_without_agreeing_majority() {
 /// D3: if all three members differ from each other, none of them stops, whichever is the leader.
 #[test]
 fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut cluster = start_three_members(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
@@ -458,7 +458,7 @@ fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
 /// D3: a member with the check at the start enabled does not serve if its state differs.
 #[test]
 fn initial_corruption_check_stops_diverged_member() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut cluster = start_three_members(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     let checked = ["--feature-gates=InitialCorruptCheck=true"];
@@ -487,7 +487,7 @@ fn initial_corruption_check_stops_diverged_member() {
 
 /// D3: checks that the periodic check or the check of compaction hashes finds a damaged member.
 fn assert_check_finds_damage(binaries: Vec<Binary>, args: &[&str], disturb: fn(&Cluster, Place)) {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let foreign = binaries.len() - 1;
     let mut cluster = start(binaries, args);
     // In a mixed cluster, the first member is the leader and must find that the last one differs.

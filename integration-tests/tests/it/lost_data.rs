@@ -8,7 +8,7 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use tonic::Status;
 
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::membership::eventually;
 use crate::operators::wait_for_line;
 
@@ -18,7 +18,7 @@ const LOST: &str = "data was lost; remove this member and add it anew";
 /// Runs a test on a cluster of Quorate members. If etcd is available, runs it again on a cluster in which every second member is
 /// etcd.
 fn on_clusters_of(members: usize, test: fn(&mut Cluster)) {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let quorate = Binary::quorate().unwrap();
     let mut kinds = vec![vec![quorate.clone()]];
     kinds.extend(Binary::reference().unwrap().map(|etcd| vec![quorate, etcd]));

@@ -15,6 +15,7 @@ mod fault_catalogue;
 mod host_features;
 mod listeners;
 mod lost_data;
+mod machine;
 mod membership;
 mod metrics;
 mod migration;

@@ -26,7 +26,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::operators::wait_for_line;
 use crate::raw_requests::{RawCodec, nonstandard_requests};
 
@@ -47,7 +47,7 @@ fn clusters_to_test() -> Vec<Vec<Binary>> {
 
 /// Runs a test on clusters of three members, one for each combination of programs.
 pub(crate) fn on_clusters(args: &[&str], test: fn(&mut Cluster)) {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     for binaries in clusters_to_test() {
         let setup = ClusterSetup::three_members(binaries, args);
         let mut cluster = Cluster::start(&setup).unwrap();
@@ -173,7 +173,7 @@ fn removed_member_stops_and_cannot_rejoin() {
 /// A removed member that gets the entry before its streams end applies its own removal. No other member must reject it first.
 #[test]
 fn removed_member_applies_its_own_removal() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
     let mut cluster = Cluster::start(&setup).unwrap();
     let (_, gone) = leader_and_follower(&cluster);
@@ -222,7 +222,7 @@ fn member_continues_alone_with_force_new_cluster_and_others_join() {
 /// case.
 #[test]
 fn learner_continues_alone_with_force_new_cluster() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
     let mut cluster = Cluster::start(&setup).unwrap();
     let leader = cluster.wait_leader().unwrap();
@@ -418,7 +418,7 @@ fn membership_changes_are_rejected_while_one_member_is_down() {
 /// continue, and no data may be lost.
 #[test]
 fn member_with_old_copy_of_its_data_causes_no_data_loss() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
     let mut cluster = Cluster::start(&setup).unwrap();
     let (leader, old) = leader_and_follower(&cluster);

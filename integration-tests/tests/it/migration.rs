@@ -20,7 +20,7 @@ use quorate_integration_tests::{Binary, ServerSetup};
 use tempfile::TempDir;
 
 use crate::backups::quoratectl;
-use crate::cluster::lock_machine;
+use crate::machine::lock_machine;
 
 const MEMBERS: usize = 3;
 /// Number of writes between two restarts.

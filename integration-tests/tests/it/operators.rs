@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::{
 };
 use tonic::Status;
 
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 
 /// Time limit for everything that happens without a request.
@@ -38,7 +38,7 @@ fn start(binary: Binary, args: &[&str]) -> Cluster {
 
 /// Runs a test on a cluster of three members for each program.
 fn on_clusters(args: &[&str], test: fn(&mut Cluster)) {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let etcd = Binary::reference().unwrap();
     for binary in std::iter::once(Binary::quorate().unwrap()).chain(etcd) {
         test(&mut start(binary, args));
@@ -287,7 +287,7 @@ fn wait_rejected_by_all(cluster: &Cluster, action: DowngradeAction, version: &st
 #[test]
 #[ignore = "needs a real etcd"]
 fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let etcd = Binary::etcd().unwrap();
     let quorate = Binary::quorate().unwrap();
     let setup = ClusterSetup::three_members(vec![etcd.clone(), quorate, etcd], &[]);
@@ -340,7 +340,7 @@ fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
 /// Removes the leader, and adds another member through one that does not know yet that the leader is gone.
 #[test]
 fn membership_change_survives_removal_of_leader() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let cluster = start(Binary::quorate().unwrap(), &[]);
     let (leader, other) = leader_and_follower(&cluster);
     let endpoint = cluster.endpoints()[other].endpoint.clone();

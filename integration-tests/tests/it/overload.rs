@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::lock_machine;
+use crate::machine::lock_machine;
 use crate::pauses::background_runtime;
 
 /// Number of concurrent requests that keep the cluster busy. The next constant is far too many.

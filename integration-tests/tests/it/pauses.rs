@@ -15,7 +15,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::cluster::lock_machine;
+use crate::machine::lock_machine;
 use crate::membership::leader_and_follower;
 
 /// Time limit for everything that happens without a request.

@@ -11,7 +11,7 @@ use quorate_integration_tests::{Binary, Client};
 use quorate_proto::etcdserverpb::{MemberPromoteRequest, MemberPromoteResponse};
 use tonic::Status;
 
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::metrics::{Families, GOLDEN, differences, http_get, merged, run_sample_load, scrape};
 use crate::operators::{SMALL_LOG, fill};
@@ -145,7 +145,7 @@ fn post_invalid_message(cluster: &Cluster) {
 }
 
 fn check_scrapes(binary: Binary, at_times: &[&str]) {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let args = [SMALL_LOG[0], SMALL_LOG[1], "--metrics=extensive"];
     let mut cluster = Cluster::start(&ClusterSetup {
         is_direct: true,

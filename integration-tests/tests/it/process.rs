@@ -8,7 +8,7 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 
-use crate::cluster::lock_machine;
+use crate::machine::lock_machine;
 use crate::raw_requests::preface;
 
 fn put(key: &'static str, value: &'static str) -> PutRequest {

@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::{
 use tonic::{Code, Status};
 
 use crate::backups::quoratectl;
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::membership::{eventually, leader_and_follower, on_clusters};
 use crate::metrics::http_get;
 use crate::operators::wait_for_line;
@@ -164,7 +164,7 @@ fn writes_fail_above_quota_until_space_is_freed_and_alarm_disarmed() {
 
 #[test]
 fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
     let mut cluster = Cluster::start(&setup).unwrap();
     let (leader, small) = leader_and_follower(&cluster);

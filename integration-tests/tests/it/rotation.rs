@@ -12,7 +12,7 @@ use rcgen::KeyPair;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
-use crate::cluster::lock_machine;
+use crate::machine::lock_machine;
 use crate::tls::{Secured, enable_auth, https, logged, members, put, start_all};
 
 /// A directory whose files change together, as those of a Kubernetes secret: by swapping a symbolic link.

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::membership::{eventually, leader_and_follower};
 use crate::operators::{SMALL_LOG, TIMEOUT, fill, wait_for_line};
 
@@ -76,7 +76,7 @@ fn assert_equal_databases(cluster: &Cluster) {
 
 #[test]
 fn quorate_members_send_snapshots_as_rows() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
     let mut cluster = Cluster::start(&setup).unwrap();
     let (leader, behind) = leader_and_follower(&cluster);
@@ -93,7 +93,7 @@ fn quorate_members_send_snapshots_as_rows() {
 #[ignore = "needs a real etcd"]
 fn snapshots_to_and_from_etcd_members_are_sent_as_images() {
     let etcd = Binary::etcd().unwrap();
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let binaries = vec![etcd.clone(), etcd, Binary::quorate().unwrap()];
     let mut cluster = Cluster::start(&ClusterSetup::three_members(binaries, &SMALL_LOG)).unwrap();
     let [theirs, other, ours] = [0, 1, 2];
@@ -113,7 +113,7 @@ fn snapshots_to_and_from_etcd_members_are_sent_as_images() {
 #[ignore = "needs a real etcd"]
 fn etcd_3_6_member_continues_after_snapshot_and_restart() {
     let older = Binary::etcd_3_6().unwrap();
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let quorate = Binary::quorate().unwrap();
     let binaries = vec![quorate.clone(), quorate, older];
     let mut cluster = Cluster::start(&ClusterSetup::three_members(binaries, &SMALL_LOG)).unwrap();
@@ -152,7 +152,7 @@ fn cluster_after_snapshot() -> (Cluster, Place) {
 /// 2.19: a watcher that starts now gets no events from before a snapshot.
 #[test]
 fn first_watcher_after_snapshot_starts_at_its_revision() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let (cluster, behind) = cluster_after_snapshot();
     let status = cluster.status(cluster.wait_leader().unwrap()).unwrap();
     let endpoint = cluster.member(behind).endpoint();
@@ -180,7 +180,7 @@ fn first_watcher_after_snapshot_starts_at_its_revision() {
 /// A member without clients frees the space and the memory of the database that a snapshot has replaced.
 #[test]
 fn idle_member_closes_its_old_database_after_snapshot() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let (cluster, behind) = cluster_after_snapshot();
     let descriptors = format!("/proc/{}/fd", cluster.member(behind).pid());
     eventually("a closed database", || {

@@ -8,7 +8,7 @@ use std::{fs, thread};
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port};
 use tempfile::TempDir;
 
-use crate::cluster::lock_machine;
+use crate::machine::share_machine;
 use crate::membership::eventually;
 use crate::tls::{ctl, start_all, with_args};
 
@@ -151,7 +151,7 @@ fn link(links: &TempDir, n: usize, program: &Binary) -> Binary {
 
 #[test]
 fn initial_members_may_call_each_other_by_different_names() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::Names);
     members.assert_healthy();
     assert_eq!(
@@ -163,7 +163,7 @@ fn initial_members_may_call_each_other_by_different_names() {
 
 #[test]
 fn members_with_different_limits_of_learners_have_one_list() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::MaxLearners);
     members.add_learners();
     members.assert_healthy();
@@ -179,7 +179,7 @@ fn members_with_different_limits_of_learners_have_one_list() {
 
 #[test]
 fn members_with_different_timeouts_checkpoints_and_quotas_have_one_state() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::LocalFlags);
     for leader in [2, 1, 0] {
         for n in 0..3 {
@@ -208,7 +208,7 @@ fn members_with_different_timeouts_checkpoints_and_quotas_have_one_state() {
 #[test]
 #[ignore = "needs a real etcd"]
 fn members_of_etcd_refuse_the_same_learners() {
-    let _machine_lock = lock_machine();
+    let _machine_share = share_machine();
     let (etcd, quorate) = (Binary::etcd().unwrap(), Binary::quorate().unwrap());
     let mut members = Members::start([&quorate, &etcd, &quorate], Difference::None);
     let add = |name| {

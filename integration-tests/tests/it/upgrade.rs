@@ -8,7 +8,7 @@ use std::thread;
 
 use quorate_integration_tests::{Binary, Failure};
 
-use crate::cluster::lock_machine;
+use crate::machine::lock_machine;
 use crate::membership::eventually;
 use crate::tls::ctl;
 use crate::unusual_clusters::{Difference, Members};

@@ -14,7 +14,7 @@ use quorate_proto::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse,
 };
 
-use crate::cluster::lock_machine;
+use crate::machine::lock_machine;
 
 const SOURCE: &str = include_str!("wall_clock.c");
 const HOUR_S: i64 = 3_600;

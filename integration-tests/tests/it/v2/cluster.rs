@@ -10,7 +10,7 @@ use super::wait_until;
 
 #[test]
 fn any_member_serves_and_watches_and_ttls_survive_the_leader() {
-    let _machine_lock = crate::cluster::lock_machine();
+    let _machine_share = crate::machine::share_machine();
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &["--enable-v2"]);
     let mut cluster = Cluster::start(&setup).unwrap();
     let leader = cluster.wait_leader().unwrap();

@@ -9,7 +9,7 @@ const CREATE: &str = "PUT /v2/keys/leader?prevExist=false";
 #[test]
 #[ignore = "needs a real etcd"]
 fn only_members_of_3_5_grant_a_lock_while_they_are_in_the_cluster() {
-    let _machine_lock = crate::cluster::lock_machine();
+    let _machine_share = crate::machine::share_machine();
     let (old, new) = (Binary::etcd_3_5().unwrap(), Binary::quorate().unwrap());
     let setup = ClusterSetup::three_members(vec![old, new.clone(), new], &["--enable-v2"]);
     let cluster = Cluster::start(&setup).unwrap();
@@ -26,7 +26,7 @@ fn only_members_of_3_5_grant_a_lock_while_they_are_in_the_cluster() {
 
 #[test]
 fn cluster_serves_while_one_founder_has_never_started() {
-    let _machine_lock = crate::cluster::lock_machine();
+    let _machine_share = crate::machine::share_machine();
     let setups = [(); 3].map(|()| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
     let founder =
         |(at, setup): (usize, &ServerSetup)| format!("m{at}=http://{}", setup.peer_endpoint());

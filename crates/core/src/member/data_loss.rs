@@ -401,11 +401,13 @@ impl Member {
     }
 
     /// Returns true if a heartbeat commits an entry of its sender in whose place this log has an uncommitted one of
-    /// another term. Heartbeats commit only what this member has acknowledged.
+    /// another term. Heartbeats commit only what this member has acknowledged. A log that ends in the sender's term has no
+    /// such entry, whatever a damaged append says.
     pub(super) fn commits_other_entry(&self, heartbeat: &Message) -> bool {
         let log = &self.node.raft.raft_log;
         self.data_loss.leader_entry.is_some_and(|entry| {
             entry.leader_term == heartbeat.term()
+                && log.last_term() != heartbeat.term()
                 && (log.committed + 1..=heartbeat.commit()).contains(&entry.index)
                 && !log.match_term(entry.index, entry.term)
         })

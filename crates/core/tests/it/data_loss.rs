@@ -258,11 +258,9 @@ fn member_stops_if_leader_refers_to_its_lost_entries() {
     assert_lost(&mut member);
 }
 
-/// The copy ends with an entry that a later leader has replaced, and this member has acknowledged the replacement.
-#[test]
-fn older_copy_of_the_same_length_commits_nothing_and_stops() {
-    let (mut member, mut wal) = follower();
-    let append_after = |index, log_term, term| Message {
+/// Returns an append of one empty entry of `term`.
+fn append_after(index: u64, log_term: u64, term: u64) -> Message {
+    Message {
         index: Some(index),
         log_term: Some(log_term),
         entries: vec![Entry {
@@ -273,7 +271,13 @@ fn older_copy_of_the_same_length_commits_nothing_and_stops() {
         }],
         term: Some(term),
         ..from_leader(MessageType::MsgApp)
-    };
+    }
+}
+
+/// The copy ends with an entry that a later leader has replaced, and this member has acknowledged the replacement.
+#[test]
+fn older_copy_of_the_same_length_commits_nothing_and_stops() {
+    let (mut member, mut wal) = follower();
     member.handle_messages(vec![append_after(0, 0, 2)]);
     let persist = member.take_actions().persist;
     member.handle_synced(&wal.append(&persist).unwrap());
@@ -287,6 +291,18 @@ fn older_copy_of_the_same_length_commits_nothing_and_stops() {
     deliver_one_per_tick(&mut member, &mut ticks, vec![heartbeat(LEADER, 3, 1); 3]);
     assert_lost(&mut member);
     assert_eq!(member.status().committed(), 0);
+}
+
+#[test]
+fn one_append_with_a_damaged_term_stops_no_member() {
+    let (mut member, mut wal) = follower();
+    member.handle_messages(vec![append_after(0, 0, 2)]);
+    let persist = member.take_actions().persist;
+    member.handle_synced(&wal.append(&persist).unwrap());
+    member.handle_messages(vec![append_after(1, 1, 2)]);
+    deliver_one_per_tick(&mut member, &mut 0, vec![heartbeat(LEADER, 2, 1); 9]);
+    assert_eq!(take_fatal(&mut member), None);
+    assert_eq!(member.status().committed(), 1);
 }
 
 /// Followers may store a leader's entries before its own log does. If the leader is killed then, it lacks entries that

@@ -89,7 +89,11 @@ async fn drive(
     let mut requests = JoinSet::new();
     loop {
         let response = match first_start.poll(ms(zero.elapsed())) {
-            Step::Done(start) => return start,
+            // A response that has arrived counts even if this thread was held up until after the deadline.
+            Step::Done(start) => match requests.try_join_next() {
+                None => return start,
+                response => response,
+            },
             Step::Ask(question, timeout_ms) => {
                 let timeout = Duration::from_millis(timeout_ms);
                 let client =

@@ -277,7 +277,7 @@ impl Monitor {
             alarm: pb::AlarmType::Corrupt.into(),
         });
         if let Err(error) = self.propose_as_root(request).await {
-            tracing::error!(error = %error, "cannot change the alarm of corrupt data");
+            tracing::error!(error = %error, "cannot raise the alarm of corrupt data");
         }
     }
 

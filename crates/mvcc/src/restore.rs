@@ -81,6 +81,9 @@ pub struct KeyIndexBuilder {
     batch: Vec<BatchRow>,
 }
 
+// The only lock in the index guards a cache of searches, and a builder does not search.
+impl std::panic::RefUnwindSafe for KeyIndexBuilder {}
+
 impl std::fmt::Debug for KeyIndexBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeyIndexBuilder")

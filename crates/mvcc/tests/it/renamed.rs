@@ -71,3 +71,9 @@ fn former_names_compact_and_restore_too() {
     hub.advance().unwrap();
     assert_eq!(hub.stats().watchers, 1);
 }
+
+#[test]
+fn index_builder_may_be_borrowed_across_a_panic() {
+    let index = Restoring::new(&small_options());
+    assert!(std::panic::catch_unwind(|| format!("{index:?}")).is_ok());
+}

@@ -6,7 +6,7 @@
 //!
 //! | resource | limit |
 //! |---|---|
-//! | request message | as for gRPC, and [`JSON_BYTES_PER_BYTE`] times as many bytes of JSON |
+//! | request message | as for gRPC, and `JSON_BYTES_PER_BYTE` times as many bytes of JSON |
 //! | depth of a request | 128 objects and lists |
 //! | incomplete requests, unread responses, calls | the limits of the thread, as for gRPC |
 //!

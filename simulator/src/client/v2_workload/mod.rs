@@ -29,6 +29,9 @@ const REQUESTS: [(&str, &str); 16] = [
 ];
 /// Number of newest revisions that a compaction keeps.
 const KEPT_REVISIONS: i64 = 10;
+/// Number of unanswered submissions from which clients wait. Without a limit they fill the log faster than the slowest drawn limits
+/// can replicate it, and the cluster needs minutes to recover.
+const PENDING_MAX: usize = 32;
 const NANOS_PER_MILLI: i64 = 1_000_000;
 
 type CheckResult = Result<(), Violation>;
@@ -405,6 +408,9 @@ impl Workload for V2Workload {
             WorkloadEvent::Wake(client) if self.ops_left > 0 => {
                 self.ops_left -= 1;
                 world.set_alarm(1 + self.random.below(2 * self.think_ms), client);
+                if self.pending.len() >= PENDING_MAX {
+                    return Ok(());
+                }
                 self.start_random_op(world)
             }
             WorkloadEvent::Answered {

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_disk::explain;
+use quorate_disk::{Disk as _, RealDisk, explain};
 
 /// Name that means standard output.
 const STDOUT: &str = "-";
@@ -157,7 +157,7 @@ impl Target {
         fs::rename(part, path).map_err(|e| format!("could not rename {from} to {to} ({e})"))?;
         // Not every directory can be read or synced, and etcdctl does not try.
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-        let _ = File::open(dir.unwrap_or(".".as_ref())).and_then(|dir| dir.sync_all());
+        let _ = RealDisk.sync_dir(dir.unwrap_or(".".as_ref()));
         Ok(())
     }
 

@@ -53,6 +53,7 @@ mod directory;
 mod error_hints;
 mod file_lease;
 mod mapped;
+mod no_sync;
 mod real;
 mod renamed;
 mod sim;
@@ -63,6 +64,8 @@ pub use copy_on_write::CopyOnWriteDisk;
 pub use directory::{create_dir_durable, is_volume_metadata};
 pub use error_hints::explain;
 pub use mapped::Mapped;
+#[doc(hidden)]
+pub use no_sync::NoSyncDisk;
 pub use real::RealDisk;
 pub use renamed::*;
 pub use sim::{

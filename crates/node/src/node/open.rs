@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::backend_path;
-use quorate_disk::{Disk, RealDisk};
+use quorate_disk::{Disk, NoSyncDisk, RealDisk};
 use quorate_proto::etcdserverpb as pb;
 
 use super::Options;
@@ -11,7 +11,6 @@ use crate::bootstrap::{Opened, Start};
 use crate::config::{Config, LOOKUP_TIMEOUT};
 use crate::error::StartError;
 use crate::metrics::{MeteredDisk, Metrics};
-use crate::no_sync::NoSyncDisk;
 use crate::{crate_options, data_dir, data_dir_lock, defragment, found_or_join, recovery};
 
 /// An opened data directory, with what its start has found out.

@@ -1,12 +1,12 @@
-//! A disk that does not sync, for `--unsafe-no-fsync`.
+//! A disk that does not sync, for temporary files and `--unsafe-no-fsync`.
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-use quorate_disk::{Disk, File, FreeSpace, Mapped, OpenMode, RealDisk};
+use crate::{Disk, File, FreeSpace, Mapped, OpenMode, RealDisk};
 
 /// Real files without durability: a crash of the machine may lose anything.
-pub(crate) struct NoSyncDisk;
+pub struct NoSyncDisk;
 
 struct NoSyncFile(Box<dyn File>);
 

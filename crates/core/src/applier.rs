@@ -4,12 +4,14 @@
 //! threads for the disk to it (`member/apply.rs`). An [`Applier`] has none of these.
 use std::collections::VecDeque;
 
-use quorate_backend::Applied;
-use quorate_mvcc::{CompactionJob, CompactionProgress};
+use quorate_auth::AuthStore;
+use quorate_backend::{Applied, Backend};
+use quorate_lease::Lessor;
+use quorate_mvcc::{CompactionJob, CompactionProgress, Store};
 use raft::eraftpb::Entry;
 
 use crate::raft_conversion::{conf_state_to_raft, wal_entry_to_raft};
-use crate::{Quota, Stores, digest};
+use crate::{Alarms, Cluster, Quota, Stores, digest};
 
 mod auth;
 mod batch;
@@ -32,6 +34,17 @@ pub struct CommittedEntry {
     pub entry: quorate_wal::Entry,
     /// Digest after the entry; `None` if its source does not know it.
     pub digest: Option<u64>,
+}
+
+/// Settings of a member that the effect of an entry depends on, as in etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApplySettings {
+    /// Shortest TTL of a lease, in seconds.
+    pub min_ttl_s: i64,
+    /// True if checkpoints of leases are stored whatever the cluster version is.
+    pub lease_checkpoint: bool,
+    /// Largest number of learners.
+    pub max_learners: usize,
 }
 
 /// Applies committed entries to stores that belong to no member, such as those of a restored image. It flushes and
@@ -57,6 +70,32 @@ impl Applier {
             lease_checkpoint,
             is_poisoned: false,
         }
+    }
+
+    /// Creates an applier with the stores in a backend, which applies entries as a member with these settings does.
+    ///
+    /// # Errors
+    /// [`ApplyError::Restore`].
+    pub fn open(backend: Backend, settings: ApplySettings) -> Result<Self, ApplyError> {
+        fn failed(error: impl std::error::Error + Send + Sync + 'static) -> ApplyError {
+            ApplyError::Restore(error.into())
+        }
+        let lease_options = quorate_lease::Options {
+            min_ttl_s: settings.min_ttl_s,
+            ..quorate_lease::Options::default()
+        };
+        let mut lessor = Lessor::restore(&backend, lease_options).map_err(failed)?;
+        let (kv, attachments) = Store::restore(&backend, Default::default()).map_err(failed)?;
+        lessor.attach_restored(attachments);
+        let stores = Stores {
+            kv,
+            lessor,
+            alarms: Alarms::restore(&backend).map_err(failed)?,
+            auth: AuthStore::restore(&backend, Default::default()).map_err(failed)?,
+            cluster: Cluster::restore(&backend, settings.max_learners).map_err(failed)?,
+            backend,
+        };
+        Ok(Self::new(stores, settings.lease_checkpoint))
     }
 
     /// Applies the next entries in one transaction, and runs their compactions. `now_ms` only dates the tokens of

@@ -137,6 +137,7 @@ mod actions;
 mod admission;
 mod alarms;
 mod api;
+mod applied_times;
 mod applier;
 mod auth_operation;
 mod auto_compaction;
@@ -200,7 +201,9 @@ pub use api::{
     SubmitResult, Token,
 };
 #[doc(hidden)]
-pub use applier::{Applier, ApplyError, CommittedEntry};
+pub use applied_times::{AppliedTimes, TimeMark};
+#[doc(hidden)]
+pub use applier::{Applier, ApplyError, ApplySettings, CommittedEntry};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
 #[doc(hidden)]
@@ -217,6 +220,8 @@ pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles}
 #[doc(hidden)]
 pub use has_started::HasStarted;
 pub use ids::{cluster_id, member_id};
+#[doc(hidden)]
+pub use image::bump_revision;
 pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
     IncomingImage, InitialMember, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,

@@ -3,11 +3,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::{ClusterId, MemberId};
 
 use crate::Cluster;
+use crate::applied_times::AppliedTimes;
 use crate::metrics::MemberMetrics;
 use crate::promotion_metrics::PromotionMetrics;
 use crate::quota::QuotaUsage;
@@ -36,6 +37,7 @@ pub struct MemberStatus {
     disk_taken: AtomicU64,
     details: RwLock<StatusDetails>,
     quota_usage: RwLock<Option<QuotaUsage>>,
+    applied_times: Mutex<AppliedTimes>,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
 }
@@ -51,6 +53,7 @@ struct StatusDetails {
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,
     state_capture: Option<StateCapture>,
+    backup_warning: Option<&'static str>,
 }
 
 impl MemberStatus {
@@ -76,6 +79,7 @@ impl MemberStatus {
             disk_taken: AtomicU64::new(0),
             details: RwLock::new(StatusDetails::default()),
             quota_usage: RwLock::new(None),
+            applied_times: Mutex::default(),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
@@ -147,6 +151,24 @@ impl MemberStatus {
 
     pub(crate) fn set_state_capture(&self, capture: StateCapture) {
         self.details.write().state_capture = Some(capture);
+    }
+
+    /// Returns the times at which entries were applied. The member's driver records them, and waits for the guard.
+    #[doc(hidden)]
+    pub fn applied_times(&self) -> MutexGuard<'_, AppliedTimes> {
+        self.applied_times.lock()
+    }
+
+    /// Returns the warning about the continuous backup, if there is one.
+    #[doc(hidden)]
+    pub fn backup_warning(&self) -> Option<&'static str> {
+        self.details.read().backup_warning
+    }
+
+    /// Sets the warning about the continuous backup.
+    #[doc(hidden)]
+    pub fn set_backup_warning(&self, warning: Option<&'static str>) {
+        self.details.write().backup_warning = warning;
     }
 
     /// Returns how often a new leader became known.

@@ -80,6 +80,9 @@ pub enum ApplyError {
         /// Text of the store's error.
         why: String,
     },
+    /// The stores cannot be restored from the backend.
+    #[error("cannot read the database: {0}")]
+    Restore(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A flush has failed.
     #[error("cannot flush the database: {0}")]
     Flush(#[source] quorate_backend::Error),

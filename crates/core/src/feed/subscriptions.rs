@@ -91,6 +91,20 @@ impl Subscriptions {
         }
     }
 
+    /// Records that a reader needs only the entries from `first` on. A feed that has ended begins anew if `first` has
+    /// advanced. Ignores a feed that is not open.
+    pub(crate) fn keep_from(&mut self, id: FeedId, first: u64, applied: u64) {
+        let Some(subscription) = self.open.get_mut(&id) else {
+            return;
+        };
+        if subscription.end.is_some() && first > subscription.next && !self.is_stopped {
+            subscription.end = None;
+            subscription.opened_at = applied;
+        }
+        subscription.next = first.max(1);
+        self.forget_unneeded();
+    }
+
     pub(crate) fn close(&mut self, id: FeedId) {
         self.open.remove(&id);
         self.forget_unneeded();

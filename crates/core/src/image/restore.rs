@@ -239,6 +239,22 @@ fn raise_revision(newest: Revision, bump: u64) -> Result<Revision, ImageError> {
         .ok_or(ImageError::RevisionOverflow)
 }
 
+/// Raises the revision of a backend that no store uses any more to `bump` above `revision`, and marks all history before it
+/// as compacted. `revision` must not be below that of the backend. Returns the new revision.
+///
+/// # Errors
+/// [`ImageError::RevisionOverflow`].
+pub fn bump_revision(backend: &Backend, revision: i64, bump: u64) -> Result<i64, ImageError> {
+    let newest = raise_revision(Revision::new(revision, 0), bump)?;
+    let applied = backend.applied();
+    let mut txn = backend.begin_apply(applied.index, applied.term);
+    let mark = Bytes::copy_from_slice(newest.table_key(false).as_bytes());
+    txn.put(Table::Meta, SCHEDULED_COMPACTION_KEY, mark);
+    txn.put_revision(newest, false, Bytes::new());
+    txn.commit(applied.digest);
+    Ok(newest.main)
+}
+
 /// Creates the database from the backup, with the members of the new cluster. `newest` is the raised revision, if any;
 /// all history before it is marked as compacted.
 fn write_backend(

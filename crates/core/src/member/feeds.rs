@@ -25,6 +25,12 @@ impl Member {
         self.feeds.request(id, next);
     }
 
+    /// Keeps the write-ahead log from the entry `first` on for a feed, without a request. A feed that has ended begins anew
+    /// if `first` has advanced.
+    pub fn keep_feed_from(&mut self, id: FeedId, first: u64) {
+        self.feeds.keep_from(id, first, self.applied.index);
+    }
+
     /// Closes a feed, also one that has ended. Its last request gets no reply.
     pub fn close_feed(&mut self, id: FeedId) {
         self.feeds.close(id);

@@ -59,6 +59,7 @@ fn targets() -> Vec<Target> {
             quorate_etcd_data::fuzz::fuzz_take_over,
             300,
         ),
+        target("archive_read", quorate_archive::fuzz::fuzz_archive, 500),
         target("backend_open", quorate_backend::fuzz::damaged_file, 300),
         target("mvcc_restore", stored::mvcc, 2_000),
         target("lease_restore", stored::lease, 2_000),

@@ -1,0 +1,203 @@
+//! Access to the objects of an archive: a store, and the keys if it is encrypted.
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::format::encryption::{Decryptor, Encryptor, SALT_BYTES};
+use crate::format::envelope;
+use crate::format::segment::{CONTENT_BYTES_MAX, Segment};
+use crate::{Error, Fault, Keys, Name, SegmentName, Store, StoreError, Timeline, TimelineId};
+
+/// An archive in a store. Cheap to clone.
+#[derive(Clone)]
+pub struct Archive {
+    store: Arc<dyn Store>,
+    keys: Option<Arc<Keys>>,
+}
+
+/// Metadata of an object, and the reader of its content.
+type Opened<'a> = (Vec<u8>, Box<dyn Read + 'a>);
+
+impl Archive {
+    /// Creates the handle. With keys, it writes and reads only encrypted objects.
+    pub fn new(store: Arc<dyn Store>, keys: Option<Keys>) -> Self {
+        Self {
+            store,
+            keys: keys.map(Arc::new),
+        }
+    }
+
+    /// Returns the timelines of all clusters, in order.
+    ///
+    /// # Errors
+    /// [`Error::Store`].
+    pub fn timelines(&self) -> Result<Vec<Timeline>, Error> {
+        let mut timelines = Vec::new();
+        // The id of a cluster is written as that of a timeline is.
+        for TimelineId(cluster_id) in self.ids_in("")? {
+            timelines.extend(self.timelines_of(cluster_id)?);
+        }
+        Ok(timelines)
+    }
+
+    /// Deletes a timeline, its segments first. Returns the number of its objects.
+    ///
+    /// # Errors
+    /// [`Error::Store`].
+    pub fn delete_timeline(&self, timeline: Timeline) -> Result<usize, Error> {
+        let mut names = self.list(timeline, "log", "")?;
+        names.extend(self.list(timeline, "bases", "")?);
+        self.delete(timeline, names.iter().map(|(name, _)| *name))?;
+        Ok(names.len())
+    }
+
+    /// Returns the timelines of one cluster, the oldest first.
+    pub(crate) fn timelines_of(&self, cluster_id: u64) -> Result<Vec<Timeline>, Error> {
+        let ids = self.ids_in(&format!("{cluster_id:016x}"))?.into_iter();
+        Ok(ids.map(|id| Timeline { cluster_id, id }).collect())
+    }
+
+    /// Returns names and sizes of the objects in `dir` of a timeline that sort after `after`. Leaves out unknown names.
+    pub(crate) fn list(
+        &self,
+        timeline: Timeline,
+        dir: &str,
+        after: &str,
+    ) -> Result<Vec<(Name, u64)>, Error> {
+        let mut names = Vec::new();
+        let is_in_dir = |name: &Name| matches!(name, Name::Segment(_)) == (dir == "log");
+        let mut visit = |name: &str, size_bytes| {
+            let name = Name::parse(name).filter(is_in_dir);
+            names.extend(name.map(|name| (name, size_bytes)));
+        };
+        let dir = format!("{}/{dir}", timeline.dir());
+        self.store.list(&dir, after, &mut visit)?;
+        Ok(names)
+    }
+
+    pub(crate) fn delete(
+        &self,
+        timeline: Timeline,
+        names: impl Iterator<Item = Name>,
+    ) -> Result<(), Error> {
+        let paths: Vec<_> = names.map(|name| timeline.path(name)).collect();
+        Ok(self.store.delete(&paths)?)
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.keys.is_some()
+    }
+
+    pub(crate) fn random(&self) -> Result<u64, Error> {
+        let mut bytes = [0; 8];
+        self.store.fill_random(&mut bytes)?;
+        Ok(u64::from_le_bytes(bytes))
+    }
+
+    /// Writes an object with `size_bytes` of content, which comes from `fill`.
+    pub(crate) fn write(
+        &self,
+        path: &str,
+        metadata: &[u8],
+        size_bytes: u64,
+        fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<(), StoreError> {
+        let mut upload = self.store.create(path, size_bytes)?;
+        match &self.keys {
+            None => envelope::write(&mut upload, path, metadata, size_bytes, fill)?,
+            Some(keys) => {
+                let mut salt = [0; SALT_BYTES];
+                self.store.fill_random(&mut salt)?;
+                let mut encryptor = Encryptor::new(&mut upload, keys, path, &salt)?;
+                envelope::write(&mut encryptor, path, metadata, size_bytes, fill)?;
+                encryptor.finish()?;
+            }
+        }
+        upload.finish()
+    }
+
+    /// Writes an object without metadata.
+    pub(crate) fn put(&self, path: &str, content: &[u8]) -> Result<(), StoreError> {
+        let mut fill = |output: &mut dyn Write| output.write_all(content);
+        self.write(path, &[], content.len() as u64, &mut fill)
+    }
+
+    /// Opens an object. Errors of the reader are for [`Error::of_read`].
+    pub(crate) fn open(&self, timeline: Timeline, name: Name) -> Result<Opened<'_>, Error> {
+        let path = timeline.path(name);
+        let open = || self.unwrap(self.store.open(&path)?, &path, name.is_encrypted());
+        open().map_err(|error| Error::of_read(&path, error))
+    }
+
+    /// Reads a whole object, and checks its envelope.
+    pub(crate) fn check(&self, timeline: Timeline, name: Name) -> Result<(), Error> {
+        let (_, mut content) = self.open(timeline, name)?;
+        let read = io::copy(&mut content, &mut io::sink());
+        read.map(drop)
+            .map_err(|error| Error::of_read(&timeline.path(name), error))
+    }
+
+    /// Downloads segments together, and decodes each when the iterator reaches it.
+    pub(crate) fn read_segments(
+        &self,
+        timeline: Timeline,
+        names: Vec<SegmentName>,
+    ) -> impl Iterator<Item = (SegmentName, Result<Segment, Error>)> {
+        let path = |name: &SegmentName| timeline.path(Name::Segment(*name));
+        let paths: Vec<_> = names.iter().map(path).collect();
+        let objects = self.store.read_all(&paths).into_iter().zip(paths);
+        names.into_iter().zip(objects).map(|(name, (bytes, path))| {
+            let segment = self.decode_segment(bytes, &path, &name);
+            (name, segment.map_err(|error| Error::of_read(&path, error)))
+        })
+    }
+
+    pub(crate) fn read_segment(
+        &self,
+        timeline: Timeline,
+        name: SegmentName,
+    ) -> Result<Segment, Error> {
+        let read = self.read_segments(timeline, vec![name]).next();
+        read.expect("one result for each name").1
+    }
+
+    fn decode_segment(
+        &self,
+        bytes: Result<Bytes, StoreError>,
+        path: &str,
+        name: &SegmentName,
+    ) -> io::Result<Segment> {
+        let input = Box::new(io::Cursor::new(bytes?));
+        let (_, reader) = self.unwrap(input, path, name.is_encrypted)?;
+        let mut content = Vec::new();
+        if reader.take(CONTENT_BYTES_MAX).read_to_end(&mut content)? as u64 == CONTENT_BYTES_MAX {
+            return Err(Fault::changed("it is too large").into());
+        }
+        Ok(Segment::decode(content.into(), name)?)
+    }
+
+    /// Removes encryption and envelope.
+    fn unwrap<'a>(
+        &self,
+        input: Box<dyn Read + 'a>,
+        path: &str,
+        is_encrypted: bool,
+    ) -> io::Result<Opened<'a>> {
+        let input = match (&self.keys, is_encrypted) {
+            (None, false) => input,
+            (Some(keys), true) => Box::new(Decryptor::new(input, keys, path)?),
+            (None, true) => return Err(Fault::NoKeys.into()),
+            (Some(_), false) => return Err(Fault::NotEncrypted.into()),
+        };
+        let (metadata, content) = envelope::read(input, path)?;
+        Ok((metadata, Box::new(content)))
+    }
+
+    fn ids_in(&self, dir: &str) -> Result<Vec<TimelineId>, Error> {
+        let names = self.store.dirs(dir)?;
+        let mut ids: Vec<_> = names.iter().filter_map(|name| name.parse().ok()).collect();
+        ids.sort_unstable();
+        Ok(ids)
+    }
+}

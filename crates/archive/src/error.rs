@@ -1,0 +1,144 @@
+//! Errors of the archive.
+use std::io;
+
+use quorate_core::{ApplyError, ImageError};
+
+use crate::{SourceError, StoreError, TimelineId};
+
+/// Reason why the archive cannot be written or read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The store cannot be reached, or refuses.
+    #[error("{0}")]
+    Store(#[from] StoreError),
+    /// An object cannot be used.
+    #[error("object {name} {fault}")]
+    Object {
+        /// Its name in the store.
+        name: String,
+        /// The reason.
+        fault: Fault,
+    },
+    /// No segment has these entries, although later ones exist.
+    #[error(
+        "the segment {}/log/{first:016x}-* is missing: nothing has the entries {first} to {last}",
+        timeline.dir()
+    )]
+    MissingEntries {
+        /// Timeline that lacks them.
+        timeline: crate::Timeline,
+        /// Index of the first one.
+        first: u64,
+        /// Index of the last one.
+        last: u64,
+    },
+    /// A base is missing that other objects need or name. The text is the pattern of its name.
+    #[error("the base {0} is missing, or its upload has not finished")]
+    MissingBase(String),
+    /// The archive has no base.
+    #[error("the archive is empty")]
+    Empty,
+    /// The archive has no such timeline.
+    #[error("the archive has no timeline {0} that can be restored")]
+    NoTimeline(TimelineId),
+    /// No history has the requested revision or time.
+    #[error("the archive does not have that moment")]
+    NotCovered,
+    /// Several histories have the requested moment. The texts are their selectors.
+    #[error("several timelines have that moment: {}", .0.join(", "))]
+    Ambiguous(Vec<String>),
+    /// The entries of a segment cannot be applied, or have another effect than on their writer.
+    #[error("cannot replay {name}: {source}")]
+    Replay {
+        /// Name of the segment.
+        name: String,
+        /// Error of the applier.
+        source: ApplyError,
+    },
+    /// An image cannot be read or written.
+    #[error("{0}")]
+    Image(#[from] ImageError),
+    /// A local file cannot be written.
+    #[error("cannot write a local file: {0}")]
+    Local(#[source] io::Error),
+    /// The member cannot give its entries or its state.
+    #[error("{0}")]
+    Source(#[from] SourceError),
+}
+
+/// Reason why an object cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Fault {
+    /// It was listed, and is gone.
+    #[error("is missing")]
+    Missing,
+    /// It ends too early.
+    #[error("is cut off")]
+    Cut,
+    /// Its bytes are not those that were written.
+    #[error("is damaged: {0}")]
+    Changed(String),
+    /// It was written under this other name.
+    #[error("is swapped: it has the content of {0:?}")]
+    Swapped(String),
+    /// It has this version of the format.
+    #[error("is damaged, or has the format {0} of a newer release")]
+    Newer(u32),
+    /// It is encrypted with the key of this id, which the reader lacks.
+    #[error("is encrypted with the key {0:016x}, which is not in the key file")]
+    UnknownKey(u64),
+    /// It is encrypted, and the reader has no keys.
+    #[error("is encrypted; name the key file")]
+    NoKeys,
+    /// It is not encrypted, and the reader has keys. Anybody with access to the store could have written it.
+    #[error("is not encrypted, and so not authenticated; leave out the key file to read it")]
+    NotEncrypted,
+    /// The state in this base is not the result of the entries before it, in this part.
+    #[error("differs from the replay of the entries before it: {0}")]
+    Differs(String),
+}
+
+impl Error {
+    /// Returns true if the error concerns one object, so that others may still be sound.
+    pub(crate) fn is_of_object(&self) -> bool {
+        matches!(self, Self::Object { .. } | Self::Replay { .. })
+    }
+
+    /// Converts an error of reading the object `name`. The store's own errors and faults travel inside of `io::Error`.
+    pub(crate) fn of_read(name: &str, error: io::Error) -> Self {
+        let fault = match error.downcast::<StoreError>() {
+            Ok(StoreError::NotFound) => Fault::Missing,
+            Ok(error) => return error.into(),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Fault::Cut,
+            Err(error) => (error.downcast()).unwrap_or_else(|e| Fault::Changed(e.to_string())),
+        };
+        fault.of(name)
+    }
+}
+
+impl Fault {
+    pub(crate) fn changed(what: &str) -> Self {
+        Self::Changed(what.to_owned())
+    }
+
+    pub(crate) fn of(self, name: &str) -> Error {
+        Error::Object {
+            name: name.to_owned(),
+            fault: self,
+        }
+    }
+}
+
+impl From<Fault> for io::Error {
+    fn from(fault: Fault) -> Self {
+        Self::other(fault)
+    }
+}
+
+impl From<StoreError> for io::Error {
+    fn from(error: StoreError) -> Self {
+        Self::other(error)
+    }
+}

@@ -1,0 +1,118 @@
+//! The keys of a key file.
+use std::fmt;
+
+use aws_lc_rs::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use sha2::{Digest as _, Sha256};
+
+const KEY_BYTES: usize = 32;
+
+/// Keys for encryption. The first one encrypts, and all decrypt.
+#[derive(Clone)]
+pub struct Keys(Vec<Key>);
+
+#[derive(Clone)]
+pub(crate) struct Key([u8; KEY_BYTES]);
+
+/// Reason why a text is no key file. It never has a part of the text.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyFileError {
+    /// The line with this number is no key.
+    #[error(
+        "line {0} is not a key of 32 bytes in hexadecimal or base64; `openssl rand -hex 32` makes one"
+    )]
+    Line(usize),
+    /// There is no key.
+    #[error("it has no key; `openssl rand -hex 32` makes one")]
+    Empty,
+}
+
+impl Keys {
+    /// Parses a key file: one key on each line. Empty lines, and comments from `#` on, are left out.
+    ///
+    /// # Errors
+    /// See [`KeyFileError`].
+    pub fn parse(bytes: &[u8]) -> Result<Self, KeyFileError> {
+        let text = String::from_utf8_lossy(bytes);
+        let mut keys = Vec::new();
+        for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+            let line = line.split('#').next().unwrap_or_default().trim();
+            if !line.is_empty() {
+                keys.push(Key::parse(line).ok_or(KeyFileError::Line(at + 1))?);
+            }
+        }
+        match keys.is_empty() {
+            true => Err(KeyFileError::Empty),
+            false => Ok(Self(keys)),
+        }
+    }
+
+    pub(crate) fn first(&self) -> &Key {
+        &self.0[0]
+    }
+
+    pub(crate) fn find(&self, id: u64) -> Option<&Key> {
+        self.0.iter().find(|key| key.id() == id)
+    }
+}
+
+impl fmt::Debug for Keys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Keys").finish_non_exhaustive()
+    }
+}
+
+impl Key {
+    fn parse(text: &str) -> Option<Self> {
+        let bytes = if text.len() == 2 * KEY_BYTES {
+            let digit = |c: u8| u8::try_from(char::from(c).to_digit(16)?).ok();
+            let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(pair[1])?);
+            text.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?
+        } else {
+            STANDARD.decode(text).ok()?
+        };
+        bytes.try_into().ok().map(Self)
+    }
+
+    /// Returns the first 8 bytes of the key's SHA-256.
+    pub(crate) fn id(&self) -> u64 {
+        let hash = Sha256::digest(self.0);
+        u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    /// Derives the key of one object from its header, which has a random salt, and its name.
+    pub(crate) fn of_object(&self, header: &[u8], name: &str) -> LessSafeKey {
+        let (secret, info) = (
+            Salt::new(HKDF_SHA256, header).extract(&self.0),
+            [name.as_bytes()],
+        );
+        let key = secret.expand(&info, &AES_256_GCM);
+        LessSafeKey::new(UnboundKey::from(key.expect("one key is a short output")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_read_as_editors_save_them() {
+        let (hex, base64) = ("aB".repeat(32), STANDARD.encode([7; 32]));
+        let text = format!("\u{feff}# new\r\n {hex} # since May\r\n\r\n{base64}");
+        let keys = Keys::parse(text.as_bytes()).unwrap();
+        assert_eq!(keys.first().0, [0xab; 32]);
+        assert!(keys.find(Key([7; 32]).id()).is_some());
+    }
+
+    #[test]
+    fn bad_lines_are_named_by_their_number() {
+        let error = |text: &[u8]| Keys::parse(text).unwrap_err();
+        assert_eq!(error(b"# none\n"), KeyFileError::Empty);
+        for bad in ["secret", &"a".repeat(32), &"+1".repeat(32), &"ä".repeat(32)] {
+            assert_eq!(error(format!("\n{bad}").as_bytes()), KeyFileError::Line(2));
+        }
+        assert_eq!(error(&[0xfe; 32]), KeyFileError::Line(1));
+    }
+}

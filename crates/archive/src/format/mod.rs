@@ -1,0 +1,18 @@
+//! Names and bytes of the objects. `docs/archive-format.md` describes them for users.
+//!
+//! ```text
+//! content (segment.rs, base.rs) -> frames with zstd and a checksum (envelope.rs) -> encryption.rs, if there are keys
+//! ```
+
+pub(crate) mod base;
+pub(crate) mod encryption;
+pub(crate) mod envelope;
+mod keys;
+mod name;
+mod position;
+pub(crate) mod segment;
+
+pub use keys::{KeyFileError, Keys};
+pub use name::{BaseName, Name, SegmentName, Timeline, TimelineId};
+pub use position::{Checkpoint, Position};
+pub(crate) use position::{is_distinctive, mix};

@@ -1,0 +1,130 @@
+//! The content of a segment: consecutive committed entries, and the times at which they were applied.
+//!
+//! **Shape:** a sequence of records, with numbers in little-endian order. The name has the index of the first entry.
+//!
+//! | record | fields, with their sizes |
+//! |---|---|
+//! | entry | 1: the value 1. 1: entry type. 8: term. 8: running digest after it, 0 if unknown. 4: size of the data. The data |
+//! | mark | 1: the value 2. 8: revision after the entry before it. 8: time at which that was applied, in milliseconds since 1970 |
+use bytes::{Buf as _, BufMut as _, Bytes};
+use quorate_core::{CommittedEntry, TimeMark};
+use quorate_wal::Entry;
+
+use super::{Checkpoint, Position, SegmentName};
+use crate::Fault;
+
+/// Largest content, in bytes: a full segment and the largest entry.
+pub(crate) const CONTENT_BYTES_MAX: u64 = 320 << 20;
+const ENTRY: u8 = 1;
+const MARK: u8 = 2;
+
+/// A segment that is being filled.
+pub(crate) struct SegmentBuilder {
+    from: Position,
+    end: Checkpoint,
+    content: Vec<u8>,
+}
+
+/// A segment that was read.
+#[derive(Default)]
+pub(crate) struct Segment {
+    pub(crate) entries: Vec<CommittedEntry>,
+    /// **Invariant:** indexes and times ascend.
+    pub(crate) marks: Vec<TimeMark>,
+}
+
+impl SegmentBuilder {
+    /// Begins the segment after `end`.
+    pub(crate) fn after(end: Checkpoint) -> Self {
+        Self {
+            from: end.position,
+            end,
+            content: Vec::new(),
+        }
+    }
+
+    /// Adds the next entry.
+    pub(crate) fn push(&mut self, committed: &CommittedEntry) {
+        let entry = &committed.entry;
+        assert_eq!(entry.index, self.end.position.index + 1, "no gap");
+        self.content.put_slice(&[ENTRY, entry.kind]);
+        self.content.put_u64_le(entry.term);
+        self.content.put_u64_le(committed.digest.unwrap_or(0));
+        let size = u32::try_from(entry.data.len()).expect("the log has no larger entry");
+        self.content.put_u32_le(size);
+        self.content.put_slice(&entry.data);
+        self.end.advance(entry);
+    }
+
+    /// Adds the mark of the last entry. Its time is raised to that of the mark before it.
+    pub(crate) fn mark(&mut self, mark: TimeMark) {
+        assert_eq!(mark.index, self.end.position.index, "of the last entry");
+        self.end.revision = mark.revision;
+        self.end.time_ms = self.end.time_ms.max(mark.time_ms);
+        self.content.put_u8(MARK);
+        self.content.put_i64_le(self.end.revision);
+        self.content.put_u64_le(self.end.time_ms);
+    }
+
+    pub(crate) fn end(&self) -> Checkpoint {
+        self.end
+    }
+
+    pub(crate) fn content(&self) -> &[u8] {
+        &self.content
+    }
+
+    pub(crate) fn name(&self, is_encrypted: bool) -> SegmentName {
+        SegmentName {
+            from: self.from,
+            end: self.end,
+            is_encrypted,
+        }
+    }
+}
+
+impl Segment {
+    /// Decodes the content, and checks that it leads from the first position in the name to the second.
+    pub(crate) fn decode(mut content: Bytes, name: &SegmentName) -> Result<Self, Fault> {
+        let (mut segment, mut position) = (Self::default(), name.from);
+        while content.has_remaining() {
+            (segment.read_record(&mut content, &mut position))
+                .ok_or_else(|| Fault::changed("a record is malformed"))?;
+        }
+        if position != name.end.position {
+            return Err(Fault::changed("its entries are not those of its name"));
+        }
+        Ok(segment)
+    }
+
+    fn read_record(&mut self, content: &mut Bytes, position: &mut Position) -> Option<()> {
+        match content.try_get_u8().ok()? {
+            ENTRY => {
+                let kind = content.try_get_u8().ok()?;
+                let term = content.try_get_u64_le().ok()?;
+                let digest = Some(content.try_get_u64_le().ok()?).filter(|digest| *digest != 0);
+                let size = content.try_get_u32_le().ok()? as usize;
+                let entry = Entry {
+                    term,
+                    index: position.index + 1,
+                    kind,
+                    data: (size <= content.len()).then(|| content.split_to(size))?,
+                };
+                *position = position.after(&entry);
+                self.entries.push(CommittedEntry { entry, digest });
+            }
+            MARK => {
+                let mark = TimeMark {
+                    index: self.entries.last()?.entry.index,
+                    revision: content.try_get_i64_le().ok()?,
+                    time_ms: content.try_get_u64_le().ok()?,
+                };
+                let last = self.marks.last().copied().unwrap_or_default();
+                (last.index < mark.index && last.time_ms <= mark.time_ms).then_some(())?;
+                self.marks.push(mark);
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,153 @@
+//! The content of an archive, as its listings show it.
+use crate::{Archive, BaseName, Error, History, Name, SegmentName, Timeline};
+
+/// All timelines of an archive.
+pub struct Catalog {
+    /// The timelines that have objects, in order.
+    pub timelines: Vec<TimelineCatalog>,
+}
+
+/// The objects of one timeline, without those that have expired.
+pub struct TimelineCatalog {
+    /// The timeline.
+    pub timeline: Timeline,
+    /// Its histories, ordered by their last index.
+    pub histories: Vec<History>,
+    /// Its bases, the oldest first.
+    pub bases: Vec<BaseName>,
+    /// Its segments with their sizes in bytes, ordered by their first index.
+    pub segments: Vec<(SegmentName, u64)>,
+    /// Size of all its objects, in bytes.
+    pub size_bytes: u64,
+    /// Index of the oldest base that has not expired, and true if its mark is encrypted.
+    pub(crate) oldest: Option<(u64, bool)>,
+    /// Objects before that base, which are not deleted yet.
+    pub(crate) expired: Vec<Name>,
+}
+
+impl Catalog {
+    /// Lists an archive.
+    ///
+    /// # Errors
+    /// [`Error::Store`].
+    pub fn load(archive: &Archive) -> Result<Self, Error> {
+        let load = |timeline| TimelineCatalog::load(archive, timeline);
+        let timelines = archive.timelines()?.into_iter().map(load);
+        let mut timelines = timelines.collect::<Result<Vec<_>, _>>()?;
+        timelines.retain(|timeline| timeline.size_bytes > 0 || !timeline.bases.is_empty());
+        Ok(Self { timelines })
+    }
+
+    /// Returns the highest revision in any object.
+    pub fn highest_revision(&self) -> i64 {
+        let ends = self.timelines.iter().flat_map(|timeline| {
+            let segments = timeline.segments.iter().map(|(name, _)| name.end);
+            segments.chain(timeline.bases.iter().map(|base| base.end))
+        });
+        ends.map(|end| end.revision).max().unwrap_or(0)
+    }
+}
+
+impl TimelineCatalog {
+    pub(crate) fn load(archive: &Archive, timeline: Timeline) -> Result<Self, Error> {
+        // A base is written after the segments before it, so in this order none of them seems to be missing.
+        let mut names = archive.list(timeline, "bases", "")?;
+        names.extend(archive.list(timeline, "log", "")?);
+        Ok(Self::of_names(timeline, names))
+    }
+
+    pub(crate) fn of_names(timeline: Timeline, names: Vec<(Name, u64)>) -> Self {
+        let marks = names.iter().filter_map(|(name, _)| match name {
+            Name::Oldest(index, is_encrypted) => Some((*index, *is_encrypted)),
+            _ => None,
+        });
+        let mut catalog = Self {
+            timeline,
+            histories: Vec::new(),
+            bases: Vec::new(),
+            segments: Vec::new(),
+            size_bytes: 0,
+            oldest: marks.max(),
+            expired: Vec::new(),
+        };
+        let oldest = catalog.oldest_index();
+        for (name, size_bytes) in names {
+            catalog.size_bytes = catalog.size_bytes.saturating_add(size_bytes);
+            match name {
+                name if is_before(&name, oldest) => catalog.expired.push(name),
+                Name::Segment(segment) => catalog.segments.push((segment, size_bytes)),
+                Name::Base(base) => catalog.bases.push(base),
+                Name::Oldest(..) => {}
+            }
+        }
+        (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
+        (catalog.segments).sort_by_key(|(name, _)| (name.from, name.end.position));
+        catalog.histories = History::find(timeline, &catalog.bases, &catalog.segments);
+        catalog
+    }
+
+    /// Returns an error for each object that the names of others show to be missing.
+    pub fn missing(&self) -> Vec<Error> {
+        let oldest = self.oldest_index();
+        let has_base = |index: &u64| self.bases.iter().any(|b| b.end.position.index == *index);
+        let named = self.bases.iter().map(|base| base.previous).chain([oldest]);
+        let named = named.filter(|index| *index >= oldest.max(1) && !has_base(index));
+        let mut patterns: Vec<_> = named.map(|index| format!("{index:016x}-*")).collect();
+        patterns.sort_unstable();
+        patterns.dedup();
+        if self.bases.is_empty() && patterns.is_empty() {
+            patterns.push("*".to_owned());
+        }
+        let dir = self.timeline.dir();
+        let base = |pattern| Error::MissingBase(format!("{dir}/bases/{pattern}"));
+        patterns.into_iter().map(base).chain(self.holes()).collect()
+    }
+
+    /// Returns an error for each range of entries that is neither in a segment nor in a recorded gap.
+    pub(crate) fn holes(&self) -> impl Iterator<Item = Error> {
+        let segments = self.segments.iter();
+        let segments = segments.map(|(name, _)| (name.from.index, name.end.position.index));
+        let gaps = self.bases.iter().map(|b| (b.log_end, b.end.position.index));
+        let mut ranges: Vec<_> = segments.chain(gaps).collect();
+        ranges.sort_unstable();
+        let mut reached = ranges.first().map_or(0, |(after, _)| *after);
+        let timeline = self.timeline;
+        ranges.into_iter().filter_map(move |(after, last)| {
+            let first = reached + 1;
+            reached = reached.max(last);
+            (first <= after).then_some(Error::MissingEntries {
+                timeline,
+                first,
+                last: after,
+            })
+        })
+    }
+
+    /// Returns an error if segments reach further than any history, because an object before them is missing.
+    pub(crate) fn check_end(&self) -> Result<(), Error> {
+        let reached = self.histories.last().map_or(0, |h| h.end().position.index);
+        let is_beyond = |(name, _): &&(SegmentName, u64)| name.end.position.index > reached;
+        match self.segments.iter().find(is_beyond) {
+            // Segments that begin earlier are those of a second writer, which have lost their own path.
+            Some((name, _)) if name.from.index > reached => Err(Error::MissingEntries {
+                timeline: self.timeline,
+                first: reached + 1,
+                last: name.from.index,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn oldest_index(&self) -> u64 {
+        self.oldest.map_or(0, |(index, _)| index)
+    }
+}
+
+/// Returns true if nothing from the base at `index` on needs an object.
+pub(crate) fn is_before(name: &Name, index: u64) -> bool {
+    match name {
+        Name::Segment(segment) => segment.end.position.index <= index,
+        Name::Base(base) => base.end.position.index < index,
+        Name::Oldest(marked, _) => *marked < index,
+    }
+}

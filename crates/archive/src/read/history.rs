@@ -1,0 +1,128 @@
+//! Histories: the paths from a base along segments that fit together.
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Archive, BaseName, Checkpoint, Error, Position, SegmentName, Timeline};
+
+/// Objects from which every moment between the first base and the end can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct History {
+    /// Timeline that has the objects.
+    pub timeline: Timeline,
+    /// Bases on the path, the oldest first. **Invariant:** not empty.
+    pub bases: Vec<BaseName>,
+    /// Segments from the first base on, each with its size in bytes. Each begins where the one before it ends.
+    pub segments: Vec<(SegmentName, u64)>,
+}
+
+impl History {
+    /// Returns all paths that cannot be extended, ordered by their ends. Two writers of one history leave two paths, and so does
+    /// a fork. Both arguments are sorted by their first index.
+    pub(crate) fn find(
+        timeline: Timeline,
+        bases: &[BaseName],
+        segments: &[(SegmentName, u64)],
+    ) -> Vec<Self> {
+        let bases: BTreeMap<_, _> = bases.iter().map(|b| (b.end.position, *b)).collect();
+        let mut ends: BTreeSet<Position> = bases.keys().copied().collect();
+        let mut leads_to = BTreeMap::new();
+        for segment @ (name, _) in segments {
+            let is_reached = bases.contains_key(&name.from) || leads_to.contains_key(&name.from);
+            if is_reached && !leads_to.contains_key(&name.end.position) {
+                leads_to.insert(name.end.position, segment);
+                ends.remove(&name.from);
+                ends.insert(name.end.position);
+            }
+        }
+        let walk_back = |mut at: Position| {
+            let mut history = Self {
+                timeline,
+                bases: Vec::from_iter(bases.get(&at).copied()),
+                segments: Vec::new(),
+            };
+            while let Some(segment) = leads_to.get(&at) {
+                at = segment.0.from;
+                history.segments.push(**segment);
+                history.bases.extend(bases.get(&at));
+            }
+            history.bases.reverse();
+            history.segments.reverse();
+            history
+        };
+        let mut histories: Vec<_> = ends.into_iter().map(walk_back).collect();
+        histories.sort_by_key(|history| (history.end().position.index, history.end().time_ms));
+        histories
+    }
+
+    /// Returns the first moment.
+    pub fn start(&self) -> Checkpoint {
+        self.bases[0].end
+    }
+
+    /// Returns the last moment.
+    pub fn end(&self) -> Checkpoint {
+        let base = self.bases[self.bases.len() - 1].end;
+        let after_base = |end: &Checkpoint| end.position.index > base.position.index;
+        let last = self.segments.last().map(|(name, _)| name.end);
+        last.filter(after_base).unwrap_or(base)
+    }
+
+    /// Returns the segments after an index.
+    pub(crate) fn segments_after(&self, index: u64) -> &[(SegmentName, u64)] {
+        let is_before = |(name, _): &(SegmentName, u64)| name.end.position.index <= index;
+        &self.segments[self.segments.partition_point(is_before)..]
+    }
+
+    /// Returns true if the history passes through a position. May read one segment. A damaged one shows nothing.
+    pub(crate) fn contains(&self, archive: &Archive, position: Position) -> Result<bool, Error> {
+        if position.index <= self.start().position.index {
+            return Ok(position == self.start().position);
+        }
+        let Some((name, _)) = self.segments_after(position.index - 1).first() else {
+            return Ok(false);
+        };
+        if name.end.position.index == position.index {
+            return Ok(name.end.position == position);
+        }
+        let entries = match archive.read_segment(self.timeline, *name) {
+            Err(error) if error.is_of_object() => return Ok(false),
+            read => read?.entries,
+        };
+        let before = entries.iter().filter(|e| e.entry.index <= position.index);
+        Ok(before.fold(name.from, |at, e| at.after(&e.entry)) == position)
+    }
+
+    /// Returns true if this history begins after another one has ended, as it does after a gap.
+    pub(crate) fn follows(&self, earlier: &Self) -> bool {
+        let (start, end) = (self.start(), earlier.end());
+        self.timeline.cluster_id == earlier.timeline.cluster_id
+            && start.time_ms >= end.time_ms
+            && start.revision >= end.revision
+            && (self.timeline, start.position.index, start.time_ms)
+                > (earlier.timeline, end.position.index, end.time_ms)
+    }
+
+    /// Leaves out the histories that another one continues.
+    pub(crate) fn without_continued<'a>(
+        archive: &Archive,
+        mut histories: Vec<&'a Self>,
+    ) -> Result<Vec<&'a Self>, Error> {
+        histories.sort_by_key(|history| {
+            (
+                history.end().position.index,
+                history.timeline,
+                history.end().time_ms,
+            )
+        });
+        let mut kept: Vec<&Self> = Vec::new();
+        'histories: for history in histories.into_iter().rev() {
+            for longer in &kept {
+                if longer.contains(archive, history.end().position)? {
+                    continue 'histories;
+                }
+            }
+            kept.push(history);
+        }
+        kept.reverse();
+        Ok(kept)
+    }
+}

@@ -1,0 +1,48 @@
+//! Deletes the objects of a timeline that no moment in the retention window needs.
+use crate::read::catalog::is_before;
+use crate::{Archive, BaseName, Error, History, Name, Timeline, TimelineCatalog};
+
+/// Result of a round of the retention.
+pub(super) enum Expiry {
+    /// So many objects were deleted.
+    Deleted(usize),
+    /// Another history is written into the timeline too. Nothing was deleted.
+    Forked,
+}
+
+/// Keeps the last base before `before_ms`, and deletes all before it, after it has read that base. `own` is a base of the
+/// caller's history.
+pub(super) fn expire(
+    archive: &Archive,
+    timeline: Timeline,
+    own: BaseName,
+    before_ms: u64,
+) -> Result<Expiry, Error> {
+    let catalog = TimelineCatalog::load(archive, timeline)?;
+    let histories = History::without_continued(archive, catalog.histories.iter().collect())?;
+    if !histories.windows(2).all(|pair| pair[1].follows(pair[0])) {
+        return Ok(Expiry::Forked);
+    }
+    let bases = || histories.iter().flat_map(|history| &history.bases);
+    let kept = bases().rfind(|base| base.end.time_ms <= before_ms);
+    // Otherwise a second writer of this history is ahead, and deletes in its turn.
+    let Some(kept) = kept.filter(|_| bases().any(|base| *base == own)) else {
+        return Ok(Expiry::Deleted(0));
+    };
+    let index = kept.end.position.index;
+    let segments = catalog.segments.iter().map(|(s, _)| Name::Segment(*s));
+    let mark = (catalog.oldest).map(|(index, is_encrypted)| Name::Oldest(index, is_encrypted));
+    let names = segments.chain(catalog.bases.iter().copied().map(Name::Base));
+    let names = names.chain(mark).chain(catalog.expired.iter().copied());
+    let expired: Vec<_> = names.filter(|name| is_before(name, index)).collect();
+    if !expired.is_empty() {
+        archive.check(timeline, Name::Base(*kept))?;
+        // The mark comes first, so that readers do not miss what is half deleted.
+        archive.put(
+            &timeline.path(Name::Oldest(index, archive.is_encrypted())),
+            &[],
+        )?;
+        archive.delete(timeline, expired.iter().copied())?;
+    }
+    Ok(Expiry::Deleted(expired.len()))
+}

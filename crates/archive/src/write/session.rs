@@ -1,0 +1,80 @@
+//! Appends the entries of one member to a timeline, from a takeover on.
+use super::takeover::Tail;
+use crate::format::segment::SegmentBuilder;
+use crate::{Archive, BaseName, Checkpoint, Error, Name, Source, Timeline};
+
+/// The end of a timeline, and the segment that will follow it.
+pub(super) struct Session {
+    pub(super) timeline: Timeline,
+    /// End of the last segment that was stored.
+    pub(super) end: Checkpoint,
+    /// The newest base; `None` until the one with which the session has begun is stored.
+    pub(super) base: Option<BaseName>,
+    /// Size of the entries after that base, in bytes.
+    pub(super) log_bytes: u64,
+    builder: SegmentBuilder,
+    /// True if a put of the segment has failed. It is repeated unchanged, because it may have arrived.
+    is_sealed: bool,
+}
+
+impl Session {
+    pub(super) fn new(timeline: Timeline, end: Checkpoint, tail: Option<Tail>) -> Self {
+        Self {
+            timeline,
+            end,
+            base: tail.map(|tail| tail.base),
+            log_bytes: tail.map_or(0, |tail| tail.log_bytes),
+            builder: SegmentBuilder::after(end),
+            is_sealed: false,
+        }
+    }
+
+    /// Returns the index of the last entry that was read.
+    pub(super) fn filled_index(&self) -> u64 {
+        self.builder.end().position.index
+    }
+
+    pub(super) fn has_entries(&self) -> bool {
+        !self.builder.content().is_empty()
+    }
+
+    /// Adds the entries up to `last` to the segment, or without it up to the newest mark. Returns true if the segment must be
+    /// stored before it takes more.
+    pub(super) fn fill(
+        &mut self,
+        source: &mut dyn Source,
+        last: Option<u64>,
+        segment_bytes: usize,
+    ) -> Result<bool, Error> {
+        if self.is_sealed {
+            return Ok(true);
+        }
+        let marks = source.marks_after(self.filled_index());
+        let last = last.or(marks.last().map(|mark| mark.index)).unwrap_or(0);
+        let mut marks = marks.into_iter().peekable();
+        while self.filled_index() < last {
+            for entry in source.read(self.filled_index() + 1..=last)? {
+                self.builder.push(&entry);
+                if let Some(mark) = marks.next_if(|mark| mark.index == entry.entry.index) {
+                    self.builder.mark(mark);
+                }
+                if self.builder.content().len() >= segment_bytes {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Stores the segment, and begins the next one.
+    pub(super) fn store(&mut self, archive: &Archive) -> Result<(), Error> {
+        let name = self.builder.name(archive.is_encrypted());
+        self.is_sealed = true;
+        let path = self.timeline.path(Name::Segment(name));
+        archive.put(&path, self.builder.content())?;
+        self.log_bytes += self.builder.content().len() as u64;
+        (self.end, self.is_sealed) = (name.end, false);
+        self.builder = SegmentBuilder::after(name.end);
+        Ok(())
+    }
+}

@@ -1,0 +1,137 @@
+//! Finds the place at which a member that takes over goes on.
+//!
+//! | the last entry of a timeline | the member |
+//! |---|---|
+//! | is in the member's log | appends to the timeline |
+//! | has left the log, and the member knows that the timeline is its cluster's | records a gap, and stores a base |
+//! | differs, lies beyond the log, or has left it otherwise | tries an older timeline, and in the end begins a new one |
+use crate::format::{is_distinctive, mix};
+use crate::{
+    Archive, BaseName, Checkpoint, Error, Name, Position, Source, SourceError, Timeline,
+    TimelineCatalog, TimelineId,
+};
+
+/// Largest number of timelines that are tried.
+const TIMELINES_MAX: usize = 8;
+/// Largest number of entries that are searched for the anchor of a base.
+const ANCHOR_DISTANCE_MAX: u64 = 64;
+/// Time in milliseconds by which the end of a timeline may lie in the future. Times never decrease within one.
+const FUTURE_MS_MAX: u64 = 10 * 60_000;
+
+/// Place at which a writer goes on.
+pub(super) enum Start {
+    /// After the end of a timeline.
+    Append(Timeline, Tail),
+    /// With a base: the first one of a timeline, or one after a gap.
+    Base(Timeline, Option<Tail>),
+}
+
+/// The newest base of a timeline, and the segments after it.
+#[derive(Clone, Copy)]
+pub(super) struct Tail {
+    pub(super) base: BaseName,
+    pub(super) end: Checkpoint,
+    /// Size of these segments, in bytes.
+    pub(super) log_bytes: u64,
+}
+
+/// Finds the start. `known` is the timeline that the cluster has written last. Without `may_search`, no other one is continued.
+pub(super) fn find_start(
+    archive: &Archive,
+    source: &mut dyn Source,
+    cluster_id: u64,
+    known: Option<TimelineId>,
+    may_search: bool,
+) -> Result<Start, Error> {
+    let known = known.map(|id| Timeline { cluster_id, id });
+    let mut timelines = archive.timelines_of(cluster_id)?;
+    let newest = timelines.last().map_or(0, |timeline| timeline.id.0);
+    timelines.retain(|timeline| may_search && Some(*timeline) != known);
+    timelines.extend(known);
+    for timeline in timelines.into_iter().rev().take(TIMELINES_MAX) {
+        let is_known = Some(timeline) == known;
+        let tail = match read_tail(archive, timeline)? {
+            None if is_known => return Ok(Start::Base(timeline, None)),
+            Some(tail) if tail.base.is_encrypted == archive.is_encrypted() => tail,
+            _ => continue,
+        };
+        if tail.end.time_ms > source.time_ms().saturating_add(FUTURE_MS_MAX) {
+            continue;
+        }
+        match is_in_log(source, tail.end) {
+            Ok(true) => return Ok(Start::Append(timeline, tail)),
+            Err(SourceError::Gone) if is_known => return Ok(Start::Base(timeline, Some(tail))),
+            Ok(false) | Err(SourceError::Gone) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    // A new timeline sorts after all others, whatever the clocks say.
+    let seconds = (source.time_ms() / 1_000).max((newest >> 32) + 1);
+    let id = TimelineId(seconds << 32 | archive.random()? >> 32);
+    Ok(Start::Base(Timeline { cluster_id, id }, None))
+}
+
+/// Lists the end of a timeline. Returns `None` if it has no base.
+fn read_tail(archive: &Archive, timeline: Timeline) -> Result<Option<Tail>, Error> {
+    let bases = TimelineCatalog::of_names(timeline, archive.list(timeline, "bases", "")?).bases;
+    let Some(&base) = bases.last() else {
+        return Ok(None);
+    };
+    let mut names = archive.list(
+        timeline,
+        "log",
+        &format!("{:016x}", base.end.position.index),
+    )?;
+    names.push((Name::Base(base), 0));
+    let history = TimelineCatalog::of_names(timeline, names).histories.pop();
+    Ok(history.map(|history| Tail {
+        base,
+        end: history.end(),
+        log_bytes: history.segments.iter().map(|(_, bytes)| bytes).sum(),
+    }))
+}
+
+/// Returns true if the member's own entries lead to the position of `end`.
+fn is_in_log(source: &mut dyn Source, end: Checkpoint) -> Result<bool, SourceError> {
+    let index = end.position.index;
+    if index > source.catch_up()? {
+        return Ok(false);
+    }
+    if end.anchor == 0 {
+        return Err(SourceError::Gone);
+    }
+    let mut position = Position {
+        index: end.anchor - 1,
+        hash: 0,
+    };
+    while position.index < index {
+        let entries = source.read(position.index + 1..=index)?;
+        position = entries.iter().fold(position, |at, e| at.after(&e.entry));
+    }
+    Ok(position == end.position)
+}
+
+/// Returns position and anchor of an applied entry, from the entries before it.
+pub(super) fn checkpoint_at(
+    archive: &Archive,
+    source: &mut dyn Source,
+    index: u64,
+) -> Result<Checkpoint, Error> {
+    let mut entries = Vec::new();
+    for at in (index.saturating_sub(ANCHOR_DISTANCE_MAX).max(1)..=index).rev() {
+        match source.read(at..=at) {
+            Err(SourceError::Gone) => break,
+            read => entries.extend(read?),
+        }
+        if entries.last().is_some_and(|e| is_distinctive(&e.entry)) {
+            let mut checkpoint = Checkpoint::default();
+            (entries.iter().rev()).for_each(|e| checkpoint.advance(&e.entry));
+            return Ok(checkpoint);
+        }
+    }
+    let hash = mix(archive.random()?, index);
+    Ok(Checkpoint {
+        position: Position { index, hash },
+        ..Checkpoint::default()
+    })
+}

@@ -1,0 +1,389 @@
+//! The backup of one member: decides when it stores a segment or a base, and what follows a failure.
+use quorate_core::ApplySettings;
+use serde::{Deserialize, Serialize};
+
+use super::retention::Expiry;
+use super::session::Session;
+use super::takeover::{Start, Tail, checkpoint_at, find_start};
+use crate::{
+    Archive, BaseJob, BaseName, BaseOutcome, Checkpoint, Duty, Error, Name, Snapshot, Source,
+    SourceError, Timeline, TimelineId,
+};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+/// Pause after a failed request, and longest pause after a failed base, in milliseconds.
+const RETRY_MS: u64 = 1_000;
+const BASE_RETRY_MS_MAX: u64 = 60_000;
+/// Time after which a member that does not write tries a failed store again, in milliseconds.
+const PROBE_MS: u64 = 30_000;
+/// Time between two checks that the newest base still exists, while entries are written, in milliseconds.
+const BASE_CHECK_MS: u64 = 5 * 60_000;
+
+/// Options of a [`Writer`].
+#[derive(Clone, Copy, Debug)]
+pub struct WriterOptions {
+    /// Id of the cluster.
+    pub cluster_id: u64,
+    /// Shortest time between two segments that are not full, in milliseconds.
+    pub interval_ms: u64,
+    /// Time for which each moment is kept, in milliseconds; `None` for ever.
+    pub retention_ms: Option<u64>,
+    /// Size of the entries from which a segment is full, in bytes.
+    pub segment_bytes: usize,
+    /// Smallest size of the entries after which a new base is stored, in bytes.
+    pub base_log_bytes_min: u64,
+    /// True if the member has begun a new history on purpose, and so continues no timeline.
+    pub is_new_history: bool,
+    /// Settings with which the member applies entries.
+    pub settings: ApplySettings,
+}
+
+/// The newest moment that can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Archived {
+    /// Timeline that has it.
+    pub timeline: TimelineId,
+    /// Its entry.
+    pub end: Checkpoint,
+    /// Time of the newest base, in milliseconds since 1970.
+    pub base_time_ms: u64,
+}
+
+/// Event for the operator.
+#[derive(Debug)]
+pub enum Notice {
+    /// The member appends to a timeline after this entry.
+    Continued(Timeline, Checkpoint),
+    /// A base is stored.
+    Base(Timeline, BaseName),
+    /// So many objects have expired, and are deleted.
+    Deleted(usize),
+    /// Expired objects cannot be deleted.
+    NotDeleted(Error),
+    /// Another history is written into the timeline, or its newest base is gone. The member leaves it.
+    Left(Timeline, &'static str),
+    /// A request or a base has failed. It will be repeated.
+    Failed(Error),
+}
+
+/// The backup of one member.
+pub struct Writer {
+    archive: Archive,
+    options: WriterOptions,
+    session: Option<Session>,
+    archived: Option<Archived>,
+    /// Timeline that the cluster has written last, or has begun.
+    known: Option<TimelineId>,
+    may_search: bool,
+    /// State for the next base, while the segments up to it are stored.
+    next_base: Option<Snapshot>,
+    is_base_running: bool,
+    base_failures: u32,
+    has_failed: bool,
+    due: Due,
+    notices: Vec<Notice>,
+}
+
+/// Earliest times of the next actions, in milliseconds of a monotonic clock.
+#[derive(Default)]
+struct Due {
+    request: u64,
+    segment: u64,
+    base: u64,
+    base_check: u64,
+    expiry: u64,
+    /// `None` once the store has responded.
+    probe: Option<u64>,
+}
+
+impl Writer {
+    /// Creates the writer of a member. Its first step tries the store, whatever its duty is.
+    pub fn new(archive: Archive, options: WriterOptions) -> Self {
+        Self {
+            archive,
+            options,
+            session: None,
+            archived: None,
+            known: None,
+            may_search: !options.is_new_history,
+            next_base: None,
+            is_base_running: false,
+            base_failures: 0,
+            has_failed: false,
+            due: Due {
+                probe: Some(0),
+                ..Due::default()
+            },
+            notices: Vec::new(),
+        }
+    }
+
+    /// Does the next piece of work, with at most one segment. `now_ms` is the time of a monotonic clock. The caller runs a
+    /// returned job, and passes its outcome to [`Self::finish_base`].
+    pub fn step(&mut self, now_ms: u64, duty: Duty, source: &mut dyn Source) -> Option<BaseJob> {
+        let result = match duty {
+            Duty::StandBy(archived) => self.stand_by(now_ms, archived, source).map(|()| None),
+            Duty::Write if now_ms < self.due.request => Ok(None),
+            Duty::Write => self.write(now_ms, source),
+        };
+        result.unwrap_or_else(|error| {
+            self.next_base = None;
+            if let Error::Source(SourceError::Gone) = error {
+                self.session = None;
+            } else {
+                self.has_failed = true;
+                self.due.request = now_ms + RETRY_MS;
+                self.due.probe = Some(now_ms + PROBE_MS);
+                self.notices.push(Notice::Failed(error));
+            }
+            None
+        })
+    }
+
+    /// Makes the next step store the entries so far, without waiting for the interval.
+    pub fn hurry(&mut self) {
+        self.due.segment = 0;
+    }
+
+    /// Takes in the outcome of the job.
+    pub fn finish_base(&mut self, now_ms: u64, outcome: BaseOutcome) {
+        let (timeline, name) = (outcome.timeline, outcome.name);
+        self.is_base_running = false;
+        let Some(session) = self.session.as_mut().filter(|s| s.timeline == timeline) else {
+            return;
+        };
+        if let Err(error) = outcome.stored {
+            let pause_ms = RETRY_MS << self.base_failures.min(u32::BITS);
+            self.base_failures = self.base_failures.saturating_add(1);
+            self.due.base = now_ms + pause_ms.min(BASE_RETRY_MS_MAX);
+            self.due.probe = Some(now_ms + PROBE_MS);
+            self.session.take_if(|session| session.base.is_none());
+            return self.notices.push(Notice::Failed(error));
+        }
+        session.base = Some(name);
+        self.base_failures = 0;
+        self.notices.push(Notice::Base(timeline, name));
+        self.update_archived();
+        match outcome.expiry {
+            None | Some(Ok(Expiry::Deleted(0))) => {}
+            Some(Ok(Expiry::Deleted(count))) => self.notices.push(Notice::Deleted(count)),
+            Some(Ok(Expiry::Forked)) => self.leave(timeline, "another cluster writes into it"),
+            Some(Err(error)) => self.notices.push(Notice::NotDeleted(error)),
+        }
+    }
+
+    /// Returns the newest moment that can be restored, as far as this member knows.
+    pub fn archived(&self) -> Option<Archived> {
+        self.archived
+    }
+
+    /// Returns true if the last request or the last base has failed.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed || self.base_failures > 0
+    }
+
+    /// Returns true if a job runs.
+    pub fn is_base_running(&self) -> bool {
+        self.is_base_running
+    }
+
+    /// Returns the events since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    fn stand_by(
+        &mut self,
+        now_ms: u64,
+        archived: Option<Archived>,
+        source: &mut dyn Source,
+    ) -> Result<(), Error> {
+        (self.session, self.next_base) = (None, None);
+        if let Some(archived) = archived {
+            (self.archived, self.known) = (Some(archived), Some(archived.timeline));
+            keep_after(source, archived.end);
+        }
+        if self.due.probe.is_some_and(|due_ms| now_ms >= due_ms) {
+            self.archive.timelines_of(self.options.cluster_id)?;
+            (self.has_failed, self.base_failures, self.due.probe) = (false, 0, None);
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, now_ms: u64, source: &mut dyn Source) -> Result<Option<BaseJob>, Error> {
+        let may_begin_base = !self.is_base_running && now_ms >= self.due.base;
+        let Some(session) = &mut self.session else {
+            return match may_begin_base {
+                true => self.take_over(now_ms, source),
+                false => Ok(None),
+            };
+        };
+        let is_retry = self.base_failures > 0 && session.base.is_some();
+        let wants_base = is_retry || is_base_due(session, &self.options, source);
+        if may_begin_base && wants_base && self.next_base.is_none() {
+            self.next_base = Some(source.snapshot()?);
+        }
+        let last = self.next_base.as_ref().map(Snapshot::index);
+        let is_full = session.fill(source, last, self.options.segment_bytes)?;
+        self.has_failed &= session.has_entries();
+        // Without a base nothing can be restored, so segments only keep the log short.
+        let is_due = session.base.is_some() && (last.is_some() || now_ms >= self.due.segment);
+        if session.has_entries() && (is_full || is_due) {
+            session.store(&self.archive)?;
+            keep_after(source, session.end);
+            self.has_failed = false;
+            self.due.segment = now_ms + self.options.interval_ms;
+            self.update_archived();
+            self.check_base(now_ms)?;
+        }
+        Ok(self.begin_next_base(now_ms, source))
+    }
+
+    fn take_over(
+        &mut self,
+        now_ms: u64,
+        source: &mut dyn Source,
+    ) -> Result<Option<BaseJob>, Error> {
+        let (archive, cluster_id) = (&self.archive, self.options.cluster_id);
+        let start = find_start(archive, source, cluster_id, self.known, self.may_search)?;
+        self.due.base_check = now_ms + BASE_CHECK_MS;
+        let (timeline, tail) = match start {
+            Start::Base(timeline, tail) => (timeline, tail),
+            Start::Append(timeline, tail) => {
+                self.known = Some(timeline.id);
+                self.session = Some(Session::new(timeline, tail.end, Some(tail)));
+                self.notices.push(Notice::Continued(timeline, tail.end));
+                self.has_failed = false;
+                self.update_archived();
+                keep_after(source, tail.end);
+                return Ok(None);
+            }
+        };
+        self.known = Some(timeline.id);
+        source.catch_up()?;
+        let snapshot = source.snapshot()?;
+        let end = checkpoint_at(archive, source, snapshot.index())?;
+        let name = self.name_of(&snapshot, end, tail, source.time_ms());
+        self.session = Some(Session::new(timeline, name.end, None));
+        self.has_failed = false;
+        keep_after(source, end);
+        Ok(Some(self.job(now_ms, timeline, name, snapshot)))
+    }
+
+    /// Returns the job for the next base, once the segments reach it.
+    fn begin_next_base(&mut self, now_ms: u64, source: &dyn Source) -> Option<BaseJob> {
+        let session = self.session.as_mut()?;
+        let (timeline, end) = (session.timeline, session.end);
+        let snapshot = (self.next_base).take_if(|next| next.index() == end.position.index)?;
+        let tail = Tail {
+            base: session.base?,
+            end,
+            log_bytes: std::mem::take(&mut session.log_bytes),
+        };
+        let name = self.name_of(&snapshot, end, Some(tail), source.time_ms());
+        Some(self.job(now_ms, timeline, name, snapshot))
+    }
+
+    fn name_of(
+        &self,
+        snapshot: &Snapshot,
+        end: Checkpoint,
+        tail: Option<Tail>,
+        time_ms: u64,
+    ) -> BaseName {
+        BaseName {
+            end: Checkpoint {
+                revision: snapshot.revision,
+                time_ms: tail.map_or(0, |tail| tail.end.time_ms).max(time_ms),
+                ..end
+            },
+            previous: tail.map_or(0, |tail| tail.base.end.position.index),
+            log_end: tail.map_or(0, |tail| tail.end.position.index),
+            is_encrypted: self.archive.is_encrypted(),
+        }
+    }
+
+    fn job(
+        &mut self,
+        now_ms: u64,
+        timeline: Timeline,
+        name: BaseName,
+        snapshot: Snapshot,
+    ) -> BaseJob {
+        // A round lists the whole timeline, so it does not follow every base.
+        let is_due = name.previous > 0 && now_ms >= self.due.expiry;
+        let retention_ms = self.options.retention_ms.filter(|_| is_due);
+        if is_due {
+            self.due.expiry = now_ms + self.options.base_period_ms() / 4;
+        }
+        self.is_base_running = true;
+        BaseJob {
+            archive: self.archive.clone(),
+            timeline,
+            name,
+            snapshot,
+            settings: self.options.settings,
+            expires_before_ms: retention_ms.map(|ms| name.end.time_ms.saturating_sub(ms)),
+        }
+    }
+
+    /// Leaves the timeline if somebody has deleted its newest base, without which no segment is of use.
+    fn check_base(&mut self, now_ms: u64) -> Result<(), Error> {
+        let session = self
+            .session
+            .as_ref()
+            .filter(|_| now_ms >= self.due.base_check);
+        let Some((timeline, base)) = session.and_then(|s| Some((s.timeline, s.base?))) else {
+            return Ok(());
+        };
+        let before = format!("{:016x}", base.end.position.index);
+        let names = self.archive.list(timeline, "bases", &before)?;
+        self.due.base_check = now_ms + BASE_CHECK_MS;
+        if !names.iter().any(|(name, _)| matches!(name, Name::Base(_))) {
+            self.archived = None;
+            self.leave(timeline, "its newest base was deleted");
+        }
+        Ok(())
+    }
+
+    fn leave(&mut self, timeline: Timeline, reason: &'static str) {
+        (self.session, self.next_base) = (None, None);
+        (self.known, self.may_search) = (None, false);
+        self.notices.push(Notice::Left(timeline, reason));
+    }
+
+    fn update_archived(&mut self) {
+        if let Some((session, base)) = self.session.as_ref().and_then(|s| Some((s, s.base?))) {
+            self.archived = Some(Archived {
+                timeline: session.timeline.id,
+                end: session.end,
+                base_time_ms: base.end.time_ms,
+            });
+        }
+    }
+}
+
+impl WriterOptions {
+    /// Returns the age of a base after which new entries get another one, in milliseconds.
+    fn base_period_ms(&self) -> u64 {
+        let half = self.retention_ms.map_or(DAY_MS, |ms| ms / 2);
+        half.min(DAY_MS).max(self.interval_ms)
+    }
+}
+
+/// Returns true if there are entries after the newest base, and it is old or they are larger than the database.
+fn is_base_due(session: &Session, options: &WriterOptions, source: &dyn Source) -> bool {
+    session.base.is_some_and(|base| {
+        let is_old = source.time_ms().saturating_sub(base.end.time_ms) >= options.base_period_ms();
+        let is_long = session.log_bytes >= source.database_bytes().max(options.base_log_bytes_min);
+        session.filled_index() > base.end.position.index && (is_old || is_long)
+    })
+}
+
+/// Keeps the entries with which a writer proves `end`, and all later ones.
+fn keep_after(source: &mut dyn Source, end: Checkpoint) {
+    source.keep_from(match end.anchor {
+        0 => end.position.index + 1,
+        anchor => anchor,
+    });
+}

@@ -1,0 +1,153 @@
+//! The store in a directory. Only its owner can read it.
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_archive::{Store, StoreError, Upload};
+use quorate_disk::{Disk as _, RealDisk, create_dir_durable};
+use tempfile::NamedTempFile;
+
+use crate::Usage;
+
+/// Directory of the unfinished files, next to the directories of a timeline's objects.
+const UNFINISHED_DIR: &str = "unfinished";
+/// Time without a write after which an unfinished file is taken for the remains of a crash.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
+
+pub(crate) struct Directory {
+    root: PathBuf,
+    usage: Arc<Usage>,
+}
+
+struct FileUpload<'a> {
+    file: BufWriter<NamedTempFile>,
+    path: PathBuf,
+    usage: &'a Usage,
+}
+
+impl Directory {
+    pub(crate) fn new(root: PathBuf, usage: Arc<Usage>) -> Self {
+        Self { root, usage }
+    }
+
+    /// Calls `visit` with name and metadata of the entries of a directory that sort after `after`.
+    fn visit(
+        &self,
+        dir: &str,
+        after: &str,
+        visit: &mut dyn FnMut(&str, &fs::Metadata),
+    ) -> Result<(), StoreError> {
+        self.usage.count_request(0);
+        let dir = self.root.join(dir);
+        let entries = ignore_missing(fs::read_dir(&dir)).map_err(failed("list", &dir))?;
+        for entry in entries.into_iter().flatten() {
+            let entry = entry.map_err(failed("list", &dir))?;
+            if let Some(name) = entry.file_name().to_str().filter(|name| *name > after)
+                && let Some(metadata) =
+                    ignore_missing(fs::metadata(entry.path())).map_err(failed("list", &dir))?
+            {
+                visit(name, &metadata);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Store for Directory {
+    fn create(&self, name: &str, _: u64) -> Result<Box<dyn Upload + '_>, StoreError> {
+        let path = self.root.join(name);
+        let dir = path.parent().unwrap_or(&self.root);
+        let unfinished = dir.with_file_name(UNFINISHED_DIR);
+        for dir in [dir, &unfinished].into_iter().filter(|dir| !dir.is_dir()) {
+            create_dir_durable(&RealDisk, dir).map_err(failed("create", dir))?;
+        }
+        remove_abandoned(&unfinished);
+        let file = NamedTempFile::new_in(&unfinished).map_err(failed("write in", &unfinished))?;
+        Ok(Box::new(FileUpload {
+            file: BufWriter::new(file),
+            path,
+            usage: &self.usage,
+        }))
+    }
+
+    fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, StoreError> {
+        self.usage.count_request(0);
+        let path = self.root.join(name);
+        let file = ignore_missing(File::open(&path)).map_err(failed("open", &path))?;
+        Ok(Box::new(file.ok_or(StoreError::NotFound)?))
+    }
+
+    fn list(
+        &self,
+        dir: &str,
+        after: &str,
+        visit: &mut dyn FnMut(&str, u64),
+    ) -> Result<(), StoreError> {
+        self.visit(dir, after, &mut |name, file| visit(name, file.len()))
+    }
+
+    fn dirs(&self, dir: &str) -> Result<Vec<String>, StoreError> {
+        let mut names = Vec::new();
+        self.visit(dir, "", &mut |name, metadata| {
+            names.extend(metadata.is_dir().then(|| name.to_owned()));
+        })?;
+        Ok(names)
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), StoreError> {
+        self.usage.count_request(0);
+        for path in names.iter().map(|name| self.root.join(name)) {
+            ignore_missing(fs::remove_file(&path)).map_err(failed("delete", &path))?;
+        }
+        Ok(())
+    }
+}
+
+impl Write for FileUpload<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Ok(self
+            .file
+            .write(bytes)
+            .map_err(failed("write", &self.path))?)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Upload for FileUpload<'_> {
+    fn finish(self: Box<Self>) -> Result<(), StoreError> {
+        let Self { file, path, usage } = *self;
+        let finish = || {
+            let file = file.into_inner()?;
+            file.as_file().sync_all()?;
+            usage.count_request(file.persist(&path)?.metadata()?.len());
+            path.parent().map_or(Ok(()), |dir| RealDisk.sync_dir(dir))
+        };
+        finish().map_err(failed("write", &path))
+    }
+}
+
+/// Removes the remains of crashes, as far as that is possible.
+fn remove_abandoned(dir: &Path) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let modified = entry.metadata().and_then(|metadata| metadata.modified());
+        if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+fn ignore_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn failed(action: &str, path: &Path) -> impl Fn(io::Error) -> StoreError {
+    move |error| StoreError::Failed(format!("cannot {action} {}: {error}", path.display()))
+}

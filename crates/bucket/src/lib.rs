@@ -1,0 +1,14 @@
+//! The stores of an archive: a bucket of S3, or a directory.
+//!
+//! **This crate is not offered**, and may change with any release.
+//!
+//! Calls block, so they must not come from a thread of a tokio runtime. [`Usage::cancel`] ends those to a bucket.
+
+mod directory;
+mod http;
+mod s3;
+mod settings;
+mod usage;
+
+pub use settings::{Settings, SettingsError};
+pub use usage::Usage;

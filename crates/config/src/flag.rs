@@ -2,10 +2,13 @@
 
 use std::fmt;
 
+use crate::backup::parse_period;
 use crate::feature_gates::FeatureGates;
 use crate::go_values::{self, GoDuration};
 use crate::resource_limits::parse_byte_count;
 use crate::url::{self, Url};
+
+const PERIOD_EXPECTED: &str = "expected a duration such as 5s, 12h or 7d";
 
 /// Row in the table of flags. The command line, the environment, the configuration file and the help text use this
 /// table.
@@ -101,6 +104,8 @@ pub(crate) enum Kind {
     Bytes,
     /// A duration with its unit.
     Duration,
+    /// A duration that may have days, or `none`.
+    Period,
     /// A list of URLs, kept sorted. An empty text changes nothing.
     Urls,
     /// `*` or a list of URLs.
@@ -156,6 +161,7 @@ impl Kind {
                 )?)
             }
             Kind::Duration => Value::Duration(go_values::parse_duration(text).map_err(scalar)?),
+            Kind::Period => Value::Duration(parse_period(text).ok_or(PERIOD_EXPECTED)?),
             Kind::Urls if text.is_empty() => match before {
                 Some(before) => before.clone(),
                 None => Value::Urls(Vec::new()),

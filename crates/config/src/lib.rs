@@ -14,6 +14,7 @@
 
 mod auth_token;
 mod auto_compaction;
+mod backup;
 mod cgroup;
 mod config_dump;
 mod discovery_options;
@@ -49,6 +50,8 @@ pub use {quorate_log, quorate_tls};
 
 pub use auth_token::{AuthToken, JwtConfig};
 pub use auto_compaction::AutoCompaction;
+#[doc(hidden)]
+pub use backup::BackupOptions;
 pub use discovery_options::{Discovery, DiscoveryService};
 pub use error::Error;
 pub use feature_gates::{FeatureGates, Gate};

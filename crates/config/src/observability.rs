@@ -2,6 +2,7 @@
 
 use quorate_log::OutputOptions;
 
+use crate::backup::BackupOptions;
 use crate::error::Error;
 use crate::flag_set::FlagSet;
 use crate::log_options;
@@ -19,6 +20,8 @@ pub struct Observability {
     pub log_outputs: OutputOptions,
     /// Limits of the process. They are here because `Config` can be built by a literal, and so takes no new field.
     pub(crate) resource_limits: ResourceLimits,
+    /// Options of the continuous backup, for the same reason.
+    pub(crate) backup: Option<BackupOptions>,
 }
 
 /// Options of the traces.
@@ -53,6 +56,7 @@ impl Observability {
             has_profiles: flags.bool("enable-pprof") || flags.text("log-level") == "debug",
             log_outputs: log_options::read_output_options(flags)?,
             resource_limits: ResourceLimits::from_flags(flags),
+            backup: BackupOptions::from_flags(flags)?,
         })
     }
 }

@@ -81,7 +81,7 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
         .filter(|section| section.title != "v2 API")
         .map(|section| section.flags.len())
         .sum::<usize>();
-    let own = migration::FLAGS.len() + resource_limits::FLAGS.len();
+    let own = migration::FLAGS.len() + resource_limits::FLAGS.len() + backup::FLAGS.len();
     assert_eq!(known, rows.len() + own, "and no other");
 }
 
@@ -697,6 +697,7 @@ fn any_text(kind: Kind) -> BoxedStrategy<String> {
     )
         .prop_map(|(scheme, host, port)| format!("{scheme}://{host}:{port}"));
     match kind {
+        Kind::Period => (1..1_000_u32).prop_map(|days| format!("{days}d")).boxed(),
         Kind::Text => "[ -~é]{0,12}".boxed(),
         Kind::Bool => select(vec!["true", "false", "1", "0", "T", "F"])
             .prop_map(str::to_owned)

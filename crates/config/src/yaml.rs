@@ -226,6 +226,17 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
             _ => Value::Uint(integer(yaml).ok_or_else(|| expected("a number of bytes"))?),
         },
         Kind::Int => Value::Int(integer(yaml).ok_or_else(|| expected("a whole number"))?),
+        Kind::Period => {
+            match integer(yaml).filter(|nanos: &i64| *nanos == 0 || *nanos >= 1_000_000) {
+                Some(nanos) => Value::Duration(nanos),
+                None => parse_string(
+                    flag,
+                    path,
+                    text().map_err(|_| expected("a duration such as 7d"))?,
+                    default,
+                )?,
+            }
+        }
         Kind::Duration => {
             Value::Duration(integer(yaml).ok_or_else(|| expected("a whole number of nanoseconds"))?)
         }

@@ -1,0 +1,149 @@
+//! Options of the continuous backup. etcd has no such flags.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::flag::{Flag, FlagSupport, Kind, flag};
+use crate::flag_set::FlagSet;
+use crate::go_values::parse_duration;
+use crate::member_config::{Config, duration};
+
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+const DAY_NANOS: i64 = 24 * 3_600 * 1_000_000_000;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    flag("backup-url", Kind::Text, "", FlagSupport::Supported,
+        "Archive for a continuous backup: s3://BUCKET/PREFIX or file:///DIR; the same on all members."),
+    flag("backup-endpoint", Kind::Text, "", FlagSupport::Supported,
+        "URL of the S3 server (default: AWS_ENDPOINT_URL, or Amazon's)."),
+    flag("backup-region", Kind::Text, "", FlagSupport::Supported,
+        "Region of the bucket (default: AWS_REGION, or us-east-1)."),
+    flag("backup-ca-file", Kind::Text, "", FlagSupport::Supported,
+        "Authorities of the S3 server's certificate (default: AWS_CA_BUNDLE, or those of the system)."),
+    flag("backup-proxy", Kind::Text, "", FlagSupport::Supported,
+        "HTTP proxy on the way to the S3 server."),
+    flag("backup-instance-credentials", Kind::Bool, "false", FlagSupport::Supported,
+        "Asks the metadata address of the cloud for credentials, if the environment has none."),
+    flag("backup-key-file", Kind::Text, "", FlagSupport::Supported,
+        "File with keys, one on each line. The first one encrypts the archive, and all decrypt it."),
+    flag("backup-interval", Kind::Period, "5s", FlagSupport::Supported,
+        "Time between two uploads of new entries."),
+    flag("backup-retention", Kind::Period, "7d", FlagSupport::Supported,
+        "Time for which each moment can be restored; none deletes nothing."),
+    flag("backup-log-bytes", Kind::Bytes, "0", FlagSupport::Supported,
+        "Largest log that is kept while the archive is behind; then it gets a gap (0: 1GiB, or half the memory limit)."),
+    flag("backup-restore", Kind::Bool, "false", FlagSupport::Supported,
+        "Starts a single member with an empty data directory from the end of the archive."),
+];
+
+/// Options of the continuous backup. Empty texts and paths are not set.
+#[derive(Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct BackupOptions {
+    pub url: String,
+    pub endpoint: String,
+    pub region: String,
+    pub ca_file: PathBuf,
+    pub proxy: String,
+    pub instance_credentials: bool,
+    pub key_file: PathBuf,
+    pub interval: Duration,
+    pub retention: Option<Duration>,
+    pub log_bytes: Option<u64>,
+    pub restores: bool,
+}
+
+impl BackupOptions {
+    /// Returns `None` without `backup-url`.
+    pub(crate) fn from_flags(flags: &FlagSet) -> Result<Option<Self>, Error> {
+        let text = |name| flags.text(name).to_owned();
+        let options = Self {
+            url: text("backup-url"),
+            endpoint: text("backup-endpoint"),
+            region: text("backup-region"),
+            ca_file: text("backup-ca-file").into(),
+            proxy: text("backup-proxy"),
+            instance_credentials: flags.bool("backup-instance-credentials"),
+            key_file: text("backup-key-file").into(),
+            interval: duration(flags, "backup-interval"),
+            retention: Some(duration(flags, "backup-retention")).filter(|time| !time.is_zero()),
+            log_bytes: Some(flags.uint("backup-log-bytes")).filter(|bytes| *bytes > 0),
+            restores: flags.bool("backup-restore"),
+        };
+        let invalid = |text: &str| Err(Error::Invalid(text.to_owned()));
+        match options.url.is_empty() {
+            true if options.restores => invalid("--backup-restore needs --backup-url"),
+            true => Ok(None),
+            false if options.interval < INTERVAL_MIN => {
+                invalid("--backup-interval must be at least 100ms")
+            }
+            false => Ok(Some(options)),
+        }
+    }
+}
+
+impl fmt::Debug for BackupOptions {
+    /// Leaves out the URLs, which may have credentials.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BackupOptions").finish_non_exhaustive()
+    }
+}
+
+impl Config {
+    /// Returns the options of the continuous backup; `None` if there is none.
+    #[doc(hidden)]
+    pub fn backup(&self) -> Option<&BackupOptions> {
+        self.observability.backup.as_ref()
+    }
+}
+
+/// Parses a duration of Go, which may begin with whole days, into nanoseconds. `none` is 0.
+pub(crate) fn parse_period(text: &str) -> Option<i64> {
+    let (days, rest) = match text.split_once('d') {
+        _ if text == "none" => (0, "0"),
+        Some((days, "")) => (days.parse::<u32>().ok()?, "0"),
+        Some((days, rest)) => (days.parse().ok()?, rest),
+        None => (0, text),
+    };
+    let nanos = parse_duration(rest).ok().filter(|nanos| *nanos >= 0)?;
+    DAY_NANOS.checked_mul(days.into())?.checked_add(nanos)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{config, exit, output_text, with_file};
+
+    #[test]
+    fn periods_have_days_in_flags_and_files() {
+        let retention = |config: Config| config.backup().unwrap().retention.map(|t| t.as_secs());
+        assert_eq!(
+            retention(config(&["--backup-url=file:///a"]).0),
+            Some(7 * 86_400)
+        );
+        for (text, seconds) in [
+            ("1d1h", Some(90_000)),
+            ("90m", Some(5_400)),
+            ("none", None),
+            ("0", None),
+        ] {
+            let flag = format!("--backup-retention={text}");
+            assert_eq!(
+                retention(config(&["--backup-url=file:///a", &flag]).0),
+                seconds
+            );
+            let file = format!("backup-url: file:///a\nbackup-retention: {text}");
+            assert_eq!(
+                retention(with_file(&file, |flag| config(&[flag])).0),
+                seconds
+            );
+        }
+        for bad in ["7", "-1h", "1.5d", "d", "7 days"] {
+            assert_eq!(parse_period(bad), None, "{bad}");
+        }
+        assert!(output_text(&exit(&["--backup-restore"], &[])).contains("needs --backup-url"));
+    }
+}

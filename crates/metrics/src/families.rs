@@ -14,6 +14,7 @@ const V2_STORE: &str =
     "It belongs to the membership store of version 2, which etcd has removed too.";
 
 // Meanings that differ from etcd's.
+const BACKUP: &str = "Only with `--backup-url`.";
 const IDLE: &str = "Mapped memory that is private and writable, and not resident.";
 const NO_GO: &str = "The version is `none (rust)`.";
 const RESIDENT: &str = "Resident anonymous memory.";
@@ -183,6 +184,16 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("promhttp_metric_handler_requests_total", Counter, &["code"], "Total number of scrapes by HTTP status code."),
     own("quorate_backend_damaged_values", Gauge, &[], "Number of stored values that are known to be damaged."),
     own("quorate_backend_flush_duration_seconds", Histogram, &[], "The latency distribution of flushes of applied entries to the database file."),
+    own("quorate_backup_base_age_seconds", Gauge, &[], "Age of the newest base in the archive.").note(BACKUP),
+    own("quorate_backup_failing", Gauge, &[], "Whether the last request of this member to the archive has failed. 1 if it has, 0 otherwise.").note(BACKUP),
+    own("quorate_backup_failures_total", Counter, &[], "The total number of failed attempts to reach or write the archive.").note(BACKUP),
+    own("quorate_backup_gaps_total", Counter, &[], "The total number of gaps in the archive that this member has closed with a base.").note(BACKUP),
+    own("quorate_backup_lag_seconds", Gauge, &[], "Age of the oldest applied entry that is not in the archive; 0 if there is none.").note(BACKUP),
+    own("quorate_backup_newest_entry_age_seconds", Gauge, &[], "Age of the newest entry in the archive. It also grows while nobody writes.").note(BACKUP),
+    own("quorate_backup_requests_total", Counter, &[], "The total number of requests to the store of the archive.").note(BACKUP),
+    own("quorate_backup_revision", Gauge, &[], "The newest revision that can be restored from the archive.").note(BACKUP),
+    own("quorate_backup_sent_bytes_total", Counter, &[], "The total number of bytes sent to the store of the archive.").note(BACKUP),
+    own("quorate_backup_writer", Gauge, &[], "Whether this member writes the archive. 1 if it does, 0 otherwise.").note(BACKUP),
     own("quorate_certificate_expiry_days", Gauge, &["file"], "Days until the first certificate in the file expires."),
     own("quorate_disk_free_bytes", Gauge, &["dir"], "Free space of the disk with the data directory or the log, in bytes."),
     own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has on members.").note("Only on `grpc-proxy`."),

@@ -69,10 +69,17 @@ pub(crate) fn bootstrap_options(
     }
 }
 
+/// Returns the wall clock in milliseconds since 1970.
+pub(crate) fn unix_time_ms() -> u64 {
+    ms(SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default())
+}
+
 /// Returns the shortest TTL of a lease in seconds: three halves of the election timeout in whole ticks, rounded up.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/server.go `NewServer`, minTTL.
-fn min_ttl_s(tick_ms: u64, election_ticks: u64) -> i64 {
+pub(crate) fn min_ttl_s(tick_ms: u64, election_ticks: u64) -> i64 {
     let ticks = 3 * election_ticks / 2;
     i64::try_from((ticks * tick_ms).div_ceil(1_000)).unwrap_or(i64::MAX)
 }

@@ -60,6 +60,17 @@ pub enum StartError {
     /// The initial corruption check has found another hash at another member.
     #[error("{0} found data inconsistency with peers")]
     Inconsistent(MemberId),
+    /// A setting of the continuous backup cannot be used.
+    #[error("{0}")]
+    BackupSettings(quorate_bucket::SettingsError),
+    /// The member cannot be restored from the archive.
+    #[error("cannot start from the archive: {0}; `quoratectl backup restore` has more options")]
+    Restore(#[from] quorate_archive::Error),
+    /// The member in the archive has peers.
+    #[error(
+        "refusing --backup-restore: the archive shows that this member has peers, which may still run; add it to its cluster anew"
+    )]
+    RestoreWithPeers,
     /// The system cannot start a thread.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),

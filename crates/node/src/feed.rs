@@ -17,7 +17,7 @@ type Reply = Result<FeedReply, FeedError>;
 /// Opens the feeds of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Feeds {
-    /// Has at most two commands for each feed. It closes when the raft loop ends, so that no reader waits forever.
+    /// Has few commands for each feed. It closes when the raft loop ends, so that no reader waits forever.
     commands: Sender<Command>,
     queue: Queue,
     wal_dir: PathBuf,
@@ -48,6 +48,7 @@ enum Command {
         opened: SyncSender<Result<(FeedId, Receiver<Reply>), FeedError>>,
     },
     Request(FeedId, u64),
+    KeepFrom(FeedId, u64),
     Close(FeedId),
 }
 
@@ -121,6 +122,13 @@ impl Feed {
             .map_or(self.next, |last| last.entry.index + 1);
         Ok(entries)
     }
+
+    /// Keeps the log from the entry `first` on, as [`Member::keep_feed_from`] does. It is for a feed that nobody reads.
+    pub(crate) fn keep_from(&mut self, first: u64) {
+        if std::mem::replace(&mut self.next, first) != first {
+            self.feeds.send(Command::KeepFrom(self.id, first));
+        }
+    }
 }
 
 impl Drop for Feed {
@@ -147,6 +155,7 @@ impl FeedChannels {
                     let _ = opened.try_send(result);
                 }
                 Command::Request(id, next) => member.request_feed(id, next),
+                Command::KeepFrom(id, first) => member.keep_feed_from(id, first),
                 Command::Close(id) => {
                     member.close_feed(id);
                     self.replies.remove(&id);

@@ -15,8 +15,10 @@
 //! | `free-space` | measures the free space of the disks, and keeps the reserve |
 //! | `peers` | connections to other members, and their requests |
 //! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
+//! | `backup`, `backup-base` | write segments and bases to the archive, if there is one |
 //! | `summary` | reads all keys for a comparison of states; it exists only while needed |
 
+mod backup;
 pub mod bootstrap;
 mod crate_options;
 mod data_dir;
@@ -29,7 +31,6 @@ mod force_new_cluster;
 pub mod found_or_join;
 mod local_client;
 mod metrics;
-mod no_sync;
 mod node;
 mod operator_log;
 mod peers;

@@ -15,6 +15,7 @@ use quorate_tls::ClientTls;
 use quorate_transport::Transport;
 use quorate_wal::Wal;
 
+use crate::backup::{self, Backup, OpenArchive};
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, MemoryBudgets};
 use crate::crate_options::member_config;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
@@ -24,7 +25,7 @@ use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::Logger;
 use crate::metrics::{self, Metrics};
 use crate::operator_log::OperatorLog;
-use crate::peers::{self, Capabilities, PeerCapabilities, PeerConnections};
+use crate::peers::{self, Capabilities, Monitor, PeerCapabilities, PeerConnections};
 use crate::queue::{Event, Queue};
 use crate::raft_logger::RaftLogger;
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
@@ -80,6 +81,7 @@ pub struct Node {
     transport: Transport,
     capabilities: PeerCapabilities,
     feeds: Feeds,
+    backup: Option<Backup>,
     metrics: Metrics,
     clock: Clock,
     queue: Queue,
@@ -97,9 +99,26 @@ pub struct Node {
 ///
 /// # Errors
 /// Returns the reason why the node did not start.
-pub fn start<R: ReplySink + Send + 'static>(
+pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<Node, StartError> {
+    let (config, budgets) = (options.config, options.budgets);
+    let Some(archive) = OpenArchive::open(config)? else {
+        return start_without_backup(options).map(|(node, _)| node);
+    };
+    backup::restore_if_empty(config, &archive)?;
+    let (mut node, monitor) = start_without_backup(options)?;
+    node.backup = Some(archive.start(backup::StartArgs {
+        config,
+        budgets: &budgets,
+        handles: &node.handles,
+        feeds: &node.feeds,
+        monitor,
+    })?);
+    Ok(node)
+}
+
+fn start_without_backup<R: ReplySink + Send + 'static>(
     mut options: Options<'_, R>,
-) -> Result<Node, StartError> {
+) -> Result<(Node, Monitor), StartError> {
     let (config, logger, metrics) = (options.config, options.logger, Metrics::new());
     let data_dir = open_data_dir(&options, &metrics)
         .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))?;
@@ -112,14 +131,10 @@ pub fn start<R: ReplySink + Send + 'static>(
     let member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
-    let snapshot_receiver = SnapshotReceiver::new(
-        opened.place,
-        data_dir.recovery,
-        options.restore,
-        queue.clone(),
-        workers.clone(),
-        metrics.clone(),
-    );
+    let (place, recovery, restore) = (opened.place, data_dir.recovery, options.restore);
+    let (events, threads) = (queue.clone(), workers.clone());
+    let snapshot_receiver =
+        SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
     let peers_runtime = RuntimeThread::start("peers".to_owned()).map_err(StartError::Thread)?;
     let peers = peers::start(peers::StartArgs {
         config,
@@ -142,6 +157,7 @@ pub fn start<R: ReplySink + Send + 'static>(
         transport: peers.transport.clone(),
         capabilities: peers.monitor.capabilities.clone(),
         feeds,
+        backup: None,
         metrics,
         clock,
         queue,
@@ -150,6 +166,7 @@ pub fn start<R: ReplySink + Send + 'static>(
         workers,
         _lock: opened.lock,
     };
+    let monitor = peers.monitor.clone();
     let parts = LoopParts {
         member,
         wal: opened.wal,
@@ -160,7 +177,7 @@ pub fn start<R: ReplySink + Send + 'static>(
         operator_log,
     };
     node.engine = Some(start_raft_loop(&node, options, parts)?);
-    Ok(node)
+    Ok((node, monitor))
 }
 
 /// Parts that go to the raft loop and to its disk threads.
@@ -323,6 +340,11 @@ impl Node {
         peers::metrics_source(self.transport.clone(), self.handles.view.member_id())
     }
 
+    /// Returns the source of the metrics of the continuous backup, if there is one.
+    pub fn backup_metrics(&self) -> Option<impl Fn(&mut TextEncoder) + Send + Sync + use<>> {
+        self.backup.as_ref().map(Backup::metrics)
+    }
+
     /// Makes batches of linearizable reads start at least this many milliseconds apart.
     pub fn set_read_interval(&self, interval_ms: u64) {
         self.queue.push(Event::ReadInterval(interval_ms));
@@ -349,6 +371,9 @@ impl Node {
         let Some(engine) = self.engine.take() else {
             return ExitReason::Stopped;
         };
+        if let Some(backup) = self.backup.take() {
+            backup.finish();
+        }
         self.queue.push(Event::Stop);
         engine.join().unwrap_or(ExitReason::Fatal(Failure::Panic))
     }

@@ -27,6 +27,7 @@ use crate::wal_thread::{InlineAppend, WalCommand};
 
 mod shutdown;
 mod stopping;
+mod times;
 
 use stopping::Stopping;
 
@@ -376,6 +377,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 Err(why) => return Some(ExitReason::Fatal(why)),
                 Ok(Some(synced)) => self.member.handle_synced(&synced),
                 Ok(None) => {
+                    times::record(&self.member);
                     self.feeds.deliver_replies(&mut self.member);
                     return None;
                 }

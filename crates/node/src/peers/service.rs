@@ -292,6 +292,7 @@ impl Service for PeerService {
                 (capabilities::CAPABILITIES_TOPIC, _) => {
                     Ok(capabilities::handle_capabilities_request())
                 }
+                (crate::backup::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),
             }

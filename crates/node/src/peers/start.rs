@@ -99,6 +99,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         unanswered: UnansweredRequests::default(),
         last_summary: LastSummary::default(),
         capabilities: PeerCapabilities::default(),
+        backup_report: Default::default(),
         workers: args.workers.clone(),
     };
     // This cannot fail, because nothing else sets the cell.

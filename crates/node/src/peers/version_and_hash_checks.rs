@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 
 use super::PeerCapabilities;
 use super::states::LastSummary;
+use crate::backup::OwnReport;
 use crate::config::GoDuration;
 use crate::error::StartError;
 use crate::local_client::LocalClient;
@@ -38,6 +39,7 @@ pub(crate) struct Monitor {
     pub(crate) unanswered: UnansweredRequests,
     pub(crate) last_summary: LastSummary,
     pub(crate) capabilities: PeerCapabilities,
+    pub(crate) backup_report: OwnReport,
     pub(crate) workers: Workers,
 }
 
@@ -85,7 +87,7 @@ struct HashComparison {
 
 impl Monitor {
     /// Returns the id and the peer URLs of each member but this one.
-    pub(super) fn other_members(&self) -> Vec<(MemberId, Vec<String>)> {
+    pub(crate) fn other_members(&self) -> Vec<(MemberId, Vec<String>)> {
         let own = self.view.member_id().0;
         let members = self.view.members();
         let others = members.iter().filter(|m| m.id != own);

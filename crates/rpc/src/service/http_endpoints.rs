@@ -13,6 +13,8 @@ use crate::alarm_text::{alarm_name, alarm_text};
 
 const PLAIN_TEXT: (&str, &str) = ("content-type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("x-content-type-options", "nosniff");
+/// Path at which a time in milliseconds since 1970 is turned into a revision. It is internal to `quoratectl`.
+const REVISION_AT: &str = "/quorate/revision-at/";
 /// Reason of a failed check. It names no key, because anybody may ask.
 const DAMAGED_VALUE: &str =
     "the value of a key is damaged; the log has its position and the remedy";
@@ -46,6 +48,12 @@ pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> 
         return redirection;
     }
     let path = &*request.path;
+    if let Some(time_ms) = path
+        .strip_prefix(REVISION_AT)
+        .and_then(|ms| ms.parse().ok())
+    {
+        return revision_at(context, time_ms);
+    }
     let checks = match path
         .split_once('/')
         .map(|(_, rest)| rest.split_once('/').unwrap_or((rest, "")))
@@ -80,6 +88,19 @@ pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> 
             context.registry.scrape(),
         ),
         _ => health(context, request).await,
+    }
+}
+
+/// Responds with the revision at a time, and the time at which this member has applied it.
+fn revision_at(context: &Context, time_ms: u64) -> HttpResponse {
+    let mark = context.handles.view.applied_times().at(time_ms);
+    match mark {
+        Some(mark) => response(
+            200,
+            &[PLAIN_TEXT],
+            format!("{} {}\n", mark.revision, mark.time_ms),
+        ),
+        None => error(404, &[], "the member has started after that time"),
     }
 }
 

@@ -73,7 +73,8 @@ fn status_of(context: &Context) -> pb::StatusResponse {
         (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
     ];
     let faults = faults.into_iter().filter(|(is_found, _)| *is_found);
-    let faults = faults.map(|(_, text)| text.to_owned());
+    let faults = faults.map(|(_, text)| text).chain(view.backup_warning());
+    let faults = faults.map(str::to_owned);
     let alarms = alarms.iter().map(alarm_text).chain(warning).chain(faults);
     let quota = context.options.quota_bytes;
     pb::StatusResponse {

@@ -55,6 +55,9 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
             .sample(&[], count);
     });
     registry.add_source(node.peer_metrics());
+    if let Some(source) = node.backup_metrics() {
+        registry.add_source(source);
+    }
     add_debug_vars(&mut registry, handles.clone());
     registry
 }

@@ -1,0 +1,159 @@
+//! The threads `backup`, which runs the writer, and `backup-base`, which stores a base.
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_archive::{BaseJob, BaseOutcome, Duty, Notice, Writer};
+use quorate_background::{Throttle, lower_thread_priority};
+
+use super::{MemberSource, Phase, Shared};
+use crate::workers::Workers;
+
+/// Time between two steps while entries wait for the archive. They are then still in memory.
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
+/// Time between two steps otherwise.
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+/// Time after which a lasting failure is logged again.
+const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+struct WriterThread {
+    shared: Arc<Shared>,
+    workers: Workers,
+    writer: Writer,
+    source: MemberSource,
+    /// At most one job runs.
+    outcomes: (SyncSender<BaseOutcome>, Receiver<BaseOutcome>),
+    failure_logged: Option<Instant>,
+}
+
+pub(super) fn spawn(
+    workers: &Workers,
+    shared: Arc<Shared>,
+    writer: Writer,
+    source: MemberSource,
+) -> io::Result<()> {
+    let thread = WriterThread {
+        shared,
+        workers: workers.clone(),
+        writer,
+        source,
+        outcomes: sync_channel(1),
+        failure_logged: None,
+    };
+    workers.spawn("backup", || thread.run())
+}
+
+impl WriterThread {
+    fn run(mut self) {
+        loop {
+            let before = self.shared.state();
+            match before.phase {
+                Phase::Running => {}
+                Phase::Stopping => self.writer.hurry(),
+                Phase::Stopped => return,
+            }
+            self.step(before.duty);
+            let is_behind = before.duty == Duty::Write && self.shared.lag().is_some();
+            if is_behind && self.writer.archived() != before.archived {
+                continue;
+            }
+            if before.phase == Phase::Stopping {
+                return self.shared.stop();
+            }
+            let pause = if is_behind { BUSY_PAUSE } else { IDLE_PAUSE };
+            let mut state = self.shared.state.lock();
+            if (state.phase, state.duty) == (before.phase, before.duty) {
+                self.shared.changed.wait_for(&mut state, pause);
+            }
+        }
+    }
+
+    fn step(&mut self, duty: Duty) {
+        self.shared.state.lock().busy_since = Some(Instant::now());
+        if let Ok(outcome) = self.outcomes.1.try_recv() {
+            self.writer.finish_base(self.shared.now_ms(), outcome);
+        }
+        if let Some(job) = self
+            .writer
+            .step(self.shared.now_ms(), duty, &mut self.source)
+        {
+            self.start_base(job);
+        }
+        for notice in self.writer.take_notices() {
+            self.log(notice);
+        }
+        let mut state = self.shared.state.lock();
+        let has_progressed = duty != Duty::Write || state.archived != self.writer.archived();
+        state.busy_since = None;
+        state.archived = self.writer.archived();
+        state.has_failed = self.writer.has_failed();
+        state.is_base_running = self.writer.is_base_running();
+        if !state.has_failed && has_progressed && self.failure_logged.take().is_some() {
+            tracing::info!("the backup reaches its archive again");
+        }
+    }
+
+    fn start_base(&self, job: BaseJob) {
+        let (shared, outcomes) = (Arc::clone(&self.shared), self.outcomes.0.clone());
+        let run = move || {
+            lower_thread_priority();
+            let mut throttle = Throttle::new(Arc::clone(&shared.view));
+            let mut step_begun = Instant::now();
+            let outcome = job.run(&mut || {
+                thread::sleep(throttle.delay_after(step_begun.elapsed()));
+                step_begun = Instant::now();
+                let state = shared.state();
+                state.phase != Phase::Stopped && state.duty == Duty::Write
+            });
+            let _ = outcomes.try_send(outcome);
+            shared.changed.notify_all();
+        };
+        if let Err(error) = self.workers.spawn("backup-base", run) {
+            tracing::error!(%error, "the backup has ended: cannot start a thread");
+            self.shared.stop();
+        }
+    }
+
+    fn log(&mut self, notice: Notice) {
+        match notice {
+            Notice::Continued(timeline, end) => {
+                tracing::info!(timeline = %timeline.id, revision = end.revision, "continuing the archive");
+            }
+            Notice::Base(timeline, base) if base.closes_gap() => {
+                self.shared.state.lock().gaps += 1;
+                tracing::warn!(
+                    timeline = %timeline.id,
+                    "after-index" = base.log_end,
+                    "until-index" = base.end.position.index,
+                    revision = base.end.revision,
+                    "the archive has a gap, which a new base has closed; moments in the gap cannot be restored"
+                );
+            }
+            Notice::Base(timeline, base) => tracing::info!(
+                timeline = %timeline.id,
+                revision = base.end.revision,
+                "begins-timeline" = base.previous == 0,
+                "stored a base in the archive"
+            ),
+            Notice::Deleted(objects) => {
+                tracing::info!(objects, "deleted expired objects of the archive")
+            }
+            Notice::NotDeleted(error) => {
+                tracing::warn!(%error, "cannot delete expired objects of the archive");
+            }
+            Notice::Left(timeline, reason) => {
+                tracing::warn!(timeline = %timeline.id, reason, "leaving the timeline of the archive");
+            }
+            Notice::Failed(error) => {
+                self.shared.state.lock().failures += 1;
+                let is_due = |logged: Instant| logged.elapsed() >= REPEAT_LOG_INTERVAL;
+                if self.failure_logged.is_none_or(is_due) {
+                    self.failure_logged = Some(Instant::now());
+                    tracing::error!(url = self.shared.options.url, %error, "the backup fails; the member goes on serving");
+                }
+            }
+        }
+    }
+}

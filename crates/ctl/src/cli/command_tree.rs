@@ -12,6 +12,11 @@ pub(crate) enum Action {
     AuthDisable,
     AuthEnable,
     AuthStatus,
+    BackupDelete,
+    BackupList,
+    BackupRestore,
+    BackupStatus,
+    BackupVerify,
     CheckDatascale,
     CheckPerf,
     Compaction,
@@ -55,6 +60,7 @@ pub(crate) enum Action {
     RoleGrantPermission,
     RoleList,
     RoleRevokePermission,
+    Rollback,
     SnapshotRestore,
     SnapshotSave,
     SnapshotStatus,
@@ -101,7 +107,10 @@ impl Command {
         let mut matches = self
             .children
             .iter()
-            .filter(|c| c.name().as_bytes().starts_with(word));
+            // `rollback` has no abbreviation, so that those of `role` stay unambiguous.
+            .filter(|c| {
+                c.name().as_bytes().starts_with(word) && c.action != Some(Action::Rollback)
+            });
         let exact = self.children.iter().find(|c| c.name().as_bytes() == word);
         exact.or_else(|| matches.next().filter(|_| matches.next().is_none()))
     }

@@ -1,5 +1,6 @@
 //! Command line parser: tree of commands, flags, help and environment, with the rules of etcdctl's libraries.
 
+mod backup;
 pub(crate) mod command_tree;
 pub(crate) mod commands;
 pub(crate) mod completion;

@@ -2,6 +2,7 @@
 //!
 //! `etcdctl` has no further commands, since they would make abbreviations in scripts ambiguous.
 
+use super::backup::{BACKUP, ROLLBACK};
 use super::command_tree::{Action, Chosen, Command};
 use super::commands::{
     CLUSTER, EMPTY_COMMAND, ROOT, SNAPSHOT, WRITE_OUT, command_group, subcommand, top_level_command,
@@ -24,14 +25,14 @@ pub(crate) fn is_etcdutl(chosen: &Chosen) -> bool {
     chosen.path[0].usage == ETCDUTL.usage
 }
 
-/// The commands of both programs of etcd, `data`, `top` and `v2`.
+/// The commands of both programs of etcd, and Quorate's own.
 pub(super) static QUORATECTL: Command = Command {
     usage: "quoratectl",
     children: &ALL,
     ..ROOT
 };
 
-const ADDED: [Command; 5] = [DATA, HASH_KV, MIGRATE, TOP, V2];
+const ADDED: [Command; 7] = [BACKUP, DATA, HASH_KV, MIGRATE, ROLLBACK, TOP, V2];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {
     let mut all = [EMPTY_COMMAND; _];

@@ -3,7 +3,7 @@
 mod fields;
 mod json;
 mod simple;
-mod table;
+pub(crate) mod table;
 
 pub(crate) use json::Members;
 pub(crate) use simple::event_type;

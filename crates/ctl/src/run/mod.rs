@@ -2,6 +2,7 @@
 
 mod alarm;
 mod auth;
+mod backup;
 mod check;
 mod concurrency;
 mod data;
@@ -20,6 +21,7 @@ mod process_tree;
 mod renewal;
 mod retry;
 mod role;
+mod rollback;
 mod snapshot;
 mod top;
 mod txn;
@@ -197,7 +199,8 @@ fn with_runtime(action: Action, invocation: Invocation) -> Outcome {
     outcome
 }
 
-/// Runs a command that connects to a cluster. Does nothing for other commands.
+/// Runs a command that connects to a cluster or an archive. Does nothing for other commands.
+#[expect(clippy::too_many_lines, reason = "one line for each command")]
 async fn run(action: Action, invocation: Invocation) -> Outcome {
     let s = invocation;
     match action {
@@ -252,6 +255,12 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::CheckPerf => check::perf(s).await,
         Action::CheckDatascale => check::datascale(s).await,
         Action::Top => top::top(s).await,
+        Action::Rollback => rollback::rollback(s).await,
+        Action::BackupDelete
+        | Action::BackupList
+        | Action::BackupRestore
+        | Action::BackupStatus
+        | Action::BackupVerify => backup::run(s, action).await,
         Action::Completion
         | Action::DataDropEtcd
         | Action::DataInspect

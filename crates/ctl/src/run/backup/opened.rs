@@ -1,0 +1,243 @@
+//! An archive as the commands use it: opened by the flags, and read on a thread of its own.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_archive::{
+    Archive, Catalog, Error, Plan, Replay, ReplayOptions, Scope, Selector, Stage, Target,
+};
+use quorate_bucket::Settings;
+use quorate_core::{ApplyError, humanized};
+use quorate_disk::{Disk, NoSyncDisk};
+use quorate_proto::TXN_STACK_BYTES;
+use tempfile::TempDir;
+
+use super::{listing, moment};
+use crate::cli::flags::Flags;
+use crate::failure::{Failure, Outcome};
+use crate::run::interrupt::Interrupt;
+use crate::terminal::{print_error, show_progress};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// An archive with its catalog.
+pub(in crate::run) struct Opened {
+    pub(super) archive: Archive,
+    pub(super) catalog: Catalog,
+    pub(super) selector: Option<Selector>,
+    checks_digests: bool,
+    disk: Arc<dyn Disk>,
+}
+
+/// The flags that lead to an archive.
+#[derive(Clone)]
+pub(in crate::run) struct Location {
+    settings: Settings,
+    selector: Option<Selector>,
+    checks_digests: bool,
+}
+
+impl Location {
+    /// Reads the flags, or else the variables of a member. Returns `None` if there is no URL.
+    pub(in crate::run) fn of(flags: &Flags) -> Outcome<Option<Self>> {
+        let text = |flag: &str, variable: &str| match flags.is_given(flag) {
+            true => flags.string(flag),
+            false => std::env::var(format!("ETCD_BACKUP_{variable}")).unwrap_or_default(),
+        };
+        let asks = "backup-instance-credentials";
+        let settings = Settings {
+            url: text("url", "URL"),
+            endpoint: text("backup-endpoint", "ENDPOINT"),
+            region: text("backup-region", "REGION"),
+            ca_file: text("backup-ca-file", "CA_FILE").into(),
+            proxy: text("backup-proxy", "PROXY"),
+            key_file: text("backup-key-file", "KEY_FILE").into(),
+            instance_credentials: flags.bool(asks) || text(asks, "INSTANCE_CREDENTIALS") == "true",
+        };
+        let selector = flags
+            .is_given("timeline")
+            .then(|| flags.string("timeline").parse());
+        let bad = |()| Failure::bad_args("--timeline must be an id as `backup list` shows it");
+        let location = Self {
+            settings,
+            selector: selector.transpose().map_err(bad)?,
+            checks_digests: !flags.bool("skip-digest-check"),
+        };
+        Ok(Some(location).filter(|location| !location.settings.url.is_empty()))
+    }
+
+    /// Lists the archive, and runs `work` on a thread that may block and apply entries.
+    pub(in crate::run) async fn read<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&Opened) -> Outcome<T> + Send + 'static,
+    ) -> Outcome<T> {
+        let (sender, result) = tokio::sync::oneshot::channel();
+        let run = move || {
+            sender
+                .send(self.open().and_then(|opened| work(&opened)))
+                .is_ok()
+        };
+        let thread = std::thread::Builder::new()
+            .stack_size(TXN_STACK_BYTES)
+            .spawn(run);
+        thread.map_err(|error| Failure::error(error.to_string()))?;
+        let result = result.await;
+        show_progress("");
+        result.map_err(|_| Failure::error("the reader of the archive has failed"))?
+    }
+
+    fn open(self) -> Outcome<Opened> {
+        let opened = self.settings.open(&|name| std::env::var(name).ok());
+        let (archive, _) = opened.map_err(|error| Failure::bad_args(error.to_string()))?;
+        show_progress("listing the archive");
+        let catalog = Catalog::load(&archive).map_err(failure)?;
+        show_progress("");
+        if catalog.timelines.is_empty() {
+            return Err(Failure::error(format!(
+                "{} has no archive",
+                self.settings.url
+            )));
+        }
+        Ok(Opened {
+            archive,
+            catalog,
+            selector: self.selector,
+            checks_digests: self.checks_digests,
+            disk: Arc::new(NoSyncDisk),
+        })
+    }
+}
+
+impl Opened {
+    /// Finds a moment, preferably in a history of this cluster. A failure lists what the archive has.
+    pub(in crate::run) fn plan(
+        &self,
+        target: Target,
+        cluster_id: Option<u64>,
+    ) -> Outcome<Plan<'_>> {
+        let selector = self.selector;
+        let plan = self.catalog.plan(
+            &self.archive,
+            target,
+            Scope {
+                selector,
+                cluster_id,
+            },
+        );
+        plan.map_err(|error| {
+            let hint = match error {
+                Error::Ambiguous(_) => "; choose one with --timeline",
+                Error::MissingEntries { .. } => {
+                    "; choose a revision before that with --to-revision"
+                }
+                Error::NotCovered | Error::NoTimeline(_) => "",
+                error => return failure(error),
+            };
+            print_error(String::from_utf8_lossy(&listing::table(self)).trim_end());
+            Failure::error(format!("{error}{hint}"))
+        })
+    }
+
+    /// Returns true if a history of a cluster has a moment.
+    pub(in crate::run) fn has(&self, target: Target, cluster_id: u64) -> bool {
+        let (selector, cluster_id) = (self.selector, Some(cluster_id));
+        let plan = self.catalog.plan(
+            &self.archive,
+            target,
+            Scope {
+                selector,
+                cluster_id,
+            },
+        );
+        !matches!(plan, Err(Error::NotCovered))
+    }
+
+    /// Builds the state of a plan, with temporary files in `dir`.
+    pub(in crate::run) fn replay(&self, plan: &Plan<'_>, dir: &Path) -> Outcome<Replay> {
+        let progress = progress();
+        let replay = Replay::run(&self.archive, plan, self.options(dir, &progress));
+        show_progress("");
+        let replay = replay.map_err(failure)?;
+        for error in &replay.skipped {
+            print_error(&format!("Warning: {error}; an older base was used"));
+        }
+        Ok(replay)
+    }
+
+    pub(super) fn options<'a>(
+        &'a self,
+        dir: &'a Path,
+        on_progress: &'a dyn Fn(Stage),
+    ) -> ReplayOptions<'a> {
+        ReplayOptions {
+            disk: &self.disk,
+            dir,
+            checks_digests: self.checks_digests,
+            on_progress,
+        }
+    }
+}
+
+/// Returns the line that says how a time was understood.
+pub(in crate::run) fn understood(time_ms: u64, revision: i64, applied_ms: u64) -> String {
+    let (time, applied) = (
+        moment::format_with_zone(time_ms),
+        moment::format(applied_ms),
+    );
+    format!("{time} is revision {revision}; the last entry before it was applied at {applied}\n")
+}
+
+/// Returns a function that shows progress on a terminal.
+pub(super) fn progress() -> impl Fn(Stage) {
+    let shown: Cell<Option<Instant>> = Cell::new(None);
+    move |stage| {
+        if stage == Stage::Load
+            || shown
+                .get()
+                .is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL)
+        {
+            shown.set(Some(Instant::now()));
+            show_progress(&match stage {
+                Stage::Download(bytes) => format!("reading a base: {}", humanized(bytes)),
+                Stage::Load => "loading the base".to_owned(),
+                Stage::Apply(revision) => format!("replaying: revision {revision}"),
+                Stage::Write(done, all) => {
+                    format!("writing: {} of {}", humanized(done), humanized(all))
+                }
+            });
+        }
+    }
+}
+
+/// Creates a private directory in `parent`, which is removed when it is dropped.
+pub(in crate::run) fn temp_dir(parent: &Path) -> Outcome<TempDir> {
+    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let dir = tempfile::Builder::new()
+        .prefix(".quorate-")
+        .permissions(mode)
+        .tempdir_in(parent);
+    dir.map_err(|e| Failure::error(format!("cannot write in {}: {e}", parent.display())))
+}
+
+/// Runs `work` until it ends or a signal arrives, so that temporary files are removed in both cases.
+pub(in crate::run) async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    let mut interrupt = Interrupt::unless_ignored()?;
+    tokio::select! {
+        result = work => result,
+        () = interrupt.wait() => Err(Failure::error("interrupted")),
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is for `map_err`")]
+pub(super) fn failure(error: Error) -> Failure {
+    let hint = match &error {
+        Error::Replay {
+            source: ApplyError::Diverged { .. },
+            ..
+        } => "; --skip-digest-check goes on anyway",
+        _ => "",
+    };
+    Failure::error(format!("{error}{hint}"))
+}

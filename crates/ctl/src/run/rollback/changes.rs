@@ -1,0 +1,153 @@
+//! The difference between a prefix as it was and as it is. It is kept in a temporary file, since it may be large.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+
+use prost::Message;
+use quorate_client::RetryPolicy;
+use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use quorate_proto::mvccpb::KeyValue;
+
+use super::pages::Pages;
+use crate::failure::{Failure, Outcome};
+use crate::run::invocation::Connected;
+use crate::terminal::{escape_name, print, show_progress};
+
+/// Number of keys of each kind that are listed, except in a dry run.
+const LISTED_MAX: u64 = 20;
+
+/// One key to put back.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Change {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) key: bytes::Bytes,
+    /// The key as it was; `None` to delete it.
+    #[prost(message, optional, tag = "2")]
+    pub(super) old: Option<KeyValue>,
+    /// Revision of its last change when the difference was computed; 0 if it did not exist.
+    #[prost(int64, tag = "3")]
+    pub(super) seen_revision: i64,
+}
+
+/// Numbers of keys, by what happens to them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    pub(super) created: u64,
+    pub(super) changed: u64,
+    pub(super) deleted: u64,
+    /// Keys that stay as they are, because their lease has ended.
+    pub(super) skipped: u64,
+}
+
+/// All changes, in the order of their keys.
+pub(super) struct Changes {
+    pub(super) counts: Counts,
+    file: BufReader<File>,
+    unread: u64,
+}
+
+impl Changes {
+    /// Compares the two states, and lists the changes: all of them with `lists_all`, and otherwise the first of each kind.
+    pub(super) async fn between(
+        s: &Connected,
+        mut old: Pages<'_>,
+        mut now: Pages<'_>,
+        lists_all: bool,
+    ) -> Outcome<Self> {
+        let mut file = BufWriter::new(tempfile::tempfile().map_err(failed)?);
+        let (mut counts, mut leases) = (Counts::default(), BTreeMap::from([(0, true)]));
+        while let Some(key) = [old.peek().await?, now.peek().await?]
+            .into_iter()
+            .flatten()
+            .min()
+        {
+            let (old, now) = (old.take(&key), now.take(&key));
+            let (verb, count) = match (&old, &now) {
+                (Some(old), Some(now)) if (&old.value, old.lease) == (&now.value, now.lease) => {
+                    continue;
+                }
+                (Some(old), _) if !has_lease(s, &mut leases, old.lease).await? => {
+                    ("skip  ", &mut counts.skipped)
+                }
+                (Some(_), Some(_)) => ("change", &mut counts.changed),
+                (Some(_), None) => ("create", &mut counts.created),
+                (None, _) => ("delete", &mut counts.deleted),
+            };
+            *count += 1;
+            if lists_all || *count <= LISTED_MAX {
+                show_progress("");
+                print(&[verb.as_bytes(), b" ", &escape_name(&key), b"\n"].concat());
+            } else if *count == LISTED_MAX + 1 {
+                print(format!("{verb} ... (--dry-run lists all)\n").as_bytes());
+            } else if count.is_multiple_of(1_000) {
+                show_progress(&format!("comparing: {} changes", counts.total()));
+            }
+            if old.as_ref().is_none_or(|old| leases[&old.lease]) {
+                let seen_revision = now.map_or(0, |now| now.mod_revision);
+                let bytes = Change {
+                    key,
+                    old,
+                    seen_revision,
+                }
+                .encode_to_vec();
+                file.write_all(&(bytes.len() as u64).to_le_bytes())
+                    .map_err(failed)?;
+                file.write_all(&bytes).map_err(failed)?;
+            }
+        }
+        show_progress("");
+        let mut file = file.into_inner().map_err(|error| failed(error.into()))?;
+        file.rewind().map_err(failed)?;
+        Ok(Self {
+            counts,
+            file: BufReader::new(file),
+            unread: counts.total(),
+        })
+    }
+
+    pub(super) fn take_next(&mut self) -> Outcome<Option<Change>> {
+        let Some(unread) = self.unread.checked_sub(1) else {
+            return Ok(None);
+        };
+        self.unread = unread;
+        let (mut size, mut bytes) = ([0; 8], Vec::new());
+        self.file.read_exact(&mut size).map_err(failed)?;
+        (&mut self.file)
+            .take(u64::from_le_bytes(size))
+            .read_to_end(&mut bytes)
+            .map_err(failed)?;
+        Change::decode(&bytes[..])
+            .map(Some)
+            .map_err(|error| failed(error.into()))
+    }
+}
+
+impl Counts {
+    /// Returns the number of keys that are written.
+    pub(super) fn total(self) -> u64 {
+        self.created + self.changed + self.deleted
+    }
+}
+
+/// Returns true if a lease still exists. `known` has the earlier results.
+async fn has_lease(s: &Connected, known: &mut BTreeMap<i64, bool>, id: i64) -> Outcome<bool> {
+    if let Some(exists) = known.get(&id) {
+        return Ok(*exists);
+    }
+    let request = LeaseTimeToLiveRequest { id, keys: false };
+    let lease: LeaseTimeToLiveResponse = s
+        .call(
+            "Lease/LeaseTimeToLive",
+            request,
+            s.deadline(),
+            RetryPolicy::Repeatable,
+        )
+        .await?;
+    Ok(*known.entry(id).or_insert(lease.ttl >= 0))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is for `map_err`")]
+fn failed(error: io::Error) -> Failure {
+    Failure::error(format!("cannot use a temporary file: {error}"))
+}

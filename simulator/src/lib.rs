@@ -17,6 +17,7 @@
 //! serve again within a time limit, and all members must agree. Then a copy or backup of one member's data is started as a new
 //! cluster and must hold the same data. Finally everything restarts, which must change nothing.
 
+mod archive;
 mod canary;
 pub mod check;
 pub mod client;
@@ -32,6 +33,7 @@ mod shrink;
 mod trace;
 mod world;
 
+pub use archive::ARCHIVE_SEEDS_FROM;
 pub use canary::{Canary, run_canary_seed};
 pub use clock::Clock;
 pub use node::Machine;

@@ -164,7 +164,9 @@ fn trace_one(seed: u64, arguments: &Arguments) -> bool {
         (false, false) => Trace::Print,
     };
     let plan = quorate_simulator::plan::Plan::draw(seed, &arguments.narrow);
-    print_line(&plan.describe().to_string());
+    if seed < quorate_simulator::ARCHIVE_SEEDS_FROM {
+        print_line(&plan.describe().to_string());
+    }
     let report = run_catching_panics(seed, &arguments.narrow, trace);
     print_line(&format!(
         "seed {seed}: {} events, {} entries, {} faults, {}.{:03} simulated s, digest {:016x}",

@@ -87,6 +87,9 @@ pub const V2_SEEDS_FROM: u64 = 1_000_000_000_000;
 
 /// Runs a seed with the workload that belongs to it.
 pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
+    if seed >= crate::ARCHIVE_SEEDS_FROM {
+        return crate::archive::run_seed(seed);
+    }
     let plan = Plan::draw(seed, options);
     if seed < MIXED_SEEDS_FROM {
         let mut workload = PutWorkload::new(&plan);

@@ -24,14 +24,18 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     run_command(cargo().args(PROGRAM).arg("--").args(args))
 }
 
-/// Runs a few seeds of both kinds of clients, and the canary: wrong answers that the checks must find. Uses the build
+/// Runs a few seeds of both kinds of clients and of the archive, and the canary: wrong answers that the checks must find. Uses the build
 /// of the tests, which exists already and is nearly as fast.
 pub(crate) fn smoke() -> Outcome {
     ci::build()?;
     let program = root().join("target/debug/simulator");
-    let runs: [&[&str]; 2] = [&["canary"], &["--quiet", "--jobs", "2", "--seeds", "300"]];
+    let runs = [
+        "canary",
+        "--quiet --jobs 2 --seeds 300",
+        "--quiet --jobs 2 --first 2000000000000 --seeds 100",
+    ];
     for args in runs {
-        run_command(Command::new(&program).args(args))?;
+        run_command(Command::new(&program).args(args.split(' ')))?;
     }
     Ok(())
 }

@@ -440,3 +440,10 @@ fn seed_912016664_short_pause_of_a_leader_that_is_cut_off() {
     let report = run_seed(912_016_664, &unasked(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
 }
+
+/// Two writers store segments with the same entries and different times. `verify` must read both.
+#[test]
+fn seed_2000000000826_twin_of_a_replayed_segment_is_damaged() {
+    let report = run_seed(2_000_000_000_826, &unasked(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+}

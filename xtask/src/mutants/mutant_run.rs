@@ -13,6 +13,8 @@ const CHUNK_SEEDS: u64 = 20;
 const CHUNK_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 /// First seeds of the two kinds of clients. Chunks of both kinds alternate; the faster kind comes first.
 const KINDS: [u64; 2] = [1_000_001, 1];
+/// First seed of the continuous backup.
+const ARCHIVE_SEEDS_FROM: u64 = 2_000_000_000_000;
 /// Time between two checks whether the simulator has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Environment variable that selects the mutant in the patched build.
@@ -41,7 +43,10 @@ impl MutantRun<'_> {
     pub(super) fn run(&self, before: u64) -> Verdict {
         let mut done = before;
         while done < self.seeds_max {
-            let (first, seeds) = next_seeds(done);
+            let (first, seeds) = match self.mutant.starts_with("archive-") {
+                true => (ARCHIVE_SEEDS_FROM + done, CHUNK_SEEDS),
+                false => next_seeds(done),
+            };
             match self.run_seeds(self.mutant, first, seeds) {
                 Ok(RunResult::Clean) => done += seeds,
                 Ok(RunResult::Endless) => {

@@ -1,0 +1,138 @@
+//! A store that refuses calls, loses responses, performs puts late, and loses objects while they are read.
+use std::io::{self, Read, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quorate_archive::{MemoryStore, Store, StoreError, Upload};
+
+use crate::Random;
+
+pub(super) struct FaultyStore {
+    pub(super) inner: MemoryStore,
+    faults: Mutex<Faults>,
+}
+
+pub(super) struct Faults {
+    random: Random,
+    /// One call in so many fails; none for 0.
+    pub(super) one_in: u64,
+    /// One read in so many is preceded by the deletion of any object; none for 0.
+    pub(super) deletes_one_in: u64,
+    /// Puts that have failed for their caller, and are still on their way.
+    late: Vec<(String, Vec<u8>)>,
+    pub(super) count: u64,
+}
+
+struct FaultyUpload<'a> {
+    store: &'a FaultyStore,
+    name: String,
+    bytes: Vec<u8>,
+}
+
+impl FaultyStore {
+    pub(super) fn new(seed: u64) -> Self {
+        let faults = Faults {
+            random: Random::for_purpose(seed, "store"),
+            one_in: 0,
+            deletes_one_in: 0,
+            late: Vec::new(),
+            count: 0,
+        };
+        Self {
+            inner: MemoryStore::new(seed),
+            faults: Mutex::new(faults),
+        }
+    }
+
+    pub(super) fn faults(&self) -> MutexGuard<'_, Faults> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Performs a late put, if there is one.
+    pub(super) fn deliver_late_put(&self) {
+        if let Some((name, bytes)) = self.faults().late.pop() {
+            self.inner.objects().insert(name, bytes.into());
+        }
+    }
+
+    fn call(&self) -> Result<(), StoreError> {
+        let faults = &mut *self.faults();
+        if faults.random.one_in(faults.one_in) {
+            faults.count += 1;
+            return Err(StoreError::Failed("injected".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+impl Store for FaultyStore {
+    fn create(&self, name: &str, _: u64) -> Result<Box<dyn Upload + '_>, StoreError> {
+        Ok(Box::new(FaultyUpload {
+            store: self,
+            name: name.to_owned(),
+            bytes: Vec::new(),
+        }))
+    }
+
+    fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, StoreError> {
+        self.call()?;
+        let faults = &mut *self.faults();
+        if faults.random.one_in(faults.deletes_one_in) {
+            let names: Vec<_> = self.inner.objects().keys().cloned().collect();
+            let name = faults.random.pick(&Vec::from_iter(&names));
+            self.inner.delete(&Vec::from_iter(name.cloned()))?;
+        }
+        self.inner.open(name)
+    }
+
+    fn list(
+        &self,
+        dir: &str,
+        after: &str,
+        visit: &mut dyn FnMut(&str, u64),
+    ) -> Result<(), StoreError> {
+        self.call()
+            .and_then(|()| self.inner.list(dir, after, visit))
+    }
+
+    fn dirs(&self, dir: &str) -> Result<Vec<String>, StoreError> {
+        self.call().and_then(|()| self.inner.dirs(dir))
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), StoreError> {
+        let delete = |names| self.call().and_then(|()| self.inner.delete(names));
+        names.chunks(3).try_for_each(delete)
+    }
+
+    fn fill_random(&self, bytes: &mut [u8]) -> Result<(), StoreError> {
+        self.inner.fill_random(bytes)
+    }
+}
+
+impl Write for FaultyUpload<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Upload for FaultyUpload<'_> {
+    fn finish(self: Box<Self>) -> Result<(), StoreError> {
+        let result = self.store.call();
+        let mut faults = self.store.faults();
+        match faults.random.below(3) {
+            0 if result.is_err() => {}
+            1 if result.is_err() => faults.late.insert(0, (self.name, self.bytes)),
+            // With an error, the response is lost.
+            _ => drop(
+                self.store
+                    .inner
+                    .objects()
+                    .insert(self.name, self.bytes.into()),
+            ),
+        }
+        result
+    }
+}

@@ -33,6 +33,7 @@ pub struct ServerSetup {
     client_port: u16,
     peer_port: u16,
     extra: Vec<String>,
+    variables: Vec<(String, String)>,
     data_dir: PathBuf,
     file_limit: Option<u64>,
 }
@@ -52,6 +53,7 @@ impl ServerSetup {
             client_port: free_port(),
             peer_port: free_port(),
             extra: Vec::new(),
+            variables: Vec::new(),
         })
     }
 
@@ -151,7 +153,15 @@ impl ServerSetup {
                 command.env_remove(name);
             }
         }
+        command.envs(self.variables.iter().cloned());
         command
+    }
+
+    /// Sets environment variables of the server.
+    #[must_use]
+    pub fn with_variables(mut self, variables: &[(String, String)]) -> ServerSetup {
+        self.variables = variables.to_vec();
+        self
     }
 
     /// Starts the server without waiting until it serves.

@@ -1,6 +1,7 @@
 //! Tests of the server process.
 #![expect(clippy::unwrap_used, reason = "a test ends where something is wrong")]
 
+mod archive;
 mod backups;
 mod bad_disk;
 mod bad_input;

@@ -1,0 +1,344 @@
+//! Tests of the continuous backup and of `rollback`, with an archive in a directory.
+
+mod rollback;
+mod s3;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_integration_tests::{Binary, Server, ServerSetup};
+use tempfile::TempDir;
+
+use crate::backups::quoratectl;
+use crate::machine::share_machine;
+
+const FAST: &str = "--backup-interval=200ms";
+
+/// An archive, and the variables with which members and commands reach it.
+struct Site {
+    dir: TempDir,
+    url: String,
+    variables: Vec<(String, String)>,
+}
+
+impl Site {
+    fn in_directory() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        Self {
+            url: format!("file://{}/archive", dir.path().display()),
+            dir,
+            variables: Vec::new(),
+        }
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        self.variables.retain(|(known, _)| known != name);
+        self.variables.push((name.to_owned(), value.to_owned()));
+    }
+
+    fn member(&self, args: &[&str]) -> ServerSetup {
+        let url = format!("--backup-url={}", self.url);
+        let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+        let args = [&[url.as_str(), FAST], args].concat();
+        setup.with_args(&args).with_variables(&self.variables)
+    }
+
+    /// Runs `quoratectl` with the words of `line`, in which `~` stands for a space. Returns its output, or all its text if it fails.
+    fn ctl(&self, endpoint: &str, line: &str) -> Result<String, String> {
+        let mut command = Command::new(quoratectl());
+        command.env_clear().envs(self.variables.iter().cloned());
+        command
+            .env("ETCD_BACKUP_URL", &self.url)
+            .current_dir(self.dir.path());
+        command.args(["--endpoints", endpoint]).stdin(Stdio::null());
+        let output = command
+            .args(line.split(' ').map(|word| word.replace('~', " ")))
+            .output()
+            .unwrap();
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        match output.status.success() {
+            true => Ok(text(&output.stdout)),
+            false => Err(text(&output.stdout) + &text(&output.stderr)),
+        }
+    }
+
+    fn backup(&self, line: &str) -> Result<String, String> {
+        self.ctl("127.0.0.1:1", &format!("backup {line}"))
+    }
+
+    fn wait_archived(&self, revision: i64) {
+        let newest = format!("newest entry: revision {revision},");
+        wait_for(&newest, || {
+            self.backup("status").unwrap_or_else(|text| text)
+        });
+    }
+
+    /// Restores the archive with these flags, and starts a member of `binary` without a backup on it.
+    fn start_restored(&self, binary: &Binary, flags: &str) -> (ServerSetup, Server) {
+        self.backup(format!("restore out.db {flags}").trim_end())
+            .unwrap();
+        let setup = ServerSetup::new(binary).unwrap();
+        let (dir, peer) = (
+            setup.data_dir(),
+            format!("http://{}", setup.peer_endpoint()),
+        );
+        let etcdutl = binary.path().with_file_name("etcdutl");
+        let mut command = Command::new(if etcdutl.exists() {
+            etcdutl
+        } else {
+            quoratectl()
+        });
+        command
+            .args(["snapshot", "restore", &self.path("out.db"), "--data-dir"])
+            .arg(dir);
+        command.args([
+            format!("--initial-cluster=default={peer}"),
+            format!("--initial-advertise-peer-urls={peer}"),
+        ]);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let server = setup.start().unwrap();
+        (setup, server)
+    }
+
+    /// Returns all keys with their revisions and leases.
+    fn keys(&self, endpoint: &str) -> serde_json::Value {
+        let json = self.ctl(endpoint, "get --prefix / -w json").unwrap();
+        serde_json::from_str::<serde_json::Value>(&json).unwrap()["kvs"].take()
+    }
+
+    /// Returns the files in `dir` of all timelines, in order.
+    fn files(&self, dir: &str) -> Vec<PathBuf> {
+        let entries = |dir: PathBuf| {
+            fs::read_dir(dir)
+                .into_iter()
+                .flatten()
+                .map(|entry| entry.unwrap().path())
+        };
+        let timelines = entries(self.path("archive").into()).flat_map(entries);
+        let mut files: Vec<_> = timelines
+            .flat_map(|timeline| entries(timeline.join(dir)))
+            .collect();
+        files.sort();
+        files
+    }
+}
+
+/// Waits until a text contains `part`.
+fn wait_for(part: &str, mut text: impl FnMut() -> String) {
+    let begun = Instant::now();
+    loop {
+        let text = text();
+        if text.contains(part) {
+            return;
+        }
+        assert!(
+            begun.elapsed() < Duration::from_secs(40),
+            "no {part:?} in {text}"
+        );
+        sleep(Duration::from_millis(100));
+    }
+}
+
+/// Writes, deletes and compacts, and checks that `restorer` gets the keys of the moment before the deletion.
+fn restore_before_deletion(site: &Site, restorer: &Binary) {
+    let member = site.member(&[]);
+    let mut server = member.start().unwrap();
+    let ctl = |line: &str| site.ctl(&member.endpoint(), line).unwrap();
+    site.wait_archived(1);
+    let lease = ctl("lease grant 600").split(' ').nth(1).unwrap().to_owned();
+    for line in [
+        "role add early",
+        "put /a 1",
+        &format!("put /b 2 --lease {lease}"),
+        "put /a 3",
+    ] {
+        ctl(line);
+    }
+    let before = site.keys(&member.endpoint());
+    for line in [
+        "role add late",
+        "del --prefix /",
+        "compaction 5",
+        "put /c 4",
+    ] {
+        ctl(line);
+    }
+    // A stop archives the last entries.
+    server.terminate().unwrap();
+    assert!(
+        site.backup("verify")
+            .unwrap()
+            .contains("HashKV at revision 6")
+    );
+
+    let (restored, _server) = site.start_restored(restorer, "--to-revision 4");
+    let ctl = |line: &str| site.ctl(&restored.endpoint(), line);
+    assert_eq!(site.keys(&restored.endpoint()), before);
+    assert_eq!(ctl("role list").unwrap(), "early\n");
+    assert!(ctl("lease list").unwrap().contains(&lease));
+    assert!(
+        ctl("get /a -w json")
+            .unwrap()
+            .contains("\"revision\":1000000006")
+    );
+    assert!(ctl("get /a --rev 6").unwrap_err().contains("compacted"));
+    assert!(
+        site.backup("restore x.db --to-revision 7")
+            .unwrap_err()
+            .contains("does not have")
+    );
+}
+
+#[test]
+fn a_revision_is_restored_exactly() {
+    restore_before_deletion(&Site::in_directory(), &Binary::quorate().unwrap());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn etcd_restores_a_revision() {
+    restore_before_deletion(&Site::in_directory(), &Binary::etcd().unwrap());
+}
+
+#[test]
+fn stored_samples_of_format_1_are_restored() {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden-archive");
+    for name in ["plain", "encrypted"] {
+        let mut site = Site::in_directory();
+        site.url = format!("file://{}", samples.join(name).display());
+        if name == "encrypted" {
+            assert!(
+                site.backup("verify")
+                    .unwrap_err()
+                    .contains("name the key file")
+            );
+            site.set(
+                "ETCD_BACKUP_KEY_FILE",
+                samples.join("keys.txt").to_str().unwrap(),
+            );
+        }
+        assert!(
+            site.backup("verify")
+                .unwrap()
+                .contains("bases equal to the replay: 1")
+        );
+        let (restored, _server) = site.start_restored(&Binary::quorate().unwrap(), "");
+        assert_eq!(
+            site.ctl(&restored.endpoint(), "get --prefix /").unwrap(),
+            "/b\n2\n/c\n3\n"
+        );
+    }
+}
+
+#[test]
+fn verify_names_objects_that_are_missing_cut_swapped_or_changed() {
+    let site = Site::in_directory();
+    let member = site.member(&[]);
+    let mut server = member.start().unwrap();
+    site.wait_archived(1);
+    for revision in 2..=4 {
+        site.ctl(&member.endpoint(), "put /a b").unwrap();
+        site.wait_archived(revision);
+    }
+    server.terminate().unwrap();
+    let segments = site.files("log");
+    for file in [&segments[segments.len() - 2], &site.files("bases")[0]] {
+        let (sound, name) = (
+            fs::read(file).unwrap(),
+            file.file_name().unwrap().to_str().unwrap(),
+        );
+        let mut changed = sound.clone();
+        changed[sound.len() - 50] ^= 1;
+        let other = fs::read(&segments[segments.len() - 1]).unwrap();
+        for (bytes, fault) in [
+            (&sound[..sound.len() - 1], "cut off"),
+            (&changed, "is "),
+            (&other, "swapped"),
+        ] {
+            fs::write(file, bytes).unwrap();
+            let text = site.backup("verify").unwrap_err();
+            assert!(text.contains(name) && text.contains(fault), "{text}");
+            assert!(site.backup("restore out.db").unwrap_err().contains(name));
+        }
+        fs::remove_file(file).unwrap();
+        assert!(site.backup("verify").unwrap_err().contains("is missing"));
+        assert!(
+            site.backup("restore out.db")
+                .unwrap_err()
+                .contains("is missing")
+        );
+        fs::write(file, sound).unwrap();
+    }
+    assert!(!Path::new(&site.path("out.db")).exists());
+}
+
+#[test]
+fn a_single_member_starts_from_the_archive_again_and_again() {
+    let site = Site::in_directory();
+    let member = site.member(&["--backup-restore"]);
+    for (round, revision) in [1, 1_000_000_002, 2_000_000_003].into_iter().enumerate() {
+        let mut server = member.start().unwrap();
+        assert_eq!(
+            site.keys(&member.endpoint()).as_array().map_or(0, Vec::len),
+            round
+        );
+        site.wait_archived(revision);
+        site.ctl(&member.endpoint(), &format!("put /{round} x"))
+            .unwrap();
+        server.terminate().unwrap();
+        fs::remove_dir_all(member.data_dir()).unwrap();
+    }
+    site.backup("verify").unwrap();
+}
+
+#[test]
+fn a_store_that_fails_is_reported_and_loses_nothing() {
+    let site = Site::in_directory();
+    let member = site.member(&[]);
+    let _server = member.start().unwrap();
+    let ctl = |line: &str| site.ctl(&member.endpoint(), line).unwrap();
+    site.wait_archived(1);
+    fs::rename(site.path("archive"), site.path("away")).unwrap();
+    fs::write(site.path("archive"), "").unwrap();
+    ctl("put /a 1");
+    wait_for("the backup fails", || ctl("endpoint status -w json"));
+    assert!(member.log().contains("Not a directory"));
+    ctl("put /a 2");
+    fs::remove_file(site.path("archive")).unwrap();
+    std::os::unix::fs::symlink(site.path("away"), site.path("archive")).unwrap();
+    site.wait_archived(3);
+    site.backup("verify").unwrap();
+}
+
+#[test]
+fn another_member_continues_the_timeline_of_a_killed_writer() {
+    let _turn = share_machine();
+    let site = Site::in_directory();
+    let url = format!("--backup-url={}", site.url);
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[&url, FAST]);
+    let mut cluster = Cluster::start(&setup).unwrap();
+    site.wait_archived(1);
+    let has_written = |place: &_| {
+        fs::read_to_string(cluster.member(*place).log_path())
+            .unwrap()
+            .contains("stored a base")
+    };
+    let find_writer = || cluster.places().into_iter().find(has_written);
+    wait_for("Some", || format!("{:?}", find_writer()));
+    let writer = find_writer().unwrap();
+    cluster.kill(writer).unwrap();
+    let endpoint = cluster.member(cluster.wait_leader().unwrap()).endpoint();
+    site.ctl(&endpoint, "put /a 1").unwrap();
+    site.wait_archived(2);
+    assert_eq!(site.files("bases").len(), 1);
+    site.backup("verify").unwrap();
+}

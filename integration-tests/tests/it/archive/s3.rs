@@ -1,0 +1,128 @@
+//! Tests with a real S3 server. `QUORATE_MINIO` is the path of MinIO's server.
+
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::{env, fs};
+
+use quorate_integration_tests::{Authority, Binary, free_port};
+
+use super::{Site, restore_before_deletion, wait_for};
+
+const SECRET: &str = "secret-of-the-test";
+
+/// A running server. Dropping it ends the process.
+struct Minio(Child);
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Starts a server on loopback with the bucket `bucket`.
+fn start_minio(has_tls: bool) -> (Minio, Site) {
+    let (mut site, address) = (Site::in_directory(), format!("127.0.0.1:{}", free_port()));
+    for dir in ["data/bucket", "certs"] {
+        fs::create_dir_all(site.path(dir)).unwrap();
+    }
+    if has_tls {
+        let authority = Authority::create(site.dir.path()).unwrap();
+        let files = authority.issue("minio", "minio").unwrap();
+        fs::copy(files.cert, site.path("certs/public.crt")).unwrap();
+        fs::copy(files.key, site.path("certs/private.key")).unwrap();
+        site.set("ETCD_BACKUP_CA_FILE", authority.file().to_str().unwrap());
+    }
+    let mut command = Command::new(env::var_os("QUORATE_MINIO").expect("QUORATE_MINIO is set"));
+    command.args([
+        "server",
+        &site.path("data"),
+        "--address",
+        &address,
+        "--certs-dir",
+        &site.path("certs"),
+    ]);
+    command
+        .env_clear()
+        .env("HOME", site.dir.path())
+        .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+    command.envs([
+        ("MINIO_ROOT_USER", "tester"),
+        ("MINIO_ROOT_PASSWORD", SECRET),
+    ]);
+    let minio = Minio(
+        command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    site.url = "s3://bucket/some/prefix".to_owned();
+    site.set(
+        "ETCD_BACKUP_ENDPOINT",
+        &format!("http{}://{address}", if has_tls { "s" } else { "" }),
+    );
+    site.set("AWS_ACCESS_KEY_ID", "tester");
+    site.set("AWS_SECRET_ACCESS_KEY", SECRET);
+    wait_for("Ok", || format!("{:?}", TcpStream::connect(&address)));
+    wait_for("has no archive", || site.backup("status").unwrap_err());
+    (minio, site)
+}
+
+#[test]
+#[ignore = "needs MinIO"]
+fn an_encrypted_archive_is_restored_over_tls() {
+    let (_minio, mut site) = start_minio(true);
+    fs::write(site.path("keys"), "ab".repeat(32)).unwrap();
+    site.set("ETCD_BACKUP_KEY_FILE", &site.path("keys"));
+    restore_before_deletion(&site, &Binary::quorate().unwrap());
+    site.set("ETCD_BACKUP_CA_FILE", "");
+    assert!(
+        site.backup("status")
+            .unwrap_err()
+            .contains("unknown authority")
+    );
+}
+
+#[test]
+#[ignore = "needs MinIO"]
+fn wrong_settings_are_logged_with_their_cause_while_the_member_serves() {
+    let (_minio, mut site) = start_minio(false);
+    for (url, secret, cause) in [
+        ("s3://other", SECRET, "NoSuchBucket"),
+        ("s3://bucket", "a-wrong-secret", "SignatureDoesNotMatch"),
+        ("s3://bucket", "", "there are no credentials"),
+    ] {
+        url.clone_into(&mut site.url);
+        site.set("AWS_SECRET_ACCESS_KEY", secret);
+        let member = site.member(&[]);
+        let _server = member.start().unwrap();
+        wait_for(cause, || member.log());
+        site.ctl(&member.endpoint(), "put a b").unwrap();
+        assert!(secret.is_empty() || !member.log().contains(secret));
+    }
+}
+
+#[test]
+#[ignore = "needs MinIO"]
+fn old_objects_expire_and_a_timeline_is_deleted() {
+    let (_minio, site) = start_minio(false);
+    let member = site.member(&["--backup-retention=1s"]);
+    let mut server = member.start().unwrap();
+    wait_for("deleted expired objects", || {
+        site.ctl(&member.endpoint(), "put a b").unwrap();
+        member.log()
+    });
+    server.terminate().unwrap();
+    site.backup("verify").unwrap();
+    assert!(site.backup("restore out.db --to-revision 1").is_err());
+    let timeline = site
+        .backup("status")
+        .unwrap()
+        .split(' ')
+        .nth(1)
+        .unwrap()
+        .to_owned();
+    site.backup(&format!("delete --timeline {timeline} --yes"))
+        .unwrap();
+    assert!(site.backup("list").unwrap_err().contains("has no archive"));
+}

@@ -1,0 +1,174 @@
+//! Measures the continuous backup, with an archive in a directory: its cost against the same cluster without it, the writes that
+//! are lost with all members, and the time of a restore.
+//!
+//! ```text
+//! compare_archive --server quorate --quorate PATH --quoratectl PATH [--only cost|restore] [--rounds 3] [--scale 1.0]
+//! ```
+#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use quorate_benches::requests::Requests;
+use quorate_benches::{Load, Outcome, Pace, Settings, median};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+
+const PUTS_PER_SECOND: u64 = 2_000;
+/// Keys of 1 KiB in the base, and entries after it, at scale 1.
+const BASE_KEYS: u64 = 1_900_000;
+const ENTRIES: u64 = 3_600_000;
+const QUOTA: &str = "--quota-backend-bytes=8000000000";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Longest time until the archive has a revision.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
+
+fn main() -> Outcome<()> {
+    let settings = Settings::parse(&["--quoratectl", "--server"])?;
+    if settings.wants("cost") {
+        let mut rounds = Vec::new();
+        for _ in 0..settings.rounds {
+            rounds.push((
+                steady_load(&settings, false)?,
+                steady_load(&settings, true)?,
+            ));
+        }
+        let cpu = median(rounds.iter().map(|(without, with)| with.0 / without.0));
+        let p99 = median(rounds.iter().map(|(without, with)| with.1 / without.1));
+        println!("with / without the backup: CPU {cpu:.2}, p99 {p99:.2}");
+    }
+    if settings.wants("restore") {
+        restore(&settings)?;
+    }
+    Ok(())
+}
+
+/// Returns CPU seconds and p99 in milliseconds of three members under a steady load, at the end of which all are killed.
+fn steady_load(settings: &Settings, has_backup: bool) -> Outcome<(f64, f64)> {
+    let dir = tempfile::tempdir()?;
+    let flag = format!("--backup-url={}", url(dir.path()));
+    let mut cluster = start(settings, 3, &[flag.as_str()][..usize::from(has_backup)])?;
+    if has_backup {
+        wait_archived(settings, dir.path(), 1)?;
+    }
+    let leader = cluster.wait_leader()?;
+    let load = Load::new(
+        Requests::puts("key", 100_000, 256),
+        Pace::Rate(PUTS_PER_SECOND),
+        4,
+    );
+    let (cpu_before, load) = (
+        cluster.cpu()?,
+        load.start(&cluster.member(leader).endpoint()),
+    );
+    sleep(settings.period(19.5));
+    let (report, cpu_s) = (
+        load.take_report(),
+        (cluster.cpu()? - cpu_before).as_secs_f64(),
+    );
+    drop(load);
+    let revision = revision_of(&cluster, leader)?;
+    cluster
+        .running()
+        .into_iter()
+        .try_for_each(|place| cluster.kill(place))?;
+    let p99_ms = report.percentile_ms(99);
+    println!("backup {has_backup}: CPU {cpu_s:.2} s, p99 {p99_ms:.2} ms");
+    if has_backup {
+        let lost = revision - archived_revision(settings, dir.path())?;
+        println!(
+            "lost with all members: {} ms of writes",
+            lost * 1_000 / PUTS_PER_SECOND.cast_signed()
+        );
+    }
+    Ok((cpu_s, p99_ms))
+}
+
+fn restore(settings: &Settings) -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = start(settings, 1, &[QUOTA])?;
+    let (keys, entries) = (settings.scaled(BASE_KEYS), settings.scaled(ENTRIES));
+    let (fill, count) = Requests::fill("base", 0..keys, 1_024, None);
+    run_load(&cluster, fill, count, 16)?;
+    cluster.kill(0)?;
+    cluster.start_with(0, &[&format!("--backup-url={}", url(dir.path()))])?;
+    let mut seconds = Vec::new();
+    for count in [1, entries] {
+        wait_archived(settings, dir.path(), 1)?;
+        run_load(&cluster, Requests::puts("log", 100_000, 100), count, 1_000)?;
+        wait_archived(settings, dir.path(), revision_of(&cluster, 0)?)?;
+        let begun = Instant::now();
+        backup(settings, dir.path(), &["restore", "restored.db"])?;
+        seconds.push(begun.elapsed().as_secs_f64());
+    }
+    let (base_s, all_s) = (seconds[0], seconds[1]);
+    println!(
+        "restore of {keys} keys: {base_s:.1} s; with {entries} entries after them: {all_s:.1} s"
+    );
+    Ok(())
+}
+
+fn start(settings: &Settings, members: usize, args: &[&str]) -> Outcome<Cluster> {
+    Ok(Cluster::start(&ClusterSetup {
+        members,
+        is_direct: true,
+        ..ClusterSetup::three_members(vec![settings.servers[0].1.clone()], args)
+    })?)
+}
+
+fn run_load(cluster: &Cluster, requests: Requests, count: u64, clients: u64) -> Outcome<()> {
+    let load = Load {
+        count,
+        retries: true,
+        ..Load::new(requests, Pace::Clients(clients), 4)
+    };
+    match load.start(&cluster.member(0).endpoint()).finish()?.failed() {
+        0 => Ok(()),
+        failed => Err(format!("{failed} writes have failed").into()),
+    }
+}
+
+fn revision_of(cluster: &Cluster, place: usize) -> Outcome<i64> {
+    Ok(cluster
+        .status(place)?
+        .header
+        .map_or(0, |header| header.revision))
+}
+
+fn url(dir: &Path) -> String {
+    format!("file://{}/archive", dir.display())
+}
+
+/// Runs `quoratectl backup`, and returns its output.
+fn backup(settings: &Settings, dir: &Path, args: &[&str]) -> Outcome<String> {
+    let mut command = Command::new(std::path::absolute(settings.path("--quoratectl")?)?);
+    let output = command
+        .current_dir(dir)
+        .arg("backup")
+        .args(args)
+        .args(["--url", &url(dir)])
+        .output()?;
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout)?),
+        false => Err(String::from_utf8(output.stderr)?.into()),
+    }
+}
+
+fn archived_revision(settings: &Settings, dir: &Path) -> Outcome<i64> {
+    let status = backup(settings, dir, &["status"])?;
+    let (_, rest) = status
+        .split_once("newest entry: revision ")
+        .ok_or("no base yet")?;
+    Ok(rest.split(',').next().unwrap_or(rest).parse()?)
+}
+
+fn wait_archived(settings: &Settings, dir: &Path, revision: i64) -> Outcome<()> {
+    let begun = Instant::now();
+    while !archived_revision(settings, dir).is_ok_and(|archived| archived >= revision) {
+        if begun.elapsed() > ARCHIVE_TIMEOUT {
+            return Err(format!("the archive does not reach revision {revision}").into());
+        }
+        sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}

@@ -4,12 +4,17 @@ use quorate_log::{HIDDEN, without_credentials};
 
 /// Flags whose whole value is secret.
 const SECRET_FLAGS: &[&str] = &["discovery", "discovery-password", "discovery-token"];
+/// Flags with a URL, whose credentials are hidden even if it lacks its scheme.
+const URL_FLAGS: &[&str] = &["backup-endpoint", "backup-proxy", "backup-url"];
 /// Flag with a user name, or with a user name and a password.
 const USER_FLAG: &str = "discovery-user";
 
 /// Returns the value of a flag with `***` in place of the discovery password, the discovery token and credentials in
 /// URLs.
 pub(crate) fn redact(flag: &str, text: &str) -> String {
+    if let Some((_, address)) = text.rsplit_once('@').filter(|_| URL_FLAGS.contains(&flag)) {
+        return format!("{HIDDEN}@{address}");
+    }
     match text.split_once(':') {
         _ if text.is_empty() => String::new(),
         _ if SECRET_FLAGS.contains(&flag) => HIDDEN.to_owned(),
@@ -33,8 +38,11 @@ pub fn redact_args(args: &[String]) -> Vec<String> {
                     format!("{before}={}", redact(before.trim_start_matches('-'), text))
                 }
                 None => {
-                    flag =
-                        Some(name).filter(|name| *name == USER_FLAG || SECRET_FLAGS.contains(name));
+                    flag = Some(name).filter(|name| {
+                        *name == USER_FLAG
+                            || SECRET_FLAGS.contains(name)
+                            || URL_FLAGS.contains(name)
+                    });
                     arg.clone()
                 }
             }
@@ -57,6 +65,8 @@ mod tests {
             "root:p3",
             "--discovery-user=root",
             "--discovery-token=p4",
+            "--backup-proxy",
+            "root:p7@a:1",
             "--name=m1",
             "--initial-cluster=m1=http://root:p5@a:1,m2=http://b:1",
             "--listen-client-urls",
@@ -74,6 +84,8 @@ mod tests {
                 "root:***",
                 "--discovery-user=root",
                 "--discovery-token=***",
+                "--backup-proxy",
+                "***@a:1",
                 "--name=m1",
                 "--initial-cluster=m1=http://***@a:1,m2=http://b:1",
                 "--listen-client-urls",

@@ -45,6 +45,16 @@ pub enum Error {
     /// No history has the requested revision or time.
     #[error("the archive does not have that moment")]
     NotCovered,
+    /// The entries around the requested time were archived by a member that has started after them.
+    #[error(
+        "that time had one of the revisions {first} to {last}; they were archived after a restart, without their times"
+    )]
+    TimeUnknown {
+        /// Lowest possible revision.
+        first: i64,
+        /// Highest possible revision.
+        last: i64,
+    },
     /// Several histories have the requested moment. The texts are their selectors.
     #[error("several timelines have that moment: {}", .0.join(", "))]
     Ambiguous(Vec<String>),

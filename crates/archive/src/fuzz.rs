@@ -72,11 +72,12 @@ fn draw_segment(random: &mut SplitMix64) -> (SegmentBuilder, Vec<CommittedEntry>
         entries.push(CommittedEntry { entry, digest });
         builder.push(&entries[entries.len() - 1]);
         if random.one_in(2) {
-            builder.mark(TimeMark {
+            let mark = TimeMark {
                 index,
                 revision: index.cast_signed(),
                 time_ms: random.below(9),
-            });
+            };
+            builder.mark(mark, random.one_in(4));
         }
     }
     (builder, entries)

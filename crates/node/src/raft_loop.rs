@@ -377,7 +377,10 @@ impl<O: ReplySink> RaftLoop<O> {
                 Err(why) => return Some(ExitReason::Fatal(why)),
                 Ok(Some(synced)) => self.member.handle_synced(&synced),
                 Ok(None) => {
-                    times::record(&self.member);
+                    // Until it is ready, the member applies entries from before its start.
+                    if self.on_ready.is_none() {
+                        times::record(&self.member);
+                    }
                     self.feeds.deliver_replies(&mut self.member);
                     return None;
                 }

@@ -168,6 +168,10 @@ impl Source for MemberSource<'_> {
             .collect()
     }
 
+    fn first_mark_index(&self) -> Option<u64> {
+        Some(self.started)
+    }
+
     fn keep_from(&mut self, index: u64) {
         *self.kept = index;
     }

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | entry | 1: the value 1. 1: entry type. 8: term. 8: running digest after it, 0 if unknown. 4: size of the data. The data |
 //! | mark | 1: the value 2. 8: revision after the entry before it. 8: time at which that was applied, in milliseconds since 1970 |
+//! | late mark | 1: the value 3, and the fields of a mark. The entries since the mark before it were applied at an unknown earlier time |
 use bytes::{Buf as _, BufMut as _, Bytes};
 use quorate_core::{CommittedEntry, TimeMark};
 use quorate_wal::Entry;
@@ -17,6 +18,7 @@ use crate::Fault;
 pub(crate) const CONTENT_BYTES_MAX: u64 = 320 << 20;
 const ENTRY: u8 = 1;
 const MARK: u8 = 2;
+const LATE_MARK: u8 = 3;
 
 /// A segment that is being filled.
 pub(crate) struct SegmentBuilder {
@@ -31,6 +33,8 @@ pub(crate) struct Segment {
     pub(crate) entries: Vec<CommittedEntry>,
     /// **Invariant:** indexes and times ascend.
     pub(crate) marks: Vec<TimeMark>,
+    /// Indexes of the late ones among them.
+    pub(crate) late: Vec<u64>,
 }
 
 impl SegmentBuilder {
@@ -57,11 +61,11 @@ impl SegmentBuilder {
     }
 
     /// Adds the mark of the last entry. Its time is raised to that of the mark before it.
-    pub(crate) fn mark(&mut self, mark: TimeMark) {
+    pub(crate) fn mark(&mut self, mark: TimeMark, is_late: bool) {
         assert_eq!(mark.index, self.end.position.index, "of the last entry");
         self.end.revision = mark.revision;
         self.end.time_ms = self.end.time_ms.max(mark.time_ms);
-        self.content.put_u8(MARK);
+        self.content.put_u8(if is_late { LATE_MARK } else { MARK });
         self.content.put_i64_le(self.end.revision);
         self.content.put_u64_le(self.end.time_ms);
     }
@@ -113,7 +117,7 @@ impl Segment {
                 *position = position.after(&entry);
                 self.entries.push(CommittedEntry { entry, digest });
             }
-            MARK => {
+            kind @ (MARK | LATE_MARK) => {
                 let mark = TimeMark {
                     index: self.entries.last()?.entry.index,
                     revision: content.try_get_i64_le().ok()?,
@@ -122,6 +126,7 @@ impl Segment {
                 let last = self.marks.last().copied().unwrap_or_default();
                 (last.index < mark.index && last.time_ms <= mark.time_ms).then_some(())?;
                 self.marks.push(mark);
+                self.late.extend((kind == LATE_MARK).then_some(mark.index));
             }
             _ => return None,
         }

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use quorate_core::TimeMark;
 
+use crate::format::segment::Segment;
 use crate::{Archive, BaseName, Catalog, Checkpoint, Error, History, Position, TimelineId};
 
 /// A requested moment.
@@ -150,13 +151,25 @@ fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Result<TimeMar
     let segments = history.segments_after(base.position.index);
     let first_later = segments.iter().position(|(s, _)| s.end.time_ms > time_ms);
     let count = first_later.map_or(segments.len(), |at| at + 1);
+    let (mut found, mut next) = (mark_of(base), None);
     for (name, _) in segments[..count].iter().rev() {
-        let marks = archive.read_segment(history.timeline, *name)?.marks;
+        let Segment { marks, late, .. } = archive.read_segment(history.timeline, *name)?;
+        let later = marks.iter().find(|mark| mark.time_ms > time_ms);
+        next = later
+            .map(|mark| (*mark, late.contains(&mark.index)))
+            .or(next);
         if let Some(mark) = marks.iter().rfind(|mark| mark.time_ms <= time_ms) {
-            return Ok(*mark);
+            found = *mark;
+            break;
         }
     }
-    Ok(mark_of(base))
+    match next {
+        Some((late, true)) if late.revision > found.revision => Err(Error::TimeUnknown {
+            first: found.revision,
+            last: late.revision,
+        }),
+        _ => Ok(found),
+    }
 }
 
 fn mark_of(checkpoint: Checkpoint) -> TimeMark {

@@ -51,12 +51,12 @@ impl Session {
         }
         let marks = source.marks_after(self.filled_index());
         let last = last.or(marks.last().map(|mark| mark.index)).unwrap_or(0);
-        let mut marks = marks.into_iter().peekable();
+        let (mut marks, late) = (marks.into_iter().peekable(), source.first_mark_index());
         while self.filled_index() < last {
             for entry in source.read(self.filled_index() + 1..=last)? {
                 self.builder.push(&entry);
                 if let Some(mark) = marks.next_if(|mark| mark.index == entry.entry.index) {
-                    self.builder.mark(mark);
+                    self.builder.mark(mark, late == Some(mark.index));
                 }
                 if self.builder.content().len() >= segment_bytes {
                     return Ok(true);

@@ -21,6 +21,9 @@ pub trait Source {
     /// Returns the marks of the entries after an index, the oldest first.
     fn marks_after(&self, index: u64) -> Vec<TimeMark>;
 
+    /// Returns the index of the first mark. The member does not know when the entries up to it were applied.
+    fn first_mark_index(&self) -> Option<u64>;
+
     /// Keeps the log from this entry on, as far as its limit allows.
     fn keep_from(&mut self, index: u64);
 

@@ -7,7 +7,7 @@
 //! | differs, lies beyond the log, or has left it otherwise | tries an older timeline, and in the end begins a new one |
 use crate::format::{is_distinctive, mix};
 use crate::{
-    Archive, BaseName, Checkpoint, Error, Name, Position, Source, SourceError, Timeline,
+    Archive, BaseName, Checkpoint, Error, Name, Notice, Position, Source, SourceError, Timeline,
     TimelineCatalog, TimelineId,
 };
 
@@ -42,12 +42,14 @@ pub(super) fn find_start(
     cluster_id: u64,
     known: Option<TimelineId>,
     may_search: bool,
+    notices: &mut Vec<Notice>,
 ) -> Result<Start, Error> {
     let known = known.map(|id| Timeline { cluster_id, id });
     let mut timelines = archive.timelines_of(cluster_id)?;
     let newest = timelines.last().map_or(0, |timeline| timeline.id.0);
     timelines.retain(|timeline| may_search && Some(*timeline) != known);
     timelines.extend(known);
+    let mut unproved = None;
     for timeline in timelines.into_iter().rev().take(TIMELINES_MAX) {
         let is_known = Some(timeline) == known;
         let tail = match read_tail(archive, timeline)? {
@@ -61,13 +63,15 @@ pub(super) fn find_start(
         match is_in_log(source, tail.end) {
             Ok(true) => return Ok(Start::Append(timeline, tail)),
             Err(SourceError::Gone) if is_known => return Ok(Start::Base(timeline, Some(tail))),
-            Ok(false) | Err(SourceError::Gone) => {}
+            Err(SourceError::Gone) => unproved = unproved.or(Some((timeline, tail.end))),
+            Ok(false) => {}
             Err(error) => return Err(error.into()),
         }
     }
     // A new timeline sorts after all others, whatever the clocks say.
     let seconds = (source.time_ms() / 1_000).max((newest >> 32) + 1);
     let id = TimelineId(seconds << 32 | archive.random()? >> 32);
+    notices.extend(unproved.map(|(timeline, end)| Notice::Unproved(timeline, end)));
     Ok(Start::Base(Timeline { cluster_id, id }, None))
 }
 

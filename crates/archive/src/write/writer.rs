@@ -54,6 +54,8 @@ pub struct Archived {
 pub enum Notice {
     /// The member appends to a timeline after this entry.
     Continued(Timeline, Checkpoint),
+    /// The log no longer has the last entry of a timeline, so a new timeline begins after a gap.
+    Unproved(Timeline, Checkpoint),
     /// A base is stored.
     Base(Timeline, BaseName),
     /// So many objects have expired, and are deleted.
@@ -245,7 +247,14 @@ impl Writer {
         source: &mut dyn Source,
     ) -> Result<Option<BaseJob>, Error> {
         let (archive, cluster_id) = (&self.archive, self.options.cluster_id);
-        let start = find_start(archive, source, cluster_id, self.known, self.may_search)?;
+        let start = find_start(
+            archive,
+            source,
+            cluster_id,
+            self.known,
+            self.may_search,
+            &mut self.notices,
+        )?;
         self.due.base_check = now_ms + BASE_CHECK_MS;
         let (timeline, tail) = match start {
             Start::Base(timeline, tail) => (timeline, tail),

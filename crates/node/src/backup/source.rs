@@ -96,6 +96,11 @@ impl Source for MemberSource {
         self.handles.view.applied_times().after(index).collect()
     }
 
+    fn first_mark_index(&self) -> Option<u64> {
+        let first = self.handles.view.applied_times().after(0).next();
+        first.map(|mark| mark.index)
+    }
+
     fn keep_from(&mut self, index: u64) {
         if let Some(kept) = &mut self.kept {
             kept.keep_from(index);

@@ -121,6 +121,14 @@ impl WriterThread {
             Notice::Continued(timeline, end) => {
                 tracing::info!(timeline = %timeline.id, revision = end.revision, "continuing the archive");
             }
+            Notice::Unproved(timeline, end) => {
+                self.shared.state.lock().gaps += 1;
+                tracing::warn!(
+                    timeline = %timeline.id,
+                    "after-revision" = end.revision,
+                    "the archive has a gap: the log no longer reaches back to this timeline, so a new one begins"
+                );
+            }
             Notice::Base(timeline, base) if base.closes_gap() => {
                 self.shared.state.lock().gaps += 1;
                 tracing::warn!(

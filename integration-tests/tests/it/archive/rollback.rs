@@ -80,6 +80,37 @@ fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
     ctl("rol list").unwrap();
 }
 
+#[test]
+fn a_time_whose_revision_is_not_known_is_refused() {
+    let site = Site::in_directory();
+    let member = site.member(&[]);
+    let mut server = member.start().unwrap();
+    site.wait_archived(1);
+    server.terminate().unwrap();
+    let plain = ServerSetup::new(&Binary::quorate().unwrap())
+        .unwrap()
+        .with_data_dir(&member.data_dir());
+    let ctl = |line: &str| site.ctl(&plain.endpoint(), line);
+    let mut server = plain.start().unwrap();
+    ctl("put /a good").unwrap();
+    let moment = Instant::now();
+    sleep(Duration::from_secs(2));
+    ctl("put /a bad").unwrap();
+    server.terminate().unwrap();
+    let time = || format!("--to-time {}ms~ago", moment.elapsed().as_millis() - 1_000);
+
+    let mut server = plain.start().unwrap();
+    let refused = ctl(&format!("rollback / --yes {}", time())).unwrap_err();
+    assert!(refused.contains("one of the revisions 1 to 3"), "{refused}");
+    server.terminate().unwrap();
+    let _server = member.start().unwrap();
+    site.wait_archived(3);
+    let refused = site
+        .backup(&format!("restore out.db {}", time()))
+        .unwrap_err();
+    assert!(refused.contains("one of the revisions 1 to 3"), "{refused}");
+}
+
 /// Changes a key while the command waits for the answer to its question.
 fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
     let (site, member) = (Site::in_directory(), ServerSetup::new(binary).unwrap());

@@ -114,7 +114,7 @@ fn write_snapshot(
         print(understood(time_ms, plan.revision, applied_ms).as_bytes());
     }
     let replay = opened.replay(&plan, dir)?;
-    let (revision, keys) = (replay.revision(), replay.stores().kv.reader().keys_total());
+    let revision = replay.revision();
     let (timeline, end) = (plan.history.timeline.id, plan.history.end());
     let failed = |error: io::Error| Failure::error(format!("cannot write the snapshot: {error}"));
     let file = OpenOptions::new()
@@ -132,7 +132,7 @@ fn write_snapshot(
         .and_then(|file| file.sync_all())
         .map_err(failed)?;
     let mut summary = format!(
-        "Restored revision {revision} with {keys} keys from timeline {timeline}, which ends with revision {} at {}\n",
+        "Restored revision {revision} from timeline {timeline}, which ends with revision {} at {}\n",
         end.revision,
         moment::format(end.time_ms),
     );

@@ -132,6 +132,7 @@ impl Opened {
                 Error::MissingEntries { .. } => {
                     "; choose a revision before that with --to-revision"
                 }
+                Error::TimeUnknown { .. } => "; choose one with --to-revision",
                 Error::NotCovered | Error::NoTimeline(_) => "",
                 error => return failure(error),
             };

@@ -91,13 +91,14 @@ async fn find_old_state<'a>(
     target: Target,
     location: Option<Location>,
 ) -> Outcome<(i64, Origin<'a>)> {
-    let cluster_id = header(s, prefix).await?.cluster_id;
+    let now = header(s, prefix).await?;
+    let cluster_id = now.cluster_id;
     // A named timeline may be another history than the cluster's.
     let is_own = !s.flags.is_given("timeline");
     let revision = match target {
         Target::Revision(revision) => Some(revision),
         Target::Time(time_ms) if is_own => {
-            revision_at(s, time_ms, location.clone(), cluster_id).await?
+            revision_at(s, time_ms, location.clone(), (cluster_id, now.revision)).await?
         }
         _ => None,
     };
@@ -129,7 +130,7 @@ async fn revision_at(
     s: &Connected,
     time_ms: u64,
     location: Option<Location>,
-    cluster_id: u64,
+    (cluster_id, current): (u64, i64),
 ) -> Outcome<Option<i64>> {
     let found = match (ask_member(s, time_ms).await, location) {
         (None, Some(location)) => {
@@ -139,6 +140,14 @@ async fn revision_at(
                 }
                 let plan = opened.plan(Target::Time(time_ms), Some(cluster_id))?;
                 let is_live = plan.is_newest && plan.history.timeline.cluster_id == cluster_id;
+                let end = plan.history.end();
+                if is_live && time_ms > end.time_ms && current > end.revision {
+                    return Err(Failure::error(format!(
+                        "that time had one of the revisions {} to {current}, and the archive does not reach it yet; \
+                         try again, or choose one with --to-revision",
+                        end.revision
+                    )));
+                }
                 Ok(plan
                     .time_ms
                     .filter(|_| is_live)

@@ -105,8 +105,10 @@ impl Source for MemberSource {
         if let Some(kept) = &mut self.kept {
             kept.keep_from(index);
         }
-        self.reader = None;
-        self.ahead.clear();
+        // A new reader searches all files of the log, so one that is still of use stays.
+        if self.reader.take_if(|(_, next)| *next < index).is_some() {
+            self.ahead.clear();
+        }
     }
 
     fn snapshot(&mut self) -> Result<Snapshot, SourceError> {

@@ -1,10 +1,12 @@
 //! Measures the continuous backup, with an archive in a directory: its cost against the same cluster without it, the writes that
-//! are lost with all members, and the time of a restore.
+//! are lost with all members or with the writer, its requests, and the time of a restore.
 //!
 //! ```text
-//! compare_archive --server quorate --quorate PATH --quoratectl PATH [--only cost|restore] [--rounds 3] [--scale 1.0]
+//! compare_archive --server quorate --quorate PATH --quoratectl PATH [--only cost|takeover|restore] [--rounds 3] [--scale 1.0]
 //! ```
 #![expect(clippy::print_stdout, reason = "a tool for a terminal")]
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
@@ -19,6 +21,8 @@ const PUTS_PER_SECOND: u64 = 2_000;
 const BASE_KEYS: u64 = 1_900_000;
 const ENTRIES: u64 = 3_600_000;
 const QUOTA: &str = "--quota-backend-bytes=8000000000";
+/// Default of `--backup-interval`.
+const INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest time until the archive has a revision.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -36,6 +40,9 @@ fn main() -> Outcome<()> {
         let cpu = median(rounds.iter().map(|(without, with)| with.0 / without.0));
         let p99 = median(rounds.iter().map(|(without, with)| with.1 / without.1));
         println!("with / without the backup: CPU {cpu:.2}, p99 {p99:.2}");
+    }
+    if settings.wants("takeover") {
+        takeover(&settings)?;
     }
     if settings.wants("restore") {
         restore(&settings)?;
@@ -82,6 +89,66 @@ fn steady_load(settings: &Settings, has_backup: bool) -> Outcome<(f64, f64)> {
         );
     }
     Ok((cpu_s, p99_ms))
+}
+
+/// Counts the requests while idle and under load. Then kills the writer just before an upload, and waits for the next one.
+fn takeover(settings: &Settings) -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = start(settings, 3, &[&format!("--backup-url={}", url(dir.path()))])?;
+    wait_archived(settings, dir.path(), 1)?;
+    sleep(2 * INTERVAL);
+    let requests_per_day = |cluster: &Cluster| -> Outcome<f64> {
+        let sum = || {
+            (0..3)
+                .map(|place| metric(cluster, place, "requests_total"))
+                .sum::<Outcome<f64>>()
+        };
+        let before = sum()?;
+        sleep(4 * INTERVAL);
+        Ok((sum()? - before) * 86_400.0 / (4 * INTERVAL).as_secs_f64())
+    };
+    let idle = requests_per_day(&cluster)?;
+    let load = Load::new(
+        Requests::puts("key", 100_000, 256),
+        Pace::Rate(PUTS_PER_SECOND),
+        4,
+    );
+    let _load = load.start(&cluster.member(cluster.wait_leader()?).endpoint());
+    wait_archived(settings, dir.path(), 2)?;
+    let busy = requests_per_day(&cluster)?;
+    println!("requests per day: {idle:.0} while idle, {busy:.0} under load");
+    let writer = (0..3).find(|place| metric(&cluster, *place, "writer").is_ok_and(|is| is > 0.0));
+    wait_archived(
+        settings,
+        dir.path(),
+        archived_revision(settings, dir.path())? + 1,
+    )?;
+    let uploaded = Instant::now();
+    sleep(INTERVAL - 3 * POLL_INTERVAL);
+    cluster.kill(writer.ok_or("no member writes")?)?;
+    wait_archived(
+        settings,
+        dir.path(),
+        archived_revision(settings, dir.path())? + 1,
+    )?;
+    println!(
+        "without an upload across a change of the writer: {:.1?}",
+        uploaded.elapsed()
+    );
+    Ok(())
+}
+
+/// Returns the value of `quorate_backup_NAME`.
+fn metric(cluster: &Cluster, place: usize, name: &str) -> Outcome<f64> {
+    let (mut stream, mut text) = (
+        TcpStream::connect(cluster.member(place).endpoint())?,
+        String::new(),
+    );
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+    stream.read_to_string(&mut text)?;
+    let prefix = format!("quorate_backup_{name} ");
+    let value = text.lines().find_map(|line| line.strip_prefix(&prefix));
+    Ok(value.ok_or("the metric is missing")?.parse()?)
 }
 
 fn restore(settings: &Settings) -> Outcome<()> {

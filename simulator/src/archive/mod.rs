@@ -4,7 +4,7 @@
 //! |---|---|
 //! | restores are exact | each restore, at any time and also of a damaged archive, has the state of one history at the requested moment, or is refused |
 //! | the archive catches up | after the faults, one member of each cluster writes, and its newest state can be restored |
-//! | the archive is sound | unless objects were damaged, `verify` finds no problem |
+//! | the archive is sound | unless objects were damaged, `verify` finds no problem but for entries before a base that was given up |
 //! | retention keeps its window | a time in the window that could be restored still can |
 //! | damage is named | `verify` names an object that was changed |
 mod cluster;

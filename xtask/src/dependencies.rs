@@ -23,6 +23,7 @@ const MANIFESTS: &[&str] = &[
 /// Licences that a dependency may have, by their SPDX names. All of them allow what Apache-2.0 allows.
 const LICENSES: &[&str] = &[
     "Apache-2.0",
+    "BSD-2-Clause",
     "BSD-3-Clause",
     "ISC",
     "MIT",

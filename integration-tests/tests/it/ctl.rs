@@ -10,6 +10,7 @@ mod connections;
 mod locks;
 mod offline;
 mod program;
+mod shell;
 mod streams;
 mod utilities;
 

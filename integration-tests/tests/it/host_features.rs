@@ -227,3 +227,25 @@ fn memory_limit_comes_from_the_flag_or_else_from_the_environment() {
         assert!(log.contains(&expected), "{log}");
     }
 }
+
+#[test]
+fn background_threads_yield_to_a_process_of_any_priority() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, _) = serving(dir.path(), "exec nice -n 5", "--name=default");
+    let nice = |task: &Path| -> Option<i32> {
+        let stat = fs::read_to_string(task.join("stat")).ok()?;
+        stat.rsplit_once(") ")?.1.split(' ').nth(16)?.parse().ok()
+    };
+    let process = Path::new("/proc").join(server.0.id().to_string());
+    let expected = (nice(&process).unwrap() + 10).min(19);
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let tasks = fs::read_dir(process.join("task")).unwrap();
+        let highest = tasks.filter_map(|task| nice(&task.ok()?.path())).max();
+        if highest == Some(expected) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{highest:?}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}

@@ -32,6 +32,7 @@ mod proxy_watch;
 mod quota;
 mod raw_requests;
 mod replay;
+mod resources;
 mod rotation;
 mod server_log;
 mod snapshots;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place};
-use quorate_integration_tests::{Binary, Client};
+use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, MemberAddRequest, MemberAddResponse, MemberRemoveRequest,
@@ -376,4 +376,34 @@ fn membership_change_survives_removal_of_leader() {
         assert_eq!(added.members.len(), 3);
         assert!(added.member.unwrap().is_learner);
     });
+}
+
+#[test]
+fn settings_of_older_versions_of_etcd_work_with_a_warning() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap())
+        .unwrap()
+        .with_variables(&[("ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME".into(), "3m".into())])
+        // kubeadm writes the first two.
+        .with_args(&[
+            "--experimental-initial-corrupt-check=true",
+            "--experimental-watch-progress-notify-interval=5s",
+            "--proxy=off",
+        ]);
+    let _server = setup.start().unwrap();
+    let log = setup.log();
+    for setting in [
+        r#""initial-corrupt-check":true"#,
+        r#""corrupt-check-time-interval":"3m0s""#,
+    ] {
+        assert!(log.contains(setting), "{log}");
+    }
+    let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("\"warn\"")));
+    for name in [
+        "--watch-progress-notify-interval",
+        "ETCD_CORRUPT_CHECK_TIME",
+        "--proxy",
+    ] {
+        let count = warnings.iter().filter(|line| line.contains(name)).count();
+        assert_eq!(count, 1, "{name} in {warnings:#?}");
+    }
 }

@@ -75,6 +75,10 @@ impl Proxy {
         }
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     pub(crate) async fn client(&self) -> Client {
         Client::connect(&self.endpoint).await.unwrap()
     }

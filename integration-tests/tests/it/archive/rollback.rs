@@ -111,6 +111,33 @@ fn a_time_whose_revision_is_not_known_is_refused() {
     assert!(refused.contains("one of the revisions 1 to 3"), "{refused}");
 }
 
+#[test]
+fn the_archive_of_another_cluster_is_read_only_if_its_timeline_is_named() {
+    let site = Site::in_directory();
+    let other = site.member(&[]);
+    let mut server = other.start().unwrap();
+    site.wait_archived(1);
+    site.ctl(&other.endpoint(), "put /a other").unwrap();
+    server.terminate().unwrap();
+    let status = site.backup("status").unwrap();
+    let timeline = status.split(' ').nth(1).unwrap();
+
+    let own = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let _server = own.start().unwrap();
+    let ctl = |line: &str| site.ctl(&own.endpoint(), line);
+    for line in ["put /a 1", "put /a 2", "compaction 3"] {
+        ctl(line).unwrap();
+    }
+    let refused = ctl("rollback / --yes --to-revision 2").unwrap_err();
+    assert!(refused.contains("another cluster id"), "{refused}");
+    assert!(!refused.contains("retrying"), "{refused}");
+    let named = |moment| ctl(&format!("rollback / --yes --timeline {timeline} {moment}"));
+    let refused = named("--to-time 1ms~ago").unwrap_err();
+    assert!(refused.contains("ends before that time"), "{refused}");
+    named("--to-revision 2").unwrap();
+    assert_eq!(ctl("get /a").unwrap(), "/a\nother\n");
+}
+
 /// Changes a key while the command waits for the answer to its question.
 fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
     let (site, member) = (Site::in_directory(), ServerSetup::new(binary).unwrap());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_archive::{
-    Archive, Catalog, Error, Plan, Replay, ReplayOptions, Scope, Selector, Stage, Target,
+    Archive, Catalog, Error, Plan, Replay, ReplayOptions, Scope, Selector, Stage, Target, Timeline,
 };
 use quorate_bucket::Settings;
 use quorate_core::{ApplyError, humanized};
@@ -68,27 +68,20 @@ impl Location {
         Ok(Some(location).filter(|location| !location.settings.url.is_empty()))
     }
 
-    /// Lists the archive, and runs `work` on a thread that may block and apply entries.
-    pub(in crate::run) async fn read<T: Send + 'static>(
+    /// Lists the archive.
+    pub(in crate::run) async fn open(self) -> Outcome<Arc<Opened>> {
+        on_thread(|| self.list().map(Arc::new)).await
+    }
+
+    /// Lists the archive, and runs `work` as [`Opened::read`] does.
+    pub(super) async fn read<T: Send + 'static>(
         self,
         work: impl FnOnce(&Opened) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
-        let (sender, result) = tokio::sync::oneshot::channel();
-        let run = move || {
-            sender
-                .send(self.open().and_then(|opened| work(&opened)))
-                .is_ok()
-        };
-        let thread = std::thread::Builder::new()
-            .stack_size(TXN_STACK_BYTES)
-            .spawn(run);
-        thread.map_err(|error| Failure::error(error.to_string()))?;
-        let result = result.await;
-        show_progress("");
-        result.map_err(|_| Failure::error("the reader of the archive has failed"))?
+        self.open().await?.read(work).await
     }
 
-    fn open(self) -> Outcome<Opened> {
+    fn list(self) -> Outcome<Opened> {
         let opened = self.settings.open(&|name| std::env::var(name).ok());
         let (archive, _) = opened.map_err(|error| Failure::bad_args(error.to_string()))?;
         show_progress("listing the archive");
@@ -111,48 +104,46 @@ impl Location {
 }
 
 impl Opened {
-    /// Finds a moment, preferably in a history of this cluster. A failure lists what the archive has.
+    /// Runs `work` on a thread that may block and apply entries.
+    pub(in crate::run) async fn read<T: Send + 'static>(
+        self: Arc<Self>,
+        work: impl FnOnce(&Self) -> Outcome<T> + Send + 'static,
+    ) -> Outcome<T> {
+        on_thread(move || work(&self)).await
+    }
+
+    /// Finds a moment in the named timeline, or else only in those of `cluster_id`. A failure lists what the archive has.
     pub(in crate::run) fn plan(
         &self,
         target: Target,
         cluster_id: Option<u64>,
     ) -> Outcome<Plan<'_>> {
         let selector = self.selector;
-        let plan = self.catalog.plan(
-            &self.archive,
-            target,
-            Scope {
-                selector,
-                cluster_id,
-            },
-        );
-        plan.map_err(|error| {
-            let hint = match error {
-                Error::Ambiguous(_) => "; choose one with --timeline",
-                Error::MissingEntries { .. } => {
-                    "; choose a revision before that with --to-revision"
-                }
-                Error::TimeUnknown { .. } => "; choose one with --to-revision",
-                Error::NotCovered | Error::NoTimeline(_) => "",
-                error => return failure(error),
-            };
-            print_error(String::from_utf8_lossy(&listing::table(self)).trim_end());
-            Failure::error(format!("{error}{hint}"))
-        })
-    }
-
-    /// Returns true if a history of a cluster has a moment.
-    pub(in crate::run) fn has(&self, target: Target, cluster_id: u64) -> bool {
-        let (selector, cluster_id) = (self.selector, Some(cluster_id));
-        let plan = self.catalog.plan(
-            &self.archive,
-            target,
-            Scope {
-                selector,
-                cluster_id,
-            },
-        );
-        !matches!(plan, Err(Error::NotCovered))
+        let cluster_id = cluster_id.filter(|_| selector.is_none());
+        let is_foreign =
+            |timeline: Timeline| cluster_id.is_some_and(|id| id != timeline.cluster_id);
+        let mut timelines = self.catalog.timelines.iter().map(|t| t.timeline);
+        let scope = Scope {
+            selector,
+            cluster_id,
+        };
+        let error = match self.catalog.plan(&self.archive, target, scope) {
+            Ok(plan) if is_foreign(plan.history.timeline) => Error::NotCovered,
+            Ok(plan) => return Ok(plan),
+            Err(error) => error,
+        };
+        let hint = match error {
+            Error::Ambiguous(_) => "; choose one with --timeline",
+            Error::MissingEntries { .. } => "; choose a revision before that with --to-revision",
+            Error::TimeUnknown { .. } => "; choose one with --to-revision",
+            Error::NotCovered if timelines.any(is_foreign) => {
+                " for this cluster; name a timeline of another cluster id with --timeline"
+            }
+            Error::NotCovered | Error::NoTimeline(_) => "",
+            error => return Err(failure(error)),
+        };
+        print_error(String::from_utf8_lossy(&listing::table(self)).trim_end());
+        Err(Failure::error(format!("{error}{hint}")))
     }
 
     /// Builds the state of a plan, with temporary files in `dir`.
@@ -179,6 +170,18 @@ impl Opened {
             on_progress,
         }
     }
+}
+
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Outcome<T> + Send + 'static,
+) -> Outcome<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().stack_size(TXN_STACK_BYTES);
+    (thread.spawn(move || sender.send(work()).is_ok()))
+        .map_err(|error| Failure::error(error.to_string()))?;
+    let result = result.await;
+    show_progress("");
+    result.map_err(|_| Failure::error("the reader of the archive has failed"))?
 }
 
 /// Returns the line that says how a time was understood.

@@ -1,5 +1,6 @@
 //! Tests of the continuous backup and of `rollback`, with an archive in a directory.
 
+mod outages;
 mod rollback;
 mod s3;
 
@@ -9,12 +10,10 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::{Binary, Server, ServerSetup};
 use tempfile::TempDir;
 
 use crate::backups::quoratectl;
-use crate::machine::share_machine;
 
 const FAST: &str = "--backup-interval=200ms";
 
@@ -297,48 +296,5 @@ fn a_single_member_starts_from_the_archive_again_and_again() {
         server.terminate().unwrap();
         fs::remove_dir_all(member.data_dir()).unwrap();
     }
-    site.backup("verify").unwrap();
-}
-
-#[test]
-fn a_store_that_fails_is_reported_and_loses_nothing() {
-    let site = Site::in_directory();
-    let member = site.member(&[]);
-    let _server = member.start().unwrap();
-    let ctl = |line: &str| site.ctl(&member.endpoint(), line).unwrap();
-    site.wait_archived(1);
-    fs::rename(site.path("archive"), site.path("away")).unwrap();
-    fs::write(site.path("archive"), "").unwrap();
-    ctl("put /a 1");
-    wait_for("the backup fails", || ctl("endpoint status -w json"));
-    assert!(member.log().contains("Not a directory"));
-    ctl("put /a 2");
-    fs::remove_file(site.path("archive")).unwrap();
-    std::os::unix::fs::symlink(site.path("away"), site.path("archive")).unwrap();
-    site.wait_archived(3);
-    site.backup("verify").unwrap();
-}
-
-#[test]
-fn another_member_continues_the_timeline_of_a_killed_writer() {
-    let _turn = share_machine();
-    let site = Site::in_directory();
-    let url = format!("--backup-url={}", site.url);
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[&url, FAST]);
-    let mut cluster = Cluster::start(&setup).unwrap();
-    site.wait_archived(1);
-    let has_written = |place: &_| {
-        fs::read_to_string(cluster.member(*place).log_path())
-            .unwrap()
-            .contains("stored a base")
-    };
-    let find_writer = || cluster.places().into_iter().find(has_written);
-    wait_for("Some", || format!("{:?}", find_writer()));
-    let writer = find_writer().unwrap();
-    cluster.kill(writer).unwrap();
-    let endpoint = cluster.member(cluster.wait_leader().unwrap()).endpoint();
-    site.ctl(&endpoint, "put /a 1").unwrap();
-    site.wait_archived(2);
-    assert_eq!(site.files("bases").len(), 1);
     site.backup("verify").unwrap();
 }

@@ -4,8 +4,9 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::{env, fs};
 
-use quorate_integration_tests::{Authority, Binary, free_port};
+use quorate_integration_tests::{Authority, Binary, ServerSetup, free_port};
 
+use super::outages::put_mebibytes;
 use super::{Site, restore_before_deletion, wait_for};
 
 const SECRET: &str = "secret-of-the-test";
@@ -125,4 +126,26 @@ fn old_objects_expire_and_a_timeline_is_deleted() {
     site.backup(&format!("delete --timeline {timeline} --yes"))
         .unwrap();
     assert!(site.backup("list").unwrap_err().contains("has no archive"));
+}
+
+#[test]
+#[ignore = "needs MinIO"]
+fn a_large_base_is_uploaded_in_parts() {
+    let (_minio, site) = start_minio(false);
+    let plain = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let mut server = plain.start().unwrap();
+    put_mebibytes(&plain.endpoint(), 40);
+    let hash = site.ctl(&plain.endpoint(), "endpoint hashkv").unwrap();
+    server.terminate().unwrap();
+    let member = site.member(&[]).with_data_dir(&plain.data_dir());
+    let _server = member.start().unwrap();
+    site.wait_archived(41);
+    let verified = site.backup("verify").unwrap();
+    let hash = hash.split(", ").nth(1).unwrap();
+    assert!(verified.contains(hash), "{hash} in {verified}");
+    // MinIO keeps each part in a file.
+    let found = Command::new("find")
+        .args([&site.path("data/bucket"), "-name", "part.3"])
+        .output();
+    assert!(!found.unwrap().stdout.is_empty());
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | restores are exact | each restore, at any time and also of a damaged archive, has the state of one history at the requested moment, or is refused |
 //! | the archive catches up | after the faults, one member of each cluster writes, and its newest state can be restored |
-//! | the archive is sound | unless objects were damaged, `verify` finds no problem but for entries before a base that was given up |
+//! | the archive is sound | unless objects were damaged, `verify` finds no problem but for a gap whose base was given up |
 //! | retention keeps its window | a time in the window that could be restored still can |
 //! | damage is named | `verify` names an object that was changed |
 mod cluster;
@@ -47,6 +47,15 @@ struct Run {
     disk: Arc<dyn Disk>,
     /// Times that could be restored, each with its timeline.
     restorable: Vec<(u64, Selector)>,
+}
+
+#[derive(Debug)]
+struct Restored {
+    /// Index of the last entry.
+    index: u64,
+    state: State,
+    /// Time at which its history ends in the archive.
+    end_ms: u64,
 }
 
 /// Runs one seed.
@@ -185,7 +194,7 @@ impl Run {
                 Target::Revision(last.state.revision)
             };
             match self.restore(target, Some(selector)) {
-                Ok((_, state)) if state == last.state || self.clusters.len() > 1 => {}
+                Ok(Restored { state, .. }) if state == last.state || self.clusters.len() > 1 => {}
                 Err(Error::Ambiguous(_) | Error::NoTimeline(_)) if self.clusters.len() > 1 => {}
                 other => return failed(format!("cluster {number}: {other:?}")),
             }
@@ -193,7 +202,7 @@ impl Run {
         Ok(())
     }
 
-    fn restore(&self, target: Target, selector: Option<Selector>) -> Result<(u64, State), Error> {
+    fn restore(&self, target: Target, selector: Option<Selector>) -> Result<Restored, Error> {
         let catalog = Catalog::load(&self.archive)?;
         let plan = catalog.plan(
             &self.archive,
@@ -204,7 +213,11 @@ impl Run {
             },
         )?;
         let replay = Replay::run(&self.archive, &plan, self.replay_options())?;
-        Ok((replay.index(), State::of(replay.stores())))
+        Ok(Restored {
+            index: replay.index(),
+            state: State::of(replay.stores()),
+            end_ms: plan.history.end().time_ms,
+        })
     }
 
     fn replay_options(&self) -> ReplayOptions<'_> {
@@ -236,7 +249,12 @@ impl Run {
             ),
             _ => Target::Time(self.now_ms - self.random.below(self.now_ms.min(20_000))),
         };
-        let Ok((index, state)) = self.restore(target, selector) else {
+        let Ok(Restored {
+            index,
+            state,
+            end_ms,
+        }) = self.restore(target, selector)
+        else {
             return Ok(());
         };
         if let (Target::Time(time_ms), Some(selector)) = (target, selector) {
@@ -253,7 +271,12 @@ impl Run {
             step.is_some_and(|step| match target {
                 Target::Latest => true,
                 Target::Revision(revision) => state.revision == revision,
-                Target::Time(time_ms) => step.time_ms <= time_ms,
+                Target::Time(time_ms) => {
+                    let steps = &cluster.history.steps;
+                    let last = steps.iter().rfind(|step| step.time_ms <= time_ms);
+                    let is_last = last.is_some_and(|last| last.state.revision == state.revision);
+                    step.time_ms <= time_ms && (is_last || time_ms >= end_ms)
+                }
             })
         };
         match self.clusters.iter().any(is_exact) {
@@ -300,6 +323,20 @@ impl Run {
         }
     }
 
+    /// Returns true for entries that were never stored, in a timeline that was left before a base after them was complete.
+    fn is_open_gap(&self, error: &Error) -> bool {
+        let Error::MissingEntries { timeline, last, .. } = error else {
+            return false;
+        };
+        let writers = self.clusters.iter().flat_map(Cluster::writers);
+        let mut written = writers.filter_map(|writer| writer.archived);
+        let catalog = Catalog::load(&self.archive).expect("the faults have ended");
+        let own = catalog.timelines.iter().filter(|t| t.timeline == *timeline);
+        let mut bases = own.flat_map(|t| &t.bases);
+        bases.all(|base| base.end.position.index < *last)
+            && (self.clusters.len() > 1 || written.all(|a| a.timeline != timeline.id))
+    }
+
     /// Checks that `verify` finds nothing, then changes an object, and checks that it is named.
     fn check_damage(&mut self) -> CheckResult {
         let catalog = Catalog::load(&self.archive)
@@ -312,11 +349,8 @@ impl Run {
                 .map(|t| verify(&run.archive, t, run.replay_options()));
             let problems =
                 verified.flat_map(|v| v.map_or_else(|error| vec![error], |v| v.problems));
-            Vec::from_iter(
-                problems
-                    .filter(|e| !matches!(e, Error::MissingEntries { .. }))
-                    .map(|e| e.to_string()),
-            )
+            let problems = problems.filter(|error| !run.is_open_gap(error));
+            Vec::from_iter(problems.map(|error| error.to_string()))
         };
         if let [problem, ..] = &problems(self)[..] {
             return Err(Violation::new("the archive is sound", problem.clone()));

@@ -1,4 +1,5 @@
 //! Benchmarks, and the code that the comparisons with etcd share.
+mod command;
 mod connection;
 mod load;
 pub mod machine;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use quorate_integration_tests::Binary;
 
+pub use command::{Figures, measure};
 pub use connection::call_once;
 pub use load::{Load, Pace, RunningLoad};
 pub use report::{Report, median};

@@ -1,8 +1,8 @@
 //! Measures the continuous backup, with an archive in a directory: its cost against the same cluster without it, the writes that
-//! are lost with all members or with the writer, its requests, and the time of a restore.
+//! are lost with all members or with the writer, its requests, and the time and memory of a restore.
 //!
 //! ```text
-//! compare_archive --server quorate --quorate PATH --quoratectl PATH [--only cost|takeover|restore] [--rounds 3] [--scale 1.0]
+//! compare_archive --server quorate --quorate PATH --quoratectl PATH [--only cost|takeover|restore|memory] [--rounds 3] [--scale 1.0]
 //! ```
 #![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::io::{Read as _, Write as _};
@@ -13,8 +13,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_benches::requests::Requests;
-use quorate_benches::{Load, Outcome, Pace, Settings, median};
+use quorate_benches::{Load, Outcome, Pace, Settings, measure, median};
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 
 const PUTS_PER_SECOND: u64 = 2_000;
 /// Keys of 1 KiB in the base, and entries after it, at scale 1.
@@ -46,6 +47,9 @@ fn main() -> Outcome<()> {
     }
     if settings.wants("restore") {
         restore(&settings)?;
+    }
+    if settings.wants("memory") {
+        replay_memory(&settings)?;
     }
     Ok(())
 }
@@ -175,6 +179,30 @@ fn restore(settings: &Settings) -> Outcome<()> {
     Ok(())
 }
 
+/// Restores archives of growing length, of a cluster that overwrites the same keys and compacts.
+fn replay_memory(settings: &Settings) -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let cluster = start(settings, 1, &[&format!("--backup-url={}", url(dir.path()))])?;
+    wait_archived(settings, dir.path(), 1)?;
+    let count = settings.scaled(ENTRIES / 16);
+    for round in 1..=8_u64 {
+        run_load(&cluster, Requests::puts("log", 100_000, 100), count, 1_000)?;
+        let revision = revision_of(&cluster, 0)?;
+        let compaction = CompactionRequest {
+            revision,
+            physical: false,
+        };
+        let _: CompactionResponse = cluster.call(0, "KV/Compact", compaction)?;
+        if round.is_power_of_two() {
+            wait_archived(settings, dir.path(), revision)?;
+            let mut restore = command(settings, dir.path(), &["restore", "restored.db"])?;
+            let peak_mib = measure(&mut restore)?.peak_mb;
+            println!("restore of {} entries: {peak_mib:.0} MiB", round * count);
+        }
+    }
+    Ok(())
+}
+
 fn start(settings: &Settings, members: usize, args: &[&str]) -> Outcome<Cluster> {
     Ok(Cluster::start(&ClusterSetup {
         members,
@@ -206,15 +234,16 @@ fn url(dir: &Path) -> String {
     format!("file://{}/archive", dir.display())
 }
 
+fn command(settings: &Settings, dir: &Path, args: &[&str]) -> Outcome<Command> {
+    let mut command = Command::new(std::path::absolute(settings.path("--quoratectl")?)?);
+    command.current_dir(dir).arg("backup").args(args);
+    command.args(["--url", &url(dir)]);
+    Ok(command)
+}
+
 /// Runs `quoratectl backup`, and returns its output.
 fn backup(settings: &Settings, dir: &Path, args: &[&str]) -> Outcome<String> {
-    let mut command = Command::new(std::path::absolute(settings.path("--quoratectl")?)?);
-    let output = command
-        .current_dir(dir)
-        .arg("backup")
-        .args(args)
-        .args(["--url", &url(dir)])
-        .output()?;
+    let output = command(settings, dir, args)?.output()?;
     match output.status.success() {
         true => Ok(String::from_utf8(output.stdout)?),
         false => Err(String::from_utf8(output.stderr)?.into()),

@@ -69,13 +69,6 @@ pub(crate) fn bootstrap_options(
     }
 }
 
-/// Returns the wall clock in milliseconds since 1970.
-pub(crate) fn unix_time_ms() -> u64 {
-    ms(SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default())
-}
-
 /// Returns the shortest TTL of a lease in seconds: three halves of the election timeout in whole ticks, rounded up.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/server.go `NewServer`, minTTL.
@@ -170,6 +163,11 @@ fn snapshot_log_bytes(config: &Config, budgets: &MemoryBudgets) -> u64 {
 /// Returns a duration in whole milliseconds.
 pub fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the wall clock in milliseconds since 1970.
+pub(crate) fn unix_time_ms() -> u64 {
+    unix_time_ns().unsigned_abs() / 1_000_000
 }
 
 /// Returns the wall clock in nanoseconds since 1970.

@@ -66,11 +66,10 @@ async fn run(s: &Connected, prefix: &[u8], target: Target, location: Option<Loca
     }
     confirm(&s.flags, "Write these changes?").await?;
     // This comes first, so that it is known after an interruption too.
-    print(format!("To undo this: {}\n", command(prefix, current)).as_bytes());
+    print(format!("To undo this: {}\n", undo_command(s, prefix, current)).as_bytes());
     let left = write::write_all(s, changes).await.inspect_err(|_| {
         print_error(&format!(
-            "The rollback is incomplete. To finish it: {}",
-            command(prefix, revision)
+            "The rollback is incomplete. To finish it, repeat the command with the moment --to-revision {revision}"
         ));
     })?;
     let written = counts.total() - left.changed_meanwhile - left.lease_ended;
@@ -89,7 +88,18 @@ async fn header(s: &Connected, prefix: &[u8]) -> Outcome<ResponseHeader> {
 }
 
 /// Returns the command that puts the prefix back to a revision, quoted for a shell.
-fn command(prefix: &[u8], revision: i64) -> String {
-    let prefix = String::from_utf8_lossy(&escape_name(prefix)).replace('\'', r"'\''");
-    format!("quoratectl rollback '{prefix}' --to-revision {revision}")
+fn undo_command(s: &Connected, prefix: &[u8], revision: i64) -> String {
+    let quoted = |text: &[u8]| {
+        let text = String::from_utf8_lossy(&escape_name(text)).replace('\'', r"'\''");
+        format!("'{text}'")
+    };
+    let (prefix, endpoints) = (
+        quoted(prefix),
+        quoted(s.settings.endpoints.join(",").as_bytes()),
+    );
+    let command = format!("quoratectl rollback {prefix} --to-revision {revision}");
+    match s.flags.is_given("endpoints") {
+        true => format!("{command} --endpoints {endpoints}"),
+        false => command,
+    }
 }

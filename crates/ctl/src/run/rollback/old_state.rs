@@ -1,6 +1,6 @@
 //! Finds the state of the moment: in the cluster's own history if that reaches, and else in the archive.
 
-use quorate_archive::Target;
+use quorate_archive::{Plan, Target};
 use quorate_client::{Client, RetryPolicy};
 use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader};
 
@@ -37,33 +37,26 @@ pub(super) async fn find<'a>(
     {
         return Ok((revision, Origin::Cluster(s)));
     }
-    let archive = location
-        .ok_or_else(|| needs_archive(target))?
-        .open()
-        .await?;
-    if let Target::Time(time_ms) = target {
-        let find = move |opened: &Opened| revision_at(opened, time_ms, now);
-        let (revision, is_live) = archive.clone().read(find).await?;
-        if is_own && is_live && has_revision(s, prefix, revision).await? {
-            return Ok((revision, Origin::Cluster(s)));
-        }
-    }
+    let location = location.ok_or_else(|| needs_archive(target))?;
     let temp = temp_dir(&std::env::temp_dir())?;
     let dir = temp.path().to_owned();
     // The file of the replay needs no name once it is built.
     let build = move |opened: &Opened| {
         let plan = opened.plan(target, Some(now.cluster_id))?;
+        if let Target::Time(time_ms) = target {
+            check_reached(&plan, time_ms, now)?;
+            print(understood(time_ms, plan.revision, plan.time_ms.unwrap_or(time_ms)).as_bytes());
+        }
         let (id, cluster_id) = (plan.history.timeline.id, plan.history.timeline.cluster_id);
         print(format!("Reading timeline {id} of cluster {cluster_id:x}\n").as_bytes());
         opened.replay(&plan, &dir)
     };
-    let replay = archive.read(build).await?;
+    let replay = location.read(build).await?;
     Ok((replay.revision(), Origin::Archive(Box::new(replay))))
 }
 
-/// Returns the revision at a time by the archive, and true if it is one of the history that the cluster continues.
-fn revision_at(opened: &Opened, time_ms: u64, now: ResponseHeader) -> Outcome<(i64, bool)> {
-    let plan = opened.plan(Target::Time(time_ms), Some(now.cluster_id))?;
+/// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
+fn check_reached(plan: &Plan<'_>, time_ms: u64, now: ResponseHeader) -> Outcome {
     let is_live = plan.is_newest && plan.history.timeline.cluster_id == now.cluster_id;
     let (end, current) = (plan.history.end(), now.revision);
     if time_ms > end.time_ms && !(is_live && current == end.revision) {
@@ -78,8 +71,7 @@ fn revision_at(opened: &Opened, time_ms: u64, now: ResponseHeader) -> Outcome<(i
             ),
         }));
     }
-    print(understood(time_ms, plan.revision, plan.time_ms.unwrap_or(time_ms)).as_bytes());
-    Ok((plan.revision, is_live))
+    Ok(())
 }
 
 /// Returns the revision at a time, and the time at which the member has applied it.

@@ -10,5 +10,5 @@ mod s3;
 mod settings;
 mod usage;
 
-pub use settings::{Settings, SettingsError};
+pub use settings::{Settings, SettingsError, directory_of};
 pub use usage::Usage;

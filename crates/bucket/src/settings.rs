@@ -51,19 +51,29 @@ impl Settings {
                 let (bucket, prefix) = bucket_and_prefix(rest)?;
                 Arc::new(S3::new(self, bucket, prefix, variable, Arc::clone(&usage))?)
             }
-            Some(("file", path)) if path.starts_with('/') => {
-                let path = percent_decode_str(path).decode_utf8_lossy().into_owned();
-                Arc::new(Directory::new(path.into(), Arc::clone(&usage)))
-            }
             _ => {
-                return Err(error(
-                    "the backup URL must be s3://BUCKET/PREFIX or file:///DIR",
-                ));
+                let malformed =
+                    || error("the backup URL must be s3://BUCKET/PREFIX or file:///DIR");
+                let root = directory_of(&self.url).ok_or_else(malformed)?;
+                Arc::new(Directory::new(root, Arc::clone(&usage)))
             }
         };
         let keys = given(&self.key_file).map(read_keys).transpose()?;
         Ok((Archive::new(store, keys), usage))
     }
+}
+
+/// Returns the directory of a URL `file:///DIR`, and `None` for any other.
+pub fn directory_of(url: &str) -> Option<PathBuf> {
+    let path = url
+        .strip_prefix("file://")
+        .filter(|path| path.starts_with('/'))?;
+    Some(
+        percent_decode_str(path)
+            .decode_utf8_lossy()
+            .into_owned()
+            .into(),
+    )
 }
 
 pub(crate) fn error(text: impl Into<String>) -> SettingsError {

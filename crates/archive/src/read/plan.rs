@@ -5,7 +5,10 @@ use std::str::FromStr;
 use quorate_core::TimeMark;
 
 use crate::format::segment::Segment;
-use crate::{Archive, BaseName, Catalog, Checkpoint, Error, History, Position, TimelineId};
+use crate::{
+    Archive, BaseName, Catalog, Checkpoint, Error, History, Position, Timeline, TimelineCatalog,
+    TimelineId,
+};
 
 /// A requested moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +35,7 @@ pub struct Selector {
 pub struct Scope {
     /// The only timeline to consider.
     pub selector: Option<Selector>,
-    /// The only cluster to consider, if the archive has a history of it.
+    /// The only cluster to consider.
     pub cluster_id: Option<u64>,
 }
 
@@ -85,10 +88,10 @@ impl Catalog {
                 Some(mark_at(archive, history, time_ms)?)
             }
             Target::Time(time_ms) => {
-                self.check_end(history)?;
+                self.check_end(history, scope)?;
                 Some(mark_at(archive, history, time_ms)?)
             }
-            Target::Latest => self.check_end(history).map(|()| Some(end))?,
+            Target::Latest => self.check_end(history, scope).map(|()| Some(end))?,
         };
         Ok(Plan {
             history,
@@ -108,14 +111,17 @@ impl Catalog {
         if let Some(selector) = scope.selector {
             histories.retain(|history| selector.selects(history));
         }
-        let is_own = |history: &&History| Some(history.timeline.cluster_id) == scope.cluster_id;
-        if histories.iter().any(is_own) {
-            histories.retain(is_own);
-        }
+        let has_any = !histories.is_empty();
+        histories.retain(|h| {
+            scope
+                .cluster_id
+                .is_none_or(|id| id == h.timeline.cluster_id)
+        });
         if !histories.is_empty() {
             return Ok(histories);
         }
         Err(match scope.selector {
+            _ if has_any => Error::NotCovered,
             Some(selector) => Error::NoTimeline(selector.timeline),
             None => {
                 (self.timelines.iter().flat_map(|t| t.missing()).next()).unwrap_or(Error::Empty)
@@ -123,10 +129,13 @@ impl Catalog {
         })
     }
 
-    fn check_end(&self, history: &History) -> Result<(), Error> {
-        let mut own = self.timelines.iter();
-        let own = own.find(|catalog| catalog.timeline == history.timeline);
-        own.map_or(Ok(()), |catalog| catalog.check_end())
+    /// Fails if entries after a history are missing: in its timeline, or in a later one of its cluster unless it was named.
+    fn check_end(&self, history: &History, scope: Scope) -> Result<(), Error> {
+        let own = history.timeline;
+        let is_later = |other: Timeline| other.cluster_id == own.cluster_id && other.id > own.id;
+        let counts = |other| other == own || scope.selector.is_none() && is_later(other);
+        let mut timelines = self.timelines.iter().filter(|t| counts(t.timeline));
+        timelines.try_for_each(TimelineCatalog::check_end)
     }
 }
 

@@ -49,6 +49,12 @@ pub(crate) fn restore_if_empty(config: &Config, archive: &OpenArchive) -> Result
         tracing::warn!("ignoring --backup-restore: a member with peers never restores itself");
         return Ok(());
     }
+    // A volume that is not mounted would otherwise look like an empty archive.
+    if let Some(dir) =
+        quorate_bucket::directory_of(&archive.options.url).filter(|dir| !dir.exists())
+    {
+        return Err(StartError::NoArchiveDirectory(dir));
+    }
     let restore = RestoreConfig {
         backup: temp.join("snapshot.db"),
         data_dir: temp.join("data"),
@@ -84,11 +90,16 @@ fn restore_to_temp(
     let (archive, url) = (&opened.archive, &opened.options.url);
     let own_id = member_id(&restore.members[0].peer_urls, &restore.token, None);
     let own_cluster = cluster_id(&[own_id]).0;
+    let catalog = Catalog::load(archive)?;
+    // A member with other URLs has another cluster id.
+    let has_own = catalog
+        .timelines
+        .iter()
+        .any(|t| t.timeline.cluster_id == own_cluster);
     let scope = Scope {
         selector: None,
-        cluster_id: Some(own_cluster),
+        cluster_id: has_own.then_some(own_cluster),
     };
-    let catalog = Catalog::load(archive)?;
     let plan = catalog.plan(archive, Target::Latest, scope)?;
     let timeline = plan.history.timeline;
     tracing::info!(url, timeline = %timeline.id, revision = plan.revision, "restoring from the archive");

@@ -284,6 +284,9 @@ fn verify_names_objects_that_are_missing_cut_swapped_or_changed() {
 fn a_single_member_starts_from_the_archive_again_and_again() {
     let site = Site::in_directory();
     let member = site.member(&["--backup-restore"]);
+    let (_, log) = member.start_refused().unwrap();
+    assert!(log.contains("does not exist; mount it"), "{log}");
+    fs::create_dir(site.path("archive")).unwrap();
     for (round, revision) in [1, 1_000_000_002, 2_000_000_003].into_iter().enumerate() {
         let mut server = member.start().unwrap();
         assert_eq!(
@@ -297,4 +300,8 @@ fn a_single_member_starts_from_the_archive_again_and_again() {
         fs::remove_dir_all(member.data_dir()).unwrap();
     }
     site.backup("verify").unwrap();
+    // Without the newest base, an older timeline must not pass for the end of the archive.
+    fs::remove_file(site.files("bases").pop().unwrap()).unwrap();
+    let (_, log) = member.start_refused().unwrap();
+    assert!(log.contains("is missing"), "{log}");
 }

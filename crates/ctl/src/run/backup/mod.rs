@@ -112,6 +112,11 @@ fn write_snapshot(
     let plan = opened.plan(target, None)?;
     if let (Target::Time(time_ms), Some(applied_ms)) = (target, plan.time_ms) {
         print(understood(time_ms, plan.revision, applied_ms).as_bytes());
+        if time_ms > plan.history.end().time_ms {
+            print_error(
+                "Warning: the archive ends before that time; writes that it has not got are missing",
+            );
+        }
     }
     let replay = opened.replay(&plan, dir)?;
     let revision = replay.revision();

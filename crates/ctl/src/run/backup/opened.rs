@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use super::{listing, moment};
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
+use crate::go::number::parse_bool;
 use crate::run::interrupt::Interrupt;
 use crate::terminal::{print_error, show_progress};
 
@@ -54,7 +55,8 @@ impl Location {
             ca_file: text("backup-ca-file", "CA_FILE").into(),
             proxy: text("backup-proxy", "PROXY"),
             key_file: text("backup-key-file", "KEY_FILE").into(),
-            instance_credentials: flags.bool(asks) || text(asks, "INSTANCE_CREDENTIALS") == "true",
+            instance_credentials: flags.bool(asks)
+                || parse_bool(text(asks, "INSTANCE_CREDENTIALS").as_bytes()) == Ok(true),
         };
         let selector = flags
             .is_given("timeline")
@@ -68,20 +70,27 @@ impl Location {
         Ok(Some(location).filter(|location| !location.settings.url.is_empty()))
     }
 
-    /// Lists the archive.
-    pub(in crate::run) async fn open(self) -> Outcome<Arc<Opened>> {
-        on_thread(|| self.list().map(Arc::new)).await
-    }
-
-    /// Lists the archive, and runs `work` as [`Opened::read`] does.
-    pub(super) async fn read<T: Send + 'static>(
+    /// Lists the archive, and runs `work` on a thread that may block and apply entries.
+    pub(in crate::run) async fn read<T: Send + 'static>(
         self,
         work: impl FnOnce(&Opened) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
-        self.open().await?.read(work).await
+        let (sender, result) = tokio::sync::oneshot::channel();
+        let run = move || {
+            sender
+                .send(self.open().and_then(|opened| work(&opened)))
+                .is_ok()
+        };
+        let thread = std::thread::Builder::new().stack_size(TXN_STACK_BYTES);
+        thread
+            .spawn(run)
+            .map_err(|error| Failure::error(error.to_string()))?;
+        let result = result.await;
+        show_progress("");
+        result.map_err(|_| Failure::error("the reader of the archive has failed"))?
     }
 
-    fn list(self) -> Outcome<Opened> {
+    fn open(self) -> Outcome<Opened> {
         let opened = self.settings.open(&|name| std::env::var(name).ok());
         let (archive, _) = opened.map_err(|error| Failure::bad_args(error.to_string()))?;
         show_progress("listing the archive");
@@ -104,14 +113,6 @@ impl Location {
 }
 
 impl Opened {
-    /// Runs `work` on a thread that may block and apply entries.
-    pub(in crate::run) async fn read<T: Send + 'static>(
-        self: Arc<Self>,
-        work: impl FnOnce(&Self) -> Outcome<T> + Send + 'static,
-    ) -> Outcome<T> {
-        on_thread(move || work(&self)).await
-    }
-
     /// Finds a moment in the named timeline, or else only in those of `cluster_id`. A failure lists what the archive has.
     pub(in crate::run) fn plan(
         &self,
@@ -128,7 +129,6 @@ impl Opened {
             cluster_id,
         };
         let error = match self.catalog.plan(&self.archive, target, scope) {
-            Ok(plan) if is_foreign(plan.history.timeline) => Error::NotCovered,
             Ok(plan) => return Ok(plan),
             Err(error) => error,
         };
@@ -170,18 +170,6 @@ impl Opened {
             on_progress,
         }
     }
-}
-
-async fn on_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Outcome<T> + Send + 'static,
-) -> Outcome<T> {
-    let (sender, result) = tokio::sync::oneshot::channel();
-    let thread = std::thread::Builder::new().stack_size(TXN_STACK_BYTES);
-    (thread.spawn(move || sender.send(work()).is_ok()))
-        .map_err(|error| Failure::error(error.to_string()))?;
-    let result = result.await;
-    show_progress("");
-    result.map_err(|_| Failure::error("the reader of the archive has failed"))?
 }
 
 /// Returns the line that says how a time was understood.

@@ -20,7 +20,7 @@ const HANG_TIME: Duration = Duration::from_secs(60);
 const APPLY_LAG_MAX: u64 = 10_000;
 /// Lag beyond the interval from which the status has a warning. It covers a change of the writer.
 const LAG_SLACK: Duration = Duration::from_secs(15);
-const FAILS: &str = "warning: the backup fails on this member; the log has the cause";
+pub(super) const FAILS: &str = "warning: the backup fails on this member; the log has the cause";
 const IS_BEHIND: &str = "warning: the backup is behind; the newest writes are not in the archive";
 
 /// The encoded report of this member. Cheap to clone.
@@ -57,7 +57,6 @@ pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor) {
         tokio::time::sleep(INTERVAL).await;
     }
     *monitor.backup_report.0.lock() = Bytes::new();
-    shared.view.set_backup_warning(Some(FAILS));
 }
 
 async fn reports_of_others(monitor: &Monitor) -> Vec<Report> {

@@ -101,17 +101,25 @@ impl WriterThread {
             lower_thread_priority();
             let mut throttle = Throttle::new(Arc::clone(&shared.view));
             let mut step_begun = Instant::now();
+            // The database cannot reuse pages while the base reads it, so a slow store must not fill the disk.
+            let mut first_room = u64::MAX;
             let outcome = job.run(&mut || {
                 thread::sleep(throttle.delay_after(step_begun.elapsed()));
                 step_begun = Instant::now();
-                let state = shared.state();
-                state.phase != Phase::Stopped && state.duty == Duty::Write
+                let (state, room) = (shared.state(), shared.view.disk_room());
+                if first_room == u64::MAX {
+                    first_room = room;
+                }
+                state.phase != Phase::Stopped && state.duty == Duty::Write && room >= first_room / 2
             });
             let _ = outcomes.try_send(outcome);
             shared.changed.notify_all();
         };
         if let Err(error) = self.workers.spawn("backup-base", run) {
             tracing::error!(%error, "the backup has ended: cannot start a thread");
+            self.shared
+                .view
+                .set_backup_warning(Some(super::rounds::FAILS));
             self.shared.stop();
         }
     }

@@ -31,7 +31,8 @@ pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
         ("quorate_backup_base_age_seconds", base_age),
         (
             "quorate_backup_lag_seconds",
-            Some(shared.lag().unwrap_or_default()),
+            // A member that is cut off applies nothing, and would hide the lag of the others.
+            (shared.view.leader().0 != 0).then(|| shared.lag().unwrap_or_default()),
         ),
         ("quorate_backup_newest_entry_age_seconds", entry_age),
     ] {

@@ -1,6 +1,7 @@
 //! Writes at a constant rate, to measure how long a cluster accepts none.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use crate::failure::{Failure, Outcome};
 /// Interval between two writes. It limits the precision of the measurement.
 const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 /// Time limit of a write.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent writes.
 const CONCURRENT_WRITES_MAX: usize = 4_000;
 
@@ -24,6 +25,7 @@ const CONCURRENT_WRITES_MAX: usize = 4_000;
 pub struct Probe {
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Vec<Instant>>>,
+    slowest_us: Arc<AtomicU64>,
 }
 
 impl Probe {
@@ -36,14 +38,22 @@ impl Probe {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let sites = Arc::clone(sites);
+        let slowest_us = Arc::<AtomicU64>::default();
+        let writes = send_writes(Arc::clone(sites), ended, Arc::clone(&slowest_us));
         let thread = thread::Builder::new()
             .name("probe".to_owned())
-            .spawn(move || runtime.block_on(send_writes(sites, ended)))?;
+            .spawn(move || runtime.block_on(writes))?;
         Ok(Probe {
             end: Some(end),
             thread: Some(thread),
+            slowest_us,
         })
+    }
+
+    /// Returns the longest time that a write has taken so far, whatever its result.
+    #[must_use]
+    pub fn slowest_call(&self) -> Duration {
+        Duration::from_micros(self.slowest_us.load(Relaxed))
     }
 
     /// Stops the writes and returns the times of all acknowledgements, in order.
@@ -63,6 +73,7 @@ impl Probe {
 async fn send_writes(
     endpoints: Arc<Vec<MemberEndpoint>>,
     mut ended: oneshot::Receiver<()>,
+    slowest_us: Arc<AtomicU64>,
 ) -> Vec<Instant> {
     let used = endpoints.iter().filter(|site| site.is_in_use());
     let clients: Vec<Client> = used
@@ -77,7 +88,7 @@ async fn send_writes(
             _ = pace.tick() => {}
             _ = &mut ended => break,
         }
-        let (client, done) = (client.clone(), done.clone());
+        let (client, done, slowest_us) = (client.clone(), done.clone(), Arc::clone(&slowest_us));
         let Ok(place) = Arc::clone(&room).try_acquire_owned() else {
             continue;
         };
@@ -87,11 +98,16 @@ async fn send_writes(
                 value: "probe".into(),
                 ..PutRequest::default()
             };
+            let begun = Instant::now();
             let put = client.call::<_, PutResponse>("KV/Put", request);
             if let Ok(Ok(_)) = timeout(ANSWER_TIMEOUT, put).await {
                 // The receiver lives as long as this thread.
                 let _ = done.send(Instant::now());
             }
+            slowest_us.fetch_max(
+                begun.elapsed().as_micros().try_into().unwrap_or(u64::MAX),
+                Relaxed,
+            );
             drop(place);
         });
     }

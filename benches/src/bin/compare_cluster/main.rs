@@ -26,8 +26,8 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place,
 
 mod snapshots;
 
-/// Time for which the stream is observed after a fault.
-const OBSERVED_AFTER_FAULT: Duration = Duration::from_secs(5);
+/// Time for which the stream is observed after a fault. It outlasts the timeout of a request.
+const OBSERVED_AFTER_FAULT: Duration = Duration::from_secs(8);
 /// Time without a fault before each fault. It is long enough for members to consider their connections stable.
 const QUIET_BEFORE_FAULT: Duration = Duration::from_secs(6);
 /// Latest start of a gap after a fault that counts as caused by the fault. Later gaps also occur without a fault.
@@ -109,11 +109,11 @@ fn main() -> Outcome<()> {
     let gaps = measure_gaps(&settings)?;
     print_table(
         "longest time without a write, ms",
-        ["median", "worst"],
+        ["median", "worst", "slowest call, median"],
         &gaps,
         |rounds| {
-            let worst = rounds.iter().map(|[gap]| *gap).fold(0.0, f64::max);
-            vec![median(rounds, 0), worst]
+            let worst = rounds.iter().map(|[gap, _]| *gap).fold(0.0, f64::max);
+            vec![median(rounds, 0), worst, median(rounds, 1)]
         },
     );
     if settings.tool.is_some() {
@@ -150,7 +150,7 @@ fn start(binary: &Binary, disk: DiskKind) -> Outcome<Cluster> {
     })?)
 }
 
-fn measure_gaps(settings: &Settings) -> Outcome<Table<1>> {
+fn measure_gaps(settings: &Settings) -> Outcome<Table<2>> {
     let mut table = Table::new();
     for round in 0..settings.rounds {
         for (name, binary) in &settings.servers {
@@ -168,23 +168,23 @@ fn measure_gaps(settings: &Settings) -> Outcome<Table<1>> {
                     eprintln!("{fault_name} is left out: {missing}");
                     continue;
                 }
-                let [gap, from] = measure_gap(&mut start(binary, disk)?, fault)?;
+                let [gap, from, slowest] = measure_gap(&mut start(binary, disk)?, fault)?;
                 eprintln!(
                     "{fault_name}, round {round}, {name}: {gap:.0} ms, {from:.0} ms after it"
                 );
                 table
                     .entry((fault_name.to_owned(), *name))
                     .or_default()
-                    .push([gap]);
+                    .push([gap, slowest]);
             }
         }
     }
     Ok(table)
 }
 
-/// Returns the longest time without a write that the fault may have caused, and the time from the fault to its start.
-/// Both are in milliseconds.
-fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 2]> {
+/// Returns the longest time without a write that the fault may have caused, the time from the fault to its start,
+/// and the longest time of a call. All are in milliseconds.
+fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 3]> {
     let leader = cluster.wait_leader()?;
     let follower = cluster
         .places()
@@ -202,6 +202,7 @@ fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 2]> {
         Fault::StallFollower => stall(cluster, follower)?,
     }
     sleep(OBSERVED_AFTER_FAULT);
+    let slowest = probe.slowest_call();
     let times = probe.finish()?;
     let end = begun + OBSERVED_AFTER_FAULT;
     // The first gap begins at the last write before the fault.
@@ -223,7 +224,7 @@ fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 2]> {
     }
     let (gap, from) = longest;
     let after = from.saturating_duration_since(begun);
-    Ok([gap, after].map(|time| time.as_secs_f64() * 1e3))
+    Ok([gap, after, slowest].map(|time| time.as_secs_f64() * 1e3))
 }
 
 fn stall(cluster: &Cluster, place: Place) -> Outcome<()> {

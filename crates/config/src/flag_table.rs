@@ -65,6 +65,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: crate::resource_limits::FLAGS,
     },
     Section {
+        title: "Healing",
+        flags: crate::healing::FLAGS,
+    },
+    Section {
         title: "Continuous backup",
         flags: crate::backup::FLAGS,
     },

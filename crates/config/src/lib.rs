@@ -24,6 +24,7 @@ mod flag;
 mod flag_set;
 mod flag_table;
 mod go_values;
+mod healing;
 mod help;
 mod ignored_flags;
 mod initial_cluster;
@@ -56,6 +57,8 @@ pub use discovery_options::{Discovery, DiscoveryService};
 pub use error::Error;
 pub use feature_gates::{FeatureGates, Gate};
 pub use go_values::GoDuration;
+#[doc(hidden)]
+pub use healing::HealingOptions;
 pub use initial_cluster::{InitialClusterConfig, LOOKUP_TIMEOUT, same_addresses};
 pub use load::{Exit, Loaded, load};
 pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLevel};

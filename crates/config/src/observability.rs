@@ -5,6 +5,7 @@ use quorate_log::OutputOptions;
 use crate::backup::BackupOptions;
 use crate::error::Error;
 use crate::flag_set::FlagSet;
+use crate::healing::HealingOptions;
 use crate::log_options;
 use crate::resource_limits::ResourceLimits;
 
@@ -22,6 +23,7 @@ pub struct Observability {
     pub(crate) resource_limits: ResourceLimits,
     /// Options of the continuous backup, for the same reason.
     pub(crate) backup: Option<BackupOptions>,
+    pub(crate) healing: HealingOptions,
 }
 
 /// Options of the traces.
@@ -57,6 +59,7 @@ impl Observability {
             log_outputs: log_options::read_output_options(flags)?,
             resource_limits: ResourceLimits::from_flags(flags),
             backup: BackupOptions::from_flags(flags)?,
+            healing: HealingOptions::from_flags(flags),
         })
     }
 }

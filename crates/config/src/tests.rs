@@ -81,7 +81,10 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
         .filter(|section| section.title != "v2 API")
         .map(|section| section.flags.len())
         .sum::<usize>();
-    let own = migration::FLAGS.len() + resource_limits::FLAGS.len() + backup::FLAGS.len();
+    let own = migration::FLAGS.len()
+        + resource_limits::FLAGS.len()
+        + backup::FLAGS.len()
+        + healing::FLAGS.len();
     assert_eq!(known, rows.len() + own, "and no other");
 }
 

@@ -425,4 +425,19 @@ pub enum LogEvent {
         /// Number of expired leases found in this tick.
         count: usize,
     },
+    /// The leader's process has ended, so an election begins at once.
+    LeaderGone {
+        /// Id of that leader.
+        id: u64,
+    },
+    /// Leadership moves to a member with a higher priority.
+    PreferredLeader {
+        /// Id of the next leader.
+        to: u64,
+    },
+    /// This leader transfers its leadership, because its disk is full or a value is damaged.
+    UnfitLeader {
+        /// Id of the next leader.
+        to: u64,
+    },
 }

@@ -9,7 +9,9 @@ use raft::eraftpb::{Entry, HardState, Message};
 use self::callers::Callers;
 use self::cluster_version::VersionMonitor;
 use self::data_loss::DataLossDetector;
+use self::failover::Failover;
 use self::flush::FlushState;
+use self::leader_priority::LeaderPriorities;
 use self::leadership::Leadership;
 use self::log_snapshots::LogSnapshots;
 use self::outgoing_snapshots::OutgoingSnapshots;
@@ -49,8 +51,10 @@ mod damage;
 mod data_loss;
 mod duplicate_members;
 mod elections;
+mod failover;
 mod feeds;
 mod flush;
+mod leader_priority;
 mod leader_transfer;
 mod leadership;
 mod lease_lists;
@@ -98,7 +102,9 @@ pub struct Member {
     started_ms: u64,
     pause_detector: PauseDetector,
     leadership: Leadership,
-    /// Time before which leadership is not passed on again because of a damaged value.
+    failover: Failover,
+    priorities: LeaderPriorities,
+    /// Time before which leadership is not passed on again because of a damaged value or a full disk.
     next_damage_transfer_ms: u64,
     /// Time until which the first election may be advanced.
     election_advance_until_ms: Option<u64>,
@@ -204,6 +210,8 @@ impl Member {
             started_ms: now_ms,
             pause_detector: PauseDetector::new(now_ms),
             leadership: Leadership::new(now_ms),
+            failover: Failover::default(),
+            priorities: LeaderPriorities::default(),
             next_damage_transfer_ms: 0,
             election_advance_until_ms: Some(now_ms + elections::ELECTION_ADVANCE_WAIT_MS),
             active_peers: ActivePeers::default(),
@@ -325,11 +333,14 @@ impl Member {
             return;
         }
         self.record_tick();
+        self.give_up_silent_leader();
+        self.repeat_early_campaign();
         self.tick_raft();
         self.advance_first_election();
         self.resend_timeout_now();
         self.transfer_when_stalled();
         self.transfer_when_damaged();
+        self.prefer_leader();
         self.expire_outgoing_snapshots();
         if !self.is_resuming() {
             self.expire_callers();

@@ -35,6 +35,7 @@ pub struct MemberStatus {
     /// Bytes that puts could take on the disk at the last check, and their cost since then.
     disk_room: AtomicU64,
     disk_taken: AtomicU64,
+    disk_exhausted: AtomicBool,
     details: RwLock<StatusDetails>,
     quota_usage: RwLock<Option<QuotaUsage>>,
     applied_times: Mutex<AppliedTimes>,
@@ -77,6 +78,7 @@ impl MemberStatus {
             long_log: AtomicBool::new(false),
             disk_room: AtomicU64::new(u64::MAX),
             disk_taken: AtomicU64::new(0),
+            disk_exhausted: AtomicBool::new(false),
             details: RwLock::new(StatusDetails::default()),
             quota_usage: RwLock::new(None),
             applied_times: Mutex::default(),
@@ -96,6 +98,16 @@ impl MemberStatus {
     #[doc(hidden)]
     pub fn disk_room(&self) -> u64 {
         self.disk_room.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether the disk is so full that a follower must take no more entries.
+    #[doc(hidden)]
+    pub fn set_disk_exhausted(&self, is_exhausted: bool) {
+        self.disk_exhausted.store(is_exhausted, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_disk_exhausted(&self) -> bool {
+        self.disk_exhausted.load(Ordering::Relaxed)
     }
 
     /// Counts a request with this cost, once for the log and once for the database. Returns false, and counts nothing,

@@ -200,6 +200,12 @@ impl Waiters {
         pending.min_by_key(|(id, _)| *id)
     }
 
+    /// Returns the request ids of the writes of clients.
+    pub(crate) fn client_ids(&self) -> impl Iterator<Item = u64> {
+        let is_client = |(_, waiter): &(_, &Waiter)| matches!(waiter, Waiter::Client { .. });
+        self.by_id.iter().filter(is_client).map(|(id, _)| *id)
+    }
+
     /// Returns the leases whose renewal waits for the log.
     pub(crate) fn renewals(&self) -> HashSet<LeaseId> {
         let lease = |waiter: &Waiter| match waiter {

@@ -200,6 +200,24 @@ impl OperatorLog {
                     "the log was not stored for an election timeout; leadership is handed over",
                 )
                 .text("transferee-member-id", MemberId(*to).to_string()),
+            LogEvent::LeaderGone { id } => self
+                .member_record(
+                    Level::Warn,
+                    "the leader's process has ended; an election begins at once",
+                )
+                .text("leader-member-id", MemberId(*id).to_string()),
+            LogEvent::PreferredLeader { to } => self
+                .member_record(
+                    Level::Info,
+                    "leadership moves to a member with a higher priority",
+                )
+                .text("transferee-member-id", MemberId(*to).to_string()),
+            LogEvent::UnfitLeader { to } => self
+                .member_record(
+                    Level::Warn,
+                    "the disk is full or a value is damaged; leadership is handed over",
+                )
+                .text("transferee-member-id", MemberId(*to).to_string()),
             LogEvent::HandsOverToLeave { to } => self
                 .member_record(
                     Level::Info,

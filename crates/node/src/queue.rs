@@ -68,6 +68,8 @@ pub(crate) enum Event {
     },
     /// A message to this member was lost, or probably lost.
     Unreachable(MemberId),
+    /// The process of this member has ended.
+    Gone(MemberId),
     /// Another member reports that this one was removed from the cluster.
     Removed,
     /// Versions of the other members; `None` for a member that did not respond.
@@ -301,13 +303,24 @@ impl Queue {
     /// Reports that a member cannot be reached. Drops the report if the same one is in the queue, or if there are too
     /// many events.
     pub(crate) fn push_unreachable(&self, id: MemberId) {
+        let is_same = |e: &Event| matches!(e, Event::Unreachable(other) if *other == id);
+        self.push_report(Event::Unreachable(id), is_same);
+    }
+
+    /// Reports in the same way that the process of a member has ended.
+    pub(crate) fn push_gone(&self, id: MemberId) {
+        self.push_report(
+            Event::Gone(id),
+            |e| matches!(e, Event::Gone(other) if *other == id),
+        );
+    }
+
+    fn push_report(&self, report: Event, is_same: impl Fn(&Event) -> bool) {
         let mut inbox = self.shared.inbox.lock();
-        let is_same_report = |e: &Event| matches!(e, Event::Unreachable(other) if *other == id);
-        if inbox.events.len() >= MAX_REPORTS || inbox.events.iter().any(is_same_report) {
-            return;
+        if inbox.events.len() < MAX_REPORTS && !inbox.events.iter().any(is_same) {
+            inbox.events.push(report);
+            self.dispatch(inbox, 0);
         }
-        inbox.events.push(Event::Unreachable(id));
-        self.dispatch(inbox, 0);
     }
 
     /// Adds messages of other members, and may run the raft loop on the calling thread to process them. Returns the

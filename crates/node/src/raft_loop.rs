@@ -271,6 +271,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
             Event::SnapshotSent { id, ok } => self.member.handle_snapshot_sent(id, ok),
             Event::Unreachable(id) => self.member.handle_unreachable(id),
+            Event::Gone(id) => self.member.handle_peer_gone(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
             Event::MemberQuotas(reports) => self.member.handle_member_quotas(&reports),
             Event::Listed(list) => self.member.handle_listed(list.0, list.1),
@@ -336,6 +337,7 @@ impl<O: ReplySink> RaftLoop<O> {
                     self.removed_ms = Some(self.clock.now_ms());
                 }
                 self.member.set_active_peers(active_since_ms);
+                self.peers.monitor.pass_priorities(&mut self.member);
             }
             self.member.handle_tick(self.clock.now_ms());
             *next_tick += self.tick;

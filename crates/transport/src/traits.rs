@@ -28,6 +28,9 @@ pub trait Receiver: Send + Sync + 'static {
     /// Reports that a message to the peer was lost, or probably lost.
     fn unreachable(&self, id: MemberId);
 
+    /// Reports that the peer's process has ended: it has no stream open, and all its URLs refuse connections. The report is repeated.
+    fn gone(&self, _id: MemberId) {}
+
     /// Reports the end of a snapshot transfer. `ok` is true if the snapshot arrived.
     fn snapshot_sent(&self, id: MemberId, ok: bool);
 

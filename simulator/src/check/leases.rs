@@ -85,6 +85,8 @@ pub struct LeaseTimes {
     /// Tolerance for a change of leader, in milliseconds.
     slack_ms: u64,
     election_ms: u64,
+    /// Longest time by which a new leader extends the leases, in milliseconds.
+    extension_ms: u64,
     /// Maximum number of expiries per second after a promotion, if it is low.
     expiries_per_s: Option<u64>,
     /// Highest number of leases that existed at the same time.
@@ -100,6 +102,7 @@ impl LeaseTimes {
         Self {
             slack_ms: election_ms / 2,
             election_ms,
+            extension_ms: election_ms,
             expiries_per_s: None,
             leases_peak: 0,
             active: BTreeMap::new(),
@@ -111,6 +114,12 @@ impl LeaseTimes {
     #[must_use]
     pub fn with_expiry_rate(mut self, ends_per_s: Option<u64>) -> Self {
         self.expiries_per_s = ends_per_s;
+        self
+    }
+
+    /// Allows a leader that is elected early to extend the leases by the time that it has saved.
+    pub(crate) fn with_early_elections(mut self, are_possible: bool) -> Self {
+        self.extension_ms = self.election_ms << u8::from(are_possible);
         self
     }
 
@@ -271,7 +280,7 @@ impl LeaseTimes {
     ) -> CheckResult {
         let earlier = running.checkpoints.iter().filter(|c| c.term < step.term);
         let given_ms = earlier.map(|c| c.left_ms).fold(running.ttl_ms, u64::max);
-        let added_ms = self.election_ms + ROUNDED_MS + self.expiry_spread_s() * 1_000;
+        let added_ms = self.extension_ms + ROUNDED_MS + self.expiry_spread_s() * 1_000;
         if said_s * 1_000 <= given_ms + added_ms {
             return Ok(());
         }
@@ -372,7 +381,7 @@ impl LeaseTimes {
         (left_s, granted_s): (i64, i64),
         keys: Option<&[bytes::Bytes]>,
     ) -> Result<(), Violation> {
-        let extension_s = i64::try_from(self.election_ms.div_ceil(1_000)).unwrap_or(i64::MAX);
+        let extension_s = i64::try_from(self.extension_ms.div_ceil(1_000)).unwrap_or(i64::MAX);
         let mut sorted = keys.map(<[_]>::to_vec);
         if let Some(keys) = &mut sorted {
             keys.sort_unstable();

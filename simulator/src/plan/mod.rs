@@ -61,6 +61,10 @@ pub struct Plan {
     /// True if a member without data asks the others before it starts. Otherwise it starts at once with its right id, and
     /// must find out later whether it has lost data.
     pub asks_before_start: bool,
+    /// True if the port of an ended process refuses connections, and sometimes that of one which is only cut off.
+    pub has_refusals: bool,
+    /// True if the members have different leader priorities.
+    pub has_priorities: bool,
 }
 
 impl Plan {
@@ -103,6 +107,8 @@ impl Plan {
             has_mixed_flags: Random::for_purpose(seed, "mixed flags").one_in(2),
             asks_before_start: !options.is_unasked
                 && Random::for_purpose(seed, "asks before start").one_in(2),
+            has_refusals: Random::for_purpose(seed, "refusals").one_in(2),
+            has_priorities: Random::for_purpose(seed, "priorities").one_in(4),
         }
     }
 
@@ -123,6 +129,8 @@ impl Plan {
             is_restored: false,
             has_mixed_flags: false,
             asks_before_start: false,
+            has_refusals: false,
+            has_priorities: false,
         }
     }
 

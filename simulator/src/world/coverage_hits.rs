@@ -88,6 +88,8 @@ impl World {
             }
             LogEvent::ElectionAdvanced { .. } => "first election brought forward",
             LogEvent::LateHeartbeat { .. } => "heartbeats sent late",
+            LogEvent::LeaderGone { .. } => "election began early",
+            LogEvent::PreferredLeader { .. } => "leadership moved by priority",
             LogEvent::SlowDisk { .. } => "leader handed over for a slow disk",
             LogEvent::HandsOverToLeave { .. } => "leader handed over to be removed",
             LogEvent::Downgraded(_) => "downgrade complete",

@@ -111,6 +111,7 @@ fn event_code(event: &Event) -> (u64, u64, u64) {
         Event::SnapshotChunk { number, delivery } => (4, *number ^ delivery.from << 32, 0),
         Event::SnapshotSent { to, ok } => (5, to.0, u64::from(*ok)),
         Event::Unreachable(id) => (6, id.0, 0),
+        Event::Gone(id) => (32, id.0, 0),
         Event::Fatal(_) => (7, 0, 0),
         Event::Compare(_) => (8, 0, 0),
         Event::MemberQuotas(ids) => (30, ids.len() as u64, 0),

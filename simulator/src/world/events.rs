@@ -155,6 +155,7 @@ impl World {
             } => self.receive_chunk(number, arrival, delivery),
             Event::SnapshotSent { to, ok } => running.member.handle_snapshot_sent(to, ok),
             Event::Unreachable(id) => running.member.handle_unreachable(id),
+            Event::Gone(id) => running.member.handle_peer_gone(id),
             Event::Fatal(why) => return Err(why),
             Event::MemberList(list) => self.handle_member_list(number, list),
             Event::Compare(step) => self.continue_comparison(number, *step),
@@ -193,6 +194,7 @@ impl World {
     fn tick(&mut self, number: u64) {
         let now_ms = self.now_ms;
         let links = self.update_links(number);
+        self.tell_priorities(number);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return;
         };

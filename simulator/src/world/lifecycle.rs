@@ -279,6 +279,9 @@ impl World {
                 });
             }
         }
+        if ran && lost_power.is_none() {
+            self.refuse_connections(number);
+        }
         if ran {
             self.workload_events
                 .push_back(WorkloadEvent::Ended { machine: number });

@@ -27,6 +27,7 @@ mod disk_damage;
 mod event_queue;
 mod events;
 mod first_start;
+mod leadership;
 mod lifecycle;
 mod lost_disks;
 mod member_lists;
@@ -141,6 +142,8 @@ enum Event {
         ok: bool,
     },
     Unreachable(MemberId),
+    /// The ports of this member refuse connections.
+    Gone(MemberId),
     /// A thread of the server reports a fatal error.
     Fatal(String),
     /// The list of members of another member arrives.

@@ -237,6 +237,9 @@ impl World {
                         self.network.cut(*b, *a, until_ms);
                     }
                 }
+                if until_ms.is_multiple_of(2) {
+                    self.refuse_connections(victim);
+                }
                 let leads = self.leader() == Some(victim);
                 let name = match (side.len(), leads) {
                     (1, true) => "leader cut off",

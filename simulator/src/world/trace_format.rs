@@ -91,6 +91,7 @@ pub(super) fn format_event(event: &Event) -> String {
             let has = if *ok { "has" } else { "has not" };
             return format!("hears that its snapshot {has} reached member {to}");
         }
+        Event::Gone(id) => return format!("is refused by member {id}"),
         Event::Unreachable(id) => return format!("hears that member {id} cannot be reached"),
         Event::Fatal(why) => return format!("is to end: {why}"),
         Event::MemberList(list) => return format!("hears who the members are from {}", list.from),

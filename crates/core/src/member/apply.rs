@@ -137,11 +137,11 @@ impl Member {
     /// Differs from etcd, where every empty entry promotes the leader's lessor.
     fn apply_empty_entry(&mut self, term: u64) {
         if self.is_leader() && term == self.node.raft.term && self.leadership.catch_up(term) {
-            self.stores
-                .lessor
-                .promote(self.now_ms, self.config.election_timeout_ms());
+            let extension_ms = self.lease_extension_ms();
+            self.stores.lessor.promote(self.now_ms, extension_ms);
             self.poll_versions_now();
         }
+        self.fail_lost_calls(term);
         self.mark_conf_changes_lost();
         self.ask_read_index(true);
     }

@@ -1,6 +1,6 @@
-//! A member whose database is damaged: it stops if nothing can be read, and avoids leading if a value cannot.
+//! A member whose database is damaged: it stops if nothing can be read, and avoids leading if a value cannot or its disk is full.
 use super::Member;
-use crate::actions::FailureKind;
+use crate::actions::{FailureKind, LogEvent};
 
 /// Milliseconds between two attempts to pass on leadership. If the others are damaged too, it changes hands this often.
 const TRANSFER_INTERVAL_MS: u64 = 60_000;
@@ -17,12 +17,17 @@ impl Member {
         }
     }
 
-    /// Transfers leadership while a value is damaged, because this member can then send no snapshot.
+    /// Returns true while a value is damaged, because this member can then send no snapshot, and while its disk is full.
+    pub(super) fn is_unfit_to_lead(&self) -> bool {
+        !self.stores.backend.damaged_values().is_empty() || self.shared_status.disk_room() == 0
+    }
+
+    /// Transfers leadership while this member is unfit to lead.
     pub(super) fn transfer_when_damaged(&mut self) {
         if !self.is_leader()
             || self.now_ms < self.next_damage_transfer_ms
             || self.node.raft.lead_transferee.is_some()
-            || self.stores.backend.damaged_values().is_empty()
+            || !self.is_unfit_to_lead()
         {
             return;
         }
@@ -34,6 +39,7 @@ impl Member {
         };
         if let Some(to) = self.best_transferee().filter(is_fit) {
             self.next_damage_transfer_ms = self.now_ms + TRANSFER_INTERVAL_MS;
+            self.actions.notices.push(LogEvent::UnfitLeader { to });
             self.node.transfer_leader(to);
         }
     }

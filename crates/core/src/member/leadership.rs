@@ -40,6 +40,11 @@ impl Leadership {
         is_new
     }
 
+    /// Returns the time since which the last leader is known.
+    pub(super) fn leader_since_ms(&self) -> u64 {
+        self.leader_since_ms
+    }
+
     /// Records that this leader has applied an entry of its `term`, and with it all entries of earlier terms. Returns
     /// true on the first call for this term.
     pub(super) fn catch_up(&mut self, term: u64) -> bool {
@@ -122,7 +127,12 @@ impl Member {
             }
         }
         // If the leader is lost, it may still come back and answer the current reads. Only another leader fails them.
-        if self.leadership.set_leader(leader, self.now_ms) {
+        let is_new = self.leadership.set_leader(leader, self.now_ms);
+        if before != leader {
+            self.note_leader(leader);
+        }
+        // After a failover they are repeated with the first entry of the new leader.
+        if is_new && !self.has_lost_leader() {
             let failed = self.callers.reads.fail_current();
             let is_failed = u64::from(!failed.is_empty());
             self.shared_status

@@ -28,6 +28,9 @@ impl Member {
             if kind == MessageType::MsgReadIndexResp {
                 restore_request_id(&mut message);
             }
+            if kind == MessageType::MsgTimeoutNow {
+                self.note_transfer(message.from);
+            }
             let is_withheld = self.pending_removals.withhold_commit(&mut message);
             let waits =
                 self.pending_syncs.has_unsynced_vote() || after_log && must_follow_sync(kind);

@@ -69,6 +69,16 @@ impl Member {
         let is_leader = self.is_leader();
         let message = message_to_raft(message).ok_or(RejectReason::UnknownType)?;
         match message.get_msg_type() {
+            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
+                self.hear_leader(message.term);
+            }
+            MessageType::MsgRequestVote => self.give_up_silent_leader(),
+            MessageType::MsgTimeoutNow => self.note_transfer(message.from),
+            MessageType::MsgRequestPreVote if !self.admit_pre_vote(&message) => return Ok(()),
+            _ => {}
+        }
+        let is_full = || self.is_flush_far_behind() || self.shared_status.is_disk_exhausted();
+        match message.get_msg_type() {
             MessageType::MsgPropose => {
                 let entries: Vec<Entry> = message.entries.into();
                 if self.is_leadership_moving() || self.is_flush_far_behind() {
@@ -79,8 +89,7 @@ impl Member {
                 }
             }
             // The leader sends the entries again, as after a lost message. Its heartbeats still arrive.
-            MessageType::MsgAppend if !message.entries.is_empty() && self.is_flush_far_behind() => {
-            }
+            MessageType::MsgAppend if !message.entries.is_empty() && is_full() => {}
             MessageType::MsgReadIndex if is_leader && !self.node.raft.commit_to_current_term() => {
                 if self.pending_read_index.len() < self.config.bounds.early_reads {
                     self.pending_read_index.push(message);

@@ -28,6 +28,7 @@ enum Fullness {
     Roomy,
     Low,
     Full,
+    Exhausted,
 }
 
 /// Checks the free space until the sender of `stop` is dropped, and keeps the member's room for puts up to date.
@@ -45,8 +46,11 @@ pub(super) fn watch(member_dir: &Path, wal_dir: &Path, handles: &Handles, stop: 
         let unused_bytes =
             (backend.disk_bytes().unwrap_or(0)).saturating_sub(in_use_bytes + in_use_bytes / 4);
         let room_bytes = room_bytes(data_bytes, wal_bytes, unused_bytes, backend.pending_bytes());
+        let for_database = data_bytes.saturating_sub(2 * backend.pending_bytes());
         drop(backend);
         handles.view.set_disk_room(room_bytes);
+        let is_exhausted = for_database.min(wal_bytes) < LOG_BYTES_MIN;
+        handles.view.set_disk_exhausted(is_exhausted);
 
         let (free_bytes, dir) = (data_bytes, member_dir).min((wal_bytes, wal_dir));
         let quota_bytes = handles
@@ -56,9 +60,10 @@ pub(super) fn watch(member_dir: &Path, wal_dir: &Path, handles: &Handles, stop: 
             .unwrap_or(DEFAULT_QUOTA_BYTES);
         let warn_bytes = (quota_bytes.unsigned_abs() / 4).clamp(WARN_BYTES_MIN, WARN_BYTES_MAX);
         let fullness = match room_bytes {
-            0 => Fullness::Full,
+            _ if is_exhausted && handles.view.members().len() > 1 => Fullness::Exhausted,
+            0 => logged.max(Fullness::Full),
             // A state is left only with a margin, so that the log has no line for each check.
-            _ if logged == Fullness::Full && room_bytes < LOG_BYTES_MIN => Fullness::Full,
+            _ if logged >= Fullness::Full && room_bytes < LOG_BYTES_MIN => logged,
             _ if free_bytes < warn_bytes => Fullness::Low,
             _ if free_bytes < warn_bytes + warn_bytes / 2 => logged.min(Fullness::Low),
             _ => Fullness::Roomy,
@@ -101,6 +106,9 @@ fn log(fullness: Fullness, dir: &Path, free_bytes: u64) {
         Fullness::Roomy => tracing::info!(%path, free, "the disk has free space again"),
         Fullness::Low => {
             tracing::warn!(%path, free, "free-bytes" = free_bytes, "the disk is nearly full; free some space or enlarge it")
+        }
+        Fullness::Exhausted => {
+            tracing::error!(%path, free, "the disk is full, and this member takes no entries from its leader; free some space or enlarge it")
         }
         Fullness::Full => tracing::error!(
             %path,

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_core::Member;
 use quorate_proto::MemberId;
 use quorate_transport::Error;
 use serde::{Deserialize, Serialize};
@@ -35,11 +36,14 @@ pub struct Capabilities {
     pub release: String,
     /// Names of what it can do.
     pub capabilities: BTreeSet<String>,
+    /// Its `--leader-priority`; `None` for a release that has none.
+    pub leader_priority: Option<i64>,
 }
 
 impl Capabilities {
-    fn own() -> Self {
+    fn own(leader_priority: i64) -> Self {
         Self {
+            leader_priority: Some(leader_priority),
             release: version::RELEASE.to_owned(),
             capabilities: OWN.map(str::to_owned).into(),
         }
@@ -58,8 +62,8 @@ impl Capabilities {
 }
 
 /// Returns this member's response.
-pub(super) fn handle_capabilities_request() -> Bytes {
-    serde_json::to_vec(&Capabilities::own())
+pub(super) fn handle_capabilities_request(leader_priority: i64) -> Bytes {
+    serde_json::to_vec(&Capabilities::own(leader_priority))
         .unwrap_or_default()
         .into()
 }
@@ -104,6 +108,16 @@ impl Monitor {
         });
     }
 
+    /// Tells the member its own priority, and those of the members that are connected.
+    pub(crate) fn pass_priorities(&self, member: &mut Member) {
+        let known = self.capabilities.0.lock();
+        let told = known.iter().filter_map(|(id, (since, told))| {
+            let is_current = self.transport.active_since(*id) == Some(*since);
+            Some((*id, told.leader_priority.filter(|_| is_current)?))
+        });
+        member.set_leader_priorities(self.healing.leader_priority, told.collect());
+    }
+
     async fn ask_capabilities(&self, id: MemberId) {
         let Some(since) = self.transport.active_since(id) else {
             return;
@@ -132,8 +146,8 @@ mod tests {
     #[test]
     fn responses_of_this_and_of_earlier_and_later_releases_are_read() {
         let read = |text: &'static str| Capabilities::from_response(Ok(text.into()));
-        let own = Capabilities::from_response(Ok(handle_capabilities_request()));
-        assert_eq!(own, Some(Capabilities::own()));
+        let own = Capabilities::from_response(Ok(handle_capabilities_request(1)));
+        assert_eq!(own, Some(Capabilities::own(1)));
         let later = read(r#"{"release":"9.0.0","capabilities":["new"],"zone":"a"}"#).unwrap();
         assert_eq!(later.release, "9.0.0");
         assert!(later.capabilities.contains("new"));
@@ -146,7 +160,7 @@ mod tests {
 
     #[test]
     fn capabilities_hold_only_for_the_connection_on_which_they_were_told() {
-        let (known, own) = (PeerCapabilities::default(), Capabilities::own());
+        let (known, own) = (PeerCapabilities::default(), Capabilities::own(1));
         let (id, first) = (MemberId(2), Instant::now());
         let second = first + INTERVAL;
         assert!(known.insert(id, first, &own));

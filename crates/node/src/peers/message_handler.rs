@@ -31,6 +31,10 @@ impl Receiver for PeerMessageHandler {
         self.queue.push_unreachable(id);
     }
 
+    fn gone(&self, id: MemberId) {
+        self.queue.push_gone(id);
+    }
+
     fn snapshot_sent(&self, id: MemberId, ok: bool) {
         self.queue.push(Event::SnapshotSent { id, ok });
     }

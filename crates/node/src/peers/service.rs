@@ -37,6 +37,7 @@ pub(crate) struct PeerService {
     pub(crate) timeout: Duration,
     /// Member list that this member received when it joined.
     pub(crate) members_at_join: Arc<[Member]>,
+    pub(crate) leader_priority: i64,
 }
 
 impl PeerService {
@@ -289,9 +290,9 @@ impl Service for PeerService {
                     Ok(Bytes::new())
                 }
                 (topic, _) if digests::EARLIER_TOPICS.contains(&topic) => Ok(Bytes::new()),
-                (capabilities::CAPABILITIES_TOPIC, _) => {
-                    Ok(capabilities::handle_capabilities_request())
-                }
+                (capabilities::CAPABILITIES_TOPIC, _) => Ok(
+                    capabilities::handle_capabilities_request(this.leader_priority),
+                ),
                 (crate::backup::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),

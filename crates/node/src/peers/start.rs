@@ -75,6 +75,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
             monitor: Arc::downgrade(&shared_monitor),
             timeout,
             members_at_join: args.remotes.into(),
+            leader_priority: args.config.healing().leader_priority,
         }),
         images: Arc::new(NoSource),
         store: Arc::new(args.snapshot_receiver.clone()),
@@ -101,6 +102,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         capabilities: PeerCapabilities::default(),
         backup_report: Default::default(),
         workers: args.workers.clone(),
+        healing: args.config.healing().clone(),
     };
     // This cannot fail, because nothing else sets the cell.
     let _ = shared_monitor.set(monitor.clone());

@@ -41,6 +41,7 @@ pub(crate) struct Monitor {
     pub(crate) capabilities: PeerCapabilities,
     pub(crate) backup_report: OwnReport,
     pub(crate) workers: Workers,
+    pub(crate) healing: crate::config::HealingOptions,
 }
 
 /// Time between two warnings about a member that does not respond.

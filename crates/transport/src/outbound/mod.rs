@@ -3,6 +3,7 @@ mod body;
 mod client;
 mod connect;
 mod extensions;
+mod gone;
 mod heartbeat_monitor;
 mod identify;
 mod pipeline;

@@ -12,6 +12,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 use tokio::time::Instant;
 
 use super::body::RequestBody;
+use super::gone::{is_refusal, report_if_gone};
 use super::heartbeat_monitor::HeartbeatMonitor;
 use super::pool::{PeerResponse, build_request, read_whole};
 use super::probe::probe;
@@ -37,6 +38,10 @@ const PROGRESS_CHUNKS_MIN: u32 = 3;
 /// heartbeats in this time.
 const RESUME_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// First pause after a stream has broken. An ending process closes its sockets one after the other, so the first attempt may
+/// not yet be refused.
+const BROKEN_PAUSE: Duration = Duration::from_millis(1);
+
 /// Log message that would repeat with each attempt.
 const IGNORED: &str = "request sent was ignored by remote peer";
 
@@ -55,7 +60,11 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
     let mut pause = shortest;
     loop {
         let began = Instant::now();
-        match open_stream(&shared, &peer, kind).await {
+        let opened = open_stream(&shared, &peer, kind).await;
+        if kind == StreamKind::Message && is_refusal(&opened) {
+            report_if_gone(&shared, &peer).await;
+        }
+        match opened {
             Ok(OpenedStream {
                 sender,
                 body,
@@ -71,6 +80,9 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
                 );
                 let counted = checksummed.then(|| peer.count_checksummed_stream());
                 let error = read_stream(&shared, &peer, kind, body, checksummed).await;
+                if began.elapsed() >= shortest {
+                    pause = BROKEN_PAUSE;
+                }
                 drop(counted);
                 drop(sender);
                 tracing::warn!(

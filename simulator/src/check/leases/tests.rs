@@ -307,6 +307,7 @@ impl Case {
         Self {
             model: self.model.clone(),
             times: LeaseTimes {
+                extension_ms: self.times.extension_ms,
                 expiries_per_s: self.times.expiries_per_s,
                 leases_peak: self.times.leases_peak,
                 slack_ms: self.times.slack_ms,

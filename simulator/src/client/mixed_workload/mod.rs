@@ -150,7 +150,8 @@ impl MixedWorkload {
             proposals: ProposalTracker::new(may_repeat),
             linearizability: LinearizabilityChecker::default(),
             lease_times: LeaseTimes::new(election_ms)
-                .with_expiry_rate(plan.limits.expiries_per_s()),
+                .with_expiry_rate(plan.limits.expiries_per_s())
+                .with_early_elections(plan.has_refusals),
             maybe_renewed: BTreeSet::new(),
             expected_expiries: BTreeMap::new(),
             term_starts: BTreeMap::new(),

@@ -14,6 +14,7 @@ use crate::plan::{Faults, Limits, Plan};
 
 mod clocks;
 mod crashes;
+mod failover;
 mod faults;
 mod leaders;
 mod lost_data;

@@ -1,0 +1,181 @@
+//! Failover: the election that follows at once when the leader's process has ended, and the calls that were lost with a leader.
+//!
+//! A follower that learns of the end forgets the leader, and so grants pre-votes. All such followers campaign, and for one election
+//! timeout each supports only the best [`Rank`] that it has seen. A leader that a majority still hears keeps its place.
+//!
+//! Differs from etcd, which waits for the election timeout, and lets the calls wait for their own.
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use quorate_proto::MemberId;
+use raft::eraftpb::Message;
+use raft::{INVALID_ID, StateRole};
+
+use super::Member;
+use crate::Error;
+use crate::actions::LogEvent;
+
+/// Order among candidates: term and index of the last entry, and then the lower id.
+type Rank = (u64, u64, Reverse<u64>);
+
+#[derive(Debug, Default)]
+pub(super) struct Failover {
+    /// Last time at which the leader was heard.
+    heard_ms: u64,
+    early_election: Option<EarlyElection>,
+    lost_calls: Option<LostCalls>,
+}
+
+#[derive(Debug)]
+struct EarlyElection {
+    /// Term of the leader that is gone.
+    term: u64,
+    ends_ms: u64,
+    /// Best other candidate so far.
+    rival: Option<Rank>,
+}
+
+/// Requests that were forwarded to a leader that is gone.
+#[derive(Debug, Default)]
+struct LostCalls {
+    /// Term of that leader.
+    term: u64,
+    ids: BTreeSet<u64>,
+}
+
+impl Member {
+    /// Handles the report that a member's process has ended: its connections are closed, and all its ports refuse new ones.
+    #[doc(hidden)]
+    pub fn handle_peer_gone(&mut self, id: MemberId) {
+        let raft = &self.node.raft;
+        // Without pre-votes, one wrong report would unseat the leader.
+        if self.has_failed() || !self.config.pre_vote || self.is_leader() || raft.leader_id != id.0
+        {
+            return;
+        }
+        let term = raft.term;
+        self.actions.notices.push(LogEvent::LeaderGone { id: id.0 });
+        self.give_up_leader();
+        self.node.raft.become_follower(term, INVALID_ID);
+        self.failover.early_election = Some(EarlyElection {
+            term,
+            ends_ms: self.now_ms + self.config.election_timeout_ms(),
+            rival: None,
+        });
+        self.campaign_early();
+        self.process_ready();
+    }
+
+    /// Notes a message that may be from the leader, before raft gets it. A leader that is heard again was not gone.
+    pub(super) fn hear_leader(&mut self, term: u64) {
+        if term > self.node.raft.term {
+            self.give_up_silent_leader();
+        }
+        if term >= self.node.raft.term {
+            self.failover.heard_ms = self.now_ms;
+            self.failover.early_election = None;
+            self.failover.lost_calls.take_if(|lost| lost.term == term);
+        }
+    }
+
+    /// Gives up a leader that has been silent for nearly an election timeout. Call it before raft may forget the leader.
+    pub(super) fn give_up_silent_leader(&mut self) {
+        let silent_ms = self.now_ms - self.failover.heard_ms;
+        let is_silent = silent_ms + 2 * self.config.tick_ms >= self.config.election_timeout_ms();
+        if is_silent && !self.is_leader() && self.node.raft.leader_id != INVALID_ID {
+            self.give_up_leader();
+        }
+    }
+
+    /// Repeats an early campaign, whose messages may have been lost.
+    pub(super) fn repeat_early_campaign(&mut self) {
+        if self.node.raft.state == StateRole::PreCandidate {
+            self.campaign_early();
+        }
+    }
+
+    /// Returns true if raft should get a request for a pre-vote. During an early election, this member steps back for a better
+    /// candidate, and answers a worse one with its own request.
+    pub(super) fn admit_pre_vote(&mut self, request: &Message) -> bool {
+        let rank = (request.log_term, request.index, Reverse(request.from));
+        let (own, term) = (self.rank(), self.node.raft.term);
+        let is_campaigning = self.node.raft.state == StateRole::PreCandidate;
+        let Some(election) = self.early_election().filter(|_| request.term == term + 1) else {
+            return true;
+        };
+        if Some(rank) < election.rival {
+            return false;
+        }
+        if is_campaigning && rank < own {
+            self.campaign_early();
+            return false;
+        }
+        election.rival = Some(rank);
+        if is_campaigning {
+            self.node.raft.become_follower(term, INVALID_ID);
+        }
+        true
+    }
+
+    /// Returns true if the last leader is taken for gone, and no entry of a later one is applied yet.
+    pub(super) fn has_lost_leader(&self) -> bool {
+        self.failover.lost_calls.is_some()
+    }
+
+    /// Returns the time by which a new leader extends all leases, in milliseconds. A former one that is cut off renews them for
+    /// up to two election timeouts, of which an ordinary election has used one.
+    pub(super) fn lease_extension_ms(&self) -> u64 {
+        let rest_ms = self.failover.early_election.as_ref();
+        let rest_ms = rest_ms.map_or(0, |election| election.ends_ms.saturating_sub(self.now_ms));
+        self.config.election_timeout_ms() + rest_ms
+    }
+
+    /// Ends the calls that were forwarded to a lost leader, once an entry of a later `term` is applied without them. They are
+    /// not repeated, because that leader may have passed them on.
+    pub(super) fn fail_lost_calls(&mut self, term: u64) {
+        let lost = self.failover.lost_calls.take_if(|lost| lost.term < term);
+        for id in lost.into_iter().flat_map(|lost| lost.ids) {
+            if let Some(waiter) = self.callers.waiters.take(id) {
+                self.finish_own_request_timer(id, true);
+                self.fail_waiter(waiter, Error::TimeoutLeaderFail);
+            }
+        }
+    }
+
+    /// Remembers the requests that only the current leader has.
+    fn give_up_leader(&mut self) {
+        let lost = self.failover.lost_calls.get_or_insert_default();
+        lost.term = self.node.raft.term;
+        lost.ids = self.callers.waiters.client_ids().collect();
+        for id in self
+            .pending_proposals
+            .ids()
+            .chain(self.stalled_writes.ids())
+        {
+            lost.ids.remove(&id);
+        }
+    }
+
+    fn campaign_early(&mut self) {
+        // A voter that is left alone would lead at once, which needs a durable log.
+        let is_able = !self.is_installing() && !self.is_sole_voter();
+        if self.early_election().is_some() && is_able && self.node.raft.promotable() {
+            let _ = self.node.campaign();
+        }
+    }
+
+    fn early_election(&mut self) -> Option<&mut EarlyElection> {
+        let (term, now_ms) = (self.node.raft.term, self.now_ms);
+        let election = self.failover.early_election.as_mut();
+        election.filter(|election| election.term == term && now_ms < election.ends_ms)
+    }
+
+    fn rank(&self) -> Rank {
+        let log = &self.node.raft.raft_log;
+        (
+            log.last_term(),
+            log.last_index(),
+            Reverse(self.config.member_id.0),
+        )
+    }
+}

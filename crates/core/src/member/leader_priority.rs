@@ -1,0 +1,169 @@
+//! Leader priorities: leadership moves to the healthy voter with the highest one, by transfers only.
+//!
+//! A leader hands over by itself. One that tells no priority, such as a member of etcd, has priority 0 and is asked to.
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use quorate_proto::MemberId;
+use raft::eraftpb::{Message, MessageType};
+
+use super::Member;
+use crate::actions::LogEvent;
+
+/// Times in seconds, or in election timeouts if these are shorter: for which a member must have been healthy, between two
+/// transfers, and for which a transfer with another reason suspends the preference.
+const HEALTHY_S: u64 = 30;
+const INTERVAL_S: u64 = 60;
+const SUSPENSION_S: u64 = 3_600;
+
+#[derive(Debug, Default)]
+pub(super) struct LeaderPriorities {
+    own: i64,
+    /// Priorities that other members have told.
+    others: BTreeMap<MemberId, i64>,
+    /// Time since which each preferred member has kept up with this leader.
+    healthy_since_ms: BTreeMap<MemberId, u64>,
+    /// Time of the next check, and the entry that a healthy member has by then.
+    next_check_ms: u64,
+    next_check_index: u64,
+    next_transfer_ms: u64,
+    /// Member that has last transferred leadership to this one or, with this one's id, away from it; and the time.
+    last_transfer: Option<(MemberId, u64)>,
+}
+
+impl Member {
+    /// Sets the priority of this member, and those that other members have told.
+    #[doc(hidden)]
+    pub fn set_leader_priorities(&mut self, own: i64, others: BTreeMap<MemberId, i64>) {
+        (self.priorities.own, self.priorities.others) = (own, others);
+    }
+
+    /// Notes a `MsgTimeoutNow` that this member sends or receives.
+    pub(super) fn note_transfer(&mut self, from: u64) {
+        self.priorities.last_transfer = Some((MemberId(from), self.now_ms));
+    }
+
+    /// Notes a new leader. If it is preferred to this member, the next transfer waits, in case it fails again and again.
+    pub(super) fn note_leader(&mut self, leader: u64) {
+        self.priorities.healthy_since_ms.clear();
+        if self.priority_of(MemberId(leader)) > self.priorities.own {
+            self.delay_next_transfer();
+        }
+    }
+
+    /// Moves leadership towards a preferred member. Acts once in an election timeout.
+    pub(super) fn prefer_leader(&mut self) {
+        if self.now_ms < self.priorities.next_check_ms || self.is_leadership_moving() {
+            return;
+        }
+        let committed = self.node.raft.raft_log.committed;
+        let index = std::mem::replace(&mut self.priorities.next_check_index, committed);
+        self.priorities.next_check_ms = self.now_ms + self.config.election_timeout_ms();
+        if self.is_leader() {
+            self.track_health(index);
+            self.hand_over_to_preferred();
+        } else if self.applied.index >= index && self.should_ask_to_lead() {
+            self.delay_next_transfer();
+            let (from, to) = (self.config.member_id.0, self.node.raft.leader_id);
+            let mut request = Message {
+                from,
+                to,
+                term: self.node.raft.term,
+                ..Message::default()
+            };
+            request.set_msg_type(MessageType::MsgTransferLeader);
+            self.node.raft.msgs.push(request);
+            self.actions
+                .notices
+                .push(LogEvent::PreferredLeader { to: from });
+        }
+    }
+
+    /// Keeps the preferred voters that are connected and have the entry at `index`.
+    fn track_health(&mut self, index: u64) {
+        let progress = self.node.raft.prs();
+        let is_healthy = |id: &MemberId| {
+            self.priority_of(*id) > self.priorities.own
+                && self.active_peers.is_active(*id)
+                && progress.get(id.0).is_some_and(|p| p.matched >= index)
+        };
+        let since = |id| {
+            (
+                id,
+                *self
+                    .priorities
+                    .healthy_since_ms
+                    .get(&id)
+                    .unwrap_or(&self.now_ms),
+            )
+        };
+        let voters = self.stores.cluster.voters().map(|m| MemberId(m.id));
+        self.priorities.healthy_since_ms = voters.filter(is_healthy).map(since).collect();
+    }
+
+    fn hand_over_to_preferred(&mut self) {
+        let best = self.priorities.healthy_since_ms.iter();
+        let best = best.max_by_key(|(id, since_ms)| (self.priority_of(**id), Reverse(**since_ms)));
+        let Some((&to, &since_ms)) = best else {
+            return;
+        };
+        if self.is_due(to, since_ms) && !self.is_suspended_for(to) {
+            self.delay_next_transfer();
+            self.actions
+                .notices
+                .push(LogEvent::PreferredLeader { to: to.0 });
+            self.node.transfer_leader(to.0);
+        }
+    }
+
+    /// Returns true if leadership came here by hand or away from a fault, since when the giver and `to` have kept running.
+    fn is_suspended_for(&self, to: MemberId) -> bool {
+        self.recent_transfer().is_some_and(|(from, at_ms)| {
+            let has_stayed = |id| self.active_peers.is_connected_since(id, at_ms);
+            self.priority_of(from) >= self.priorities.own && has_stayed(from) && has_stayed(to)
+        })
+    }
+
+    fn should_ask_to_lead(&self) -> bool {
+        let (own, leader) = (self.config.member_id, MemberId(self.node.raft.leader_id));
+        let mut voters = self.stores.cluster.voters().map(|m| MemberId(m.id));
+        let is_better =
+            |id| self.priority_of(id) > self.priorities.own && self.active_peers.is_active(id);
+        self.priorities.own > 0
+            && !self.priorities.others.contains_key(&leader)
+            && self.node.raft.promotable()
+            && !self.is_installing()
+            && !self.is_unfit_to_lead()
+            && self.is_due(leader, self.leadership.leader_since_ms())
+            && self.recent_transfer().is_none_or(|(from, _)| from != own)
+            && !voters.any(is_better)
+    }
+
+    /// Returns true if a transfer may begin, and both `since_ms` and the connection to `peer` are old enough.
+    fn is_due(&self, peer: MemberId, since_ms: u64) -> bool {
+        let begin_ms = self.now_ms.saturating_sub(self.scaled_ms(HEALTHY_S));
+        self.now_ms >= self.priorities.next_transfer_ms
+            && since_ms <= begin_ms
+            && self.active_peers.is_connected_since(peer, begin_ms)
+    }
+
+    fn recent_transfer(&self) -> Option<(MemberId, u64)> {
+        let is_recent = |(_, at_ms): &(_, u64)| self.now_ms < at_ms + self.scaled_ms(SUSPENSION_S);
+        self.priorities.last_transfer.filter(is_recent)
+    }
+
+    fn delay_next_transfer(&mut self) {
+        self.priorities.next_transfer_ms = self.now_ms + self.scaled_ms(INTERVAL_S);
+    }
+
+    fn priority_of(&self, id: MemberId) -> i64 {
+        match id == self.config.member_id {
+            true => self.priorities.own,
+            false => self.priorities.others.get(&id).copied().unwrap_or(0),
+        }
+    }
+
+    fn scaled_ms(&self, seconds: u64) -> u64 {
+        seconds * self.config.election_timeout_ms().min(1_000)
+    }
+}

@@ -1,0 +1,27 @@
+//! Tells a peer whose process has ended from one whose connections were only reset or blocked.
+use std::io::ErrorKind;
+
+use crate::Error;
+use crate::peer_state::PeerState;
+use crate::shared::Shared;
+
+/// Returns true if an attempt to connect has found that nobody listens.
+pub(super) fn is_refusal<T>(attempt: &Result<T, Error>) -> bool {
+    matches!(attempt, Err(Error::Io(error)) if error.kind() == ErrorKind::ConnectionRefused)
+}
+
+/// Reports a peer that has refused a connection as gone, unless it still reads a stream of this member or has another URL that
+/// does not refuse.
+pub(super) async fn report_if_gone(shared: &Shared, peer: &PeerState) {
+    let status = shared.peers.read().get(&peer.id).map(|peer| peer.status());
+    if status.is_none_or(|status| status.streams_open > 0) {
+        return;
+    }
+    let urls = peer.picker.all();
+    for url in urls.iter().filter(|_| urls.len() > 1) {
+        if !is_refusal(&shared.pool.dial(url).await) {
+            return;
+        }
+    }
+    peer.receiver.gone(peer.id);
+}

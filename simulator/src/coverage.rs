@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub const NAMES: &[&str] = &[
     // Members.
     "member became leader", "two members led at once", "election without a winner", "first election brought forward",
-    "election began early", "leadership moved by priority",
+    "election began early", "leadership moved by priority", "member was repaired", "power lost in a repair",
     "leader deposed with writes in flight", "leader changed with writes in flight", "leader handed over for a slow disk", "leader handed over to be removed", "heartbeats sent late",
     "list of members judged", "member applied its own removal", "member was told that it is removed", "member joined", "member joined at the address of another", "learner was promoted",
     "member's addresses were updated",

@@ -171,6 +171,8 @@ pub use error::Error;
 pub use flush::FlushJob;
 pub use maintenance::MaintenanceTxn;
 pub use options::{Identity, Options, PAGE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES_DEFAULT};
+#[doc(hidden)]
+pub use paged_file::ScrubStep;
 pub use read::ReadTxn;
 pub use renamed::*;
 pub use revision::{Revision, RevisionKey, RevisionRow};

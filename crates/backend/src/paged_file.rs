@@ -37,6 +37,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+mod scrub;
+
+pub use scrub::ScrubStep;
+
 /// Size of a page in bytes.
 pub(crate) const PAGE_BYTES: u64 = 4096;
 /// Number of pages that share one page of checksums.

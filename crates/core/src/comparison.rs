@@ -201,8 +201,10 @@ impl MemberComparison {
         match (std::mem::take(&mut self.phase), result) {
             (_, TaskResult::Digests(responses)) => {
                 let alarms = status.alarms();
-                let is_due =
-                    |check: &mut StateCheck| check.handle_digests(now_ms, &responses, &alarms);
+                let is_due = |check: &mut StateCheck| {
+                    check.is_requested |= status.take_comparison_request();
+                    check.handle_digests(now_ms, &responses, &alarms)
+                };
                 if self.check.as_mut().is_some_and(is_due) {
                     self.phase = Phase::Capturing;
                     self.propose(StateCapture::request());

@@ -64,6 +64,8 @@ pub(crate) struct StateCheck {
     cleared_until: BTreeMap<MemberId, u64>,
     /// True while an alarm from before this member's start needs a comparison.
     has_old_alarm: bool,
+    /// True while a comparison is wanted although the digests are equal.
+    pub(crate) is_requested: bool,
     /// Members that responded before the last comparison, each with true if it was suspected.
     last_reason: Vec<(MemberId, bool)>,
     started_ms: u64,
@@ -106,12 +108,14 @@ impl StateCheck {
             self.pause_ms = 0;
         }
         self.last_reason = reason;
-        let is_needed = |(_, is_suspected): &(MemberId, bool)| *is_suspected || self.has_old_alarm;
+        let is_needed = |(_, is_suspected): &(MemberId, bool)| {
+            *is_suspected || self.has_old_alarm || self.is_requested
+        };
         let waits = now_ms < self.next_ms.max(self.started_ms + self.pause_ms);
         if waits || !self.last_reason.iter().any(is_needed) {
             return false;
         }
-        self.started_ms = now_ms;
+        (self.started_ms, self.is_requested) = (now_ms, false);
         self.pause_ms = (2 * self.pause_ms).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
         true
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::scrub::ScrubStatus;
 use quorate_proto::{ClusterId, MemberId};
 
 use crate::Cluster;
@@ -39,6 +40,8 @@ pub struct MemberStatus {
     details: RwLock<StatusDetails>,
     quota_usage: RwLock<Option<QuotaUsage>>,
     applied_times: Mutex<AppliedTimes>,
+    scrub: Mutex<ScrubStatus>,
+    wants_comparison: AtomicBool,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
 }
@@ -82,6 +85,8 @@ impl MemberStatus {
             details: RwLock::new(StatusDetails::default()),
             quota_usage: RwLock::new(None),
             applied_times: Mutex::default(),
+            scrub: Mutex::default(),
+            wants_comparison: AtomicBool::new(false),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
@@ -169,6 +174,22 @@ impl MemberStatus {
     #[doc(hidden)]
     pub fn applied_times(&self) -> MutexGuard<'_, AppliedTimes> {
         self.applied_times.lock()
+    }
+
+    /// Returns the state of the scrubber. Setting `is_busy` requests a round.
+    #[doc(hidden)]
+    pub fn scrub(&self) -> MutexGuard<'_, ScrubStatus> {
+        self.scrub.lock()
+    }
+
+    /// Makes this member compare the states of all members when it next asks for their digests.
+    #[doc(hidden)]
+    pub fn request_comparison(&self) {
+        self.wants_comparison.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_comparison_request(&self) -> bool {
+        self.wants_comparison.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the warning about the continuous backup, if there is one.

@@ -23,11 +23,13 @@ mod error;
 pub(crate) mod etcd_files;
 mod identity;
 mod lost_log;
+mod repair;
 
 pub use crate::snapshot::SnapshotDir;
 pub use error::Error;
 use error::disk_error;
 pub use identity::Start;
+pub use repair::{InstallError, REPLACED_FILE, Repair};
 
 /// Options for [`open`].
 #[derive(Clone, Debug)]

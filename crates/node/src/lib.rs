@@ -16,6 +16,8 @@
 //! | `peers` | connections to other members, and their requests |
 //! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
 //! | `backup`, `backup-base` | write segments and bases to the archive, if there is one |
+//! | `scrub` | reads all files once a day |
+//! | `repair` | encodes the state for a member that repairs itself; it exists only while needed |
 //! | `summary` | reads all keys for a comparison of states; it exists only while needed |
 
 mod backup;
@@ -39,7 +41,9 @@ mod raft_logger;
 mod raft_loop;
 pub mod recovery;
 mod renamed;
+pub mod repair;
 mod runtime_thread;
+mod scrub;
 mod snapshot;
 mod startup_log;
 mod wal_thread;

@@ -1,6 +1,7 @@
 //! Starts and stops a node: the order of the steps, and the threads that run them.
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
 use std::thread::{self, JoinHandle};
 
 use quorate_core::{
@@ -32,8 +33,8 @@ use crate::raft_loop::{RaftLoop, SharedRaftLoop};
 use crate::recovery::Restore;
 use crate::runtime_thread::RuntimeThread;
 use crate::snapshot::SnapshotReceiver;
-use crate::startup_log;
 use crate::workers::Workers;
+use crate::{repair, scrub, startup_log};
 
 mod open;
 
@@ -82,6 +83,8 @@ pub struct Node {
     capabilities: PeerCapabilities,
     feeds: Feeds,
     backup: Option<Backup>,
+    /// Dropping it ends the thread `scrub`.
+    scrubber: Option<SyncSender<()>>,
     metrics: Metrics,
     clock: Clock,
     queue: Queue,
@@ -158,6 +161,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         capabilities: peers.monitor.capabilities.clone(),
         feeds,
         backup: None,
+        scrubber: None,
         metrics,
         clock,
         queue,
@@ -167,6 +171,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         _lock: opened.lock,
     };
     let monitor = peers.monitor.clone();
+    node.scrubber = Some(scrub::start(config, &monitor).map_err(StartError::Thread)?);
     let parts = LoopParts {
         member,
         wal: opened.wal,
@@ -340,6 +345,18 @@ impl Node {
         peers::metrics_source(self.transport.clone(), self.handles.view.member_id())
     }
 
+    /// Returns the source of the metrics of scrubs and repairs.
+    pub fn healing_metrics(
+        &self,
+        config: &Config,
+    ) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+        let (repairs, view) = (repair::metrics(config), self.handles.view.clone());
+        move |text| {
+            repairs(text);
+            scrub::render_metrics(&view, text);
+        }
+    }
+
     /// Returns the source of the metrics of the continuous backup, if there is one.
     pub fn backup_metrics(&self) -> Option<impl Fn(&mut TextEncoder) + Send + Sync + use<>> {
         self.backup.as_ref().map(Backup::metrics)
@@ -381,6 +398,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        drop(self.scrubber.take());
         self.stop_raft_loop();
         drop(self.peers_runtime.take());
         self.workers.join();

@@ -91,6 +91,8 @@ pub(crate) enum Event {
     SnapshotInstalled(Box<Stores>),
     /// Batches of linearizable reads must start at least this many milliseconds apart.
     ReadInterval(u64),
+    /// A closed segment of the log is damaged.
+    LogDamaged,
     /// The reader of a feed has sent a command.
     FeedCommand,
     /// A thread has failed for good, so the member must stop.

@@ -289,6 +289,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Removed => {
                 self.rejected_at_ms.get_or_insert(self.clock.now_ms());
             }
+            Event::LogDamaged => self.member.force_snapshot(),
             Event::FeedCommand => self.feeds.handle_commands(&mut self.member),
             Event::Fatal(why) => return Some(ExitReason::Fatal(why)),
             Event::ReadInterval(interval_ms) => {

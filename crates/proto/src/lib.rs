@@ -32,6 +32,8 @@ mod raft_message;
 mod redact;
 mod renamed;
 mod schema;
+#[doc(hidden)]
+pub mod scrub;
 mod version;
 
 // Messages contain types of these crates.

@@ -141,6 +141,7 @@ fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
             notices,
         } => {
             config.observability.has_profiles = false;
+            config.disable_repairs();
             notices.iter().for_each(|notice| logger.write(notice));
             Ok(*config)
         }

@@ -4,6 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use quorate_background::{SAMPLE_INTERVAL, Scheduling};
+use quorate_node::repair::Cause;
 use quorate_node::{ExitReason, Node, NodeEvent};
 use quorate_rpc::Mailboxes;
 use quorate_trace::Exporter;
@@ -175,6 +176,14 @@ impl RunningMember {
         let exit_reason = self.node.stop_raft_loop();
         self.log_exit(&exit_reason);
         exit_reason
+    }
+
+    /// Returns the cause for a repair, if the member has ended for one.
+    pub(crate) fn repair_cause(&self, exit_reason: &ExitReason) -> Option<Cause> {
+        let ExitReason::Fatal(failure) = exit_reason else {
+            return None;
+        };
+        Cause::of_failure(&self.config, self.node.handles(), failure)
     }
 
     fn adapt_to_load(&self, scheduling: &mut Scheduling) {

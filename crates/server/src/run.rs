@@ -4,7 +4,9 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use quorate_node::ExitReason;
+use quorate_node::repair::{self, Cause};
 use quorate_proto::TXN_STACK_BYTES;
+use quorate_tls::ClientTls;
 
 use crate::config::Config;
 use crate::connection_limits::raise_open_file_limit;
@@ -12,7 +14,7 @@ use crate::error::StartError;
 use crate::log::{Level, Logger, Record};
 use crate::member::{Host, MainEvent, RunningMember};
 use crate::sd_notify::{self, StartProgress};
-use crate::{memory_lock, observability, signals, startup_log};
+use crate::{memory_lock, observability, signals, startup_log, tls};
 
 /// Runs a member until it is stopped or cannot continue.
 ///
@@ -66,17 +68,51 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     let signal_events = events.clone();
     signals::watch(logger, move || drop(signal_events.send(MainEvent::Stop)))
         .map_err(StartError::Signals)?;
-    let mut member = RunningMember::start(config.clone(), logger, Host::Own, events)?;
-    // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
-    signals::mark_started();
-    memory_lock::lock_database(config).map_err(StartError::Thread)?;
-    let exit_reason = member.run(&event_receiver, || {
-        drop(start_progress.take());
-        sd_notify::notify_systemd();
-    });
-    member.abandon();
-    Ok(match exit_reason {
-        ExitReason::Stopped | ExitReason::Removed => ExitCode::SUCCESS,
-        ExitReason::Fatal(_) => ExitCode::from(1),
-    })
+    let (mut config, mut is_first) = (config.clone(), true);
+    // Each further turn follows a repair.
+    loop {
+        let mut member =
+            match RunningMember::start(config.clone(), logger, Host::Own, events.clone()) {
+                Err(StartError::Node(error)) => match Cause::of_start(&config, &error) {
+                    Some(cause) if repair(&config, &cause) => continue,
+                    _ => return Err(error.into()),
+                },
+                started => started?,
+            };
+        // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
+        signals::set_started(true);
+        if std::mem::take(&mut is_first) {
+            memory_lock::lock_database(&config).map_err(StartError::Thread)?;
+        }
+        let exit_reason = member.run(&event_receiver, || {
+            drop(start_progress.take());
+            sd_notify::notify_systemd();
+        });
+        let cause = member.repair_cause(&exit_reason);
+        signals::set_started(cause.is_none());
+        let Some(cause) = cause.filter(|_| !signals::has_received()) else {
+            member.abandon();
+            return Ok(match exit_reason {
+                ExitReason::Stopped | ExitReason::Removed => ExitCode::SUCCESS,
+                ExitReason::Fatal(_) => ExitCode::from(1),
+            });
+        };
+        drop(member);
+        event_receiver.try_iter().for_each(drop);
+        // Its cluster has grown since.
+        config.force_new_cluster = false;
+        if !repair(&config, &cause) && !cause.is_bearable {
+            return Ok(ExitCode::from(1));
+        }
+    }
+}
+
+/// Repairs the stopped member. Logs the reason and returns false if that fails.
+fn repair(config: &Config, cause: &Cause) -> bool {
+    let mut config = config.clone();
+    let repaired = tls::add_self_signed(&mut config)
+        .and_then(|()| ClientTls::new(&config.peer_tls.options, &[]).map_err(|e| e.to_string()))
+        .and_then(|tls| repair::run(&config, &tls, cause).map_err(|e| e.to_string()));
+    let failed = |error: &String| tracing::error!(error, "cannot repair this member");
+    repaired.inspect_err(failed).is_ok()
 }

@@ -16,7 +16,7 @@ static RECEIVED: AtomicI32 = AtomicI32::new(0);
 /// True if there is something to shut down in order.
 static IS_STARTED: AtomicBool = AtomicBool::new(false);
 
-/// Starts a thread that waits for the first SIGTERM or SIGINT. After [`mark_started`] the thread calls `on_signal`.
+/// Starts a thread that waits for the first SIGTERM or SIGINT. After [`set_started`] the thread calls `on_signal`.
 /// Before that the signal ends the process at once, because the start may be waiting for another process or for other
 /// members.
 ///
@@ -41,9 +41,9 @@ pub(crate) fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) 
                 _ = interrupt.recv() => (Signal::INT, "interrupt"),
             }
         });
-        RECEIVED.store(received.as_raw(), Ordering::Relaxed);
+        RECEIVED.store(received.as_raw(), Ordering::SeqCst);
         tracing::info!(signal = name, "received signal; shutting down");
-        if IS_STARTED.load(Ordering::Acquire) {
+        if IS_STARTED.load(Ordering::SeqCst) {
             return on_signal();
         }
         logger.flush();
@@ -56,9 +56,14 @@ pub(crate) fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) 
     Ok(())
 }
 
-/// Marks the member as started. From now on a signal requests an orderly shutdown.
-pub(crate) fn mark_started() {
-    IS_STARTED.store(true, Ordering::Release);
+/// Sets whether a member runs. While one does, a signal requests an orderly shutdown.
+pub(crate) fn set_started(is_started: bool) {
+    IS_STARTED.store(is_started, Ordering::SeqCst);
+}
+
+/// Returns true if a signal has requested the stop.
+pub(crate) fn has_received() -> bool {
+    RECEIVED.load(Ordering::SeqCst) != 0
 }
 
 /// Ends the process by the signal that it received. Returns if there was none, or if the process has PID 1, which

@@ -93,6 +93,33 @@ impl LogReader {
         })
     }
 
+    /// Checks all records of the segments that are closed, and returns the damage. Calls `pause` with the size of each
+    /// payload, and ends early if it returns false.
+    ///
+    /// # Errors
+    /// The directory cannot be listed.
+    #[doc(hidden)]
+    pub fn scrub(&self, pause: &mut dyn FnMut(usize) -> bool) -> Result<Vec<Error>, Error> {
+        let listing = Listing::read(&*self.disk, &self.dir)?;
+        let paths = Vec::from_iter(listing.segments.into_iter().map(|(_, path)| path));
+        let mut check = |path: &Path, next: &Path| {
+            let mut segment = SegmentFile::open(&*self.disk, path)?;
+            let mut position = segment.start();
+            while let Some(header) = segment.header_at(position)? {
+                if !pause(segment.read_payload(position, &header)?.len()) {
+                    return Ok(());
+                }
+                position = position.after(&header);
+            }
+            let next = SegmentFile::open(&*self.disk, next)?;
+            next.check_follows(path, position, next.next_index())
+        };
+        let errors = paths
+            .windows(2)
+            .filter_map(|pair| check(&pair[0], &pair[1]).err());
+        Ok(errors.filter(|error| !self.is_released(error)).collect())
+    }
+
     /// Finds the entries from `first` on, unless the known runs begin there.
     fn locate(&mut self, first: u64, committed: LastCommitted) -> Result<(), Error> {
         if self.runs.front().is_some_and(|run| run.first == first) {

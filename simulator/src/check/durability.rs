@@ -75,6 +75,13 @@ impl DurableLog {
         self.unsynced.clear();
     }
 
+    /// Records that a repair may mark a state in the log. The entries after it may go if the log has another one there.
+    pub(crate) fn allow_mark(&mut self, index: u64, term: u64) {
+        if self.terms.get(&index).is_some_and(|own| *own != term) {
+            self.terms.split_off(&index);
+        }
+    }
+
     /// Compares the expected log with the one that a start recovered. Returns an error text if something is missing.
     pub(crate) fn check_recovered(&self, log: &RecoveredLog) -> Option<String> {
         let doubtful_from = self.uncertain_from.unwrap_or(u64::MAX);

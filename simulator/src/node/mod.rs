@@ -116,6 +116,9 @@ pub struct Machine {
     pub(crate) links: BTreeMap<MemberId, u64>,
     /// Number of images received so far. It is used for file names.
     pub(crate) images_received: u64,
+    /// True if the last start has failed for the database.
+    pub(crate) has_failed_for_database: bool,
+    pub(crate) due_repair: Option<crate::world::DueRepair>,
 }
 
 /// Block sizes of direct I/O on the simulated disks. 1 means that the disk has no direct I/O.
@@ -172,6 +175,8 @@ impl Machine {
             overwritten: 0,
             links: BTreeMap::new(),
             images_received: 0,
+            has_failed_for_database: false,
+            due_repair: None,
         }
     }
 

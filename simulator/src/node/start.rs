@@ -56,7 +56,9 @@ impl Machine {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let options = self.bootstrap_options(&disk);
         let (names, _) = self.files();
-        let opened = bootstrap::open(&disk, &options).map_err(|e| e.to_string())?;
+        let opened = bootstrap::open(&disk, &options);
+        self.has_failed_for_database = opened.as_ref().is_err_and(bootstrap::Error::is_of_database);
+        let opened = opened.map_err(|e| e.to_string())?;
         let received = find_leftover_snapshots(&names, &opened);
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {
             self.damage = None;
@@ -73,7 +75,7 @@ impl Machine {
         Ok(report)
     }
 
-    pub(super) fn bootstrap_options(&self, disk: &Arc<dyn Disk>) -> bootstrap::Options {
+    pub(crate) fn bootstrap_options(&self, disk: &Arc<dyn Disk>) -> bootstrap::Options {
         let joins = matches!(self.start, Start::Join { .. });
         let has_log = Wal::exists(disk.as_ref(), &Self::wal_dir()).unwrap_or(false);
         bootstrap::Options {

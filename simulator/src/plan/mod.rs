@@ -65,6 +65,8 @@ pub struct Plan {
     pub has_refusals: bool,
     /// True if the members have different leader priorities.
     pub has_priorities: bool,
+    /// True if a member whose database is damaged or diverged repairs itself. Otherwise the operator replaces it.
+    pub has_repairs: bool,
 }
 
 impl Plan {
@@ -109,6 +111,7 @@ impl Plan {
                 && Random::for_purpose(seed, "asks before start").one_in(2),
             has_refusals: Random::for_purpose(seed, "refusals").one_in(2),
             has_priorities: Random::for_purpose(seed, "priorities").one_in(4),
+            has_repairs: !Random::for_purpose(seed, "repairs").one_in(3),
         }
     }
 
@@ -131,6 +134,7 @@ impl Plan {
             asks_before_start: false,
             has_refusals: false,
             has_priorities: false,
+            has_repairs: false,
         }
     }
 

@@ -34,6 +34,9 @@ impl World {
 
     /// Starts a member with the data on its disk.
     pub(super) fn open_and_run(&mut self, number: u64) {
+        if !self.repair_before_start(number) {
+            return;
+        }
         let now_ms = self.now_ms;
         let has_other_limits = self.draw_limits_again(number);
         let Some(machine) = self.machines.get_mut(&number) else {
@@ -99,6 +102,13 @@ impl World {
             let text = format!("m{number} does not start: {why}");
             return self.fail(Violation::new("disks that nothing happened to", text));
         }
+        if self
+            .machine(number)
+            .is_some_and(|m| m.has_failed_for_database)
+            && self.schedule_repair(number, &why)
+        {
+            return;
+        }
         if is_damaged {
             self.hit("member refused to start on a damaged disk");
             self.set_status(number, Status::Failed(why));
@@ -121,6 +131,7 @@ impl World {
         let damage = machine.and_then(|m| m.damage);
         let may_differ = machine.is_some_and(|m| self.may_diverge(m));
         let is_too_old = machine.is_some_and(|m| is_too_old(m, &why));
+        let needs_repair = self.needs_repair(number, &why);
         self.write_trace(|| format!("m{number} cannot go on: {why}"));
         self.end_process(number, None);
         if is_too_old {
@@ -148,6 +159,9 @@ impl World {
             self.hit("member stopped on a damaged disk");
         } else {
             self.hit("member stopped at a failed disk");
+        }
+        if needs_repair && self.schedule_repair(number, &why) {
+            return;
         }
         let is_final =
             why.contains("data was lost") || why == DIVERGED_MESSAGE || why == STOPPED_BY_OPERATOR;

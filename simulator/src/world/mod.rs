@@ -36,6 +36,7 @@ mod observe;
 mod operator;
 mod pauses;
 mod quotas;
+mod repairs;
 #[cfg(test)]
 mod scenarios;
 mod send;
@@ -54,6 +55,7 @@ use lost_disks::DiskCopy;
 use member_lists::MemberList;
 use nemesis::Nemesis;
 use operator::Operator;
+pub(crate) use repairs::DueRepair;
 
 /// Origin of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

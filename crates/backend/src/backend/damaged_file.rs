@@ -12,7 +12,9 @@ use super::file_writer::FileWriter;
 use super::{Backend, Shared};
 use crate::damage::DamagedValue;
 use crate::error::Error;
+use crate::paged_file::{ScrubStep, io_error};
 use crate::redb_file::Snapshot;
+use quorate_disk::{Disk, OpenMode};
 use std::sync::Arc;
 
 /// Most attempts of a read that fails because others meet damage.
@@ -40,6 +42,27 @@ impl Backend {
     #[must_use]
     pub fn has_damage(&self) -> bool {
         self.shared.snapshot().file().pages().damage().is_found()
+    }
+
+    /// Compares some pages of the file with their checksums, past all caches. The first step has the position 0. A step in a
+    /// file that is being replaced finds nothing.
+    ///
+    /// # Errors
+    /// The file cannot be opened.
+    pub fn scrub_step(&self, disk: &dyn Disk, from: u64) -> Result<ScrubStep, Error> {
+        let file = Arc::clone(self.shared.view.read().snapshot.file());
+        let (pages, path) = (file.pages(), file.pages().path());
+        let direct = disk.open_direct(path, OpenMode::Read);
+        let mut step = pages.scrub_step(&*direct.map_err(|e| io_error(path, e))?, from);
+        if pages.file().is_removed().unwrap_or(true) {
+            step.suspects.clear();
+        }
+        Ok(step)
+    }
+
+    /// Notes that the file [may have a damaged page](Self::has_damage).
+    pub fn suspect_damage(&self) {
+        self.shared.snapshot().file().pages().damage().set_found();
     }
 
     /// Returns a text for each damage that was found since the last call, and that the backend gets around.

@@ -131,6 +131,12 @@ impl Member {
         });
     }
 
+    /// Makes a snapshot due at the applied index, so that the log's closed segments are released.
+    #[doc(hidden)]
+    pub fn force_snapshot(&mut self) {
+        self.log_snapshots.force(self.applied.index);
+    }
+
     /// Returns the size of the entries that the disk has room for. On a nearly full disk the log is kept short.
     pub(super) fn log_room_bytes(&self) -> u64 {
         (self.shared_status.disk_room() / DISK_ROOM_DIVISOR).max(TIGHT_LOG_BYTES)

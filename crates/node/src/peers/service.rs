@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::{Monitor, capabilities, comparison, digests, quotas, states};
 use crate::local_client::LocalClient;
+use crate::repair::source::REPAIR_TOPIC;
 use crate::version;
 
 /// Longest time that a request waits until all committed entries are applied. Source: etcd v3.7.1
@@ -294,6 +295,8 @@ impl Service for PeerService {
                     capabilities::handle_capabilities_request(this.leader_priority),
                 ),
                 (crate::backup::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
+                (REPAIR_TOPIC, Some(monitor)) => monitor.handle_repair_request(&body).await,
+                (REPAIR_TOPIC, None) => Err(RejectReason::NotCaughtUp),
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),
             }

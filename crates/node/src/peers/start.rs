@@ -103,6 +103,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         backup_report: Default::default(),
         workers: args.workers.clone(),
         healing: args.config.healing().clone(),
+        transfers: Default::default(),
     };
     // This cannot fail, because nothing else sets the cell.
     let _ = shared_monitor.set(monitor.clone());
@@ -144,6 +145,7 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
     }
     monitor.compare_members();
     monitor.collect_capabilities();
+    monitor.prepare_repairs(config.data_dir.clone());
     if !config.corrupt_check_time.is_zero() {
         monitor.check_periodically(config.corrupt_check_time);
     }

@@ -42,6 +42,7 @@ pub(crate) struct Monitor {
     pub(crate) backup_report: OwnReport,
     pub(crate) workers: Workers,
     pub(crate) healing: crate::config::HealingOptions,
+    pub(crate) transfers: crate::repair::source::Transfers,
 }
 
 /// Time between two warnings about a member that does not respond.
@@ -143,7 +144,7 @@ impl Monitor {
             .collect()
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.view.leader() == self.view.member_id()
     }
 
@@ -164,7 +165,7 @@ impl Monitor {
 
     /// Computes this member's key-value hash at its newest revision, on the blocking pool. Returns `None` if that
     /// fails.
-    async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
+    pub(crate) async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
         let reader = self.live.reader();
         tokio::task::spawn_blocking(move || reader.hash_kv(0))
             .await

@@ -44,6 +44,7 @@ impl<O: ReplySink> RaftLoop<O> {
 /// Completes the reason of a failure with the failed read of the database, or with the way out if an entry needs a damaged value.
 fn with_damage(failure: Failure, backend: &Backend) -> Failure {
     match backend.read_failure() {
+        _ if matches!(failure, Failure::AwaitsRepair(_)) => failure,
         Some(read) if !failure.to_string().contains(&read) => {
             Failure::Unreadable(Box::new(failure), read)
         }

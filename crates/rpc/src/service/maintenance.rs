@@ -10,6 +10,7 @@ use quorate_core::{
 use quorate_frontend::{Call, Code, Message, Status, UnaryResponse};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::scrub::{ScrubRequest, ScrubResponse};
 
 use super::context::{Context, decode};
 use super::kv::panic_on_unexpected_result;
@@ -49,12 +50,20 @@ pub(super) fn alarm(
     }))
 }
 
-pub(super) fn status(context: &Rc<Context>, call: &Call) -> UnaryResponse {
+pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
+    let scrub: ScrubRequest = prost::Message::decode(body).unwrap_or_default();
     let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
-        context.authorize(&identity, &Operation::Status)?;
-        Ok(Message::encode(&status_of(&context)))
+        let Some(begins) = scrub.begins else {
+            context.authorize(&identity, &Operation::Status)?;
+            return Ok(Message::encode(&status_of(&context)));
+        };
+        context.authorize(&identity, &Operation::Maintenance)?;
+        let mut status = context.handles.view.scrub();
+        status.is_busy |= begins;
+        let status = Some(status.clone());
+        Ok(Message::encode(&ScrubResponse { status }))
     })
 }
 

@@ -157,7 +157,7 @@ impl Services {
             Method::ClusterMemberPromote => cluster::member_promote(context, call, body)?,
             Method::MaintenanceDowngrade => maintenance::downgrade(context, call, body)?,
             Method::MaintenanceAlarm => maintenance::alarm(context, &call, body)?,
-            Method::MaintenanceStatus => maintenance::status(context, &call),
+            Method::MaintenanceStatus => maintenance::status(context, &call, body),
             Method::MaintenanceHash => maintenance::hash(context, &call),
             Method::MaintenanceHashKv => maintenance::hash_kv(context, &call, body)?,
             Method::MaintenanceDefragment => defragment::defragment(context, &call),

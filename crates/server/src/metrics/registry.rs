@@ -28,6 +28,7 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
     };
     let mut registry = Registry::with_options(threads, metrics_options);
     registry.add_source(node.disk_metrics());
+    registry.add_source(node.healing_metrics(config));
     let version = version::ETCD_VERSION.to_owned();
     registry.add_source(quorate_rpc::member_source(handles.clone(), version));
     let process = ProcessSource::new(SystemTime::now());

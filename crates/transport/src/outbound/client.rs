@@ -16,11 +16,12 @@ use quorate_proto::{ClusterId, LeaseId, MemberId};
 use quorate_tls::ClientTls;
 use tokio::task::JoinSet;
 
+use super::extensions;
 use super::pool::{DialOptions, PeerRequest, PeerResponse, Pool};
-use crate::headers::{CLUSTER_ID, parse_id};
+use crate::headers::{CLUSTER_ID, Identity, parse_id};
 use crate::json;
 use crate::url::PeerUrl;
-use crate::{Error, HashKv, RejectReason, TimeToLive, Versions};
+use crate::{Config, Error, HashKv, RejectReason, TimeToLive, Versions};
 
 /// Maximum size in bytes of a response with members, a hash or versions.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -91,6 +92,34 @@ impl PeerClient {
             Ok((ClusterId(cluster.0), members))
         })
         .await
+    }
+
+    /// Sends a request that only Quorate members know, in the name of the member that `sender` describes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Refused`] if the member rejects it; otherwise the error of the last URL.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the request may or may not have had its effect.
+    #[doc(hidden)]
+    pub async fn exchange(
+        &self,
+        urls: &[String],
+        sender: &Config,
+        topic: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        let call = extensions::request(
+            Identity::new(sender)?.request_headers(),
+            topic,
+            body,
+            timeout,
+        );
+        self.try_each_url(urls, &call, extensions::read_response)
+            .await
     }
 
     /// Requests the versions of a member: `GET /version`.

@@ -3,11 +3,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use quorate_proto::LeaseId;
 use tokio::sync::{mpsc, oneshot};
 
-use super::pool::PeerRequest;
+use super::pool::{PeerRequest, PeerResponse};
 use crate::config::RESPONSE_TIMEOUT;
 use crate::headers::{CHECKSUM, checksum_of, checksum_of_request};
 use crate::peer_state::PeerState;
@@ -84,9 +84,19 @@ pub(crate) async fn exchange(
         let text = "the member does not know this request".to_owned();
         return Err(RejectReason::Other(text).into());
     }
-    let mut headers = shared.identity.request_headers();
+    let call = request(shared.identity.request_headers(), topic, body, timeout);
+    read_response(&shared.pool.call(&peer.picker.pick(), &call).await?)
+}
+
+/// Creates a request. `headers` name its sender.
+pub(super) fn request(
+    mut headers: HeaderMap,
+    topic: &str,
+    body: Bytes,
+    timeout: Duration,
+) -> PeerRequest {
     headers.insert(CHECKSUM, checksum_of_request(topic, &body));
-    let call = PeerRequest {
+    PeerRequest {
         method: Method::POST,
         path: format!("{EXTENSION_PREFIX}{topic}"),
         headers,
@@ -94,11 +104,13 @@ pub(crate) async fn exchange(
         idempotent: true,
         timeout,
         response_bytes_max: BODY_BYTES_MAX,
-    };
-    let reply = shared.pool.call(&peer.picker.pick(), &call).await?;
+    }
+}
+
+pub(super) fn read_response(reply: &PeerResponse) -> Result<Bytes, Error> {
     match reply.status {
         StatusCode::OK if reply.headers.get(CHECKSUM) == Some(&checksum_of(&reply.body)) => {
-            Ok(reply.body)
+            Ok(reply.body.clone())
         }
         StatusCode::OK => Err(Error::Malformed("checksum of an answer")),
         StatusCode::CONFLICT => Err(RejectReason::Other(reply.text()).into()),

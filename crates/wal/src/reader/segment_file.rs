@@ -145,13 +145,7 @@ impl SegmentFile {
                 }
             }
         };
-        let payload_len = memory_len(header.payload_len.into());
-        let data = Bytes::copy_from_slice(self.bytes_at(position.payload_offset(), payload_len)?);
-        let crc = crc32fast::hash(&data);
-        if (crc, data.len()) != (header.payload_crc, payload_len) {
-            let (what, expected) = ("record payload checksum", header.payload_crc.into());
-            return Err(position.corrupt(&self.path, index, what, expected, crc.into()));
-        }
+        let data = self.read_payload(*position, &header)?;
         *position = position.after(&header);
         Ok(Entry {
             term: header.term,
@@ -159,6 +153,22 @@ impl SegmentFile {
             kind: header.kind,
             data,
         })
+    }
+
+    /// Reads and checks the payload of the record after `position`.
+    pub(super) fn read_payload(
+        &mut self,
+        position: Position,
+        header: &RecordHeader,
+    ) -> Result<Bytes, Error> {
+        let payload_len = memory_len(header.payload_len.into());
+        let data = Bytes::copy_from_slice(self.bytes_at(position.payload_offset(), payload_len)?);
+        let crc = crc32fast::hash(&data);
+        if (crc, data.len()) != (header.payload_crc, payload_len) {
+            let (what, expected) = ("record payload checksum", header.payload_crc.into());
+            return Err(position.corrupt(&self.path, header.index, what, expected, crc.into()));
+        }
+        Ok(data)
     }
 
     /// Returns `len` bytes from `offset` on, or fewer if the file ends before.

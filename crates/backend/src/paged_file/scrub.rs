@@ -1,0 +1,97 @@
+//! Compares the bytes on the disk with their checksums, past all caches, while the file is in use.
+//!
+//! It does not know which pages redb uses. After a crash, an unused one may differ from its checksum too.
+
+use super::{
+    GROUP_PAGES, PAGE_BYTES, PAGE_LEN, PagedFile, SUPERBLOCK_AT, UNWRITTEN, checksums_offset,
+    page_offset, to_usize,
+};
+use crate::superblock::{Decoded, SUPERBLOCK_BYTES, Superblock};
+use quorate_disk::{File, read_exact_at};
+use std::io;
+
+/// Number of pages that one step reads. It divides the number in a group.
+const STEP_PAGES: u64 = 64;
+
+/// Result of one step of a scrub.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct ScrubStep {
+    /// Position of the next step; `None` at the end of the file.
+    pub next: Option<u64>,
+    /// Positions in the file of the pages that differ from their checksums, or cannot be read.
+    pub suspects: Vec<u64>,
+}
+
+impl PagedFile {
+    /// Checks the pages from the logical position `from` on. `direct` is this file, opened for direct I/O.
+    pub(crate) fn scrub_step(&self, direct: &dyn File, from: u64) -> ScrubStep {
+        let first = from / PAGE_BYTES;
+        let pages = first..(first + STEP_PAGES).min(self.len() / PAGE_BYTES);
+        let mut step = ScrubStep {
+            next: Some(pages.end * PAGE_BYTES)
+                .filter(|next| *next < self.len() && !pages.is_empty()),
+            suspects: Vec::new(),
+        };
+        if first == 0 {
+            let _writer = self.write_lock.lock();
+            step.suspects.extend(
+                SUPERBLOCK_AT
+                    .into_iter()
+                    .filter(|at| !is_superblock(direct, *at)),
+            );
+        }
+        let mut bytes = vec![0; pages.clone().count() * PAGE_LEN];
+        let stored = stored_checksums(direct, first);
+        let is_read = read_exact_at(direct, &mut bytes, page_offset(first)).is_ok();
+        for (page, content) in pages.zip(bytes.chunks(PAGE_LEN)) {
+            let expected = stored
+                .as_ref()
+                .ok()
+                .filter(|_| is_read)
+                .map(|sums| entry(sums, page));
+            let is_sound =
+                expected.is_some_and(|sum| sum == UNWRITTEN || sum == self.checksum(page, content));
+            if !is_sound && !self.is_sound_between_writes(direct, page).unwrap_or(false) {
+                step.suspects.push(page_offset(page));
+            }
+        }
+        step
+    }
+
+    /// Checks a page again while nothing is written, against the checksum in memory.
+    fn is_sound_between_writes(&self, direct: &dyn File, page: u64) -> io::Result<bool> {
+        let _writer = self.write_lock.lock();
+        if page >= self.len() / PAGE_BYTES {
+            return Ok(true);
+        }
+        self.load_group(page / GROUP_PAGES)?;
+        let groups = self.groups.read();
+        let Some(Some(group)) = groups.get(to_usize(page / GROUP_PAGES)?) else {
+            return Ok(true);
+        };
+        let expected = group.checksums[to_usize(page % GROUP_PAGES)?];
+        let mut content = [0; PAGE_LEN];
+        self.dirty_pages.read(direct, page, &mut content)?;
+        let is_stored = group.dirty || entry(&stored_checksums(direct, page)?, page) == expected;
+        Ok(is_stored && (expected == UNWRITTEN || expected == self.checksum(page, &content)))
+    }
+}
+
+/// Reads the checksums of the group that has a page.
+fn stored_checksums(direct: &dyn File, page: u64) -> io::Result<[u8; PAGE_LEN]> {
+    let mut bytes = [0; PAGE_LEN];
+    read_exact_at(direct, &mut bytes, checksums_offset(page / GROUP_PAGES))?;
+    Ok(bytes)
+}
+
+fn entry(checksums: &[u8; PAGE_LEN], page: u64) -> u32 {
+    let at = usize::try_from(page % GROUP_PAGES).expect("a group is small");
+    u32::from_le_bytes(checksums.as_chunks().0[at])
+}
+
+fn is_superblock(direct: &dyn File, at: u64) -> bool {
+    let mut bytes = [0; SUPERBLOCK_BYTES];
+    read_exact_at(direct, &mut bytes, at).is_ok()
+        && matches!(Superblock::decode(&bytes), Decoded::Valid(_))
+}

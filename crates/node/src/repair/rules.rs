@@ -1,0 +1,91 @@
+//! The decisions of a repair: whose state may be copied, and when copying must end.
+use serde::{Deserialize, Serialize};
+
+/// Time within which repairs count against a limit, in milliseconds.
+const DAY_MS: u64 = 24 * 3_600_000;
+/// Number of repairs that are remembered.
+const REMEMBERED_MAX: usize = 16;
+
+/// Kind of fault that a repair mends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Fault {
+    /// The database cannot be read, wholly or in part.
+    Damage,
+    /// The state differs from that of a majority.
+    Divergence,
+}
+
+/// The last repairs of a member, the oldest first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct History(pub(super) Vec<Repaired>);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Repaired {
+    pub(super) unix_time_ms: u64,
+    pub(super) fault: Fault,
+    cause: String,
+}
+
+impl Fault {
+    /// Returns the number of repairs in a day after which a member stops. A second divergence is a bug, which copying would
+    /// hide. Repeated damage is a disk that fails.
+    fn repairs_per_day_max(self) -> usize {
+        match self {
+            Self::Damage => 3,
+            Self::Divergence => 1,
+        }
+    }
+}
+
+impl History {
+    /// Returns true if a fault may be repaired now. A repair in the future counts too, because the clock may have been set back.
+    #[must_use]
+    pub fn allows(&self, fault: Fault, unix_time_ms: u64) -> bool {
+        let is_recent =
+            |r: &&Repaired| r.fault == fault && r.unix_time_ms.abs_diff(unix_time_ms) < DAY_MS;
+        self.0.iter().filter(is_recent).count() < fault.repairs_per_day_max()
+    }
+
+    /// Adds a repair.
+    pub fn add(&mut self, fault: Fault, cause: &str, unix_time_ms: u64) {
+        self.0.push(Repaired {
+            unix_time_ms,
+            fault,
+            cause: cause.to_owned(),
+        });
+        self.0.drain(..self.0.len().saturating_sub(REMEMBERED_MAX));
+    }
+}
+
+/// Returns true if a voter with the hash `own` may be the source of a repair: with the voters that have the same hash, it is a
+/// majority of all `voters`. `others` are the hashes that the other voters have told, without the member that is repaired.
+#[must_use]
+pub fn may_be_source<H: PartialEq>(own: &H, others: &[H], voters: usize) -> bool {
+    1 + others.iter().filter(|hash| *hash == own).count() > voters / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn source_needs_a_majority_of_all_voters() {
+        assert!(may_be_source(&7, &[7], 3) && may_be_source(&7, &[7, 8, 7], 5));
+        assert!(!may_be_source(&7, &[], 2) && !may_be_source(&7, &[8], 3));
+        assert!(!may_be_source(&7, &[7], 4) && !may_be_source(&7, &[8, 8, 8], 5));
+    }
+
+    #[test]
+    fn second_divergence_and_fourth_damage_of_a_day_are_not_repaired() {
+        let mut history = History::default();
+        history.add(Fault::Divergence, "", DAY_MS);
+        assert!(!history.allows(Fault::Divergence, 2 * DAY_MS - 1));
+        assert!(history.allows(Fault::Divergence, 2 * DAY_MS));
+        for _ in 0..3 {
+            assert!(history.allows(Fault::Damage, DAY_MS));
+            history.add(Fault::Damage, "", DAY_MS);
+        }
+        assert!(!history.allows(Fault::Damage, DAY_MS));
+    }
+}

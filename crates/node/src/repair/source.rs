@@ -1,0 +1,196 @@
+//! The side of a repair that sends its state, outside of raft. It has one transfer at a time.
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_core::{Submission, SubmitResult};
+use quorate_proto::MemberId;
+use quorate_transport::{RejectReason, WantedData};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::task::JoinSet;
+
+use super::may_be_source;
+use crate::peers::Monitor;
+use crate::snapshot::SnapshotEncoder;
+
+pub(crate) const REPAIR_TOPIC: &str = "repair";
+/// Longest time for the hashes of the voters, for the response that needs them, and for a chunk.
+const HASH_TIMEOUT: Duration = Duration::from_secs(100);
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(240);
+pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+const CHUNK_BYTES: u64 = 1 << 20;
+const CHUNKS_AHEAD_MAX: usize = 4;
+/// Time between two looks whether a chunk was taken.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Request of the member that is repaired.
+///
+/// **Shape** on the wire: JSON.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Request {
+    /// Asks whether the member with this id would get the state. The response is empty.
+    Probe(u64),
+    /// Begins a transfer. The response has its number: 8 bytes, big endian.
+    Open(u64),
+    /// Asks for the next bytes of the rows; none at their end.
+    Chunk { transfer: u64, number: u64 },
+}
+
+/// The current transfer. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Transfers {
+    current: Arc<Mutex<Option<Transfer>>>,
+    /// Permit for a comparison of hashes, each of which reads all keys on all voters.
+    comparing: Arc<Semaphore>,
+}
+
+struct Transfer {
+    number: u64,
+    to: u64,
+    next_chunk: u64,
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
+}
+
+impl Default for Transfers {
+    fn default() -> Self {
+        Self {
+            current: Arc::default(),
+            comparing: Arc::new(Semaphore::new(1)),
+        }
+    }
+}
+
+impl Request {
+    pub(super) fn encode(self) -> Bytes {
+        serde_json::to_vec(&self).unwrap_or_default().into()
+    }
+}
+
+impl Monitor {
+    pub(crate) async fn handle_repair_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let response = match serde_json::from_slice(body) {
+            Ok(Request::Probe(id)) => self.check_majority(id).await.map(|()| Bytes::new()),
+            Ok(Request::Open(id)) => self.open_transfer(id).await,
+            Ok(Request::Chunk { transfer, number }) => self.next_chunk(transfer, number).await,
+            Err(error) => Err(error.to_string()),
+        };
+        response.map_err(RejectReason::Other)
+    }
+
+    /// Fails unless this member has applied all that is committed, and a majority without `repaired` has its keys.
+    async fn check_majority(&self, repaired: u64) -> Result<(), String> {
+        let (members, own) = (self.view.members(), self.view.member_id().0);
+        if self.view.is_learner() || repaired == own || !members.iter().any(|m| m.id == repaired) {
+            return Err("it is a learner, or does not know this member".to_owned());
+        }
+        let _permit = self
+            .transfers
+            .comparing
+            .try_acquire()
+            .map_err(|_| "it is busy")?;
+        let read = self
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
+        if !matches!(read.await, SubmitResult::ReadReady) {
+            return Err("it does not reach a majority".to_owned());
+        }
+        let hash = self.own_hash().await.ok_or("it cannot read its own keys")?;
+        let voters = Vec::from_iter(members.iter().filter(|m| !m.is_learner));
+        let mut requests = JoinSet::new();
+        for voter in voters.iter().filter(|m| m.id != own && m.id != repaired) {
+            let (transport, urls) = (self.transport.clone(), voter.peer_ur_ls.clone());
+            requests.spawn(async move {
+                transport
+                    .hash_kv_of(urls, hash.hash_revision, HASH_TIMEOUT)
+                    .await
+            });
+        }
+        let (hash, mut others) = ((hash.compact_revision, hash.hash), Vec::new());
+        while !may_be_source(&hash, &others, voters.len()) {
+            let response = requests
+                .join_next()
+                .await
+                .ok_or("no majority has confirmed its hash")?;
+            let told = response.ok().and_then(Result::ok);
+            others.extend(told.map(|told| (told.compact_revision, told.hash)));
+        }
+        Ok(())
+    }
+
+    async fn open_transfer(&self, to: u64) -> Result<Bytes, String> {
+        self.check_majority(to).await?;
+        let mut current = self.transfers.current.lock().await;
+        if current
+            .as_ref()
+            .is_some_and(|other| other.to != to && !other.chunks.is_closed())
+        {
+            return Err("it repairs another member".to_owned());
+        }
+        let txn = self
+            .live
+            .backend()
+            .read()
+            .map_err(|error| error.to_string())?;
+        tracing::warn!("remote-peer-id" = %MemberId(to), index = txn.applied().index, "sending the state to a member that repairs itself");
+        let open = SnapshotEncoder::new(self.view.clone(), self.queue.clone()).opener(txn);
+        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD_MAX);
+        let view = self.view.clone();
+        let send = move || {
+            let is_stopping = || view.is_stopping();
+            let sent = open(WantedData::Rows)
+                .and_then(|rows| send_chunks(rows.body, &sender, is_stopping));
+            // The receiver sees that the rows are incomplete even if this is dropped.
+            let _ = sent.map_err(|error| sender.try_send(Err(error)));
+        };
+        self.workers
+            .spawn("repair", send)
+            .map_err(|error| error.to_string())?;
+        let number = current.as_ref().map_or(0, |last| last.number + 1);
+        *current = Some(Transfer {
+            number,
+            to,
+            next_chunk: 0,
+            chunks,
+        });
+        Ok(Bytes::copy_from_slice(&number.to_be_bytes()))
+    }
+
+    async fn next_chunk(&self, transfer: u64, number: u64) -> Result<Bytes, String> {
+        let mut current = self.transfers.current.lock().await;
+        let current = current
+            .as_mut()
+            .filter(|t| (t.number, t.next_chunk) == (transfer, number));
+        let current = current.ok_or("the transfer has ended")?;
+        current.next_chunk += 1;
+        let chunk = current.chunks.recv().await.unwrap_or(Ok(Bytes::new()));
+        chunk.map_err(|error| error.to_string())
+    }
+}
+
+/// Queues the rows. Gives up if a chunk is not taken in time, because their transaction keeps pages of the database in use.
+fn send_chunks(
+    mut rows: impl Read,
+    sender: &mpsc::Sender<io::Result<Bytes>>,
+    is_stopping: impl Fn() -> bool,
+) -> io::Result<()> {
+    loop {
+        let mut chunk = Vec::new();
+        if rows.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0 {
+            return Ok(());
+        }
+        let deadline = Instant::now() + CHUNK_TIMEOUT;
+        while sender.capacity() == 0
+            && !sender.is_closed()
+            && !is_stopping()
+            && Instant::now() < deadline
+        {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        sender
+            .try_send(Ok(chunk.into()))
+            .map_err(|_| io::Error::other("the transfer was given up"))?;
+    }
+}

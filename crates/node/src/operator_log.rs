@@ -140,14 +140,14 @@ impl OperatorLog {
             other => {
                 return self
                     .slow_record(other)
+                    .or_else(|| self.leadership_record(other))
                     .or_else(|| self.unusual_record(other))
                     .or_else(|| self.auto_compaction_record(other));
             }
         })
     }
 
-    /// Returns the log line for a slow apply, heartbeat, read or disk, or for a leader transfer before a removal;
-    /// `None` for any other event.
+    /// Returns the log line for a slow apply, heartbeat or read; `None` for any other event.
     fn slow_record(&self, event: &LogEvent) -> Option<Record> {
         Some(match event {
             LogEvent::SlowApply {
@@ -194,6 +194,13 @@ impl OperatorLog {
                 "timeout",
                 GoDuration::from(self.request_timeout).to_string(),
             ),
+            _ => return None,
+        })
+    }
+
+    /// Returns the log line for a reason why leadership moves; `None` for any other event.
+    fn leadership_record(&self, event: &LogEvent) -> Option<Record> {
+        Some(match event {
             LogEvent::SlowDisk { to } => self
                 .member_record(
                     Level::Warn,

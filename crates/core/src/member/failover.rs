@@ -122,12 +122,20 @@ impl Member {
         self.failover.lost_calls.is_some()
     }
 
-    /// Returns the time by which a new leader extends all leases, in milliseconds. A former one that is cut off renews them for
-    /// up to two election timeouts, of which an ordinary election has used one.
+    /// Returns the time by which a new leader extends all leases, in milliseconds. A former one of etcd that is cut off renews them
+    /// for up to two election timeouts, of which an ordinary election has used one.
     pub(super) fn lease_extension_ms(&self) -> u64 {
         let rest_ms = self.failover.early_election.as_ref();
         let rest_ms = rest_ms.map_or(0, |election| election.ends_ms.saturating_sub(self.now_ms));
         self.config.election_timeout_ms() + rest_ms
+    }
+
+    /// Returns false if this leader's connections to a majority are down. The others may then elect another one at once.
+    pub(super) fn is_connected_to_quorum(&self) -> bool {
+        let (own, voters) = (self.config.member_id, || self.stores.cluster.voters());
+        self.active_peers
+            .count_connected_since(own, voters(), u64::MAX)
+            > voters().count() / 2
     }
 
     /// Ends the calls that were forwarded to a lost leader, once an entry of a later `term` is applied without them. They are

@@ -103,7 +103,7 @@ impl Member {
             let error = self.not_leader();
             return self.reply(caller.token, SubmitResult::Failed(error));
         }
-        if !self.has_recent_quorum() {
+        if !self.has_recent_quorum() || !self.is_connected_to_quorum() {
             return self.enqueue_read(caller, AfterRead::Renew(id));
         }
         if !self.stores.lessor.exists(id) && self.has_unapplied_entries() {

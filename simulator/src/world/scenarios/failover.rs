@@ -1,8 +1,9 @@
 //! Tests of early elections and of leader priorities. The election timeout is 100 ms.
 use std::collections::BTreeMap;
 
-use quorate_core::{Error, Submission, SubmitResult};
-use quorate_proto::MemberId;
+use quorate_core::{Error, Request, Submission, SubmitResult};
+use quorate_proto::etcdserverpb::LeaseGrantRequest;
+use quorate_proto::{LeaseId, MemberId};
 
 use super::Scenario;
 
@@ -80,6 +81,27 @@ fn follower_that_is_refused_alone_neither_unseats_the_leader_nor_fails_a_call() 
         ));
     }
     assert!(world.members().all(|member| member.status().term() == term));
+}
+
+/// Seed 1000584.
+#[test]
+fn leader_that_is_cut_off_by_refusals_renews_no_lease() {
+    let (mut world, old) = cluster(7, 3);
+    let grant = world.propose(
+        old,
+        Request::LeaseGrant(LeaseGrantRequest { ttl: 60, id: 1 }),
+    );
+    world.wait(grant, ELECTION_MS);
+    world.isolate(old, true, true);
+    world.world.refuse_connections(old);
+    world.run_ms(ELECTION_MS / 2);
+    assert!(world.member(old).leads() && world.leader() != Some(old));
+    let id = LeaseId(1);
+    let renewal = world.submit_request(old, |token| Submission::LeaseRenew { token, id });
+    assert!(matches!(
+        world.wait(renewal, 100 * ELECTION_MS),
+        SubmitResult::Failed(_)
+    ));
 }
 
 #[test]

@@ -42,6 +42,7 @@ pub struct MemberStatus {
     applied_times: Mutex<AppliedTimes>,
     scrub: Mutex<ScrubStatus>,
     wants_comparison: AtomicBool,
+    read_replica: AtomicBool,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
 }
@@ -87,6 +88,7 @@ impl MemberStatus {
             applied_times: Mutex::default(),
             scrub: Mutex::default(),
             wants_comparison: AtomicBool::new(false),
+            read_replica: AtomicBool::new(false),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
@@ -310,6 +312,18 @@ impl MemberStatus {
             .members
             .iter()
             .any(|m| m.id == self.member_id.0 && m.is_learner)
+    }
+
+    /// Lets this member serve all calls while it is a learner too.
+    #[doc(hidden)]
+    pub fn set_read_replica(&self, is_replica: bool) {
+        self.read_replica.store(is_replica, Ordering::Relaxed);
+    }
+
+    /// Returns true if this member is a learner that serves only the calls that one of etcd serves.
+    #[doc(hidden)]
+    pub fn is_restricted_learner(&self) -> bool {
+        self.is_learner() && !self.read_replica.load(Ordering::Relaxed)
     }
 
     /// Sets term, leader, last index and commit index. Counts a change of the leader.

@@ -199,9 +199,11 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has on members.").note("Only on `grpc-proxy`."),
     own("quorate_refused_writes_total", Counter, &["client", "reason"], "The total number of writes that were not admitted, by client and reason."),
     own("quorate_repair_last_time_seconds", Gauge, &["fault"], "Time of the last repair of this member since unix epoch in seconds; 0 if there was none."),
+    own("quorate_repair_sending", Gauge, &[], "Whether this member sends its state to one that repairs itself. 1 if it does, 0 otherwise."),
     own("quorate_scrub_findings", Gauge, &[], "Number of damaged files that the last scrub since the start has found."),
     own("quorate_scrub_last_time_seconds", Gauge, &[], "End of the last complete scrub since unix epoch in seconds; 0 if there was none."),
     own("quorate_server_quota_nearly_full", Gauge, &[], "Whether the database uses 90% of its quota or more. 1 if it does, 0 otherwise."),
+    own("quorate_setting_info", Gauge, &["name", "value"], "Settings that all members should share. The value is 1."),
     own("quorate_unserved_calls_total", Counter, &["work"], "The total number of calls that ended while they waited for a processor, by work."),
 ];
 

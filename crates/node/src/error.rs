@@ -30,6 +30,11 @@ pub enum StartError {
     /// The member may neither found its cluster nor join it.
     #[error("{0}")]
     Join(JoinError),
+    /// No member of the cluster of `--join` can add this one.
+    #[error(
+        "--join needs a voter that runs this release of Quorate; use `member add` and --initial-cluster instead"
+    )]
+    NobodyEnrols,
     /// The runtime for the questions to other members cannot be started.
     #[error("cannot ask other members: {0}")]
     Runtime(io::Error),

@@ -1,5 +1,6 @@
 //! Start of a member without data: it starts a new cluster, or joins a running one. [`FirstStart`] decides, and this file
 //! sends its questions.
+mod enrolment;
 mod error;
 mod first_start;
 mod running_cluster;
@@ -31,20 +32,28 @@ pub(crate) fn new_cluster(name: &str, initial: &InitialClusterConfig) -> Start {
 }
 
 /// Returns the `Start` of a member without data, after asking the other members whether it may found or join the
-/// cluster. Meanwhile it answers their requests on `listeners` at once, saying that it has not started.
+/// cluster. Meanwhile it answers their requests on `listeners` at once, saying that it has not started. Without an
+/// initial cluster, it first has itself added to that of `--join`.
 ///
 /// # Errors
 /// Returns an error if the member has run before, or cannot join.
 pub(crate) fn bootstrap_without_wal(
     config: &Config,
     tls: &ClientTls,
-    initial: &InitialClusterConfig,
+    initial: Option<InitialClusterConfig>,
     listeners: &[Listener],
 ) -> Result<Start, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(StartError::Runtime)?;
+    for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
+        runtime.spawn(serve_while_starting(listener, version::ETCD_VERSION));
+    }
+    let initial = &match initial {
+        Some(initial) => initial,
+        None => runtime.block_on(enrolment::enrol(config, tls))?,
+    };
     let settings = Settings {
         name: config.name.clone(),
         initial: initial.clone(),
@@ -55,12 +64,7 @@ pub(crate) fn bootstrap_without_wal(
         true => FirstStart::join(settings),
         false => FirstStart::found(settings, new_cluster(&config.name, initial), 0),
     };
-    let start = runtime.block_on(async {
-        for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
-            tokio::spawn(serve_while_starting(listener, version::ETCD_VERSION));
-        }
-        drive(first_start, config, tls).await
-    });
+    let start = runtime.block_on(drive(first_start, config, tls));
     // Resolving a host name may take long, and nothing waits for the result.
     runtime.shutdown_background();
     if let Err(JoinError::AlreadyBootstrapped {

@@ -81,6 +81,7 @@ pub struct Node {
     handles: Handles,
     transport: Transport,
     capabilities: PeerCapabilities,
+    transfers: repair::source::Transfers,
     feeds: Feeds,
     backup: Option<Backup>,
     /// Dropping it ends the thread `scrub`.
@@ -159,6 +160,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         handles,
         transport: peers.transport.clone(),
         capabilities: peers.monitor.capabilities.clone(),
+        transfers: peers.monitor.transfers.clone(),
         feeds,
         backup: None,
         scrubber: None,
@@ -257,6 +259,9 @@ fn start_member<R>(
         member.enable_priority_requests();
     }
     member.expect_member_lists();
+    member
+        .status()
+        .set_read_replica(config.healing().is_read_replica);
     if has_new_history {
         member.set_new_history();
     }
@@ -350,7 +355,10 @@ impl Node {
         &self,
         config: &Config,
     ) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-        let (repairs, view) = (repair::metrics(config), self.handles.view.clone());
+        let (repairs, view) = (
+            repair::metrics(config, self.transfers.clone()),
+            self.handles.view.clone(),
+        );
         move |text| {
             repairs(text);
             scrub::render_metrics(&view, text);

@@ -3,7 +3,7 @@
 /// Request for the state of the scrubber.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ScrubRequest {
-    /// Whether a round is to begin; absent in an ordinary request for the status.
+    /// True if a round is to begin; absent in an ordinary request for the status.
     #[prost(bool, optional, tag = "1000")]
     pub begins: Option<bool>,
 }

@@ -115,8 +115,9 @@ impl LogReader {
             next.check_follows(path, position, next.next_index())
         };
         let errors = paths
-            .windows(2)
-            .filter_map(|pair| check(&pair[0], &pair[1]).err());
+            .iter()
+            .zip(paths.iter().skip(1))
+            .filter_map(|(path, next)| check(path, next).err());
         Ok(errors.filter(|error| !self.is_released(error)).collect())
     }
 

@@ -32,7 +32,7 @@ const REVISION_BUMP: u64 = 1_000_000_000;
 pub(crate) fn restore_if_empty(config: &Config, archive: &OpenArchive) -> Result<(), StartError> {
     let has_database =
         backend_path(&config.data_dir).exists() || config.data_dir.join("member/snap/db").exists();
-    if !archive.options.restores || has_database {
+    if !archive.options.restores || has_database || !config.healing().join.is_empty() {
         return Ok(());
     }
     let temp = config.data_dir.join(TEMP_DIR);

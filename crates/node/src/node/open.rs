@@ -59,6 +59,13 @@ fn kind_of_start<R>(options: &Options<'_, R>, disk: &dyn Disk) -> Result<Start, 
     let has_log = quorate_wal::Wal::exists(disk, &wal_dir).map_err(StartError::FindLog)?;
     // A forced start makes a log for a database that has lost its own.
     let has_log = has_log || config.force_new_cluster && backend_path(&config.data_dir).exists();
+    let (tls, listeners) = (&options.peer_tls, &options.peer_listeners);
+    if !config.healing().join.is_empty() {
+        return match has_log {
+            true => Ok(Start::Restart),
+            false => found_or_join::bootstrap_without_wal(config, tls, None, listeners),
+        };
+    }
     let lookup_max = if has_log {
         Duration::ZERO
     } else {
@@ -67,10 +74,7 @@ fn kind_of_start<R>(options: &Options<'_, R>, disk: &dyn Disk) -> Result<Start, 
     match config.parse_initial_cluster(Instant::now() + lookup_max) {
         Ok(initial) if has_log && initial.joins => Ok(Start::Restart),
         Ok(initial) if has_log => Ok(found_or_join::new_cluster(&config.name, &initial)),
-        Ok(initial) => {
-            let (tls, listeners) = (&options.peer_tls, &options.peer_listeners);
-            found_or_join::bootstrap_without_wal(config, tls, &initial, listeners)
-        }
+        Ok(initial) => found_or_join::bootstrap_without_wal(config, tls, Some(initial), listeners),
         Err(_) if has_log => Ok(Start::Restart),
         Err(e) => Err(StartError::InitialCluster(e)),
     }

@@ -17,7 +17,14 @@ use crate::version;
 pub(super) const CAPABILITIES_TOPIC: &str = "capabilities";
 
 /// Capabilities of this release. A later one may add names, but keeps the meaning of each.
-const OWN: [&str; 5] = ["backup", "quota", "repair", "running-digest", "state"];
+const OWN: [&str; 6] = [
+    "backup",
+    "join",
+    "quota",
+    "repair",
+    "running-digest",
+    "state",
+];
 /// Time between two looks for new connections.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for a response.

@@ -2,6 +2,7 @@
 mod capabilities;
 mod comparison;
 mod digests;
+mod learners;
 mod member_list_probe;
 mod message_handler;
 mod metrics;
@@ -24,6 +25,7 @@ use crate::snapshot::SnapshotEncoder;
 
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
+pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;
 pub(crate) use start::{StartArgs, start};
 pub(crate) use version_and_hash_checks::Monitor;

@@ -11,6 +11,7 @@ use quorate_proto::{LeaseId, MemberId};
 use quorate_transport::{BoxFuture, HashKv, RejectReason, Service, TimeToLive, Versions};
 use tokio::time::Instant;
 
+use super::learners::{JOIN_TOPIC, PROMOTE_TOPIC};
 use super::{Monitor, capabilities, comparison, digests, quotas, states};
 use crate::local_client::LocalClient;
 use crate::repair::source::REPAIR_TOPIC;
@@ -296,7 +297,9 @@ impl Service for PeerService {
                 ),
                 (crate::backup::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
                 (REPAIR_TOPIC, Some(monitor)) => monitor.handle_repair_request(&body).await,
-                (REPAIR_TOPIC, None) => Err(RejectReason::NotCaughtUp),
+                (JOIN_TOPIC, Some(monitor)) => monitor.handle_join_request(&body).await,
+                (PROMOTE_TOPIC, Some(monitor)) => monitor.handle_promote_request(&body).await,
+                (REPAIR_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC, None) => Err(RejectReason::NotCaughtUp),
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),
             }

@@ -109,12 +109,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
     let _ = shared_monitor.set(monitor.clone());
     serve(&transport, args.listeners)?;
     // If this member was removed before it received anything, one of these connections reports the removal.
-    for member in args.remotes {
-        let id = MemberId(member.id);
-        if id != view.member_id() && transport.add_peer(id, &member.peer_ur_ls).is_err() {
-            tracing::warn!("remote-peer-id" = %id, urls = ?member.peer_ur_ls, "cannot reach a member of the cluster");
-        }
-    }
+    add_remotes(&transport, args.remotes, view.member_id());
     start_checks(args.config, &monitor, args.is_new).inspect_err(|_| transport.stop())?;
     Ok(PeerConnections {
         transport,
@@ -123,6 +118,15 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         _service_monitor: shared_monitor,
         clock_zero: args.clock.instant_of(0),
     })
+}
+
+fn add_remotes(transport: &Transport, remotes: &[pb::Member], own: MemberId) {
+    for member in remotes {
+        let id = MemberId(member.id);
+        if id != own && transport.add_peer(id, &member.peer_ur_ls).is_err() {
+            tracing::warn!("remote-peer-id" = %id, urls = ?member.peer_ur_ls, "cannot reach a member of the cluster");
+        }
+    }
 }
 
 fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), StartError> {
@@ -145,6 +149,9 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
     }
     monitor.compare_members();
     monitor.collect_capabilities();
+    if config.healing().promotes_itself {
+        monitor.promote_when_caught_up();
+    }
     monitor.prepare_repairs(config.data_dir.clone());
     if !config.corrupt_check_time.is_zero() {
         monitor.check_periodically(config.corrupt_check_time);

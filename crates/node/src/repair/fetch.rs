@@ -73,8 +73,8 @@ impl Fetcher {
     }
 }
 
-/// Returns false if an error shows that a member will never be a source: it is etcd, or an earlier release.
-pub(super) fn may_recover(error: &Error) -> bool {
+/// Returns false if an error shows that a member does not know a topic: it is etcd, or an earlier release.
+pub(crate) fn may_recover(error: &Error) -> bool {
     match error {
         Error::Status { code, .. } => *code != 404,
         Error::Refused(RejectReason::Other(text)) => !text.contains("unknown topic"),

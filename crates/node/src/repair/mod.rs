@@ -21,6 +21,7 @@ use quorate_metrics::TextEncoder;
 use quorate_tls::ClientTls;
 
 use self::fetch::Fetcher;
+pub(crate) use self::fetch::may_recover;
 pub use self::rules::{Fault, History, may_be_source};
 use crate::bootstrap::{self, InstallError, Repair, Start};
 use crate::config::{Config, Resources};
@@ -152,7 +153,7 @@ fn fetch_and_install(config: &Config, tls: &ClientTls) -> Result<(u64, String), 
                     (error.to_string(), true)
                 }
             },
-            Err(error) => (error.to_string(), fetch::may_recover(&error)),
+            Err(error) => (error.to_string(), may_recover(&error)),
         };
         if reason != last_reason {
             tracing::warn!(
@@ -170,10 +171,15 @@ fn fetch_and_install(config: &Config, tls: &ClientTls) -> Result<(u64, String), 
     Err(RepairError::NoSource(last_reason))
 }
 
-/// Returns the source of the metric with the times of the last repairs.
-pub(crate) fn metrics(config: &Config) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+/// Returns the source of the metrics of repairs.
+pub(crate) fn metrics(
+    config: &Config,
+    transfers: source::Transfers,
+) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
     let history: History = notes::read(&config.data_dir, notes::REPAIRS);
     move |text| {
+        text.own_metric("quorate_repair_sending")
+            .sample(&[], transfers.is_sending().into());
         text.own_metric("quorate_repair_last_time_seconds");
         for (fault, name) in [(Fault::Damage, "damage"), (Fault::Divergence, "divergence")] {
             let last = history.0.iter().rfind(|repaired| repaired.fault == fault);

@@ -63,6 +63,16 @@ impl Default for Transfers {
     }
 }
 
+impl Transfers {
+    /// Returns true while a member gets the state of this one.
+    pub(crate) fn is_sending(&self) -> bool {
+        let is_open = |transfer: &Transfer| !transfer.chunks.is_closed();
+        self.current
+            .try_lock()
+            .map_or(true, |current| current.as_ref().is_some_and(is_open))
+    }
+}
+
 impl Request {
     pub(super) fn encode(self) -> Bytes {
         serde_json::to_vec(&self).unwrap_or_default().into()

@@ -298,7 +298,7 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
                 Ok(())
             }
         }
-        HealthCheck::NonLearner if context.handles.view.is_learner() => {
+        HealthCheck::NonLearner if context.handles.view.is_restricted_learner() => {
             Err("not supported for learner".to_owned())
         }
         HealthCheck::NonLearner => Ok(()),

@@ -117,7 +117,7 @@ impl Services {
         call.trace = None;
         let context = &self.context;
         let view = &context.handles.view;
-        if view.is_learner() && !is_for_learners(method, body) {
+        if view.is_restricted_learner() && !is_for_learners(method, body) {
             return Err(Status::NOT_SUPPORTED_FOR_LEARNER);
         }
         if version == ClientApiVersion::Invalid {

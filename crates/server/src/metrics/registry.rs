@@ -29,6 +29,7 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
     let mut registry = Registry::with_options(threads, metrics_options);
     registry.add_source(node.disk_metrics());
     registry.add_source(node.healing_metrics(config));
+    registry.add_source(shared_settings(config));
     let version = version::ETCD_VERSION.to_owned();
     registry.add_source(quorate_rpc::member_source(handles.clone(), version));
     let process = ProcessSource::new(SystemTime::now());
@@ -91,4 +92,27 @@ fn add_debug_vars(registry: &mut Registry, handles: Handles) {
         })
         .to_string()
     });
+}
+
+/// Returns the source of the settings that should be equal on all members.
+fn shared_settings(config: &Config) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+    let ms = |time| quorate_node::ms(time).to_string();
+    let settings = [
+        ("election-timeout", ms(config.election_timeout())),
+        ("heartbeat-interval", ms(config.heartbeat_interval)),
+        ("max-learners", config.max_learners.to_string()),
+        ("max-request-bytes", config.max_request_bytes.to_string()),
+        ("max-txn-ops", config.max_txn_ops.to_string()),
+        ("pre-vote", config.pre_vote.to_string()),
+        (
+            "strict-reconfig-check",
+            config.strict_reconfig_check.to_string(),
+        ),
+    ];
+    move |text| {
+        text.own_metric("quorate_setting_info");
+        for (name, value) in &settings {
+            text.labelled_sample(&[name, value], 1);
+        }
+    }
 }

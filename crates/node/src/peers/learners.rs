@@ -1,0 +1,133 @@
+//! Learners that look after themselves: a voter adds one on its request, and it asks for its promotion when it has caught up.
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{MemberChange, Submission, SubmitResult};
+use quorate_proto::MemberId;
+use quorate_transport::RejectReason;
+use tokio::time::{sleep, timeout};
+
+use super::Monitor;
+use crate::config::Url;
+
+/// Topic of the request to be added. Its body is a JSON list of peer URLs.
+pub(crate) const JOIN_TOPIC: &str = "join";
+/// Topic of the request to the leader to be promoted. Its body is the learner's id: 8 bytes, big endian.
+pub(super) const PROMOTE_TOPIC: &str = "promote";
+/// A learner has caught up when so many linearizable reads in a row, one in each `LAG_MAX`, have taken no longer than that.
+const READS: u32 = 10;
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+impl Monitor {
+    pub(super) async fn handle_join_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let is_valid =
+            |urls: &Vec<String>| !urls.is_empty() && urls.iter().all(|url| Url::parse(url).is_ok());
+        let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
+        let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
+        // A learner at the address of a member would get that member's messages.
+        let ids = self
+            .view
+            .members()
+            .iter()
+            .map(|member| MemberId(member.id))
+            .collect();
+        if let Ok(Some(id)) = self
+            .transport
+            .member_at(peer_urls.clone(), ids, LAG_MAX)
+            .await
+        {
+            return Err(RejectReason::Other(format!(
+                "member {id} is at these peer URLs; set --initial-advertise-peer-urls"
+            )));
+        }
+        let urls = peer_urls.join(",");
+        let added = self
+            .change_members(MemberChange::Add {
+                peer_urls,
+                is_learner: true,
+            })
+            .await?;
+        tracing::info!("peer-urls" = urls, "added a learner that has asked to join");
+        Ok(added)
+    }
+
+    pub(super) async fn handle_promote_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let id = body.try_into().map_err(|_| RejectReason::MemberNotFound)?;
+        let id = MemberId(u64::from_be_bytes(id));
+        self.change_members(MemberChange::Promote { id }).await
+    }
+
+    async fn change_members(&self, change: MemberChange) -> Result<Bytes, RejectReason> {
+        let request = self
+            .local_client
+            .request(|token| Submission::ChangeMembers { token, change });
+        match timeout(self.timeout, request).await {
+            Ok(SubmitResult::Failed(error)) => Err(RejectReason::Other(error.to_string())),
+            Ok(_) => Ok(Bytes::new()),
+            Err(_) => Err(RejectReason::Other(
+                quorate_core::Error::Timeout.to_string(),
+            )),
+        }
+    }
+
+    /// Starts a task that has this member promoted whenever it is a learner that has caught up. It ends once this is a voter.
+    pub(super) fn promote_when_caught_up(&self) {
+        let this = self.clone();
+        self.runtime.spawn(async move {
+            let own = this.view.member_id().0;
+            let (mut reads, mut logged) = (0, String::new());
+            while !this
+                .view
+                .members()
+                .iter()
+                .any(|m| m.id == own && !m.is_learner)
+            {
+                let read = this
+                    .local_client
+                    .request(|token| Submission::ReadIndex { token });
+                let (read, ()) = tokio::join!(timeout(LAG_MAX, read), sleep(LAG_MAX));
+                reads = if matches!(read, Ok(SubmitResult::ReadReady)) {
+                    reads + 1
+                } else {
+                    0
+                };
+                if reads >= READS
+                    && let Err(error) = this.ask_for_promotion().await
+                    && std::mem::replace(&mut logged, error.clone()) != error
+                {
+                    tracing::warn!(
+                        error,
+                        "this learner has caught up, and is not promoted; trying again"
+                    );
+                }
+            }
+        });
+    }
+
+    /// A leader that does not know the topic gets etcd's request, which fails if authentication is on.
+    async fn ask_for_promotion(&self) -> Result<(), String> {
+        let (own, leader) = (self.view.member_id(), self.view.leader());
+        let body = Bytes::copy_from_slice(&own.0.to_be_bytes());
+        let result = match self
+            .transport
+            .exchange(leader, PROMOTE_TOPIC, body, self.timeout)
+            .await
+        {
+            Err(error)
+                if !self.transport.is_quorate(leader) || !crate::repair::may_recover(&error) =>
+            {
+                let urls = self
+                    .other_members()
+                    .into_iter()
+                    .filter(|(id, _)| *id == leader);
+                let urls = urls.flat_map(|(_, urls)| urls).collect();
+                self.transport
+                    .promote_on(urls, own, None, self.timeout)
+                    .await
+                    .map(drop)
+            }
+            result => result.map(drop),
+        };
+        result.map_err(|error| error.to_string())
+    }
+}

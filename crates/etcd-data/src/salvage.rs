@@ -1,5 +1,6 @@
 //! The search for damage in Quorate's database, and a copy of what is readable.
 use std::collections::BTreeMap;
+use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -7,7 +8,9 @@ use bytes::Bytes;
 use quorate_backend::{
     Applied, Backend, CONSISTENT_INDEX_KEY, Revision, Scanned, Scanner, TERM_KEY, Table, TableRow,
 };
+use quorate_core::BboltEncoder;
 use quorate_disk::{Disk, OpenMode};
+use quorate_snap::ImageHash;
 
 use crate::database::COMPACTION_KEYS;
 use crate::directories::{Directories, Format, exists, sync_dir};
@@ -42,7 +45,7 @@ pub struct Salvaged {
     /// First and last revision of each run of changes whose keys are unknown; no last one if they were the newest. These keys may
     /// be missing, have an older value, or exist although they were deleted.
     pub lost_revisions: Vec<(i64, Option<i64>)>,
-    /// New path of the damaged file.
+    /// Path at which the damaged file is now.
     pub kept: PathBuf,
 }
 
@@ -143,6 +146,47 @@ pub fn salvage(
     rename(&unfinished, &path)?;
     sync_dir(&**disk, &dirs.snap)?;
     Ok(Some(salvaged))
+}
+
+/// Writes the readable keys of a stopped member's database to `output`, as etcd's snapshot file. Changes nothing in the data
+/// directory, so entries that only the log has are left out. `temporary` is the path for a database that it removes again.
+///
+/// # Errors
+/// [`Error::NotSalvageable`] as for [`salvage`]; the errors of writing.
+pub fn salvage_to_snapshot(
+    disk: &Arc<dyn Disk>,
+    dirs: &Directories,
+    temporary: &Path,
+    output: &mut dyn Write,
+) -> Result<Salvaged, Error> {
+    let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+    let kept = dirs.database(Format::Quorate);
+    let unreadable = |source| Error::NotSalvageable(Box::new(source));
+    let mut scanner = Scanner::open(Arc::clone(disk), &kept).map_err(unreadable)?;
+    let rows = scanner.other_rows().map_err(unreadable)?;
+    let salvaged = copy(disk, &mut scanner, rows, temporary).map_err(database_error(temporary))?;
+    let backend = Backend::open(
+        Arc::clone(disk),
+        temporary,
+        quorate_backend::Options::default(),
+    );
+    let txn = backend
+        .and_then(|backend| backend.read())
+        .map_err(database_error(temporary))?;
+    let written = BboltEncoder::open(txn)
+        .map_err(io::Error::other)
+        .and_then(|mut image| {
+            let (mut hash, mut bytes) = (ImageHash::default(), vec![0; BATCH_BYTES]);
+            while let len @ 1.. = image.read(&mut bytes)? {
+                let (piece, _) = bytes.split_at(len);
+                hash.update(piece);
+                output.write_all(piece)?;
+            }
+            output.write_all(&hash.finish())
+        });
+    (written.and_then(|()| disk.remove_file(temporary)))
+        .map_err(io_error("write a snapshot from", temporary))?;
+    Ok(Salvaged { kept, ..salvaged })
 }
 
 /// Writes a new database with the current version of each key, and with `other_rows`.

@@ -13,6 +13,8 @@ pub(crate) struct Metrics {
 #[derive(Debug, Clone)]
 struct Sample {
     name: String,
+    /// The labels as they are written, with the closing brace.
+    labels: String,
     /// The label `le` of a bucket of a histogram.
     bound: Option<f64>,
     value: f64,
@@ -42,6 +44,7 @@ impl Metrics {
                 .find_map(|label| label.strip_prefix("le=\"")?.split('"').next()?.parse().ok());
             Some(Sample {
                 name: name.to_owned(),
+                labels: labels.to_owned(),
                 bound,
                 value: value.parse().ok()?,
             })
@@ -60,6 +63,16 @@ impl Metrics {
         self.named(name)
             .map(|sample| sample.value)
             .reduce(|sum, value| sum + value)
+    }
+
+    /// Returns the samples of a metric, each with the values of its labels.
+    pub(crate) fn series(&self, name: &str) -> impl Iterator<Item = (Vec<&str>, f64)> {
+        self.named(name).map(|sample| {
+            (
+                sample.labels.split('"').skip(1).step_by(2).collect(),
+                sample.value,
+            )
+        })
     }
 
     /// Returns the growth of a counter since `before`. Returns `None` if either side lacks it, or if it has decreased,

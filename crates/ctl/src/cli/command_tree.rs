@@ -61,6 +61,9 @@ pub(crate) enum Action {
     RoleList,
     RoleRevokePermission,
     Rollback,
+    Doctor,
+    Scrub,
+    MemberReplace,
     SnapshotRestore,
     SnapshotSave,
     SnapshotStatus,
@@ -97,6 +100,14 @@ pub(crate) struct Command {
     pub(crate) action: Option<Action>,
 }
 
+/// Commands without an abbreviation, so that those of etcdctl's commands stay unambiguous.
+const UNABBREVIATED: [Action; 4] = [
+    Action::Doctor,
+    Action::MemberReplace,
+    Action::Rollback,
+    Action::Scrub,
+];
+
 impl Command {
     pub(crate) fn name(&self) -> &'static str {
         self.usage.split(' ').next().unwrap_or(self.usage)
@@ -104,13 +115,10 @@ impl Command {
 
     /// Returns the subcommand named `word`, or else the only one whose name begins with `word`; `None` if none or several do.
     fn child(&self, word: &[u8]) -> Option<&'static Command> {
-        let mut matches = self
-            .children
-            .iter()
-            // `rollback` has no abbreviation, so that those of `role` stay unambiguous.
-            .filter(|c| {
-                c.name().as_bytes().starts_with(word) && c.action != Some(Action::Rollback)
-            });
+        let mut matches = self.children.iter().filter(|c| {
+            c.name().as_bytes().starts_with(word)
+                && !c.action.is_some_and(|a| UNABBREVIATED.contains(&a))
+        });
         let exact = self.children.iter().find(|c| c.name().as_bytes() == word);
         exact.or_else(|| matches.next().filter(|_| matches.next().is_none()))
     }

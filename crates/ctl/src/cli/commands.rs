@@ -528,13 +528,21 @@ const LEASE: &[Command] = &[
     ),
 ];
 
-const PEER_URLS: Flag = Flag::text("peer-urls", "the member's peer URLs, comma separated");
+pub(super) const PEER_URLS: Flag =
+    Flag::text("peer-urls", "the member's peer URLs, comma separated");
 
 const MEMBER: &[Command] = &[
     subcommand(
         "add <memberName> [options]",
         "Adds a member",
-        &[Flag::boolean("learner", "add it as a learner"), PEER_URLS],
+        &[
+            Flag::boolean(
+                "auto-promote",
+                "add it as a learner that asks for its promotion once it has caught up",
+            ),
+            Flag::boolean("learner", "add it as a learner"),
+            PEER_URLS,
+        ],
         Action::MemberAdd,
     ),
     subcommand(
@@ -555,6 +563,7 @@ const MEMBER: &[Command] = &[
         &[],
         Action::MemberRemove,
     ),
+    super::healing::MEMBER_REPLACE,
     subcommand(
         "update <memberID> [options]",
         "Changes a member's peer URLs",

@@ -32,6 +32,10 @@ pub(super) const DATA: Command = command_group(
             "Replaces a damaged database with its readable keys, and lists the lost ones",
             &[
                 Flag::boolean("force", "do it although the cluster has other members"),
+                Flag::text(
+                    "snapshot",
+                    "write the keys to this new snapshot file, and change nothing",
+                ),
                 WAL_DIR,
             ],
             Action::DataSalvage,

@@ -7,6 +7,7 @@ pub(crate) mod completion;
 mod data;
 pub(crate) mod env;
 pub(crate) mod flags;
+mod healing;
 pub(crate) mod help;
 pub(crate) mod programs;
 mod utility;

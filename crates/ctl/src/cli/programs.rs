@@ -9,6 +9,7 @@ use super::commands::{
 };
 use super::data::DATA;
 use super::flags::{Flag, Kind};
+use super::healing::{DOCTOR, SCRUB};
 use super::utility::{COMPLETION, HELP, VERSION};
 use super::v2::V2;
 
@@ -32,7 +33,9 @@ pub(super) static QUORATECTL: Command = Command {
     ..ROOT
 };
 
-const ADDED: [Command; 7] = [BACKUP, DATA, HASH_KV, MIGRATE, ROLLBACK, TOP, V2];
+const ADDED: [Command; 9] = [
+    BACKUP, DATA, DOCTOR, HASH_KV, MIGRATE, ROLLBACK, SCRUB, TOP, V2,
+];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {
     let mut all = [EMPTY_COMMAND; _];

@@ -37,9 +37,15 @@ pub(super) fn inspect(invocation: &Invocation) -> Outcome {
 /// Runs `data salvage`: replaces a damaged database with its readable keys, and prints what is lost.
 pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     let (data_dir, dirs) = directories(invocation)?;
-    check_owner(&data_dir.join("member"))?;
-    let salvaged = quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"));
-    let Some(salvaged) = salvaged.map_err(failure)? else {
+    let file = invocation.flags.string("snapshot");
+    let salvaged = if file.is_empty() {
+        check_owner(&data_dir.join("member"))?;
+        quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"))
+            .map_err(failure)?
+    } else {
+        Some(salvage_to_snapshot(&dirs, file.as_ref())?)
+    };
+    let Some(salvaged) = salvaged else {
         print(b"The database is not damaged; nothing was changed\n");
         return Ok(());
     };
@@ -54,15 +60,37 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
             "Lost changes from revision {first} to {last}: their keys are unknown, and may be missing or outdated"
         );
     }
+    let (keys, revision) = (salvaged.keys, salvaged.revision);
     let _ = writeln!(
         text,
-        "Salvaged {} keys at revision {}, without their history\nKept {}; remove it when the member runs",
-        salvaged.keys,
-        salvaged.revision,
-        salvaged.kept.display()
+        "Salvaged {keys} keys at revision {revision}, without their history"
     );
+    let _ = match file.is_empty() {
+        true => writeln!(
+            text,
+            "Kept {}; remove it when the member runs",
+            salvaged.kept.display()
+        ),
+        false => writeln!(text, "Snapshot saved at {file}"),
+    };
     print(text.as_bytes());
     Ok(())
+}
+
+/// Writes the snapshot under a temporary name next to `file`, and renames it when it is complete.
+fn salvage_to_snapshot(dirs: &Directories, file: &Path) -> Outcome<quorate_etcd_data::Salvaged> {
+    let parent = file.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let temp = super::backup::opened::temp_dir(parent.unwrap_or(".".as_ref()))?;
+    let failed =
+        |error: std::io::Error| Failure::error(format!("cannot write {}: {error}", file.display()));
+    let mut part = tempfile::NamedTempFile::new_in(&temp).map_err(failed)?;
+    let salvaged =
+        quorate_etcd_data::salvage_to_snapshot(&disk(), dirs, &temp.path().join("db"), &mut part);
+    let salvaged = salvaged.map_err(failure)?;
+    part.as_file().sync_all().map_err(failed)?;
+    part.persist_noclobber(file)
+        .map_err(|error| failed(error.error))?;
+    Ok(salvaged)
 }
 
 /// Returns the `--quota-backend-bytes` with which etcd takes writes on a database of this size: a tenth more, in whole MiB.

@@ -22,7 +22,7 @@ use crate::terminal::{print, print_error};
 const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
 /// Returns the given endpoints, or with `--cluster` the client URLs of all members.
-async fn endpoints(s: &Connected) -> Outcome<Vec<String>> {
+pub(super) async fn endpoints(s: &Connected) -> Outcome<Vec<String>> {
     if !s.flags.bool("cluster") {
         return Ok(s.settings.endpoints.clone());
     }

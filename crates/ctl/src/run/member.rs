@@ -4,9 +4,10 @@ use prost::Message;
 use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
-    DowngradeRequest, DowngradeResponse, MemberAddRequest, MemberAddResponse, MemberListRequest,
-    MemberListResponse, MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest,
-    MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
+    DowngradeRequest, DowngradeResponse, Member, MemberAddRequest, MemberAddResponse,
+    MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberPromoteResponse,
+    MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
+    ResponseHeader,
 };
 
 use super::Invocation;
@@ -37,7 +38,7 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
 }
 
 /// Parses the only argument as a hexadecimal member ID.
-fn member_id(invocation: &Invocation) -> Outcome<u64> {
+pub(super) fn member_id(invocation: &Invocation) -> Outcome<u64> {
     let [id] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("member ID is not provided"));
     };
@@ -46,7 +47,7 @@ fn member_id(invocation: &Invocation) -> Outcome<u64> {
 }
 
 /// Returns the URLs of `--peer-urls` in the given order. Fails if there is none, or one is invalid.
-fn peer_urls(invocation: &Invocation) -> Outcome<Vec<String>> {
+pub(super) fn peer_urls(invocation: &Invocation) -> Outcome<Vec<String>> {
     let urls = invocation.flags.string("peer-urls");
     if urls.is_empty() {
         return Err(Failure::bad_args("member peer urls not provided"));
@@ -71,7 +72,7 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
     }
     let request = MemberAddRequest {
         peer_ur_ls: peer_urls(&invocation)?,
-        is_learner: invocation.flags.bool("learner"),
+        is_learner: invocation.flags.bool("learner") || invocation.flags.bool("auto-promote"),
     };
     let s = invocation.connect().await?;
     let answer: MemberAddResponse = s
@@ -95,17 +96,24 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
     );
     print_member_change(&s, answer.header.as_ref(), &answer, line)?;
     if s.printer.format == Format::Simple {
-        print(new_member_settings(&s, &answer, member.id).as_bytes());
+        print(new_member_settings(&s, &s.text(0), &answer.members, member.id).as_bytes());
+        if s.flags.bool("auto-promote") {
+            print(b"ETCD_AUTO_PROMOTE=\"true\"\n");
+        }
     }
     Ok(())
 }
 
 /// Returns the environment variables for starting the new member.
-fn new_member_settings(s: &Connected, answer: &MemberAddResponse, id: u64) -> String {
-    let name = s.text(0);
+pub(super) fn new_member_settings(
+    s: &Connected,
+    name: &str,
+    members: &[Member],
+    id: u64,
+) -> String {
     let mut cluster = Vec::new();
-    for member in &answer.members {
-        let name = if member.id == id { &name } else { &member.name };
+    for member in members {
+        let name = if member.id == id { name } else { &member.name };
         cluster.extend(member.peer_ur_ls.iter().map(|url| format!("{name}={url}")));
     }
     format!(

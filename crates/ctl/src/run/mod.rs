@@ -6,6 +6,7 @@ mod backup;
 mod check;
 mod concurrency;
 mod data;
+mod doctor;
 mod elect;
 mod endpoint;
 mod interrupt;
@@ -19,9 +20,11 @@ mod mirror;
 mod offline;
 mod process_tree;
 mod renewal;
+mod replace;
 mod retry;
 mod role;
 mod rollback;
+mod scrub;
 mod snapshot;
 mod top;
 mod txn;
@@ -255,6 +258,9 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::CheckPerf => check::perf(s).await,
         Action::CheckDatascale => check::datascale(s).await,
         Action::Top => top::top(s).await,
+        Action::Doctor => doctor::doctor(s).await,
+        Action::Scrub => scrub::scrub(s).await,
+        Action::MemberReplace => replace::replace(s).await,
         Action::Rollback => rollback::rollback(s).await,
         Action::BackupDelete
         | Action::BackupList

@@ -1,0 +1,35 @@
+//! The commands `doctor`, `scrub` and `member replace`, which etcdctl does not have.
+
+use super::command_tree::{Action, Command};
+use super::commands::{CLUSTER, PEER_URLS, subcommand, top_level_command};
+use super::flags::Flag;
+
+pub(super) const DOCTOR: Command = top_level_command(
+    CLUSTER,
+    "doctor",
+    "Reports what is wrong with the cluster, and how to mend it",
+    &[],
+    Action::Doctor,
+);
+
+pub(super) const SCRUB: Command = top_level_command(
+    CLUSTER,
+    "scrub [options]",
+    "Makes members read all their files, and shows what they find",
+    &[Flag::boolean(
+        "cluster",
+        "scrub all members, not only the given endpoints",
+    )],
+    Action::Scrub,
+);
+
+pub(super) const MEMBER_REPLACE: Command = subcommand(
+    "replace <memberID> [options]",
+    "Replaces a member with a new one; can be repeated",
+    &[
+        Flag::boolean("dry-run", "print the steps, and change nothing"),
+        PEER_URLS,
+        Flag::boolean("yes", "do not ask"),
+    ],
+    Action::MemberReplace,
+);

@@ -1,0 +1,276 @@
+//! The command `member replace`. Its steps follow from the list of members, so a second run goes on where the first has ended.
+
+use std::fmt;
+use std::time::Duration;
+
+use prost::Message;
+use quorate_client::{CallError, RetryPolicy};
+use quorate_proto::etcdserverpb as pb;
+use tokio::time::{Instant, sleep};
+
+use super::Invocation;
+use super::backup::confirm;
+use super::endpoint::client_for_endpoint;
+use super::invocation::{Connected, to_failure};
+use super::member::{member_id, new_member_settings, peer_urls};
+use crate::failure::{Failure, Outcome};
+use crate::terminal::{print, print_error};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which a change is repeated that the cluster refuses because of young connections or an election.
+const PATIENCE: Duration = Duration::from_secs(30);
+const PASSING_REFUSALS: [&str; 4] = [
+    "etcdserver: unhealthy cluster",
+    "etcdserver: can only promote a learner member which is in sync with leader",
+    "etcdserver: no leader",
+    "etcdserver: leader changed",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Add,
+    Promote,
+    Remove,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Add => "add the new member as a learner",
+            Self::Promote => "wait until it has started and caught up, and promote it",
+            Self::Remove => "move leadership away from the old member if it leads, and remove it",
+        })
+    }
+}
+
+/// Returns the steps that are left. A dead voter is removed first: with its successor, the quorum would grow without it.
+fn plan(old: Option<&pb::Member>, is_alive: bool, new: Option<&pb::Member>) -> Vec<Step> {
+    let wants_voter = old.is_none_or(|old| !old.is_learner);
+    // A learner is removed first too, because its successor may need its place under `--max-learners`.
+    let stays = is_alive && wants_voter;
+    let steps = [
+        (Step::Remove, old.is_some() && !stays),
+        (Step::Add, new.is_none()),
+        (
+            Step::Promote,
+            wants_voter && new.is_none_or(|new| new.is_learner),
+        ),
+        (Step::Remove, old.is_some() && stays),
+    ];
+    steps
+        .into_iter()
+        .filter_map(|(step, is_due)| is_due.then_some(step))
+        .collect()
+}
+
+pub(super) async fn replace(invocation: Invocation) -> Outcome {
+    let (id, urls) = (member_id(&invocation)?, peer_urls(&invocation)?);
+    let mut s = invocation.connect().await?;
+    // Refusals are expected, and are reported once.
+    s.settings.warn = |_| {};
+    s.client = quorate_client::Client::new(s.settings.clone())
+        .await
+        .map_err(to_failure)?;
+    let members = list(&s).await?;
+    let has_url = |member: &&pb::Member| member.peer_ur_ls.iter().any(|url| urls.contains(url));
+    let old = members.iter().find(|member| member.id == id);
+    let new = members
+        .iter()
+        .filter(|member| member.id != id)
+        .find(has_url);
+    let is_alive = match old {
+        Some(old) => status_of(&s, old).await.is_some(),
+        None => false,
+    };
+    if is_alive && old.as_ref().is_some_and(has_url) {
+        return Err(Failure::error(
+            "the old member still runs at these peer URLs; stop it first",
+        ));
+    }
+    let steps = plan(old, is_alive, new);
+    for (number, step) in (1..).zip(&steps) {
+        print(format!("{number}. {step}\n").as_bytes());
+    }
+    if s.flags.bool("dry-run") {
+        return Ok(());
+    }
+    // An interrupted run leaves these states, and so does a typing error.
+    match (old, new) {
+        (None, None) => confirm(&s.flags, &format!("There is no member {id:x}. Go on?")).await?,
+        (Some(_), Some(new)) if !new.is_learner => {
+            confirm(
+                &s.flags,
+                &format!("The voter {:x} has these peer URLs already. Go on?", new.id),
+            )
+            .await?;
+        }
+        _ => {}
+    }
+    let mut new_id = new.map_or(0, |new| new.id);
+    let name = old
+        .map(|old| old.name.as_str())
+        .filter(|name| !name.is_empty() && !is_alive);
+    for step in steps {
+        match step {
+            Step::Add => new_id = add(&s, &urls, name).await?,
+            Step::Promote => promote(&s, new_id).await?,
+            Step::Remove => remove(&s, id, new_id).await?,
+        }
+    }
+    print(format!("Member {id:x} is replaced by {new_id:x}\n").as_bytes());
+    Ok(())
+}
+
+/// Adds the learner, and prints its settings. It gets `name` if that is free, and its id otherwise.
+async fn add(s: &Connected, urls: &[String], name: Option<&str>) -> Outcome<u64> {
+    let request = pb::MemberAddRequest {
+        peer_ur_ls: urls.to_vec(),
+        is_learner: true,
+    };
+    let added: pb::MemberAddResponse = change(s, "Cluster/MemberAdd", request).await?;
+    let id = added.member.map_or(0, |member| member.id);
+    let settings = new_member_settings(s, name.unwrap_or(&format!("{id:x}")), &added.members, id);
+    print(format!("Added {id:x}. Start it with an empty data directory, and with --join or these settings:\n{settings}\n").as_bytes());
+    Ok(id)
+}
+
+async fn promote(s: &Connected, id: u64) -> Outcome {
+    print_error(&format!(
+        "Waiting for {id:x}. After an interruption, repeat the command."
+    ));
+    let mut committed = u64::MAX;
+    loop {
+        let members = list(s).await?;
+        let learner = members.iter().find(|member| member.id == id);
+        let learner =
+            learner.ok_or_else(|| Failure::error("the new member was removed meanwhile"))?;
+        if !learner.is_learner {
+            return Ok(());
+        }
+        // The leader's own check allows a lag of a tenth of the log. It has to do if the learner's client port is out of reach.
+        let status = status_of(s, learner).await;
+        if !learner.client_ur_ls.is_empty()
+            && status.is_none_or(|status| status.raft_applied_index >= committed)
+        {
+            let promoted =
+                change(s, "Cluster/MemberPromote", pb::MemberPromoteRequest { id }).await;
+            return match promoted {
+                Ok(pb::MemberPromoteResponse { .. }) => Ok(()),
+                // With `--join` it has asked for that itself.
+                Err(_) if list(s).await?.iter().any(|m| m.id == id && !m.is_learner) => Ok(()),
+                Err(failure) => Err(failure),
+            };
+        }
+        let status: pb::StatusResponse =
+            change(s, "Maintenance/Status", pb::StatusRequest {}).await?;
+        committed = status.raft_index;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn remove(s: &Connected, id: u64, successor: u64) -> Outcome {
+    let members = list(s).await?;
+    let heirs = members
+        .iter()
+        .filter(|member| member.id != id && !member.is_learner);
+    if let Some(old) = members.iter().find(|member| member.id == id)
+        && status_of(s, old)
+            .await
+            .is_some_and(|status| status.leader == id)
+        && let Some(heir) = heirs.max_by_key(|member| member.id == successor)
+    {
+        let request = pb::MoveLeaderRequest { target_id: heir.id };
+        let moved: Result<pb::MoveLeaderResponse, _> =
+            call_member(s, old, "Maintenance/MoveLeader", request).await;
+        moved.map_err(to_failure)?;
+    }
+    let _: pb::MemberRemoveResponse =
+        change(s, "Cluster/MemberRemove", pb::MemberRemoveRequest { id }).await?;
+    Ok(())
+}
+
+async fn list(s: &Connected) -> Outcome<Vec<pb::Member>> {
+    let request = pb::MemberListRequest { linearizable: true };
+    let list: pb::MemberListResponse = s
+        .call(
+            "Cluster/MemberList",
+            request,
+            s.deadline(),
+            RetryPolicy::Repeatable,
+        )
+        .await?;
+    Ok(list.members)
+}
+
+/// Calls a method, and repeats it for a while if the cluster has refused it for a passing reason.
+async fn change<Q, A>(s: &Connected, method: &str, request: Q) -> Outcome<A>
+where
+    Q: Message + Clone + 'static,
+    A: Message + Default + 'static,
+{
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match s
+            .client
+            .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
+            .await
+        {
+            Err(error)
+                if PASSING_REFUSALS.iter().any(|text| error.is(text))
+                    && Instant::now() < deadline =>
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+            result => return result.map_err(to_failure),
+        }
+    }
+}
+
+/// Returns the status of a member, if it is that member which responds at its client URLs.
+async fn status_of(s: &Connected, member: &pb::Member) -> Option<pb::StatusResponse> {
+    member.client_ur_ls.first()?;
+    let status: pb::StatusResponse =
+        call_member(s, member, "Maintenance/Status", pb::StatusRequest {})
+            .await
+            .ok()?;
+    (status.header?.member_id == member.id).then_some(status)
+}
+
+async fn call_member<Q, A>(
+    s: &Connected,
+    member: &pb::Member,
+    method: &str,
+    request: Q,
+) -> Result<A, CallError>
+where
+    Q: Message + Clone + 'static,
+    A: Message + Default + 'static,
+{
+    let url = member.client_ur_ls.first().map_or("", String::as_str);
+    let client = client_for_endpoint(&s.settings, url).await?;
+    client
+        .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Step::{Add, Promote, Remove};
+    use super::*;
+
+    #[test]
+    fn steps_follow_from_the_members() {
+        let member = |is_learner| pb::Member {
+            is_learner,
+            ..pb::Member::default()
+        };
+        let (voter, learner) = (Some(&member(false)), Some(&member(true)));
+        assert_eq!(plan(voter, true, None), [Add, Promote, Remove]);
+        assert_eq!(plan(voter, false, None), [Remove, Add, Promote]);
+        assert_eq!(plan(voter, false, learner), [Remove, Promote]);
+        assert_eq!(plan(voter, true, voter), [Remove]);
+        assert_eq!(plan(learner, true, None), [Remove, Add]);
+        assert_eq!(plan(None, false, learner), [Promote]);
+        assert_eq!(plan(None, false, voter), []);
+    }
+}

@@ -1,0 +1,100 @@
+//! The command `scrub`: makes members read all their files, one member after the other.
+
+use std::time::Duration;
+
+use quorate_client::{CallError, Client, RetryPolicy};
+use quorate_core::humanized;
+use quorate_proto::scrub::{ScrubRequest, ScrubResponse, ScrubStatus};
+
+use super::Invocation;
+use super::endpoint::{client_for_endpoint, endpoints};
+use super::invocation::Connected;
+use crate::failure::{Failure, Outcome, exit_status};
+use crate::terminal::{escape_name_text, print, print_error, show_progress};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) async fn scrub(invocation: Invocation) -> Outcome {
+    let s = invocation.connect().await?;
+    let mut is_sound = true;
+    for endpoint in endpoints(&s).await? {
+        let name = escape_name_text(&endpoint);
+        let ended = scrub_member(&s, &endpoint).await;
+        show_progress("");
+        match ended {
+            Ok(None) => print(
+                format!("{name}: skipped, because it is etcd or an earlier release\n").as_bytes(),
+            ),
+            Ok(Some(status)) if status.findings.is_empty() => {
+                print(
+                    format!(
+                        "{name}: read {}, and found no damage\n",
+                        humanized(status.read_bytes)
+                    )
+                    .as_bytes(),
+                );
+            }
+            Ok(Some(status)) => {
+                is_sound = false;
+                for finding in &status.findings {
+                    print(format!("{name}: {}\n", escape_name_text(finding)).as_bytes());
+                }
+            }
+            Err(error) => {
+                is_sound = false;
+                print_error(&format!("Failed to scrub {name} ({error})"));
+            }
+        }
+    }
+    is_sound
+        .then_some(())
+        .ok_or(Failure::silent(exit_status::ERROR))
+}
+
+/// Begins a round, unless one runs, and waits for its end. Returns `None` if the member has no scrubber.
+async fn scrub_member(s: &Connected, endpoint: &str) -> Result<Option<ScrubStatus>, String> {
+    let failed = |error: CallError| error.to_string();
+    let client = client_for_endpoint(&s.settings, endpoint)
+        .await
+        .map_err(failed)?;
+    let Some(first) = ask(s, &client, true).await.map_err(failed)? else {
+        return Ok(None);
+    };
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let status = ask(s, &client, false)
+            .await
+            .map_err(failed)?
+            .unwrap_or_default();
+        match status.is_busy {
+            false if status.ended_ms == first.ended_ms => {
+                return Err("the member has restarted meanwhile".to_owned());
+            }
+            false => return Ok(Some(status)),
+            true => {
+                let (read, total) = (humanized(status.read_bytes), humanized(status.total_bytes));
+                show_progress(&format!(
+                    "{}: {read} of at most {total}",
+                    escape_name_text(endpoint)
+                ));
+            }
+        }
+    }
+}
+
+async fn ask(
+    s: &Connected,
+    client: &Client,
+    begins: bool,
+) -> Result<Option<ScrubStatus>, CallError> {
+    let request = ScrubRequest {
+        begins: Some(begins),
+    };
+    let call = client.call(
+        "Maintenance/Status",
+        &request,
+        s.deadline(),
+        RetryPolicy::Repeatable,
+    );
+    call.await.map(|response: ScrubResponse| response.status)
+}

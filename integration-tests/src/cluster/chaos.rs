@@ -391,6 +391,7 @@ impl Run {
             | Step::Resume(who)
             | Step::Set(who, ..)
             | Step::Reset(who)
+            | Step::Rot(who)
             | Step::FillDisk(who)
             | Step::FreeDisk(who)
             | Step::Stall(who, _)
@@ -435,6 +436,7 @@ impl Run {
                 });
                 Ok(())
             }
+            Step::Rot(_) => self.cluster.member(place).rot_database(),
             Step::FillDisk(_) => {
                 self.full.push(place);
                 self.cluster.fill_disk(place, true)

@@ -193,6 +193,24 @@ impl Member {
         Ok(command)
     }
 
+    /// Flips a bit in each page of a stopped member's database, and forgets its earlier repairs.
+    ///
+    /// # Errors
+    /// It has no database of Quorate.
+    pub fn rot_database(&self) -> Outcome {
+        let dir = self.data_dir().join("member");
+        // There is no such file before the first repair.
+        let _ = fs::remove_file(dir.join("repairs.json"));
+        let path = dir.join("snap/quorate.db");
+        let mut bytes = fs::read(&path)?;
+        bytes
+            .iter_mut()
+            .step_by(4_096)
+            .skip(2)
+            .for_each(|byte| *byte ^= 1);
+        Ok(fs::write(path, bytes)?)
+    }
+
     /// Starts the process without waiting until it serves.
     ///
     /// # Panics

@@ -82,6 +82,8 @@ pub enum Step {
     ReplaceBy(MemberSelector, Program),
     /// Kills a member, deletes its data and adds a new one in its place.
     Lose(MemberSelector),
+    /// Flips a bit in each page of the database of a stopped member of Quorate, and forgets its earlier repairs.
+    Rot(MemberSelector),
     /// Adds a learner at the unused place.
     AddLearner,
     /// Promotes the learner.
@@ -385,6 +387,23 @@ pub const SCENARIOS: &[Scenario] = &[
             Wait(2_000, 4_000),
             Heal,
             Writes(20),
+        ],
+        ..PLAIN
+    },
+    Scenario {
+        name: "rot",
+        rows: "D3: a damaged database is repaired, also if the repair is interrupted",
+        logged: Some("repaired this member"),
+        steps: &[
+            Wait(1_500, 2_000),
+            Kill(Runs(Program::First)),
+            Writes(50),
+            Step::Rot(Same),
+            BeginStart(Same),
+            Wait(0, 300),
+            Kill(Same),
+            Start(Same),
+            Writes(50),
         ],
         ..PLAIN
     },

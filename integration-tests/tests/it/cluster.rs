@@ -35,6 +35,7 @@ const SCENARIOS_OF_THREE: &[&str] = &[
     "loss",
     "slow-disk",
     "disk-full",
+    "rot",
     "snapshot-storm",
     "transfer",
     "learner",

@@ -30,6 +30,7 @@ use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::metrics::http_get;
 use crate::raw_requests::{connect, send};
+use crate::tls::ctl;
 
 /// Time limit for everything that happens without a request, and the interval between two checks.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -278,26 +279,32 @@ fn assert_replaced(cluster: &mut Cluster, leader: Place, damaged: Place) {
     assert_eq!(value(cluster, damaged, false).unwrap(), RIGHT);
 }
 
-/// D3, D5: the state of a follower differs. As soon as this can be detected, the follower must stop with a message, again after
-/// each start, while the others continue.
+/// D3, D5: the state of a follower differs. As soon as this can be detected, the follower must repair itself while the others
+/// continue. The second time it must stop with a message, again after each start.
 #[test]
-fn diverged_follower_stops_and_others_continue() {
+fn diverged_follower_is_repaired_once_and_then_stops() {
     let _machine_share = share_machine();
     let mut cluster = start_three_members(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
+    // A scrub of the leader compares all keys, so no entry has to show the difference.
+    ctl(&cluster.member(leader).endpoint(), None, "scrub").unwrap();
+    eventually("the repair", || match value(&cluster, damaged, true)? {
+        value if value == RIGHT => Ok(()),
+        value => Err(Failure::new(value)),
+    });
+    assert!(log(&cluster, damaged).contains("differs in keys (21 on both, but not the same)"));
+
+    cluster.begin_stop(damaged).unwrap();
+    cluster.end_stop(damaged).unwrap();
+    change_value_on_disk(&cluster, damaged, WRONG);
+    start_damaged(&mut cluster, damaged);
     let decided = eventually("a transaction", || {
         Ok(write_conditionally(&cluster, leader)?)
     });
-    let begun = Instant::now();
     assert!(decided.succeeded);
     wait_until_stopped(&mut cluster, damaged);
-    println!(
-        "the member that differs was found and had ended after {:?}",
-        begun.elapsed()
-    );
-    assert!(log(&cluster, damaged).contains(DIVERGED));
-    assert!(log(&cluster, damaged).contains("differs in keys (22 on both, but not the same)"));
+    assert!(log(&cluster, damaged).contains("too often within a day"));
     fill(&cluster, leader, 50);
     assert!(cluster.running().len() == 2 && alarms(&cluster, leader).unwrap().is_empty());
     // It stops again after a restart.
@@ -372,11 +379,11 @@ fn false_divergence_notification_stops_no_member() {
     }
 }
 
-/// D3, D5: if the leader's state differs, the leader must stop.
+/// D3, D5: if the leader's state differs, a leader that may not repair itself must stop.
 #[test]
 fn diverged_leader_stops_and_others_continue() {
     let _machine_share = share_machine();
-    let mut cluster = start_three_members(&[]);
+    let mut cluster = start_three_members(&["--repair=false"]);
     let (_, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
     eventually("the damaged member leads", || {

@@ -13,6 +13,7 @@ mod defragment;
 mod discovery;
 mod embedded;
 mod fault_catalogue;
+mod healing;
 mod host_features;
 mod listeners;
 mod lost_data;

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use quorate_integration_tests::{Binary, Server, ServerSetup};
 use tempfile::TempDir;
 
+pub(crate) use self::outages::put_mebibytes;
 use crate::backups::quoratectl;
 
 const FAST: &str = "--backup-interval=200ms";

@@ -28,7 +28,7 @@ fn mend_store(site: &Site) {
 
 /// Writes `count` values of 1 MiB that cannot be compressed.
 #[tokio::main(flavor = "current_thread")]
-pub(super) async fn put_mebibytes(endpoint: &str, count: u64) {
+pub(crate) async fn put_mebibytes(endpoint: &str, count: u64) {
     let client = Client::connect(endpoint).await.unwrap();
     let mut random = Random::new(1);
     for number in 0..count {

@@ -1,0 +1,107 @@
+//! Tests of changes of the leader: at once after its end, by priority, and away from a full disk.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
+use quorate_integration_tests::{Binary, skip};
+
+use super::{among_etcd, assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use crate::machine::share_machine;
+use crate::membership::leader_and_follower;
+
+/// Kills the last member while it leads. A put has less time than any ordinary election takes.
+fn write_after_the_end_of_the_leader(binaries: Vec<Binary>) {
+    let _turn = share_machine();
+    let mut cluster = direct_cluster(binaries, &["--election-timeout=8000"]);
+    lead(&cluster, 2);
+    // Only the end of a stream that has lasted is taken seriously at once.
+    sleep(Duration::from_secs(1));
+    let term = cluster.status(0).unwrap().raft_term;
+    cluster.kill(2).unwrap();
+    assert_eq!(ctl(&cluster.member(0).endpoint(), "put a 1"), "OK\nexit 0");
+    assert_eq!(cluster.status(0).unwrap().raft_term, term + 1);
+    assert_has(&log(&cluster, 0), &["the leader's process has ended"]);
+}
+
+#[test]
+fn killed_leader_is_replaced_before_the_election_timeout() {
+    write_after_the_end_of_the_leader(quorate());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn killed_leader_of_etcd_is_replaced_before_the_election_timeout() {
+    write_after_the_end_of_the_leader(among_etcd(true));
+}
+
+#[test]
+fn reset_connections_cause_no_election() {
+    let _turn = share_machine();
+    let setup = ClusterSetup::three_members(quorate(), &["--election-timeout=4000"]);
+    let cluster = Cluster::start(&setup).unwrap();
+    let leader = cluster.wait_leader().unwrap();
+    let term = cluster.status(leader).unwrap().raft_term;
+    for _ in 0..15 {
+        let followers = cluster
+            .places()
+            .into_iter()
+            .filter(|place| *place != leader);
+        followers.for_each(|follower| cluster.network().reset(leader, follower));
+        sleep(Duration::from_millis(200));
+    }
+    for place in cluster.places() {
+        assert_eq!(cluster.status(place).unwrap().raft_term, term);
+        assert!(!log(&cluster, place).contains("the leader's process has ended"));
+    }
+}
+
+fn prefer_the_first_member(binaries: Vec<Binary>) {
+    let _turn = share_machine();
+    let mut cluster = direct_cluster(
+        binaries,
+        &["--heartbeat-interval=50", "--election-timeout=300"],
+    );
+    lead(&cluster, 2);
+    cluster.kill(0).unwrap();
+    cluster.start_with(0, &["--leader-priority=1"]).unwrap();
+    wait_for("Some(0)", || format!("{:?}", cluster.leader()));
+}
+
+#[test]
+fn member_with_a_higher_priority_gets_the_leadership() {
+    prefer_the_first_member(quorate());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn member_with_a_higher_priority_gets_the_leadership_from_etcd() {
+    prefer_the_first_member(among_etcd(false));
+}
+
+#[test]
+fn leader_with_a_full_disk_hands_over_survives_and_catches_up() {
+    if let Some(reason) = DiskKind::Small.missing_requirement() {
+        return skip(&format!("all: {reason}")).unwrap();
+    }
+    let _turn = share_machine();
+    let setup = ClusterSetup {
+        disk: DiskKind::Small,
+        ..ClusterSetup::three_members(quorate(), &[])
+    };
+    let mut cluster = Cluster::start(&setup).unwrap();
+    let (full, other) = leader_and_follower(&cluster);
+    // The second filling takes the space of the reserve.
+    wait_for("takes no entries", || {
+        cluster.fill_disk(full, true).unwrap();
+        log(&cluster, full)
+    });
+    wait_for("leadership is handed over", || log(&cluster, full));
+    let put = format!("put a {}", "x".repeat(100_000));
+    for _ in 0..20 {
+        wait_for("exit 0", || ctl(&cluster.member(other).endpoint(), &put));
+    }
+    cluster.fill_disk(full, false).unwrap();
+    cluster.converge().unwrap();
+    assert!(!cluster.has_ended(full).unwrap());
+}

@@ -1,0 +1,115 @@
+//! Tests of `--join`, read replicas and `member replace`.
+
+use std::thread;
+
+use quorate_integration_tests::cluster::Cluster;
+use quorate_integration_tests::{Binary, ServerSetup};
+
+use super::{among_etcd, assert_has, ctl, direct_cluster, lead, quorate, wait_for};
+use crate::machine::share_machine;
+use crate::metrics::http_get;
+
+fn joiner(url: &str, args: &[&str]) -> ServerSetup {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    setup
+        .with_args(&["--name=new", &format!("--join={url}")])
+        .with_args(args)
+}
+
+fn voters(endpoint: &str) -> String {
+    format!(
+        "{} voters",
+        ctl(endpoint, "member list").matches(", false").count()
+    )
+}
+
+fn join_and_be_promoted(binaries: Vec<Binary>) {
+    let _turn = share_machine();
+    let cluster = direct_cluster(binaries, &[]);
+    lead(&cluster, 2);
+    let setup = joiner(&cluster.member(2).peer_url(), &[]);
+    let mut server = setup.start().unwrap();
+    assert_eq!(voters(&cluster.member(2).endpoint()), "3 voters");
+    server.kill().unwrap();
+    let mut server = setup.start().unwrap();
+    wait_for("4 voters", || voters(&cluster.member(2).endpoint()));
+    assert_has(&ctl(&setup.endpoint(), "put a 1"), &["exit 0"]);
+
+    server.kill().unwrap();
+    std::fs::remove_dir_all(setup.data_dir()).unwrap();
+    assert_has(&setup.start_refused().unwrap().1, &["data was lost"]);
+}
+
+#[test]
+fn member_joins_by_one_flag_and_is_promoted() {
+    join_and_be_promoted(quorate());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn member_joins_by_one_flag_under_a_leader_of_etcd() {
+    join_and_be_promoted(among_etcd(false));
+}
+
+#[test]
+fn read_replica_waits_for_its_cluster_and_serves_as_a_learner() {
+    let first = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = joiner(
+        &format!("http://{}", first.peer_endpoint()),
+        &["--read-replica"],
+    );
+    let mut replica = setup.spawn().unwrap();
+    wait_for("cannot join the cluster yet", || setup.log());
+    assert!(!setup.data_dir().join("member/snap/quorate.db").exists());
+    let _first = first.start().unwrap();
+    replica.wait_ready().unwrap();
+    assert_has(&ctl(&setup.endpoint(), "put a 1"), &["exit 0"]);
+    assert_eq!(ctl(&setup.endpoint(), "get a"), "a\n1\nexit 0");
+    assert_has(&http_get(&setup.endpoint(), "/readyz"), &["ok"]);
+    assert_eq!(voters(&setup.endpoint()), "1 voters");
+}
+
+/// Replaces the first member, and checks that a second run has nothing to do.
+fn replace_first(cluster: &Cluster, first_step: &str) {
+    let (endpoint, id) = (cluster.member(1).endpoint(), cluster.id(0));
+    let setup = joiner(&cluster.member(1).peer_url(), &["--read-replica"]);
+    let line = format!(
+        "member replace {id:x} --command-timeout=2s --peer-urls http://{}",
+        setup.peer_endpoint()
+    );
+    assert_has(
+        &ctl(&endpoint, &format!("{line} --dry-run")),
+        &[first_step, "exit 0"],
+    );
+    assert_eq!(voters(&endpoint), "3 voters");
+    thread::scope(|scope| {
+        let command = scope.spawn(|| ctl(&endpoint, &line));
+        wait_for("unstarted", || ctl(&endpoint, "member list"));
+        let _server = setup.start().unwrap();
+        assert_has(&command.join().unwrap(), &["is replaced by", "exit 0"]);
+        let list = ctl(&endpoint, "member list");
+        assert!(
+            list.contains("new") && !list.contains(&format!("{id:x}")),
+            "{list}"
+        );
+        assert_eq!(voters(&endpoint), "3 voters");
+        assert!(ctl(&endpoint, &line).starts_with("Member"));
+    });
+}
+
+#[test]
+fn live_leader_is_replaced_after_its_successor_is_promoted() {
+    let _turn = share_machine();
+    let cluster = direct_cluster(quorate(), &[]);
+    lead(&cluster, 0);
+    replace_first(&cluster, "1. add the new member");
+}
+
+#[test]
+fn dead_member_is_removed_before_its_successor_is_added() {
+    let _turn = share_machine();
+    let mut cluster = direct_cluster(quorate(), &[]);
+    lead(&cluster, 1);
+    cluster.kill(0).unwrap();
+    replace_first(&cluster, "1. move leadership away");
+}

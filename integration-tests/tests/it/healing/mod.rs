@@ -1,0 +1,84 @@
+//! Tests of members that look after themselves, and of the commands that go with that.
+
+mod failover;
+mod joining;
+mod repair;
+
+use std::fs;
+
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::{Binary, Failure};
+
+use crate::backups::quoratectl;
+use crate::membership::eventually;
+
+/// Starts three members without proxies between them, so that the port of an ended one refuses connections.
+fn direct_cluster(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
+    let setup = ClusterSetup {
+        is_direct: true,
+        ..ClusterSetup::three_members(binaries, args)
+    };
+    Cluster::start(&setup).unwrap()
+}
+
+fn quorate() -> Vec<Binary> {
+    vec![Binary::quorate().unwrap()]
+}
+
+/// Returns the first member as Quorate, the second too if `has_two`, and the others as etcd.
+fn among_etcd(has_two: bool) -> Vec<Binary> {
+    let second = if has_two {
+        Binary::quorate()
+    } else {
+        Binary::etcd()
+    };
+    [Binary::quorate(), second, Binary::etcd()]
+        .map(Result::unwrap)
+        .to_vec()
+}
+
+fn lead(cluster: &Cluster, place: Place) {
+    eventually("a transfer", || match cluster.wait_leader()? {
+        leader if leader == place => Ok(()),
+        leader => Err(Failure::new(format!(
+            "{:?}",
+            cluster.move_leader(leader, place)
+        ))),
+    });
+}
+
+fn log(cluster: &Cluster, place: Place) -> String {
+    fs::read_to_string(cluster.member(place).log_path()).unwrap()
+}
+
+/// Waits until a text has a part.
+#[track_caller]
+fn wait_for(part: &str, mut text: impl FnMut() -> String) {
+    eventually(part, || match text() {
+        text if text.contains(part) => Ok(()),
+        text => Err(Failure::new(text)),
+    });
+}
+
+/// Returns all output of `quoratectl`, and its exit code after the word `exit`.
+fn ctl(endpoint: &str, line: &str) -> String {
+    let mut command = std::process::Command::new(quoratectl());
+    command
+        .args(["--endpoints", endpoint])
+        .args(line.split(' '));
+    let output = command.stdin(std::process::Stdio::null()).output().unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    format!(
+        "{}exit {}",
+        String::from_utf8_lossy(&text),
+        output.status.code().unwrap()
+    )
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    assert!(
+        parts.iter().all(|part| text.contains(part)),
+        "{parts:?} in {text}"
+    );
+}

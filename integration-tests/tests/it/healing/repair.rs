@@ -1,0 +1,226 @@
+//! Tests of `scrub`, of repairs under the same id, and of what `doctor` says about them.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use quorate_integration_tests::cluster::{Cluster, Place};
+use quorate_integration_tests::{Binary, ServerSetup};
+
+use super::{among_etcd, assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use crate::archive::put_mebibytes;
+use crate::machine::share_machine;
+
+const REPAIRED: &str = "repaired this member";
+
+fn database(cluster: &Cluster, place: Place) -> PathBuf {
+    cluster
+        .member(place)
+        .data_dir()
+        .join("member/snap/quorate.db")
+}
+
+/// Flips a bit in each `MARK` of a file, in place.
+fn flip_marks(path: &Path) {
+    let (bytes, file) = (
+        fs::read(path).unwrap(),
+        File::options().write(true).open(path).unwrap(),
+    );
+    let marks = (0..)
+        .zip(bytes.windows(4))
+        .filter(|(_, found)| found == b"MARK");
+    assert!(
+        marks
+            .map(|(at, _)| file.write_all_at(b"L", at).unwrap())
+            .count()
+            > 0
+    );
+    file.sync_all().unwrap();
+}
+
+/// Writes the key `marked` with twice `padding` bytes between others, and stops the first member, as a follower of the last.
+fn cluster_with_mark(binaries: Vec<Binary>, padding: usize) -> Cluster {
+    let mut cluster = direct_cluster(binaries, &[]);
+    lead(&cluster, 2);
+    let endpoint = cluster.member(2).endpoint();
+    let marked = format!("put marked {0}MARK{0}", "x".repeat(padding));
+    for line in ["put a 1", &marked, &format!("put z {}", "y".repeat(40_000))] {
+        assert_has(&ctl(&endpoint, line), &["exit 0"]);
+    }
+    cluster.converge().unwrap();
+    let peers = cluster.member(0).data_dir().join("member/peers.json");
+    wait_for("http", || fs::read_to_string(&peers).unwrap_or_default());
+    cluster.begin_stop(0).unwrap();
+    cluster.end_stop(0).unwrap();
+    cluster
+}
+
+/// Checks that the first member has repaired itself in its process, and has the state of the others.
+fn assert_repaired(cluster: &mut Cluster, pid: u32) {
+    let endpoint = cluster.member(0).endpoint();
+    wait_for(REPAIRED, || log(cluster, 0));
+    wait_for("MARK", || ctl(&endpoint, "get marked"));
+    assert_has(&ctl(&endpoint, "put after 1"), &["exit 0"]);
+    cluster.converge().unwrap();
+    assert!(!cluster.has_ended(0).unwrap() && cluster.member(0).pid() == pid);
+    assert!(
+        cluster
+            .member(0)
+            .data_dir()
+            .join("member/quorate.db.replaced")
+            .exists()
+    );
+    assert_has(&ctl(&endpoint, "scrub"), &["found no damage", "exit 0"]);
+    let report = ctl(&endpoint, "doctor");
+    assert_has(
+        &report,
+        &[
+            "3 of 3 voters",
+            "can take: 1",
+            "has repaired itself",
+            "exit 1",
+        ],
+    );
+}
+
+fn repair_at_the_start(binaries: Vec<Binary>) {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_mark(binaries, 10);
+    flip_marks(&database(&cluster, 0));
+    assert_has(
+        &ctl(&cluster.member(2).endpoint(), "put missed 1"),
+        &["exit 0"],
+    );
+    cluster.begin_start(0).unwrap();
+    let pid = cluster.member(0).pid();
+    assert_repaired(&mut cluster, pid);
+}
+
+#[test]
+fn database_that_does_not_open_is_repaired() {
+    repair_at_the_start(quorate());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn database_is_repaired_under_a_leader_of_etcd() {
+    repair_at_the_start(among_etcd(true));
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn member_among_etcd_alone_stops_as_it_cannot_be_repaired() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_mark(among_etcd(false), 10);
+    flip_marks(&database(&cluster, 0));
+    cluster.begin_start(0).unwrap();
+    wait_for("true", || cluster.has_ended(0).unwrap().to_string());
+    assert_has(
+        &log(&cluster, 0),
+        &["cannot repair this member", "is corrupt at byte"],
+    );
+}
+
+#[test]
+fn damage_that_only_a_scrub_finds_is_repaired() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_mark(quorate(), 20_000);
+    cluster.start_with(0, &[]).unwrap();
+    flip_marks(&database(&cluster, 0));
+    let (pid, found) = (
+        cluster.member(0).pid(),
+        ctl(&cluster.member(0).endpoint(), "scrub"),
+    );
+    assert_has(
+        &found,
+        &["differ from their checksums", "repairs itself", "exit 1"],
+    );
+    assert_repaired(&mut cluster, pid);
+}
+
+#[test]
+fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_mark(quorate(), 20_000);
+    flip_marks(&database(&cluster, 0));
+    cluster.start_with(0, &[]).unwrap();
+    cluster.kill(1).unwrap();
+    let (pid, endpoint) = (cluster.member(0).pid(), cluster.member(0).endpoint());
+    wait_for("is corrupt", || ctl(&endpoint, "get marked"));
+    assert_has(&ctl(&endpoint, "scrub"), &["save a backup"]);
+    assert_has(&ctl(&endpoint, "put b 2"), &["exit 0"]);
+    let report = ctl(&endpoint, "doctor --command-timeout=1s -w json");
+    assert_has(&report, &[r#""tolerated_failures":0"#, "member replace"]);
+    assert!(!log(&cluster, 0).contains("repairing"));
+    cluster.start_with(1, &[]).unwrap();
+    assert_repaired(&mut cluster, pid);
+}
+
+#[test]
+fn scrub_finds_nothing_under_writes_and_has_a_damaged_segment_released() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let (mut server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    assert_has(&ctl(&endpoint, "put marked MARK"), &["exit 0"]);
+    let segments = || {
+        let files = fs::read_dir(setup.data_dir().join("member/wal")).unwrap();
+        let paths = files.map(|file| file.unwrap().path());
+        let mut paths =
+            Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|end| end == "wal")));
+        paths.sort();
+        paths
+    };
+    let first = segments().remove(0);
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            while segments().len() < 2 {
+                put_mebibytes(&endpoint, 8);
+            }
+        });
+        while !writer.is_finished() {
+            assert_has(&ctl(&endpoint, "scrub"), &["found no damage"]);
+        }
+    });
+    flip_marks(&first);
+    assert_has(
+        &ctl(&endpoint, "scrub"),
+        &["record payload checksum", "exit 1"],
+    );
+    wait_for("false", || first.exists().to_string());
+    server.kill().unwrap();
+    let _server = setup.start().unwrap();
+    assert_has(&ctl(&endpoint, "get marked"), &["MARK"]);
+}
+
+#[test]
+fn salvaged_snapshot_is_restored_without_the_lost_key() {
+    let _turn = share_machine();
+    let cluster = cluster_with_mark(quorate(), 20_000);
+    flip_marks(&database(&cluster, 0));
+    let (dir, before) = (
+        tempfile::tempdir().unwrap(),
+        fs::read(database(&cluster, 0)).unwrap(),
+    );
+    let (file, data) = (dir.path().join("salvaged.db"), cluster.member(0).data_dir());
+    let line = format!(
+        "data salvage {} --snapshot {}",
+        data.display(),
+        file.display()
+    );
+    assert_has(
+        &ctl("none", &line),
+        &["Lost key \"marked\"", "Salvaged 2 keys", "exit 0"],
+    );
+    assert!(fs::read(database(&cluster, 0)).unwrap() == before);
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let line = format!(
+        "snapshot restore {} --data-dir {}",
+        file.display(),
+        setup.data_dir().display()
+    );
+    assert_has(&ctl("none", &line), &["exit 0"]);
+    let _server = setup.start().unwrap();
+    assert_eq!(
+        ctl(&setup.endpoint(), "get --from-key a --keys-only"),
+        "a\n\nz\n\nexit 0"
+    );
+}

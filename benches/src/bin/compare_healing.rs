@@ -1,0 +1,76 @@
+//! Measures a scrub and a repair in a cluster of three under a steady load. etcd has neither.
+//!
+//! ```text
+//! compare_healing --server quorate --quorate PATH --quoratectl PATH [--rounds 3] [--scale 1.0]
+//! ```
+#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use quorate_benches::requests::Requests;
+use quorate_benches::{Load, Outcome, Pace, Settings, measure, median};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place, Probe};
+
+const PUTS_PER_SECOND: u64 = 2_000;
+/// Keys of 4 KiB at scale 1.
+const KEYS: u64 = 250_000;
+const ARGS: [&str; 1] = ["--quota-backend-bytes=8000000000"];
+
+fn main() -> Outcome<()> {
+    let settings = Settings::parse(&["--quoratectl", "--server"])?;
+    let mut cluster = Cluster::start(&ClusterSetup {
+        is_direct: true,
+        ..ClusterSetup::three_members(vec![settings.servers[0].1.clone()], &ARGS)
+    })?;
+    let leader = cluster.wait_leader()?;
+    let endpoint = cluster.member(leader).endpoint();
+    let (requests, count) = Requests::fill("base", 0..settings.scaled(KEYS), 4_096, None);
+    let fill = Load {
+        count,
+        retries: true,
+        ..Load::new(requests, Pace::Clients(16), 4)
+    };
+    fill.start(&endpoint).finish()?;
+    cluster.converge()?;
+    let puts = Requests::puts("key", 100_000, 256);
+    let load = Load::new(puts, Pace::Rate(PUTS_PER_SECOND), 4).start(&endpoint);
+    sleep(Duration::from_secs(5));
+
+    let mut ratios = Vec::new();
+    for _ in 0..settings.rounds {
+        load.take_report();
+        let mut scrub = Command::new(settings.path("--quoratectl")?);
+        let seconds = measure(scrub.args(["--endpoints", &endpoint, "scrub"]))?.seconds;
+        let with = load.take_report().percentile_ms(99);
+        // The comparison of the members follows the scrub.
+        sleep(Duration::from_secs_f64(seconds));
+        let comparing = load.take_report().percentile_ms(99);
+        sleep(Duration::from_secs_f64(seconds));
+        let without = load.take_report().percentile_ms(99);
+        println!(
+            "scrub of {seconds:.1} s: p99 {with:.2} ms; just after it {comparing:.2} ms; then {without:.2} ms"
+        );
+        ratios.push(with / without);
+    }
+    println!(
+        "p99 with / without a scrub of the leader: {:.2}",
+        median(ratios)
+    );
+    repair(&mut cluster, (leader + 1) % 3)
+}
+
+/// Damages a follower, and measures the time from its start until it serves, with the longest gap between writes meanwhile.
+fn repair(cluster: &mut Cluster, follower: Place) -> Outcome<()> {
+    cluster.kill(follower)?;
+    cluster.member(follower).rot_database()?;
+    let (probe, begun) = (Probe::start(&cluster.endpoints())?, Instant::now());
+    cluster.start_with(follower, &[])?;
+    let (took, times) = (begun.elapsed(), probe.finish()?);
+    let gap = times.windows(2).map(|pair| pair[1] - pair[0]).max();
+    println!(
+        "repair: {took:.1?}; longest gap {:.0?}",
+        gap.ok_or("nothing was written")?
+    );
+    Ok(())
+}

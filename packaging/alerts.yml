@@ -1,4 +1,4 @@
-# Alert rules of Prometheus for the continuous backup. Add this file to `rule_files`.
+# Alert rules of Prometheus for the continuous backup and for repairs. Add this file to `rule_files`.
 groups:
   - name: quorate-backup
     rules:
@@ -21,3 +21,17 @@ groups:
           severity: warning
         annotations:
           summary: "The archive of {{ $labels.job }} has a gap. `quoratectl backup list` shows what can be restored."
+  - name: quorate-healing
+    rules:
+      - alert: QuorateMemberRepaired
+        expr: time() - quorate_repair_last_time_seconds < 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has repaired itself for {{ $labels.fault }}. Check its disk and memory."
+      - alert: QuorateScrubFoundDamage
+        expr: quorate_scrub_findings > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file. Its log has the remedy."

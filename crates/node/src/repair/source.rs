@@ -109,14 +109,13 @@ impl Monitor {
         }
         let hash = self.own_hash().await.ok_or("it cannot read its own keys")?;
         let voters = Vec::from_iter(members.iter().filter(|m| !m.is_learner));
+        // For the revision of a compaction, members tell the hash from before it.
+        let is_compacted = hash.hash_revision == hash.compact_revision;
+        let revision = if is_compacted { 0 } else { hash.hash_revision };
         let mut requests = JoinSet::new();
         for voter in voters.iter().filter(|m| m.id != own && m.id != repaired) {
             let (transport, urls) = (self.transport.clone(), voter.peer_ur_ls.clone());
-            requests.spawn(async move {
-                transport
-                    .hash_kv_of(urls, hash.hash_revision, HASH_TIMEOUT)
-                    .await
-            });
+            requests.spawn(async move { transport.hash_kv_of(urls, revision, HASH_TIMEOUT).await });
         }
         let (hash, mut others) = ((hash.compact_revision, hash.hash), Vec::new());
         while !may_be_source(&hash, &others, voters.len()) {

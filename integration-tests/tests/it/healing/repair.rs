@@ -91,6 +91,11 @@ fn repair_at_the_start(binaries: Vec<Binary>) {
         &ctl(&cluster.member(2).endpoint(), "put missed 1"),
         &["exit 0"],
     );
+    // At the current revision.
+    assert_has(
+        &ctl(&cluster.member(2).endpoint(), "compaction 5 --physical"),
+        &["exit 0"],
+    );
     cluster.begin_start(0).unwrap();
     let pid = cluster.member(0).pid();
     assert_repaired(&mut cluster, pid);

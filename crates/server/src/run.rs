@@ -101,6 +101,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
         event_receiver.try_iter().for_each(drop);
         // Its cluster has grown since.
         config.force_new_cluster = false;
+        // With a damaged value, it starts again even if the repair fails.
         if !repair(&config, &cause) && !cause.is_bearable {
             return Ok(ExitCode::from(1));
         }

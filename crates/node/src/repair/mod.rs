@@ -114,7 +114,10 @@ pub fn run(config: &Config, tls: &ClientTls, cause: &Cause) -> Result<(), Repair
         "repairing this member: it serves nobody until it has the state of a majority"
     );
     let begun = Instant::now();
-    let (index, source) = fetch_and_install(config, tls)?;
+    let (index, source) = fetch_and_install(config, tls).inspect_err(|_| {
+        // Without the note, the next attempt only comes earlier.
+        let _ = notes::write(&config.data_dir, notes::REPAIR_FAILED, &unix_time_ms());
+    })?;
     history.add(cause.fault, &cause.text, unix_time_ms());
     if let Err(error) = notes::write(&config.data_dir, notes::REPAIRS, &history) {
         tracing::warn!(%error, "cannot note the repair");

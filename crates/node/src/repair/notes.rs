@@ -10,6 +10,8 @@ use serde::de::DeserializeOwned;
 pub(crate) const PEERS: &str = "peers.json";
 /// The [`History`](super::History) of repairs.
 pub(crate) const REPAIRS: &str = "repairs.json";
+/// End of the last repair that has failed, in milliseconds since 1970.
+pub(crate) const REPAIR_FAILED: &str = "repair-failed.json";
 /// End of the last scrub, in milliseconds since 1970.
 pub(crate) const SCRUBBED: &str = "scrubbed.json";
 

@@ -2,6 +2,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_disk::{Disk as _, RealDisk};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 use tokio::time::{Instant, sleep};
@@ -17,6 +18,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// First and longest time between two attempts to find a source. Each one makes the others read all keys.
 const PROBE_PAUSE_MIN: Duration = Duration::from_secs(2);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// Time after a failed repair in which a member that can serve does not stop for another one.
+const PAUSE_AFTER_FAILURE_MS: u64 = 3_600_000;
 
 impl Monitor {
     /// Starts the task that notes the peers, and the one that looks for damage.
@@ -31,11 +34,18 @@ impl Monitor {
         }
     }
 
-    /// Returns true if another voter would repair this member now, and the others keep their quorum meanwhile.
+    /// Returns true if another voter would repair this member now, the disk has room, and the others keep their quorum meanwhile.
     pub(crate) async fn can_be_repaired(&self, data_dir: &Path) -> bool {
         let (members, own) = (self.view.members(), self.view.member_id());
         let history: History = notes::read(data_dir, notes::REPAIRS);
-        if !self.healing.repairs || !history.allows(Fault::Damage, unix_time_ms()) {
+        let failed_ms: u64 = notes::read(data_dir, notes::REPAIR_FAILED);
+        let free = RealDisk.free_space(data_dir).ok().flatten();
+        let needed_bytes = self.live.backend().sizes().in_use_bytes;
+        if !self.healing.repairs
+            || !history.allows(Fault::Damage, unix_time_ms())
+            || unix_time_ms().abs_diff(failed_ms) < PAUSE_AFTER_FAILURE_MS
+            || free.is_some_and(|free| free.bytes < needed_bytes + needed_bytes / 4)
+        {
             return false;
         }
         for voter in sources(&members, own) {

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::{Binary, ServerSetup};
@@ -124,6 +125,13 @@ fn member_among_etcd_alone_stops_as_it_cannot_be_repaired() {
         &log(&cluster, 0),
         &["cannot repair this member", "is corrupt at byte"],
     );
+    assert!(
+        cluster
+            .member(0)
+            .data_dir()
+            .join("member/repair-failed.json")
+            .exists()
+    );
 }
 
 #[test]
@@ -158,6 +166,24 @@ fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
     assert_has(&report, &[r#""tolerated_failures":0"#, "member replace"]);
     assert!(!log(&cluster, 0).contains("repairing"));
     cluster.start_with(1, &[]).unwrap();
+    assert_repaired(&mut cluster, pid);
+}
+
+#[test]
+fn member_that_can_serve_does_not_stop_again_after_a_failed_repair() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_mark(quorate(), 20_000);
+    flip_marks(&database(&cluster, 0));
+    let note = cluster
+        .member(0)
+        .data_dir()
+        .join("member/repair-failed.json");
+    fs::write(&note, UNIX_EPOCH.elapsed().unwrap().as_millis().to_string()).unwrap();
+    cluster.start_with(0, &[]).unwrap();
+    let (pid, endpoint) = (cluster.member(0).pid(), cluster.member(0).endpoint());
+    wait_for("is corrupt", || ctl(&endpoint, "get marked"));
+    assert_has(&ctl(&endpoint, "scrub"), &["save a backup"]);
+    fs::remove_file(note).unwrap();
     assert_repaired(&mut cluster, pid);
 }
 

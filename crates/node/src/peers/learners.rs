@@ -25,17 +25,7 @@ impl Monitor {
         let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
         let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
         // A learner at the address of a member would get that member's messages.
-        let ids = self
-            .view
-            .members()
-            .iter()
-            .map(|member| MemberId(member.id))
-            .collect();
-        if let Ok(Some(id)) = self
-            .transport
-            .member_at(peer_urls.clone(), ids, LAG_MAX)
-            .await
-        {
+        if let Some(id) = self.member_at(peer_urls.clone(), LAG_MAX).await {
             return Err(RejectReason::Other(format!(
                 "member {id} is at these peer URLs; set --initial-advertise-peer-urls"
             )));
@@ -54,7 +44,25 @@ impl Monitor {
     pub(super) async fn handle_promote_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
         let id = body.try_into().map_err(|_| RejectReason::MemberNotFound)?;
         let id = MemberId(u64::from_be_bytes(id));
+        let members = self.view.members();
+        let learner = members.iter().find(|member| member.id == id.0);
+        let urls = learner
+            .ok_or(RejectReason::MemberNotFound)?
+            .peer_ur_ls
+            .clone();
+        // Entries reach it over its own connections, but a snapshot would not.
+        if self.member_at(urls, self.timeout / 2).await != Some(id) {
+            return Err(RejectReason::Other(
+                "the leader does not reach it at its peer URLs; see `member update`".to_owned(),
+            ));
+        }
         self.change_members(MemberChange::Promote { id }).await
+    }
+
+    async fn member_at(&self, urls: Vec<String>, timeout: Duration) -> Option<MemberId> {
+        let members = self.view.members();
+        let ids = members.iter().map(|member| MemberId(member.id)).collect();
+        self.transport.member_at(urls, ids, timeout).await.ok()?
     }
 
     async fn change_members(&self, change: MemberChange) -> Result<Bytes, RejectReason> {

@@ -52,6 +52,21 @@ fn member_joins_by_one_flag_under_a_leader_of_etcd() {
 }
 
 #[test]
+fn learner_that_the_leader_cannot_reach_is_not_promoted() {
+    let first = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let _first = first.start().unwrap();
+    let unused = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let wrong = format!(
+        "--initial-advertise-peer-urls=http://{}",
+        unused.peer_endpoint()
+    );
+    let setup = joiner(&format!("http://{}", first.peer_endpoint()), &[&wrong]);
+    let _learner = setup.start().unwrap();
+    wait_for("does not reach it at its peer URLs", || setup.log());
+    assert_eq!(voters(&first.endpoint()), "1 voters");
+}
+
+#[test]
 fn read_replica_waits_for_its_cluster_and_serves_as_a_learner() {
     let first = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let setup = joiner(

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use prost::Message;
 use quorate_client::{CallError, RetryPolicy};
 use quorate_proto::etcdserverpb as pb;
@@ -14,6 +15,7 @@ use super::endpoint::client_for_endpoint;
 use super::invocation::{Connected, to_failure};
 use super::member::{member_id, new_member_settings, peer_urls};
 use crate::failure::{Failure, Outcome};
+use crate::metrics::Metrics;
 use crate::terminal::{print, print_error};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -91,20 +93,22 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     for (number, step) in (1..).zip(&steps) {
         print(format!("{number}. {step}\n").as_bytes());
     }
+    let mut doubts = Vec::from_iter(doubt_about_pair(&s, id, old, new).await);
+    if old.is_some() && !is_alive && is_active_peer(&s, id).await {
+        doubts.push(format!("Member {id:x} does not respond here, but the cluster hears it. It would be removed first."));
+    }
+    if new.is_none() && members.iter().any(|m| m.is_learner && m.id != id) {
+        doubts.push(
+            "There is a learner already. Adding another fails unless --max-learners allows it."
+                .to_owned(),
+        );
+    }
     if s.flags.bool("dry-run") {
+        doubts.iter().for_each(|doubt| print_error(doubt));
         return Ok(());
     }
-    // An interrupted run leaves these states, and so does a typing error.
-    match (old, new) {
-        (None, None) => confirm(&s.flags, &format!("There is no member {id:x}. Go on?")).await?,
-        (Some(_), Some(new)) if !new.is_learner => {
-            confirm(
-                &s.flags,
-                &format!("The voter {:x} has these peer URLs already. Go on?", new.id),
-            )
-            .await?;
-        }
-        _ => {}
+    if !doubts.is_empty() {
+        confirm(&s.flags, &format!("{} Go on?", doubts.join(" "))).await?;
     }
     let mut new_id = new.map_or(0, |new| new.id);
     let name = old
@@ -119,6 +123,43 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     }
     print(format!("Member {id:x} is replaced by {new_id:x}\n").as_bytes());
     Ok(())
+}
+
+/// Describes a state that an interrupted run may leave, but a typing error too.
+async fn doubt_about_pair(
+    s: &Connected,
+    id: u64,
+    old: Option<&pb::Member>,
+    new: Option<&pb::Member>,
+) -> Option<String> {
+    match (old, new) {
+        (None, None) => Some(format!("There is no member {id:x}.")),
+        (Some(_), Some(new)) if !new.is_learner => Some(format!(
+            "The voter {:x} has these peer URLs already.",
+            new.id
+        )),
+        (None, Some(new)) if new.is_learner && !new.client_ur_ls.is_empty() => {
+            // Other learners refuse this call.
+            let request = pb::MemberListRequest { linearizable: true };
+            let list: Result<pb::MemberListResponse, _> =
+                call_member(s, new, "Cluster/MemberList", request).await;
+            list.ok()
+                .map(|_| format!("The read replica {:x} would become a voter.", new.id))
+        }
+        _ => None,
+    }
+}
+
+/// Returns true if the metrics of an endpoint show a connection to the member.
+async fn is_active_peer(s: &Connected, id: u64) -> bool {
+    let (id, timeout) = (format!("{id:x}"), s.flags.duration("command-timeout"));
+    let endpoints = s.settings.endpoints.iter();
+    let metrics = join_all(endpoints.map(|url| Metrics::fetch(&s.settings, url, timeout))).await;
+    let mut peers = metrics
+        .iter()
+        .flatten()
+        .flat_map(|m| m.series("etcd_network_active_peers"));
+    peers.any(|(labels, count)| labels.last() == Some(&id.as_str()) && count > 0.0)
 }
 
 /// Adds the learner, and prints its settings. It gets `name` if that is free, and its id otherwise.

@@ -121,6 +121,39 @@ fn live_leader_is_replaced_after_its_successor_is_promoted() {
 }
 
 #[test]
+fn replacement_that_may_do_harm_is_not_begun_unasked() {
+    let _turn = share_machine();
+    let mut cluster = direct_cluster(quorate(), &[]);
+    let (endpoint, join) = (cluster.member(1).endpoint(), cluster.member(1).peer_url());
+    let unused = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let hidden = format!("--advertise-client-urls=http://{}", unused.endpoint());
+    let replica = joiner(&join, &["--read-replica"]);
+    let _replica = replica.start().unwrap();
+    let replace = |id: u64, setup: &ServerSetup| {
+        let line = format!(
+            "member replace {id:x} --command-timeout=2s --peer-urls http://{}",
+            setup.peer_endpoint()
+        );
+        ctl(&endpoint, &line)
+    };
+    assert_has(
+        &replace(1, &replica),
+        &["would become a voter", "nothing was changed"],
+    );
+    assert_has(
+        &replace(cluster.id(0), &unused),
+        &["--max-learners", "nothing was changed"],
+    );
+    cluster.kill(0).unwrap();
+    cluster.start_with(0, &[&hidden]).unwrap();
+    assert_has(
+        &replace(cluster.id(0), &unused),
+        &["the cluster hears it", "nothing was changed"],
+    );
+    assert_eq!(voters(&endpoint), "3 voters");
+}
+
+#[test]
 fn dead_member_is_removed_before_its_successor_is_added() {
     let _turn = share_machine();
     let mut cluster = direct_cluster(quorate(), &[]);

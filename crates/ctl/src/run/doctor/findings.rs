@@ -54,6 +54,8 @@ pub(super) struct Finding {
 pub(super) struct Report {
     pub(super) voters: usize,
     pub(super) healthy_voters: usize,
+    /// Healthy voters without a damaged value.
+    intact_voters: usize,
     /// Facts that need no action.
     pub(super) notes: Vec<String>,
     pub(super) findings: Vec<Finding>,
@@ -81,12 +83,17 @@ impl Report {
         let statuses = members
             .iter()
             .filter_map(|examined| examined.status.as_ref().ok());
+        let has_leader = statuses.clone().any(|status| status.leader != 0);
         let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
         for examined in members {
-            let is_healthy = report.check_status(examined, committed);
+            let is_healthy = report.check_status(examined, committed, has_leader);
             if !examined.member.is_learner {
                 report.voters += 1;
                 report.healthy_voters += usize::from(is_healthy);
+                let metrics = examined.metrics.as_ref();
+                let is_damaged =
+                    metrics.and_then(|m| m.value("quorate_backend_damaged_values")) > Some(0.0);
+                report.intact_voters += usize::from(is_healthy && !is_damaged);
             }
             match &examined.metrics {
                 Some(metrics) => {
@@ -109,7 +116,8 @@ impl Report {
 
     /// Returns the number of voters that may still fail; `None` without a quorum.
     pub(super) fn tolerated_failures(&self) -> Option<usize> {
-        self.healthy_voters.checked_sub(self.voters / 2 + 1)
+        let spare = self.healthy_voters.checked_sub(self.voters / 2 + 1)?;
+        Some(spare.min(self.intact_voters.saturating_sub(1)))
     }
 
     fn add(
@@ -128,7 +136,7 @@ impl Report {
     }
 
     /// Returns true if the member follows a leader and keeps up.
-    fn check_status(&mut self, examined: &Examined, committed: u64) -> bool {
+    fn check_status(&mut self, examined: &Examined, committed: u64, has_leader: bool) -> bool {
         let (who, id) = (Some(examined), examined.member.id);
         let status = match &examined.status {
             Err(_) if examined.member.client_ur_ls.is_empty() => {
@@ -142,14 +150,17 @@ impl Report {
                 return false;
             }
             Err(error) => {
+                let last_resort = match has_leader {
+                    true => format!("run: {}", examined.replacement()),
+                    false => "see \"Most members are lost\" in the manual".to_owned(),
+                };
                 let remedy = format!(
-                    "start it, or if it is lost for good, run: {}",
-                    examined.replacement()
+                    "see whether it runs or repairs itself; if it is lost for good, {last_resort}"
                 );
                 self.add(
                     "member",
                     who,
-                    format!("it does not respond: {error}"),
+                    format!("it does not respond here: {error}"),
                     &remedy,
                 );
                 return false;
@@ -444,6 +455,12 @@ mod tests {
         let mut members = Vec::from_iter((1..=4).map(|id| member(id, "")));
         members[3].member.is_learner = true;
         assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), Some(1));
+        members.splice(
+            ..2,
+            [1, 2].map(|id| member(id, "quorate_backend_damaged_values 1")),
+        );
+        assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), Some(0));
+        members[1].metrics = None;
         members[0].status = Err("down".to_owned());
         assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), Some(0));
         members[1].status = Ok(pb::StatusResponse::default());

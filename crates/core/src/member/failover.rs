@@ -55,7 +55,7 @@ impl Member {
         }
         let term = raft.term;
         self.actions.notices.push(LogEvent::LeaderGone { id: id.0 });
-        self.give_up_leader();
+        self.note_lost_calls();
         self.node.raft.become_follower(term, INVALID_ID);
         self.failover.early_election = Some(EarlyElection {
             term,
@@ -79,11 +79,13 @@ impl Member {
     }
 
     /// Gives up a leader that has been silent for nearly an election timeout. Call it before raft may forget the leader.
+    ///
+    /// Writes keep waiting: a leader that was only paused passes them on to its successor.
     pub(super) fn give_up_silent_leader(&mut self) {
         let silent_ms = self.now_ms - self.failover.heard_ms;
         let is_silent = silent_ms + 2 * self.config.tick_ms >= self.config.election_timeout_ms();
         if is_silent && !self.is_leader() && self.node.raft.leader_id != INVALID_ID {
-            self.give_up_leader();
+            self.failover.lost_calls.get_or_insert_default().term = self.node.raft.term;
         }
     }
 
@@ -151,7 +153,7 @@ impl Member {
     }
 
     /// Remembers the requests that only the current leader has.
-    fn give_up_leader(&mut self) {
+    fn note_lost_calls(&mut self) {
         let lost = self.failover.lost_calls.get_or_insert_default();
         lost.term = self.node.raft.term;
         lost.ids = self.callers.waiters.client_ids().collect();

@@ -57,10 +57,9 @@ fn calls_that_were_lost_with_the_leader_end_with_the_first_entry_of_the_next() {
             world.wait(waiting, 5 * ELECTION_MS),
             SubmitResult::Applied(_)
         ));
-        assert!(matches!(
-            world.answered_error(lost),
-            Some(Error::TimeoutLeaderFail)
-        ));
+        // A silent leader may be paused, and pass the write on later.
+        let has_failed = matches!(world.answered_error(lost), Some(Error::TimeoutLeaderFail));
+        assert_eq!(has_failed, !loses_power);
         assert!(matches!(
             world.wait(read, ELECTION_MS),
             SubmitResult::ReadReady

@@ -240,8 +240,8 @@ fn seed_1061975_renewal_waits_for_earlier_lease_checkpoint() {
 /// Segments that a deposed leader filled with entries that were overwritten may stay.
 #[test]
 fn seeds_214_and_1000065_segments_with_overwritten_entries_may_stay() {
-    // The run is long because little is written in the first half minute.
-    assert_clean(214, 60);
+    // The run is long because little is written in the first minute.
+    assert_clean(214, 120);
     assert_clean(1_000_065, 10);
 }
 

@@ -21,18 +21,21 @@ use crate::go::url::member_urls;
 use crate::print::{Format, MemberChange};
 use crate::terminal::print;
 
+pub(super) async fn member_list(s: &Connected, linearizable: bool) -> Outcome<MemberListResponse> {
+    let request = MemberListRequest { linearizable };
+    s.call(
+        "Cluster/MemberList",
+        request,
+        s.deadline(),
+        RetryPolicy::Repeatable,
+    )
+    .await
+}
+
 pub(super) async fn list(invocation: Invocation) -> Outcome {
     let linearizable = !is_serializable(&invocation.flags.bytes("consistency"))?;
     let s = invocation.connect().await?;
-    let request = MemberListRequest { linearizable };
-    let answer: MemberListResponse = s
-        .call(
-            "Cluster/MemberList",
-            request,
-            s.deadline(),
-            RetryPolicy::Repeatable,
-        )
-        .await?;
+    let answer = member_list(&s, linearizable).await?;
     print(&s.printer.member_list(&answer)?);
     Ok(())
 }

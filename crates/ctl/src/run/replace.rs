@@ -13,7 +13,7 @@ use super::Invocation;
 use super::backup::confirm;
 use super::endpoint::client_for_endpoint;
 use super::invocation::{Connected, to_failure};
-use super::member::{member_id, new_member_settings, peer_urls};
+use super::member::{member_id, member_list, new_member_settings, peer_urls};
 use crate::failure::{Failure, Outcome};
 use crate::metrics::Metrics;
 use crate::terminal::{print, print_error};
@@ -231,16 +231,7 @@ async fn remove(s: &Connected, id: u64, successor: u64) -> Outcome {
 }
 
 async fn list(s: &Connected) -> Outcome<Vec<pb::Member>> {
-    let request = pb::MemberListRequest { linearizable: true };
-    let list: pb::MemberListResponse = s
-        .call(
-            "Cluster/MemberList",
-            request,
-            s.deadline(),
-            RetryPolicy::Repeatable,
-        )
-        .await?;
-    Ok(list.members)
+    Ok(member_list(s, true).await?.members)
 }
 
 /// Calls a method, and repeats it for a while if the cluster has refused it for a passing reason.

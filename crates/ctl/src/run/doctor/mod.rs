@@ -14,6 +14,7 @@ use self::findings::{Examined, Report};
 use super::Invocation;
 use super::endpoint::client_for_endpoint;
 use super::invocation::Connected;
+use super::member::member_list;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::Metrics;
 use crate::print::Format;
@@ -22,17 +23,7 @@ use crate::terminal::{escape_name_text, print};
 pub(super) async fn doctor(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     // This needs no quorum.
-    let request = pb::MemberListRequest {
-        linearizable: false,
-    };
-    let list: pb::MemberListResponse = s
-        .call(
-            "Cluster/MemberList",
-            request,
-            s.deadline(),
-            RetryPolicy::Repeatable,
-        )
-        .await?;
+    let list = member_list(&s, false).await?;
     let mut settings = s.settings.clone();
     settings.warn = |_| {};
     let members = join_all(

@@ -2,6 +2,9 @@
 use std::error::Error as _;
 use std::{fmt, io};
 
+/// Beginning of the text with which members of all releases reject a topic.
+const UNKNOWN_TOPIC: &str = "unknown topic";
+
 /// Error of a connection or of a request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -117,6 +120,28 @@ impl fmt::Display for RejectReason {
 fn root_cause(error: &hyper::Error) -> String {
     let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
     cause.map_or(String::new(), |cause| format!(": {cause}"))
+}
+
+impl Error {
+    /// Returns true if a member does not know the topic of a request: it is etcd, or an earlier release.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unknown_topic(&self) -> bool {
+        match self {
+            Self::Status { code, .. } => *code == 404,
+            Self::Refused(RejectReason::Other(text)) => text.contains(UNKNOWN_TOPIC),
+            _ => false,
+        }
+    }
+}
+
+impl RejectReason {
+    /// Returns the reason for a request with a topic that this member does not know.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unknown_topic(topic: &str) -> Self {
+        Self::Other(format!("{UNKNOWN_TOPIC} {topic:?}"))
+    }
 }
 
 impl From<RejectReason> for Error {

@@ -10,7 +10,6 @@ use quorate_transport::PeerClient;
 
 use crate::config::{Config, InitialClusterConfig, Url};
 use crate::peers::JOIN_TOPIC;
-use crate::repair::may_recover;
 use crate::startup_log::url_texts;
 use crate::{StartError, version};
 
@@ -91,7 +90,7 @@ async fn attempt(config: &Config, client: &PeerClient) -> Attempt {
             .await
         {
             Ok(_) => return Attempt::Added,
-            Err(error) if !may_recover(&error) => {}
+            Err(error) if error.is_unknown_topic() => {}
             Err(error @ quorate_transport::Error::Refused(_)) => {
                 return Attempt::Failed(error.to_string());
             }

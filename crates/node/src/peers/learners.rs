@@ -121,9 +121,7 @@ impl Monitor {
             .exchange(leader, PROMOTE_TOPIC, body, self.timeout)
             .await
         {
-            Err(error)
-                if !self.transport.is_quorate(leader) || !crate::repair::may_recover(&error) =>
-            {
+            Err(error) if !self.transport.is_quorate(leader) || error.is_unknown_topic() => {
                 let urls = self
                     .other_members()
                     .into_iter()

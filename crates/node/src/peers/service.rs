@@ -301,7 +301,7 @@ impl Service for PeerService {
                 (PROMOTE_TOPIC, Some(monitor)) => monitor.handle_promote_request(&body).await,
                 (REPAIR_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC, None) => Err(RejectReason::NotCaughtUp),
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
-                _ => Err(RejectReason::Other(format!("unknown topic {topic:?}"))),
+                _ => Err(RejectReason::unknown_topic(&topic)),
             }
         })
     }

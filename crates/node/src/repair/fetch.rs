@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use bytes::{Buf as _, Bytes};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
-use quorate_transport::{Error, PeerClient, RejectReason};
+use quorate_transport::{Error, PeerClient};
 use quorate_wal::Identity;
 use tokio::runtime::Runtime;
 
@@ -70,15 +70,6 @@ impl Fetcher {
             self.client
                 .exchange(urls, &self.sender, REPAIR_TOPIC, request.encode(), timeout);
         self.runtime.block_on(call)
-    }
-}
-
-/// Returns false if an error shows that a member does not know a topic: it is etcd, or an earlier release.
-pub(crate) fn may_recover(error: &Error) -> bool {
-    match error {
-        Error::Status { code, .. } => *code != 404,
-        Error::Refused(RejectReason::Other(text)) => !text.contains("unknown topic"),
-        _ => true,
     }
 }
 

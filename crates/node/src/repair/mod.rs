@@ -21,7 +21,6 @@ use quorate_metrics::TextEncoder;
 use quorate_tls::ClientTls;
 
 use self::fetch::Fetcher;
-pub(crate) use self::fetch::may_recover;
 pub use self::rules::{Fault, History, may_be_source};
 use crate::bootstrap::{self, InstallError, Repair, Start};
 use crate::config::{Config, Resources};
@@ -156,7 +155,7 @@ fn fetch_and_install(config: &Config, tls: &ClientTls) -> Result<(u64, String), 
                     (error.to_string(), true)
                 }
             },
-            Err(error) => (error.to_string(), may_recover(&error)),
+            Err(error) => (error.to_string(), !error.is_unknown_topic()),
         };
         if reason != last_reason {
             tracing::warn!(

@@ -58,6 +58,7 @@ pub use data_dir::inspect as inspect_data_dir;
 pub use defragment::{
     log_finished as log_defragment_finished, log_started as log_defragment_started,
 };
+pub use disk_threads::free_space::{is_of_full_disk, wait_for_room};
 pub use error::{ExitReason, Failure, StartError};
 #[doc(hidden)]
 pub use feed::{Feed, Feeds};

@@ -46,6 +46,7 @@ mod metrics;
 mod observability;
 mod proxies;
 pub mod recovery;
+mod remedy;
 mod renamed;
 mod run;
 mod sd_notify;

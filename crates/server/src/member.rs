@@ -4,7 +4,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use quorate_background::{SAMPLE_INTERVAL, Scheduling};
-use quorate_node::repair::Cause;
 use quorate_node::{ExitReason, Node, NodeEvent};
 use quorate_rpc::Mailboxes;
 use quorate_trace::Exporter;
@@ -21,6 +20,7 @@ use crate::leader_client::PeerLeaderClient;
 use crate::listen::{Listeners, SocketFiles};
 use crate::log::Logger;
 use crate::metrics::{self, MetricsServer};
+use crate::remedy::Remedy;
 use crate::tls::{self, Acceptors};
 use crate::{bound_urls, discovery, observability, recovery, startup_log, v2_options};
 
@@ -178,12 +178,12 @@ impl RunningMember {
         exit_reason
     }
 
-    /// Returns the cause for a repair, if the member has ended for one.
-    pub(crate) fn repair_cause(&self, exit_reason: &ExitReason) -> Option<Cause> {
+    /// Returns the remedy for the member's end, if there is one.
+    pub(crate) fn remedy(&self, exit_reason: &ExitReason) -> Option<Remedy> {
         let ExitReason::Fatal(failure) = exit_reason else {
             return None;
         };
-        Cause::of_failure(&self.config, self.node.handles(), failure)
+        Remedy::of_failure(&self.config, self.node.handles(), failure)
     }
 
     fn adapt_to_load(&self, scheduling: &mut Scheduling) {

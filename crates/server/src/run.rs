@@ -2,19 +2,19 @@
 use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::thread;
+use std::time::Instant;
 
 use quorate_node::ExitReason;
-use quorate_node::repair::{self, Cause};
 use quorate_proto::TXN_STACK_BYTES;
-use quorate_tls::ClientTls;
 
 use crate::config::Config;
 use crate::connection_limits::raise_open_file_limit;
 use crate::error::StartError;
 use crate::log::{Level, Logger, Record};
 use crate::member::{Host, MainEvent, RunningMember};
+use crate::remedy::Remedy;
 use crate::sd_notify::{self, StartProgress};
-use crate::{memory_lock, observability, signals, startup_log, tls};
+use crate::{memory_lock, observability, signals, startup_log};
 
 /// Runs a member until it is stopped or cannot continue.
 ///
@@ -68,29 +68,33 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     let signal_events = events.clone();
     signals::watch(logger, move || drop(signal_events.send(MainEvent::Stop)))
         .map_err(StartError::Signals)?;
-    let (mut config, mut is_first) = (config.clone(), true);
-    // Each further turn follows a repair.
+    let (mut config, mut has_run) = (config.clone(), false);
+    // Each further turn follows a remedy.
     loop {
+        let started = Instant::now();
         let mut member =
             match RunningMember::start(config.clone(), logger, Host::Own, events.clone()) {
-                Err(StartError::Node(error)) => match Cause::of_start(&config, &error) {
-                    Some(cause) if repair(&config, &cause) => continue,
-                    _ => return Err(error.into()),
-                },
+                Err(StartError::Node(error)) => {
+                    let remedy = Remedy::of_start(&config, &error, has_run);
+                    if remedy.is_some_and(|remedy| remedy.apply(&config, started)) {
+                        continue;
+                    }
+                    return Err(error.into());
+                }
                 started => started?,
             };
         // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
         signals::set_started(true);
-        if std::mem::take(&mut is_first) {
+        if !std::mem::replace(&mut has_run, true) {
             memory_lock::lock_database(&config).map_err(StartError::Thread)?;
         }
         let exit_reason = member.run(&event_receiver, || {
             drop(start_progress.take());
             sd_notify::notify_systemd();
         });
-        let cause = member.repair_cause(&exit_reason);
-        signals::set_started(cause.is_none());
-        let Some(cause) = cause.filter(|_| !signals::has_received()) else {
+        let remedy = member.remedy(&exit_reason);
+        signals::set_started(remedy.is_none());
+        let Some(remedy) = remedy.filter(|_| !signals::has_received()) else {
             member.abandon();
             return Ok(match exit_reason {
                 ExitReason::Stopped | ExitReason::Removed => ExitCode::SUCCESS,
@@ -99,21 +103,10 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
         };
         drop(member);
         event_receiver.try_iter().for_each(drop);
-        // Its cluster has grown since.
+        // Its cluster may have grown since.
         config.force_new_cluster = false;
-        // With a damaged value, it starts again even if the repair fails.
-        if !repair(&config, &cause) && !cause.is_bearable {
+        if !remedy.apply(&config, started) {
             return Ok(ExitCode::from(1));
         }
     }
-}
-
-/// Repairs the stopped member. Logs the reason and returns false if that fails.
-fn repair(config: &Config, cause: &Cause) -> bool {
-    let mut config = config.clone();
-    let repaired = tls::add_self_signed(&mut config)
-        .and_then(|()| ClientTls::new(&config.peer_tls.options, &[]).map_err(|e| e.to_string()))
-        .and_then(|tls| repair::run(&config, &tls, cause).map_err(|e| e.to_string()));
-    let failed = |error: &String| tracing::error!(error, "cannot repair this member");
-    repaired.inspect_err(failed).is_ok()
 }

@@ -48,9 +48,9 @@ impl SmallDisk {
         self.dir.join("ballast")
     }
 
-    /// Fills the disk.
+    /// Fills the disk, also the space that was freed since the last call.
     pub(super) fn fill(&self) -> Outcome {
-        let mut ballast = File::create(self.filler_path())?;
+        let mut ballast = (File::options().create(true).append(true)).open(self.filler_path())?;
         // The last bytes are written in single blocks.
         for len in [BALLAST_CHUNK, 4_096] {
             while ballast.write_all(&vec![1; len]).is_ok() {}

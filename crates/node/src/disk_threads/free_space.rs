@@ -1,7 +1,8 @@
 //! Watches the free space of the disks, so that puts are refused before a write fails.
 //!
 //! The file `member/reserve` takes [`RESERVE_BYTES`] while there is room. It is removed when the disk is nearly full, also at a
-//! start, so that a member whose disk others have filled can still run, delete keys and compact.
+//! start, so that a member whose disk others have filled can still run, delete keys and compact. If a write fails nevertheless, the
+//! member stops as in a crash, and starts again when there is room.
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -9,6 +10,8 @@ use std::time::Duration;
 
 use quorate_core::{DEFAULT_QUOTA_BYTES, Handles, humanized};
 use quorate_disk::{Disk, OpenMode, RealDisk};
+
+use crate::config::Config;
 
 /// Size of the reserve, and the free space that puts leave to deletions and compactions, in bytes. It is a quarter of the segment
 /// that etcd preallocates, so no disk on which etcd runs is too small.
@@ -21,6 +24,9 @@ const WARN_BYTES_MAX: u64 = 512 << 20;
 /// Time between two checks, and the time while less than `WARN_BYTES_MAX` is free.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const TIGHT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Codes of Linux for a full disk and for an exceeded quota.
+const FULL_DISK_CODES: [i32; 2] = [28, 122];
 
 /// State of the disks, as the log reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +90,26 @@ pub(super) fn watch(member_dir: &Path, wal_dir: &Path, handles: &Handles, stop: 
 /// Removes the reserve if the disk is nearly full. A start calls it before it writes anything.
 pub(crate) fn release_reserve_if_needed(member_dir: &Path) {
     Reserve::new(Arc::new(RealDisk), member_dir).release_if_needed();
+}
+
+/// Returns true if an error comes from a full disk. It goes by the text, because redb and the raft loop pass on nothing else.
+pub fn is_of_full_disk(error: &dyn std::error::Error) -> bool {
+    let text = error.to_string();
+    let is_named = |code| text.contains(&std::io::Error::from_raw_os_error(code).to_string());
+    FULL_DISK_CODES.into_iter().any(is_named)
+}
+
+/// Releases the reserve of a stopped member, and waits until its disks have room for a start.
+pub fn wait_for_room(config: &Config) {
+    let dirs = [config.data_dir.join("member"), config.wal_dir()];
+    tracing::error!(
+        "a write has failed on a full disk; this member starts again when there is free space"
+    );
+    release_reserve_if_needed(&dirs[0]);
+    let is_full = |dir: &PathBuf| free_bytes(&RealDisk, dir) < LOG_BYTES_MIN;
+    while dirs.iter().any(is_full) {
+        std::thread::sleep(CHECK_INTERVAL);
+    }
 }
 
 /// Returns the bytes that puts may still take on the disks. `unused_bytes` is free space inside the database file, of which half

@@ -3,12 +3,14 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Stall};
 use quorate_integration_tests::{Binary, skip};
 
 use super::{among_etcd, assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
+
+const FAILED_WRITE: &str = "a write has failed on a full disk";
 
 /// Kills the last member while it leads. A put has less time than any ordinary election takes.
 fn write_after_the_end_of_the_leader(binaries: Vec<Binary>) {
@@ -91,17 +93,50 @@ fn leader_with_a_full_disk_hands_over_survives_and_catches_up() {
     };
     let mut cluster = Cluster::start(&setup).unwrap();
     let (full, other) = leader_and_follower(&cluster);
-    // The second filling takes the space of the reserve.
-    wait_for("takes no entries", || {
+    // The second filling takes the space of the reserve. A write of the member may fail before it has noticed that.
+    wait_for("true", || {
         cluster.fill_disk(full, true).unwrap();
-        log(&cluster, full)
+        let log = log(&cluster, full);
+        let has_handed_over =
+            log.contains("takes no entries") && log.contains("leadership is handed over");
+        (has_handed_over || log.contains(FAILED_WRITE)).to_string()
     });
-    wait_for("leadership is handed over", || log(&cluster, full));
     let put = format!("put a {}", "x".repeat(100_000));
     for _ in 0..20 {
         wait_for("exit 0", || ctl(&cluster.member(other).endpoint(), &put));
     }
     cluster.fill_disk(full, false).unwrap();
+    wait_for("exit 0", || {
+        ctl(&cluster.member(full).endpoint(), "put b 1")
+    });
     cluster.converge().unwrap();
     assert!(!cluster.has_ended(full).unwrap());
+}
+
+#[test]
+fn member_whose_write_fails_on_a_full_disk_starts_again() {
+    if let Some(reason) = DiskKind::Slow.missing_requirement() {
+        return skip(&format!("all: {reason}")).unwrap();
+    }
+    let _turn = share_machine();
+    let setup = ClusterSetup {
+        members: 1,
+        disk: DiskKind::Slow,
+        ..ClusterSetup::three_members(quorate(), &[])
+    };
+    let mut cluster = Cluster::start(&setup).unwrap();
+    let endpoint = cluster.member(0).endpoint();
+    assert_has(&ctl(&endpoint, "put a 1"), &["exit 0"]);
+    let no_space = Stall {
+        error: 28,
+        ..Stall::default()
+    };
+    cluster.stall_disk(0, no_space).unwrap();
+    assert_has(&ctl(&endpoint, "put b 1 --command-timeout=1s"), &["exit 1"]);
+    wait_for("true", || {
+        (log(&cluster, 0).matches(FAILED_WRITE).count() > 1).to_string()
+    });
+    cluster.stall_disk(0, Stall::default()).unwrap();
+    wait_for("a\n1\nexit 0", || ctl(&endpoint, "get a"));
+    assert!(!cluster.has_ended(0).unwrap());
 }

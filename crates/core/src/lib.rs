@@ -167,6 +167,7 @@ mod read_index;
 mod reconfig_check;
 mod redact;
 mod renamed;
+mod replacement;
 mod rng;
 mod size_text;
 mod state_check;
@@ -228,6 +229,7 @@ pub use image::{
     RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image, has_new_history,
     image_file, import_image, install_image, install_image_with, install_rows, is_received_file,
     mark_new_history, rename_received, rename_received_for_removal, restore_backup, rows_file,
+   
 };
 pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;
@@ -241,6 +243,8 @@ pub use quota::{DEFAULT_QUOTA_BYTES, Quota, QuotaUsage, Space, cost, put_cost, t
 pub use raft_conversion::CONF_STATE_KEY;
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use renamed::*;
+#[doc(hidden)]
+pub use replacement::{ReplacementStep, replacement_steps};
 pub use size_text::humanized;
 #[doc(hidden)]
 pub use state_check::DigestResponse;

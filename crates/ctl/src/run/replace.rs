@@ -1,11 +1,11 @@
 //! The command `member replace`. Its steps follow from the list of members, so a second run goes on where the first has ended.
 
-use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use prost::Message;
 use quorate_client::{CallError, RetryPolicy};
+use quorate_core::{ReplacementStep as Step, replacement_steps};
 use quorate_proto::etcdserverpb as pb;
 use tokio::time::{Instant, sleep};
 
@@ -28,41 +28,12 @@ const PASSING_REFUSALS: [&str; 4] = [
     "etcdserver: leader changed",
 ];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    Add,
-    Promote,
-    Remove,
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Add => "add the new member as a learner",
-            Self::Promote => "wait until it has started and caught up, and promote it",
-            Self::Remove => "move leadership away from the old member if it leads, and remove it",
-        })
+fn describe(step: Step) -> &'static str {
+    match step {
+        Step::Add => "add the new member as a learner",
+        Step::Promote => "wait until it has started and caught up, and promote it",
+        Step::Remove => "move leadership away from the old member if it leads, and remove it",
     }
-}
-
-/// Returns the steps that are left. A dead voter is removed first: with its successor, the quorum would grow without it.
-fn plan(old: Option<&pb::Member>, is_alive: bool, new: Option<&pb::Member>) -> Vec<Step> {
-    let wants_voter = old.is_none_or(|old| !old.is_learner);
-    // A learner is removed first too, because its successor may need its place under `--max-learners`.
-    let stays = is_alive && wants_voter;
-    let steps = [
-        (Step::Remove, old.is_some() && !stays),
-        (Step::Add, new.is_none()),
-        (
-            Step::Promote,
-            wants_voter && new.is_none_or(|new| new.is_learner),
-        ),
-        (Step::Remove, old.is_some() && stays),
-    ];
-    steps
-        .into_iter()
-        .filter_map(|(step, is_due)| is_due.then_some(step))
-        .collect()
 }
 
 pub(super) async fn replace(invocation: Invocation) -> Outcome {
@@ -89,9 +60,9 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
             "the old member still runs at these peer URLs; stop it first",
         ));
     }
-    let steps = plan(old, is_alive, new);
+    let steps = replacement_steps(old, is_alive, new);
     for (number, step) in (1..).zip(&steps) {
-        print(format!("{number}. {step}\n").as_bytes());
+        print(format!("{number}. {}\n", describe(*step)).as_bytes());
     }
     let mut doubts = Vec::from_iter(doubt_about_pair(&s, id, old, new).await);
     if old.is_some() && !is_alive && is_active_peer(&s, id).await {
@@ -283,26 +254,4 @@ where
     client
         .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
         .await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Step::{Add, Promote, Remove};
-    use super::*;
-
-    #[test]
-    fn steps_follow_from_the_members() {
-        let member = |is_learner| pb::Member {
-            is_learner,
-            ..pb::Member::default()
-        };
-        let (voter, learner) = (Some(&member(false)), Some(&member(true)));
-        assert_eq!(plan(voter, true, None), [Add, Promote, Remove]);
-        assert_eq!(plan(voter, false, None), [Remove, Add, Promote]);
-        assert_eq!(plan(voter, false, learner), [Remove, Promote]);
-        assert_eq!(plan(voter, true, voter), [Remove]);
-        assert_eq!(plan(learner, true, None), [Remove, Add]);
-        assert_eq!(plan(None, false, learner), [Promote]);
-        assert_eq!(plan(None, false, voter), []);
-    }
 }

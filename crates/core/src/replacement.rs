@@ -1,0 +1,62 @@
+//! Order of the steps with which one member replaces another.
+use quorate_proto::etcdserverpb as pb;
+
+/// Step of a replacement.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplacementStep {
+    Add,
+    Promote,
+    Remove,
+}
+
+/// Returns the steps that are left. A dead voter is removed first: with its successor, the quorum would grow without it.
+#[doc(hidden)]
+#[must_use]
+pub fn replacement_steps(
+    old: Option<&pb::Member>,
+    is_alive: bool,
+    new: Option<&pb::Member>,
+) -> Vec<ReplacementStep> {
+    let wants_voter = old.is_none_or(|old| !old.is_learner);
+    // A learner is removed first too, because its successor may need its place under `--max-learners`.
+    let stays = is_alive && wants_voter;
+    let steps = [
+        (ReplacementStep::Remove, old.is_some() && !stays),
+        (ReplacementStep::Add, new.is_none()),
+        (
+            ReplacementStep::Promote,
+            wants_voter && new.is_none_or(|new| new.is_learner),
+        ),
+        (ReplacementStep::Remove, old.is_some() && stays),
+    ];
+    steps
+        .into_iter()
+        .filter_map(|(step, is_due)| is_due.then_some(step))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ReplacementStep::{Add, Promote, Remove};
+    use super::*;
+
+    #[test]
+    fn steps_follow_from_the_members() {
+        let member = |is_learner| pb::Member {
+            is_learner,
+            ..pb::Member::default()
+        };
+        let (voter, learner) = (Some(&member(false)), Some(&member(true)));
+        assert_eq!(replacement_steps(voter, true, None), [Add, Promote, Remove]);
+        assert_eq!(
+            replacement_steps(voter, false, None),
+            [Remove, Add, Promote]
+        );
+        assert_eq!(replacement_steps(voter, false, learner), [Remove, Promote]);
+        assert_eq!(replacement_steps(voter, true, voter), [Remove]);
+        assert_eq!(replacement_steps(learner, true, None), [Remove, Add]);
+        assert_eq!(replacement_steps(None, false, learner), [Promote]);
+        assert_eq!(replacement_steps(None, false, voter), []);
+    }
+}

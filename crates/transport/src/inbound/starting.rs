@@ -1,6 +1,8 @@
 //! Responses of a member that has not started yet.
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{CONNECTION, HeaderValue};
@@ -10,14 +12,72 @@ use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use quorate_net::Listener;
 
 use super::ACCEPT_PAUSE;
 use crate::Error;
-use crate::headers::SERVER_VERSION;
+use crate::headers::{PEER_URLS, SERVER_VERSION};
 
 /// Maximum time for receiving the headers of a request.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
+const NOT_STARTED: &str = "the member has not started";
+/// Largest number of callers that are remembered.
+const CALLERS_MAX: usize = 16;
+
+/// A member that has not started. It shows a token, by which others can tell whether an address leads to its process, and
+/// remembers the members that contact it.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Newcomer {
+    token: Option<u64>,
+    callers: Mutex<BTreeSet<Vec<String>>>,
+}
+
+impl Newcomer {
+    #[must_use]
+    pub fn new(token: u64) -> Self {
+        Self {
+            token: Some(token),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the peer URLs of each member that has contacted it.
+    pub fn callers(&self) -> BTreeSet<Vec<String>> {
+        self.callers.lock().clone()
+    }
+
+    /// Returns true if a request has failed because it has reached a member that has not started.
+    #[must_use]
+    pub fn is_shown_by(error: &Error) -> bool {
+        matches!(error, Error::Status { text, .. } if text.starts_with(NOT_STARTED))
+    }
+
+    /// Returns the token of that member.
+    #[must_use]
+    pub fn token_in(error: &Error) -> Option<u64> {
+        let Error::Status { text, .. } = error else {
+            return None;
+        };
+        text.strip_prefix(NOT_STARTED)?.trim().parse().ok()
+    }
+
+    fn respond_to(&self, request: &Request<Incoming>) -> Bytes {
+        let urls = request
+            .headers()
+            .get(PEER_URLS)
+            .and_then(|urls| urls.to_str().ok());
+        let mut callers = self.callers.lock();
+        if let Some(urls) = urls.filter(|urls| !urls.is_empty() && callers.len() < CALLERS_MAX) {
+            callers.insert(urls.split(',').map(str::to_owned).collect());
+        }
+        let token = self
+            .token
+            .map_or_else(String::new, |token| format!("{token}\n"));
+        format!("{NOT_STARTED}\n{token}").into()
+    }
+}
 
 /// Responds to every request on a listener with status 503, which says that this member has not started yet. Members that
 /// bootstrap a cluster together send requests to each other first, and this way none of them waits. The function runs until it
@@ -52,6 +112,16 @@ pub async fn serve_while_starting(
     listener: Listener,
     server_version: &str,
 ) -> Result<Infallible, Error> {
+    serve_as_newcomer(listener, server_version, Arc::default()).await
+}
+
+/// Does the same as [`serve_while_starting`] in the name of `newcomer`.
+#[doc(hidden)]
+pub async fn serve_as_newcomer(
+    listener: Listener,
+    server_version: &str,
+    newcomer: Arc<Newcomer>,
+) -> Result<Infallible, Error> {
     let version = HeaderValue::from_str(server_version)
         .map_err(|_| Error::Malformed("setting fits no header"))?;
     let listener = listener.register()?;
@@ -60,10 +130,9 @@ pub async fn serve_while_starting(
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let version = version.clone();
-        let answer = service_fn(move |_: Request<Incoming>| {
-            let text = Bytes::from_static(b"the member has not started\n");
-            let mut answer = Response::new(Full::new(text));
+        let (version, newcomer) = (version.clone(), newcomer.clone());
+        let answer = service_fn(move |request: Request<Incoming>| {
+            let mut answer = Response::new(Full::new(newcomer.respond_to(&request)));
             *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             let headers = answer.headers_mut();
             headers.insert(CONNECTION, HeaderValue::from_static("close"));

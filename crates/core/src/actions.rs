@@ -64,6 +64,8 @@ impl Actions {
 pub enum FailureKind {
     /// Other members know of data that this member had, and no longer has.
     DataLost,
+    /// The leader contradicts committed entries. Either it or this member has lost data.
+    Contradicted,
     /// The database cannot be read any more.
     Unreadable,
     /// A committed entry cannot be applied.

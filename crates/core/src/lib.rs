@@ -229,7 +229,7 @@ pub use image::{
     RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image, has_new_history,
     image_file, import_image, install_image, install_image_with, install_rows, is_received_file,
     mark_new_history, rename_received, rename_received_for_removal, restore_backup, rows_file,
-   
+    unmark_new_history,
 };
 pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;

@@ -6,6 +6,7 @@ use quorate_proto::MemberId;
 use raft::RawNode;
 use raft::eraftpb::{Entry, HardState, Message};
 
+use self::absences::Absences;
 use self::callers::Callers;
 use self::cluster_version::VersionMonitor;
 use self::data_loss::DataLossDetector;
@@ -41,6 +42,7 @@ use crate::status::MemberStatus;
 use crate::stores::Stores;
 use crate::{SubmitResult, Token};
 
+mod absences;
 mod apply;
 mod apply_conf_change;
 mod apply_wait;
@@ -109,6 +111,7 @@ pub struct Member {
     /// Time until which the first election may be advanced.
     election_advance_until_ms: Option<u64>,
     active_peers: ActivePeers,
+    absences: Absences,
     last_rejection: LastRejection,
     data_loss: DataLossDetector,
     callers: Callers,
@@ -215,6 +218,7 @@ impl Member {
             next_damage_transfer_ms: 0,
             election_advance_until_ms: Some(now_ms + elections::ELECTION_ADVANCE_WAIT_MS),
             active_peers: ActivePeers::default(),
+            absences: Absences::default(),
             last_rejection: LastRejection::default(),
             data_loss: DataLossDetector::new(log.hard_state.term),
             callers: Callers::default(),

@@ -54,6 +54,7 @@ struct StatusDetails {
     known_alarms: BTreeSet<(u64, i32)>,
     members: Arc<Vec<pb::Member>>,
     removed: Arc<BTreeSet<u64>>,
+    absent: Vec<u64>,
     cluster_version: Arc<str>,
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,
@@ -300,6 +301,18 @@ impl MemberStatus {
         self.details.read().removed.contains(&id.0)
     }
 
+    /// Returns true if a member has had no connection to this one for several election timeouts, in which none was removed.
+    #[doc(hidden)]
+    pub fn is_absent(&self, id: MemberId) -> bool {
+        self.details.read().absent.contains(&id.0)
+    }
+
+    pub(crate) fn set_absent(&self, ids: Vec<u64>) {
+        if self.details.read().absent != ids {
+            self.details.write().absent = ids;
+        }
+    }
+
     /// Returns the target version of the current downgrade as `X.Y.0`, or `None` if there is none.
     pub fn downgrade_target(&self) -> Option<Arc<str>> {
         self.details.read().downgrade.clone()
@@ -387,6 +400,7 @@ impl MemberStatus {
         details.members = Arc::new(cluster.to_wire());
         if !cluster.removed().eq(details.removed.iter().copied()) {
             details.removed = Arc::new(cluster.removed().collect());
+            details.absent.clear();
         }
         details.cluster_version = cluster.version().into();
         details.storage_version = cluster.storage_version().into();

@@ -30,6 +30,18 @@ pub fn mark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
     disk.sync_dir(&data_dir.join("member"))
 }
 
+/// Removes the mark of [`mark_new_history`] durably, if there is one.
+///
+/// # Errors
+/// Returns the error of the disk.
+#[doc(hidden)]
+pub fn unmark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
+    if has_new_history(disk, data_dir)? {
+        disk.remove_file(&path(data_dir))?;
+    }
+    disk.sync_dir(&data_dir.join("member"))
+}
+
 /// Returns true if [`mark_new_history`] marked the data directory.
 ///
 /// # Errors

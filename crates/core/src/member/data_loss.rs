@@ -435,7 +435,11 @@ impl Member {
             .data_loss
             .add_evidence(why, self.now_ms, tick_ms, forget_ms)
         {
-            self.fail_member(FailureKind::DataLost, format!("{what}: {ADVICE}"));
+            let kind = match why {
+                RejectReason::Conflict => FailureKind::Contradicted,
+                _ => FailureKind::DataLost,
+            };
+            self.fail_member(kind, format!("{what}: {ADVICE}"));
         }
     }
 

@@ -222,5 +222,6 @@ impl Member {
     /// Others are inactive.
     pub fn set_active_peers(&mut self, active_since_ms: BTreeMap<MemberId, u64>) {
         self.active_peers = ActivePeers(active_since_ms);
+        self.track_absences();
     }
 }

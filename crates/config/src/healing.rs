@@ -11,8 +11,10 @@ use crate::url::Url;
 pub(crate) const FLAGS: &[Flag] = &[
     flag("join", Kind::Urls, "", FlagSupport::Supported,
         "Peer URLs of running members. Without data, this one adds itself as a learner, in place of --initial-cluster."),
+    flag("rejoin", Kind::Bool, "false", FlagSupport::Supported,
+        "A member that has lost its disk or its log has its old id removed, and joins under a new one. Set it on all members."),
     flag("auto-promote", Kind::Bool, "false", FlagSupport::Supported,
-        "A learner asks for its promotion once it has caught up. --join implies it, unless --read-replica is set."),
+        "A learner asks for its promotion once it has caught up. --join and --rejoin imply it, unless --read-replica is set."),
     flag("read-replica", Kind::Bool, "false", FlagSupport::Supported,
         "A learner serves the whole API, and is ready."),
     flag("leader-priority", Kind::Int, "0", FlagSupport::Supported,
@@ -28,6 +30,9 @@ pub(crate) const FLAGS: &[Flag] = &[
 #[doc(hidden)]
 pub struct HealingOptions {
     pub join: Vec<Url>,
+    pub rejoins: bool,
+    /// No flag: true if an earlier start in this process has shown that the member must rejoin.
+    pub has_lost_data: bool,
     pub promotes_itself: bool,
     pub is_read_replica: bool,
     pub leader_priority: i64,
@@ -38,8 +43,12 @@ pub struct HealingOptions {
 impl HealingOptions {
     pub(crate) fn from_flags(flags: &FlagSet) -> Self {
         let (join, is_read_replica) = (flags.urls("join").to_vec(), flags.bool("read-replica"));
+        let rejoins = flags.bool("rejoin");
+        let adds_itself = rejoins || !join.is_empty();
         Self {
-            promotes_itself: flags.bool("auto-promote") || !join.is_empty() && !is_read_replica,
+            promotes_itself: flags.bool("auto-promote") || adds_itself && !is_read_replica,
+            rejoins,
+            has_lost_data: false,
             join,
             is_read_replica,
             leader_priority: flags.int("leader-priority"),
@@ -56,9 +65,16 @@ impl Config {
         &self.observability.healing
     }
 
-    /// Turns repairs off, for a member that nothing starts again.
+    /// Sets whether the next start is a rejoin.
+    #[doc(hidden)]
+    pub fn set_lost_data(&mut self, has_lost_data: bool) {
+        self.observability.healing.has_lost_data = has_lost_data;
+    }
+
+    /// Turns repairs and rejoins off, for a member that nothing starts again.
     #[doc(hidden)]
     pub fn disable_repairs(&mut self) {
         self.observability.healing.repairs = false;
+        self.observability.healing.rejoins = false;
     }
 }

@@ -27,8 +27,9 @@ mod repair;
 
 pub use crate::snapshot::SnapshotDir;
 pub use error::Error;
-use error::disk_error;
+pub(crate) use error::disk_error;
 pub use identity::Start;
+pub(crate) use repair::move_old_database;
 pub use repair::{InstallError, REPLACED_FILE, Repair};
 
 /// Options for [`open`].
@@ -49,6 +50,13 @@ pub struct Options {
     pub backend: quorate_backend::Options,
     /// Options for restoring the state.
     pub recovery: recovery::Options,
+}
+
+impl Options {
+    pub(crate) fn wal_dir(&self) -> PathBuf {
+        let usual = || self.data_dir.join("member/wal");
+        self.wal_dir.clone().unwrap_or_else(usual)
+    }
 }
 
 /// An opened data directory.
@@ -94,10 +102,7 @@ const CONF_CHANGE: u8 = 1;
 pub fn open(disk: &Arc<dyn Disk>, options: &Options, restore: Restore) -> Result<Opened, Error> {
     let member_dir = options.data_dir.join("member");
     let snap_dir = member_dir.join("snap");
-    let wal_dir = options
-        .wal_dir
-        .clone()
-        .unwrap_or_else(|| member_dir.join("wal"));
+    let wal_dir = options.wal_dir();
     if exists(disk, &snap_dir.join(ETCD_BACKEND_FILE))? {
         return Err(Error::Etcd(options.data_dir.clone()));
     }
@@ -108,7 +113,7 @@ pub fn open(disk: &Arc<dyn Disk>, options: &Options, restore: Restore) -> Result
             make_directory(disk, dir)?;
         }
     }
-    let lock = lock(disk, &member_dir.join(LOCK_FILE), &options.data_dir)?;
+    let lock = lock_directory(disk, &options.data_dir)?;
     // Files that a killed start left behind may not be a log yet.
     let has_log = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
     let backend_path = snap_dir.join(BACKEND_FILE);
@@ -181,7 +186,7 @@ pub(crate) fn is_locked(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<bool, E
     if !exists(disk, &path)? {
         return Ok(false);
     }
-    match lock(disk, &path, data_dir) {
+    match lock_directory(disk, data_dir) {
         Ok(_) => Ok(false),
         Err(Error::InUse(_)) => Ok(true),
         Err(error) => Err(error),
@@ -244,9 +249,13 @@ fn exists(disk: &Arc<dyn Disk>, path: &Path) -> Result<bool, Error> {
     disk.exists(path).map_err(disk_error("look for", path))
 }
 
-/// Locks the file at `path`, creating it if needed, and returns the handle that holds the lock. Fails with
+/// Locks a data directory that has `member`, and returns the handle that holds the lock. Fails with
 /// `Error::InUse` if another process holds it.
-fn lock(disk: &Arc<dyn Disk>, path: &Path, data_dir: &Path) -> Result<Box<dyn File>, Error> {
+pub(crate) fn lock_directory(
+    disk: &Arc<dyn Disk>,
+    data_dir: &Path,
+) -> Result<Box<dyn File>, Error> {
+    let path = &data_dir.join("member").join(LOCK_FILE);
     let file = disk
         .open(path, OpenMode::CreateOrOpen)
         .map_err(disk_error("open", path))?;

@@ -35,6 +35,9 @@ pub enum StartError {
         "--join needs a voter that runs this release of Quorate; use `member add` and --initial-cluster instead"
     )]
     NobodyEnrols,
+    /// The member has lost its data, and gets no new id.
+    #[error("this member cannot rejoin: {0}")]
+    Rejoin(#[from] crate::rejoin::RejoinError),
     /// The runtime for the questions to other members cannot be started.
     #[error("cannot ask other members: {0}")]
     Runtime(io::Error),

@@ -40,6 +40,7 @@ mod queue;
 mod raft_logger;
 mod raft_loop;
 pub mod recovery;
+pub mod rejoin;
 mod renamed;
 pub mod repair;
 mod runtime_thread;
@@ -63,6 +64,6 @@ pub use error::{ExitReason, Failure, StartError};
 #[doc(hidden)]
 pub use feed::{Feed, Feeds};
 pub use node::{Node, NodeEvent, Options, start};
-pub use peers::Capabilities;
+pub use peers::{Capabilities, CatchUp};
 pub use runtime_thread::RuntimeThread;
 pub use startup_log::url_texts;

@@ -98,6 +98,7 @@ impl RunningMember {
             replies: mailboxes.clone(),
             on_event: Arc::new(move |event| drop(events.send(MainEvent::Node(event)))),
         })?;
+        config.set_lost_data(false);
         let mut registry = metrics::registry(&config, logger, &node, threads + 1);
         registry.add_source(credentials.metrics_source());
         let credential_thread = credentials.follow(node.handles().auth.clone(), node.clock())?;
@@ -156,6 +157,7 @@ impl RunningMember {
                 }
                 Ok(MainEvent::Node(NodeEvent::Ready)) => {
                     tracing::info!("ready to serve client requests");
+                    quorate_node::rejoin::finish(&self.config);
                     let serve =
                         |server| start_connection_threads(&self.config, server, &self.parts);
                     self.server = self.bound_server.take().map(serve);
@@ -180,10 +182,15 @@ impl RunningMember {
 
     /// Returns the remedy for the member's end, if there is one.
     pub(crate) fn remedy(&self, exit_reason: &ExitReason) -> Option<Remedy> {
-        let ExitReason::Fatal(failure) = exit_reason else {
-            return None;
-        };
-        Remedy::of_failure(&self.config, self.node.handles(), failure)
+        match exit_reason {
+            ExitReason::Fatal(failure) => {
+                Remedy::of_failure(&self.config, self.node.handles(), failure)
+            }
+            ExitReason::Removed if self.bound_server.is_some() => {
+                Remedy::of_early_removal(&self.config)
+            }
+            ExitReason::Removed | ExitReason::Stopped => None,
+        }
     }
 
     fn adapt_to_load(&self, scheduling: &mut Scheduling) {

@@ -1,12 +1,14 @@
 //! What the program does between two starts of its member, instead of exiting.
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use quorate_core::Handles;
-use quorate_node::repair::{self, Cause};
-use quorate_node::{Failure, StartError, is_of_full_disk, wait_for_room};
+use quorate_node::repair::{self, Cause, RepairError};
+use quorate_node::{Failure, StartError, is_of_full_disk, rejoin, wait_for_room};
 use quorate_tls::ClientTls;
 
 use crate::config::Config;
+use crate::error::REMOVED_MESSAGE;
 use crate::tls;
 
 /// Shortest time between two starts after a full disk.
@@ -15,6 +17,7 @@ const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 /// Way out of a failure.
 pub(crate) enum Remedy {
     Repair(Cause),
+    Rejoin,
     WaitForRoom,
 }
 
@@ -24,7 +27,15 @@ impl Remedy {
         if is_of_full_disk(error) {
             return has_run.then_some(Self::WaitForRoom);
         }
-        Cause::of_start(config, error).map(Self::Repair)
+        let is_of_database = matches!(error, StartError::Open(error) if error.is_of_database());
+        let repair = Cause::of_start(config, error).map(Self::Repair);
+        repair.or_else(|| {
+            Self::rejoin_if(
+                config,
+                is_of_database || rejoin::is_loss_at_start(error),
+                error,
+            )
+        })
     }
 
     /// Returns the remedy for the failure with which a member has ended.
@@ -38,29 +49,57 @@ impl Remedy {
         if is_of_full_disk(failure) || is_of_database && handles.view.disk_room() == 0 {
             return Some(Self::WaitForRoom);
         }
-        Cause::of_failure(config, handles, failure).map(Self::Repair)
+        let repair = Cause::of_failure(config, handles, failure).map(Self::Repair);
+        repair.or_else(|| Self::rejoin_if(config, rejoin::is_loss(failure), failure))
+    }
+
+    /// Returns the remedy for a member that is told of its removal before it has served. Its files may be those of an earlier id.
+    pub(crate) fn of_early_removal(config: &Config) -> Option<Self> {
+        Self::rejoin_if(config, true, &REMOVED_MESSAGE)
+    }
+
+    fn rejoin_if(config: &Config, is_lost: bool, cause: &dyn Display) -> Option<Self> {
+        let is_due = is_lost && may_rejoin(config);
+        is_due.then(|| {
+            tracing::error!(%cause, "this member cannot go on under its id");
+            Self::Rejoin
+        })
     }
 
     /// Applies the remedy to the stopped member, whose last start began at `started`. Returns true if it should start again.
-    pub(crate) fn apply(self, config: &Config, started: Instant) -> bool {
+    pub(crate) fn apply(self, config: &mut Config, started: Instant) -> bool {
         match self {
-            // With a damaged value, it starts again even if the repair fails.
-            Self::Repair(cause) => repair(config, &cause) || cause.is_bearable,
+            Self::Repair(cause) => {
+                let Err(error) = repair(config, &cause) else {
+                    return true;
+                };
+                tracing::error!(%error, "cannot repair this member");
+                let has_lost_log =
+                    matches!(error, RepairError::Directory(error) if error.is_of_log());
+                if has_lost_log && may_rejoin(config) {
+                    return Self::Rejoin.apply(config, started);
+                }
+                // With a damaged value, it starts again as it was.
+                return cause.is_bearable;
+            }
+            Self::Rejoin => config.set_lost_data(true),
             Self::WaitForRoom => {
                 wait_for_room(config);
                 std::thread::sleep(FULL_DISK_PAUSE.saturating_sub(started.elapsed()));
-                true
             }
         }
+        true
     }
 }
 
-/// Repairs the stopped member. Logs the reason and returns false if that fails.
-fn repair(config: &Config, cause: &Cause) -> bool {
+/// A start that was a rejoin is not followed by another one.
+fn may_rejoin(config: &Config) -> bool {
+    config.healing().rejoins && !config.healing().has_lost_data && !config.force_new_cluster
+}
+
+fn repair(config: &Config, cause: &Cause) -> Result<(), RepairError> {
     let mut config = config.clone();
-    let repaired = tls::add_self_signed(&mut config)
-        .and_then(|()| ClientTls::new(&config.peer_tls.options, &[]).map_err(|e| e.to_string()))
-        .and_then(|tls| repair::run(&config, &tls, cause).map_err(|e| e.to_string()));
-    let failed = |error: &String| tracing::error!(error, "cannot repair this member");
-    repaired.inspect_err(failed).is_ok()
+    let tls = tls::add_self_signed(&mut config)
+        .and_then(|()| ClientTls::new(&config.peer_tls.options, &[]).map_err(|e| e.to_string()));
+    repair::run(&config, &tls.map_err(RepairError::NoSource)?, cause)
 }

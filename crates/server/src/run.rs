@@ -4,7 +4,8 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Instant;
 
-use quorate_node::ExitReason;
+use quorate_node::rejoin::RejoinError;
+use quorate_node::{ExitReason, StartError as NodeError};
 use quorate_proto::TXN_STACK_BYTES;
 
 use crate::config::Config;
@@ -68,15 +69,18 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     let signal_events = events.clone();
     signals::watch(logger, move || drop(signal_events.send(MainEvent::Stop)))
         .map_err(StartError::Signals)?;
-    let (mut config, mut has_run) = (config.clone(), false);
+    let (mut config, mut has_run, mut is_removed) = (config.clone(), false, false);
     // Each further turn follows a remedy.
     loop {
         let started = Instant::now();
         let mut member =
             match RunningMember::start(config.clone(), logger, Host::Own, events.clone()) {
+                Err(StartError::Node(NodeError::Rejoin(RejoinError::NotListed))) if is_removed => {
+                    return Ok(ExitCode::SUCCESS);
+                }
                 Err(StartError::Node(error)) => {
                     let remedy = Remedy::of_start(&config, &error, has_run);
-                    if remedy.is_some_and(|remedy| remedy.apply(&config, started)) {
+                    if remedy.is_some_and(|remedy| remedy.apply(&mut config, started)) {
                         continue;
                     }
                     return Err(error.into());
@@ -102,10 +106,12 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
             });
         };
         drop(member);
+        is_removed = matches!(exit_reason, ExitReason::Removed);
+        config.set_lost_data(false);
         event_receiver.try_iter().for_each(drop);
         // Its cluster may have grown since.
         config.force_new_cluster = false;
-        if !remedy.apply(&config, started) {
+        if !remedy.apply(&mut config, started) {
             return Ok(ExitCode::from(1));
         }
     }

@@ -74,6 +74,20 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns true if the log is missing, damaged or too old, so that the member cannot go on under its id.
+    #[must_use]
+    pub fn is_of_log(&self) -> bool {
+        use quorate_wal::Error::{Corrupt, MissingEntries, MissingSegment, NotALog};
+        matches!(
+            self,
+            Self::LogMissing { .. }
+                | Self::LogTooShort { .. }
+                | Self::Wal(
+                    Corrupt(_) | MissingEntries { .. } | MissingSegment { .. } | NotALog { .. }
+                )
+        )
+    }
+
     /// Returns true if another process holds a file in the directory, but not the lock of the directory. That process
     /// is about to exit, or it is etcd, or it uses the same log with another data directory.
     pub(crate) fn is_file_in_use(&self) -> bool {
@@ -87,7 +101,7 @@ impl Error {
 }
 
 /// Returns a function that adds the action and the path to an error of the system.
-pub(super) fn disk_error<'a>(
+pub(crate) fn disk_error<'a>(
     action: &'static str,
     path: &'a Path,
 ) -> impl FnOnce(std::io::Error) -> Error + 'a {

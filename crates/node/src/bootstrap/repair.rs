@@ -14,7 +14,7 @@ use quorate_core::{BACKEND_FILE, BulkLoad, ImageError, RowDecoder, is_received_f
 use quorate_disk::{Disk, File, OpenMode};
 use quorate_wal::{Batch, HardState, Identity, Recovered, SnapshotMark, Wal};
 
-use super::{Error, LOCK_FILE, Options, SnapshotDir, disk_error, exists, lock};
+use super::{Error, Options, SnapshotDir, disk_error, exists, lock_directory};
 
 /// Name in `member` under which the last replaced database is kept.
 pub const REPLACED_FILE: &str = "quorate.db.replaced";
@@ -78,11 +78,7 @@ impl Repair {
     /// The directory is in use, or its log is missing or damaged.
     pub fn begin(disk: &Arc<dyn Disk>, options: &Options) -> Result<Self, Error> {
         let member_dir = options.data_dir.join("member");
-        let wal_dir = options
-            .wal_dir
-            .clone()
-            .unwrap_or_else(|| member_dir.join("wal"));
-        let lock = lock(disk, &member_dir.join(LOCK_FILE), &options.data_dir)?;
+        let (wal_dir, lock) = (options.wal_dir(), lock_directory(disk, &options.data_dir)?);
         let (wal, log) =
             Wal::open(disk.clone(), &wal_dir, options.wal.clone()).map_err(Error::Wal)?;
         let backend_options = quorate_backend::Options {
@@ -128,7 +124,7 @@ impl Repair {
             return Err(InstallError::Unfit(why));
         }
         self.mark(applied)?;
-        self.move_old_database()?;
+        move_old_database(&self.place.disk, &self.place.backend_path, &self.member_dir)?;
         Ok(applied.index)
     }
 
@@ -208,27 +204,26 @@ impl Repair {
         };
         self.wal.append(&[batch]).map(drop).map_err(Error::Wal)
     }
+}
 
-    /// Keeps the old database as evidence if the disk has twice its size free, and removes it otherwise.
-    fn move_old_database(&self) -> Result<(), Error> {
-        let SnapshotDir {
-            disk,
-            snap_dir,
-            backend_path: old,
-            ..
-        } = &self.place;
-        if !exists(disk, old)? {
-            return Ok(());
-        }
-        let bytes = disk.open(old, OpenMode::Read).and_then(|file| file.len());
-        let free = disk.free_space(snap_dir).ok().flatten();
-        let moved = match free.is_none_or(|free| bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes)) {
-            true => disk.rename(old, &self.member_dir.join(REPLACED_FILE)),
-            false => disk.remove_file(old),
-        };
-        let synced = moved.and_then(|()| disk.sync_dir(&self.member_dir));
-        synced
-            .and_then(|()| disk.sync_dir(snap_dir))
-            .map_err(disk_error("move", old))
+/// Keeps the database `old` as evidence if the disk has twice its size free, and removes it otherwise.
+pub(crate) fn move_old_database(
+    disk: &Arc<dyn Disk>,
+    old: &Path,
+    member_dir: &Path,
+) -> Result<(), Error> {
+    if !exists(disk, old)? {
+        return Ok(());
     }
+    let snap_dir = member_dir.join("snap");
+    let bytes = disk.open(old, OpenMode::Read).and_then(|file| file.len());
+    let free = disk.free_space(&snap_dir).ok().flatten();
+    let moved = match free.is_none_or(|free| bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes)) {
+        true => disk.rename(old, &member_dir.join(REPLACED_FILE)),
+        false => disk.remove_file(old),
+    };
+    let synced = moved.and_then(|()| disk.sync_dir(member_dir));
+    synced
+        .and_then(|()| disk.sync_dir(&snap_dir))
+        .map_err(disk_error("move", old))
 }

@@ -11,7 +11,7 @@ use crate::bootstrap::{Opened, Start};
 use crate::config::{Config, LOOKUP_TIMEOUT};
 use crate::error::StartError;
 use crate::metrics::{MeteredDisk, Metrics};
-use crate::{crate_options, data_dir, data_dir_lock, defragment, found_or_join, recovery};
+use crate::{crate_options, data_dir, data_dir_lock, defragment, found_or_join, recovery, rejoin};
 
 /// An opened data directory, with what its start has found out.
 pub(super) struct DataDir {
@@ -33,6 +33,9 @@ pub(super) fn open_data_dir<R>(
     let (restore, waits) = (options.restore, options.waits_for_data_dir);
     let opened = data_dir_lock::open_when_unlocked(&disk, &bootstrap, config, restore, waits)
         .map_err(StartError::Open)?;
+    if opened.is_new {
+        rejoin::finish(config);
+    }
     if !config.unsafe_no_fsync {
         data_dir::warn_if_dirs_cannot_sync([&opened.wal_dir, &opened.place.snap_dir]);
     }
@@ -60,6 +63,12 @@ fn kind_of_start<R>(options: &Options<'_, R>, disk: &dyn Disk) -> Result<Start, 
     // A forced start makes a log for a database that has lost its own.
     let has_log = has_log || config.force_new_cluster && backend_path(&config.data_dir).exists();
     let (tls, listeners) = (&options.peer_tls, &options.peer_listeners);
+    if config.healing().rejoins
+        && !config.force_new_cluster
+        && let Some(start) = rejoin::start_if_lost(config, tls, listeners, has_log)?
+    {
+        return Ok(start);
+    }
     if !config.healing().join.is_empty() {
         return match has_log {
             true => Ok(Start::Restart),

@@ -4,6 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{MemberChange, Submission, SubmitResult};
 use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::Member;
 use quorate_transport::RejectReason;
 use tokio::time::{sleep, timeout};
 
@@ -14,9 +15,27 @@ use crate::config::Url;
 pub(crate) const JOIN_TOPIC: &str = "join";
 /// Topic of the request to the leader to be promoted. Its body is the learner's id: 8 bytes, big endian.
 pub(super) const PROMOTE_TOPIC: &str = "promote";
-/// A learner has caught up when so many linearizable reads in a row, one in each `LAG_MAX`, have taken no longer than that.
-const READS: u32 = 10;
 const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// Progress of a learner, which makes one linearizable read in each period of the longest lag that is allowed.
+#[derive(Debug, Default)]
+pub struct CatchUp {
+    reads_in_time: u32,
+}
+
+impl CatchUp {
+    const READS: u32 = 10;
+
+    /// Counts a read. Returns true if the learner has caught up: enough reads in a row have ended within their period.
+    pub fn record_read(&mut self, is_in_time: bool) -> bool {
+        self.reads_in_time = if is_in_time {
+            self.reads_in_time.saturating_add(1)
+        } else {
+            0
+        };
+        self.reads_in_time >= Self::READS
+    }
+}
 
 impl Monitor {
     pub(super) async fn handle_join_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
@@ -31,14 +50,13 @@ impl Monitor {
             )));
         }
         let urls = peer_urls.join(",");
-        let added = self
-            .change_members(MemberChange::Add {
-                peer_urls,
-                is_learner: true,
-            })
-            .await?;
+        self.change_members(MemberChange::Add {
+            peer_urls,
+            is_learner: true,
+        })
+        .await?;
         tracing::info!("peer-urls" = urls, "added a learner that has asked to join");
-        Ok(added)
+        Ok(Bytes::new())
     }
 
     pub(super) async fn handle_promote_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
@@ -56,7 +74,8 @@ impl Monitor {
                 "the leader does not reach it at its peer URLs; see `member update`".to_owned(),
             ));
         }
-        self.change_members(MemberChange::Promote { id }).await
+        self.change_members(MemberChange::Promote { id }).await?;
+        Ok(Bytes::new())
     }
 
     async fn member_at(&self, urls: Vec<String>, timeout: Duration) -> Option<MemberId> {
@@ -65,14 +84,18 @@ impl Monitor {
         self.transport.member_at(urls, ids, timeout).await.ok()?
     }
 
-    async fn change_members(&self, change: MemberChange) -> Result<Bytes, RejectReason> {
+    /// Returns the id of the changed member, and all members after the change.
+    pub(crate) async fn change_members(
+        &self,
+        change: MemberChange,
+    ) -> Result<(MemberId, Vec<Member>), RejectReason> {
         let request = self
             .local_client
             .request(|token| Submission::ChangeMembers { token, change });
         match timeout(self.timeout, request).await {
             Ok(SubmitResult::Failed(error)) => Err(RejectReason::Other(error.to_string())),
-            Ok(_) => Ok(Bytes::new()),
-            Err(_) => Err(RejectReason::Other(
+            Ok(SubmitResult::Members { id, members }) => Ok((id, members)),
+            _ => Err(RejectReason::Other(
                 quorate_core::Error::Timeout.to_string(),
             )),
         }
@@ -83,7 +106,7 @@ impl Monitor {
         let this = self.clone();
         self.runtime.spawn(async move {
             let own = this.view.member_id().0;
-            let (mut reads, mut logged) = (0, String::new());
+            let (mut catch_up, mut logged) = (CatchUp::default(), String::new());
             while !this
                 .view
                 .members()
@@ -94,12 +117,7 @@ impl Monitor {
                     .local_client
                     .request(|token| Submission::ReadIndex { token });
                 let (read, ()) = tokio::join!(timeout(LAG_MAX, read), sleep(LAG_MAX));
-                reads = if matches!(read, Ok(SubmitResult::ReadReady)) {
-                    reads + 1
-                } else {
-                    0
-                };
-                if reads >= READS
+                if catch_up.record_read(matches!(read, Ok(SubmitResult::ReadReady)))
                     && let Err(error) = this.ask_for_promotion().await
                     && std::mem::replace(&mut logged, error.clone()) != error
                 {

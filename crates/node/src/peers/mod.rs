@@ -25,6 +25,7 @@ use crate::snapshot::SnapshotEncoder;
 
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
+pub use learners::CatchUp;
 pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;
 pub(crate) use start::{StartArgs, start};

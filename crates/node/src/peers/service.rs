@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::learners::{JOIN_TOPIC, PROMOTE_TOPIC};
 use super::{Monitor, capabilities, comparison, digests, quotas, states};
 use crate::local_client::LocalClient;
+use crate::rejoin::voter::{ABSENT_TOPIC, REJOIN_TOPIC};
 use crate::repair::source::REPAIR_TOPIC;
 use crate::version;
 
@@ -299,7 +300,11 @@ impl Service for PeerService {
                 (REPAIR_TOPIC, Some(monitor)) => monitor.handle_repair_request(&body).await,
                 (JOIN_TOPIC, Some(monitor)) => monitor.handle_join_request(&body).await,
                 (PROMOTE_TOPIC, Some(monitor)) => monitor.handle_promote_request(&body).await,
-                (REPAIR_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC, None) => Err(RejectReason::NotCaughtUp),
+                (REJOIN_TOPIC, Some(monitor)) => monitor.handle_rejoin_request(&body).await,
+                (ABSENT_TOPIC, Some(monitor)) => Ok(monitor.handle_absent_request(&body)),
+                (REPAIR_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC, None) => {
+                    Err(RejectReason::NotCaughtUp)
+                }
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::unknown_topic(&topic)),
             }

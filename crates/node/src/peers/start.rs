@@ -104,6 +104,9 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         workers: args.workers.clone(),
         healing: args.config.healing().clone(),
         transfers: Default::default(),
+        max_learners: args.config.max_learners,
+        allows_rejoins: args.config.healing().rejoins || authenticates_peers(args.config),
+        rejoin_turn: Arc::default(),
     };
     // This cannot fail, because nothing else sets the cell.
     let _ = shared_monitor.set(monitor.clone());
@@ -118,6 +121,11 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         _service_monitor: shared_monitor,
         clock_zero: args.clock.instant_of(0),
     })
+}
+
+fn authenticates_peers(config: &Config) -> bool {
+    let has_tls = config.listen_peer_urls.iter().all(Url::is_tls);
+    has_tls && config.peer_tls.options.demands_client_certificate()
 }
 
 fn add_remotes(transport: &Transport, remotes: &[pb::Member], own: MemberId) {

@@ -43,6 +43,11 @@ pub(crate) struct Monitor {
     pub(crate) workers: Workers,
     pub(crate) healing: crate::config::HealingOptions,
     pub(crate) transfers: crate::repair::source::Transfers,
+    pub(crate) max_learners: usize,
+    /// True if members may have their old ids removed here.
+    pub(crate) allows_rejoins: bool,
+    /// Held while a request to rejoin is handled.
+    pub(crate) rejoin_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Time between two warnings about a member that does not respond.

@@ -1,5 +1,6 @@
 //! End of the raft loop: its threads stop, and the database is flushed.
 use quorate_backend::Backend;
+use quorate_core::FailureKind;
 use quorate_core::ReplySink;
 
 use super::RaftLoop;
@@ -44,7 +45,14 @@ impl<O: ReplySink> RaftLoop<O> {
 /// Completes the reason of a failure with the failed read of the database, or with the way out if an entry needs a damaged value.
 fn with_damage(failure: Failure, backend: &Backend) -> Failure {
     match backend.read_failure() {
-        _ if matches!(failure, Failure::AwaitsRepair(_)) => failure,
+        _ if matches!(
+            failure,
+            Failure::AwaitsRepair(_)
+                | Failure::Member(FailureKind::DataLost | FailureKind::Contradicted, _)
+        ) =>
+        {
+            failure
+        }
         Some(read) if !failure.to_string().contains(&read) => {
             Failure::Unreadable(Box::new(failure), read)
         }

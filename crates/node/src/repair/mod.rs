@@ -78,7 +78,8 @@ impl Cause {
         let is_damaged = backend.read_failure().is_some() || !backend.damaged_values().is_empty();
         let fault = match failure {
             Failure::Diverged(_) => Fault::Divergence,
-            Failure::Panic | Failure::Member(FailureKind::DataLost, _) => return None,
+            Failure::Panic
+            | Failure::Member(FailureKind::DataLost | FailureKind::Contradicted, _) => return None,
             // After a write without space, all reads fail too.
             _ if is_damaged && handles.view.disk_room() > 0 => Fault::Damage,
             _ => return None,
@@ -183,7 +184,11 @@ pub(crate) fn metrics(
         text.own_metric("quorate_repair_sending")
             .sample(&[], transfers.is_sending().into());
         text.own_metric("quorate_repair_last_time_seconds");
-        for (fault, name) in [(Fault::Damage, "damage"), (Fault::Divergence, "divergence")] {
+        for (fault, name) in [
+            (Fault::Damage, "damage"),
+            (Fault::Divergence, "divergence"),
+            (Fault::Loss, "loss"),
+        ] {
             let last = history.0.iter().rfind(|repaired| repaired.fault == fault);
             text.labelled_sample(
                 &[name],

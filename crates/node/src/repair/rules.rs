@@ -14,6 +14,8 @@ pub enum Fault {
     Damage,
     /// The state differs from that of a majority.
     Divergence,
+    /// The disk or the log is lost, and the member needs a new id.
+    Loss,
 }
 
 /// The last repairs of a member, the oldest first.
@@ -32,7 +34,7 @@ impl Fault {
     /// hide. Repeated damage is a disk that fails.
     fn repairs_per_day_max(self) -> usize {
         match self {
-            Self::Damage => 3,
+            Self::Damage | Self::Loss => 3,
             Self::Divergence => 1,
         }
     }

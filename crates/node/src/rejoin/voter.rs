@@ -1,0 +1,133 @@
+//! The side of a rejoin that runs in a voter: it gathers the findings, and changes the members.
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_core::{MemberChange, Submission, SubmitResult};
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
+use quorate_transport::{Newcomer, RejectReason};
+use tokio::task::JoinSet;
+
+use super::{Findings, Request, Verdict, judge};
+use crate::config::Url;
+use crate::peers::Monitor;
+
+/// Topic of a [`Request`]. The response is a `MemberListResponse`, whose header has the applicant's id. That is 0 for
+/// [`Verdict::Lost`], and the header is missing for [`Verdict::NotListed`].
+pub(crate) const REJOIN_TOPIC: &str = "rejoin";
+/// Topic of the question whether a member is absent. The body has its id: 8 bytes, big endian. The response is one byte, 1 for yes.
+pub(crate) const ABSENT_TOPIC: &str = "absent";
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Monitor {
+    pub(crate) fn handle_absent_request(&self, body: &[u8]) -> Bytes {
+        let id = body.try_into().map(u64::from_be_bytes);
+        let is_absent = id.is_ok_and(|id| self.view.is_absent(MemberId(id)));
+        Bytes::from(vec![u8::from(is_absent)])
+    }
+
+    pub(crate) async fn handle_rejoin_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let refusal = |text: &str| RejectReason::Other(text.to_owned());
+        let is_valid = |request: &Request| {
+            let urls = &request.peer_urls;
+            !urls.is_empty() && urls.iter().all(|url| Url::parse(url).is_ok())
+        };
+        let request = serde_json::from_slice(body).ok().filter(is_valid);
+        let request = request.ok_or_else(|| refusal("malformed request"))?;
+        // Other applicants wait for their turn, because they would go on to the next voter otherwise.
+        let turn = tokio::time::timeout(self.timeout, self.rejoin_turn.lock()).await;
+        let _turn = turn.map_err(|_| refusal("another member rejoins"))?;
+        let read = self
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
+        if !matches!(read.await, SubmitResult::ReadReady) {
+            return Err(refusal("the others have no majority without it"));
+        }
+        let members = self.view.members();
+        let (old, urls) = request.place(&members);
+        let findings = Findings {
+            cluster_id: self.view.cluster_id(),
+            members: &members,
+            max_learners: self.max_learners,
+            is_allowed: self.allows_rejoins,
+            is_at_its_place: self.shows_token(urls, request.token).await,
+            is_absent: self.is_absent_everywhere(old, &members).await,
+        };
+        let (id, members) =
+            match judge(&request, &findings).map_err(|why| refusal(&why.to_string()))? {
+                Verdict::NotListed => return Ok(Bytes::new()),
+                Verdict::Lost => (MemberId(0), Vec::new()),
+                Verdict::Take(id) => (id, members.to_vec()),
+                Verdict::Replace(old, peer_urls) => self.replace(old, peer_urls).await?,
+            };
+        let header = Some(ResponseHeader {
+            cluster_id: findings.cluster_id.0,
+            member_id: id.0,
+            ..ResponseHeader::default()
+        });
+        Ok(MemberListResponse { header, members }
+            .encode_to_vec()
+            .into())
+    }
+
+    async fn shows_token(&self, urls: &[String], token: u64) -> bool {
+        for url in urls {
+            let response = self
+                .transport
+                .versions_of(vec![url.clone()], QUESTION_TIMEOUT);
+            if response
+                .await
+                .is_err_and(|error| Newcomer::token_in(&error) == Some(token))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A voter that does not respond has no say: it may be lost too, or be etcd.
+    async fn is_absent_everywhere(&self, old: Option<&Member>, members: &[Member]) -> bool {
+        let Some(old) = old
+            .map(|old| MemberId(old.id))
+            .filter(|id| self.view.is_absent(*id))
+        else {
+            return false;
+        };
+        let mut questions = JoinSet::new();
+        for voter in members.iter().filter(|m| !m.is_learner && m.id != old.0) {
+            let (transport, id) = (self.transport.clone(), MemberId(voter.id));
+            let body = Bytes::copy_from_slice(&old.0.to_be_bytes());
+            questions.spawn(async move {
+                transport
+                    .exchange(id, ABSENT_TOPIC, body, QUESTION_TIMEOUT)
+                    .await
+            });
+        }
+        let responses = questions.join_all().await;
+        responses
+            .iter()
+            .flatten()
+            .all(|response| response[..] == [1])
+            && self.view.is_absent(old)
+    }
+
+    async fn replace(
+        &self,
+        old: Option<MemberId>,
+        peer_urls: Vec<String>,
+    ) -> Result<(MemberId, Vec<Member>), RejectReason> {
+        let urls = peer_urls.join(",");
+        if let Some(id) = old {
+            self.change_members(MemberChange::Remove { id }).await?;
+            tracing::warn!("remote-peer-id" = %id, "peer-urls" = urls, "removed a member that has lost its data");
+        }
+        let added = self.change_members(MemberChange::Add {
+            peer_urls,
+            is_learner: true,
+        });
+        let (id, members) = added.await?;
+        tracing::info!("remote-peer-id" = %id, "peer-urls" = urls, "added a learner that rejoins");
+        Ok((id, members))
+    }
+}

@@ -261,11 +261,12 @@ impl Report {
         }
         for (fault, at_s) in metrics.series("quorate_repair_last_time_seconds") {
             if now_s - at_s < DAY_S {
-                let problem = format!(
-                    "it has repaired itself {} ago, for {}",
-                    age(now_s - at_s),
-                    fault.concat()
-                );
+                let problem = match (fault.concat().as_str(), age(now_s - at_s)) {
+                    ("loss", age) => format!(
+                        "it has rejoined under a new id {age} ago, after the loss of its disk or log"
+                    ),
+                    (fault, age) => format!("it has repaired itself {age} ago, for {fault}"),
+                };
                 let remedy = format!(
                     "check its disk and memory; if they fail, run: {}",
                     examined.replacement()

@@ -15,6 +15,8 @@ const CHUNK_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 const KINDS: [u64; 2] = [1_000_001, 1];
 /// First seed of the continuous backup.
 const ARCHIVE_SEEDS_FROM: u64 = 2_000_000_000_000;
+/// First seed of the plans about healing.
+const HEALING_SEEDS_FROM: u64 = 3_000_000_000_000;
 /// Time between two checks whether the simulator has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Environment variable that selects the mutant in the patched build.
@@ -43,9 +45,10 @@ impl MutantRun<'_> {
     pub(super) fn run(&self, before: u64) -> Verdict {
         let mut done = before;
         while done < self.seeds_max {
-            let (first, seeds) = match self.mutant.starts_with("archive-") {
-                true => (ARCHIVE_SEEDS_FROM + done, CHUNK_SEEDS),
-                false => next_seeds(done),
+            let (first, seeds) = match self.mutant.split('-').next() {
+                Some("archive") => (ARCHIVE_SEEDS_FROM + done, CHUNK_SEEDS),
+                Some("healing") => (HEALING_SEEDS_FROM + done, CHUNK_SEEDS),
+                _ => next_seeds(done),
             };
             match self.run_seeds(self.mutant, first, seeds) {
                 Ok(RunResult::Clean) => done += seeds,

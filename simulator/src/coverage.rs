@@ -50,6 +50,9 @@ pub const NAMES: &[&str] = &[
     // First starts.
     "member started after it had asked the others", "member could not join, and tried again",
     "joining member did not fit the version", "member without its data was refused at its start",
+    // Rejoins and scrubs.
+    "member rejoined under a new id", "rejoin resumed after its removal", "power lost in a rejoin", "power lost while a rejoin wrote",
+    "twin was refused", "learner asked for its promotion", "scrub found damage in the log", "scrub found suspect pages",
     // Members whose state differs.
     "leader found that its state differs", "member whose state differs was told to stop", "member whose state differs stopped",
     "member whose state differs was taken away",

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use hang_detector::{RunningSeeds, SEED_CPU_TIME_MAX, cpu_time, thread_proc_dir};
 use quorate_simulator::check::Violation;
 use quorate_simulator::coverage::Coverage;
-use quorate_simulator::plan::{FaultKind, ShrinkOptions};
+use quorate_simulator::plan::{FaultKind, HEALING_SEEDS_FROM, ShrinkOptions};
 use quorate_simulator::{
     Canary, MIXED_SEEDS_FROM, Report, RunResult, Trace, V2_SEEDS_FROM, print_line, run_canary_seed,
     run_seed, shrink,
@@ -164,7 +164,7 @@ fn trace_one(seed: u64, arguments: &Arguments) -> bool {
         (false, false) => Trace::Print,
     };
     let plan = quorate_simulator::plan::Plan::draw(seed, &arguments.narrow);
-    if seed < quorate_simulator::ARCHIVE_SEEDS_FROM {
+    if seed < quorate_simulator::ARCHIVE_SEEDS_FROM || plan.has_rejoins {
         print_line(&plan.describe().to_string());
     }
     let report = run_catching_panics(seed, &arguments.narrow, trace);
@@ -270,7 +270,7 @@ fn run_canary(canary: Canary) -> bool {
 enum SeedOrder {
     /// Consecutive seeds, starting with this one.
     From(u64),
-    /// Seeds of the two workloads in alternation, each starting after this number.
+    /// Seeds of the two workloads and of healing in alternation, each starting after this number.
     AlternatingAfter(u64),
 }
 
@@ -280,10 +280,11 @@ impl SeedOrder {
         match self {
             Self::From(first) => first.saturating_add(done),
             Self::AlternatingAfter(last) => {
-                let number = last + done / 2;
-                match done % 2 {
+                let number = last + done / 3;
+                match done % 3 {
                     0 => 1 + number % (MIXED_SEEDS_FROM - 1),
-                    _ => MIXED_SEEDS_FROM + 1 + number % (V2_SEEDS_FROM - MIXED_SEEDS_FROM - 1),
+                    1 => MIXED_SEEDS_FROM + 1 + number % (V2_SEEDS_FROM - MIXED_SEEDS_FROM - 1),
+                    _ => HEALING_SEEDS_FROM + 1 + number,
                 }
             }
         }
@@ -444,12 +445,16 @@ mod tests {
 
     #[test]
     fn seeds_alternate_between_workloads_or_are_consecutive() {
-        let seeds = |order: SeedOrder| [0, 1, 2, 3].map(|done| order.seed(done));
+        let seeds = |order: SeedOrder| [0, 1, 3, 4].map(|done| order.seed(done));
+        assert_eq!(
+            SeedOrder::AlternatingAfter(0).seed(2),
+            HEALING_SEEDS_FROM + 1
+        );
         assert_eq!(
             seeds(SeedOrder::AlternatingAfter(0)),
             [1, 1_000_001, 2, 1_000_002]
         );
-        assert_eq!(seeds(SeedOrder::From(7)), [7, 8, 9, 10]);
+        assert_eq!(seeds(SeedOrder::From(7)), [7, 8, 10, 11]);
         let late = seeds(SeedOrder::AlternatingAfter(MIXED_SEEDS_FROM - 2));
         assert_eq!(late, [999_999, 1_999_999, 1, 2_000_000]);
         let [_, mixed, ..] = seeds(SeedOrder::AlternatingAfter(1 << 47));

@@ -10,7 +10,7 @@ use crate::check::{
 use crate::client::{MixedWorkload, PutWorkload, V2Workload, Workload};
 use crate::coverage::Coverage;
 use crate::node::Machine;
-use crate::plan::{Plan, ShrinkOptions};
+use crate::plan::{HEALING_SEEDS_FROM, Plan, ShrinkOptions};
 use crate::{Trace, World};
 
 /// Result of a run.
@@ -87,11 +87,11 @@ pub const V2_SEEDS_FROM: u64 = 1_000_000_000_000;
 
 /// Runs a seed with the workload that belongs to it.
 pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
-    if seed >= crate::ARCHIVE_SEEDS_FROM {
+    if (crate::ARCHIVE_SEEDS_FROM..HEALING_SEEDS_FROM).contains(&seed) {
         return crate::archive::run_seed(seed);
     }
     let plan = Plan::draw(seed, options);
-    if seed < MIXED_SEEDS_FROM {
+    if seed < MIXED_SEEDS_FROM || plan.has_rejoins {
         let mut workload = PutWorkload::new(&plan);
         return run(plan, &mut workload, trace);
     }

@@ -39,7 +39,7 @@ pub(crate) const EMPTY_DISK: &str = "disk was replaced by an empty one";
 pub(crate) const OLD_COPY: &str = "disk was replaced by an older copy";
 
 /// Data directory of the member on every machine.
-const DATA_DIR: &str = "/data";
+pub(crate) const DATA_DIR: &str = "/data";
 
 /// Status of the member on a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +118,12 @@ pub struct Machine {
     pub(crate) images_received: u64,
     /// True if the last start has failed for the database.
     pub(crate) has_failed_for_database: bool,
+    /// True if the last start or repair has failed for the log.
+    pub(crate) has_failed_for_log: bool,
+    /// True if its process knows that it needs a new id.
+    pub(crate) has_lost_data: bool,
+    /// True while its process asks the others for its place.
+    pub(crate) is_applicant: bool,
     pub(crate) due_repair: Option<crate::world::DueRepair>,
 }
 
@@ -176,8 +182,20 @@ impl Machine {
             links: BTreeMap::new(),
             images_received: 0,
             has_failed_for_database: false,
+            has_failed_for_log: false,
+            has_lost_data: false,
+            is_applicant: false,
             due_repair: None,
         }
+    }
+
+    /// Forgets all that belongs to the id under which its member has run before.
+    pub(crate) fn forget_old_id(&mut self) {
+        (self.damage, self.next_version) = (None, None);
+        (self.has_joined, self.has_lost_data, self.gets_wrong_digest) = (false, false, false);
+        (self.appends_until_damage_shows, self.overwritten) = (0, 0);
+        self.durable = DurableLog::default();
+        self.log.clear();
     }
 
     /// Returns the member, if it runs.
@@ -260,6 +278,9 @@ impl Machine {
         self.disk = after;
         self.is_power_loss_planned = false;
         self.is_planned_kill = false;
+        self.is_applicant = false;
+        // After a crash, a member that has founded its cluster again could not tell any more.
+        self.has_lost_data &= self.damage == Some(EMPTY_DISK);
     }
 
     /// Lists the files in the snapshot directory. This does not count as a disk operation.
@@ -267,12 +288,12 @@ impl Machine {
         self.disk.list(&Self::snap_dir()).unwrap_or_default()
     }
 
-    /// Lists the files in the snapshot directory, and those in the log directory.
+    /// Lists the files in the snapshot directory, and those in the log directory without the evidence of a rejoin.
     pub(crate) fn files(&self) -> (Vec<String>, Vec<String>) {
         let list = |path: &Path| {
             let names = self.disk.read_dir(path).unwrap_or_default();
             let texts = names.into_iter().map(|n| n.to_string_lossy().into_owned());
-            texts.collect()
+            texts.filter(|name| name != "replaced").collect()
         };
         (list(&Self::snap_dir()), list(&Self::wal_dir()))
     }

@@ -58,6 +58,7 @@ impl Machine {
         let (names, _) = self.files();
         let opened = bootstrap::open(&disk, &options);
         self.has_failed_for_database = opened.as_ref().is_err_and(bootstrap::Error::is_of_database);
+        self.has_failed_for_log = opened.as_ref().is_err_and(bootstrap::Error::is_of_log);
         let opened = opened.map_err(|e| e.to_string())?;
         let received = find_leftover_snapshots(&names, &opened);
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {

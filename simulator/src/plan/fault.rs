@@ -130,6 +130,10 @@ kinds! {
     EmptyDisk "empty-disk" EveryMs [5_000, 2_000];
     /// The disk of a member is copied, or replaced by the copy that was made before.
     OldCopy "old-copy" EveryMs [3_000, 1_000];
+    /// A second process starts with the flags of a member and an empty disk. Only plans about healing have it.
+    Twin "twin" EveryMs [];
+    /// A member scrubs its files. Only plans about healing have it.
+    Scrub "scrub" EveryMs [];
 }
 
 impl FaultKind {
@@ -162,7 +166,10 @@ impl Faults {
     pub(crate) fn draw(random: &mut Random, is_beyond: bool) -> Self {
         let of_ten = random.choose(&[0, 1, 2, 3, 4, 6]);
         let mut rates = BTreeMap::new();
-        for kind in FaultKind::ALL {
+        for kind in FaultKind::ALL
+            .iter()
+            .filter(|kind| !kind.rates().is_empty())
+        {
             let rate = random.choose(kind.rates());
             let is_on = random.below(10) < of_ten;
             let is_damage = matches!(

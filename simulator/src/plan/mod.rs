@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Random;
 
 mod fault;
+mod healing;
 mod limits;
 
 pub use fault::{FaultKind, Faults};
+pub use healing::HEALING_SEEDS_FROM;
 pub use limits::Limits;
 
 /// Options that reduce a plan, to find the smallest run that still fails. Leaving something out does not change the other random
@@ -67,6 +69,8 @@ pub struct Plan {
     pub has_priorities: bool,
     /// True if a member whose database is damaged or diverged repairs itself. Otherwise the operator replaces it.
     pub has_repairs: bool,
+    /// True if all members have `--rejoin`.
+    pub has_rejoins: bool,
 }
 
 impl Plan {
@@ -86,19 +90,12 @@ impl Plan {
         if is_beyond {
             faults.draw_damage(&mut Random::for_purpose(seed, "beyond"));
         }
-        faults.remove(&options.without);
-        // A member that has created its cluster alone can create it again.
-        let grows = faults.rate(FaultKind::EmptyDisk) > 0
-            && !is_beyond
-            && Random::for_purpose(seed, "growth").one_in(3);
-        let members = options.members.unwrap_or(members).max(1);
-        let joiners = if grows { members - 1 } else { 0 };
-        Self {
+        let mut plan = Self {
             seed,
-            members: members - joiners,
-            joiners,
+            members,
+            joiners: 0,
             limits,
-            length_ms: options.length_ms.unwrap_or(length_ms),
+            length_ms,
             faults,
             faults_max: options.faults.unwrap_or(u64::MAX),
             clients,
@@ -112,7 +109,20 @@ impl Plan {
             has_refusals: Random::for_purpose(seed, "refusals").one_in(2),
             has_priorities: Random::for_purpose(seed, "priorities").one_in(4),
             has_repairs: !Random::for_purpose(seed, "repairs").one_in(3),
+            has_rejoins: false,
+        };
+        if seed >= HEALING_SEEDS_FROM {
+            plan.focus_on_healing();
         }
+        plan.faults.remove(&options.without);
+        plan.length_ms = options.length_ms.unwrap_or(plan.length_ms);
+        plan.members = options.members.unwrap_or(plan.members).max(1);
+        // A member that has created its cluster alone can create it again.
+        let may_grow = plan.faults.rate(FaultKind::EmptyDisk) > 0 && !plan.is_beyond;
+        if may_grow && Random::for_purpose(seed, "growth").one_in(3) {
+            (plan.members, plan.joiners) = (1, plan.members - 1);
+        }
+        plan
     }
 
     /// Creates a plan without faults and clients, for tests that control the events themselves.
@@ -135,6 +145,7 @@ impl Plan {
             has_refusals: false,
             has_priorities: false,
             has_repairs: false,
+            has_rejoins: false,
         }
     }
 

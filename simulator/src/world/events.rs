@@ -43,6 +43,7 @@ impl World {
             Event::Fault(kind) => return self.inject_fault(kind),
             Event::Operator => return self.run_operator(),
             Event::Start => return self.start(number, epoch),
+            Event::Rejoin(step) => return self.continue_rejoin(*step),
             Event::Inquire(inquiry) => return self.continue_inquiry(number, epoch, *inquiry),
             _ => {}
         }
@@ -179,11 +180,14 @@ impl World {
             }
             Event::Kill if self.nemesis.is_over() => {}
             Event::Kill => self.kill(number),
-            Event::RemovalNotice => self.remove_for_good(number, "is told that it was removed"),
+            Event::RemovalNotice => {
+                self.handle_removal_notice(number, "is told that it was removed")
+            }
             Event::Alarm(_)
             | Event::Fault(_)
             | Event::Operator
             | Event::Start
+            | Event::Rejoin(_)
             | Event::Inquire(_) => {}
         }
         Ok(())
@@ -220,7 +224,7 @@ impl World {
         self.exchange_member_lists(number);
         self.ask_quotas_when_due(number);
         if self.is_rejected_as_removed(number) {
-            return self.remove_for_good(number, "is told that it was removed, as it dials");
+            return self.handle_removal_notice(number, "is told that it was removed, as it dials");
         }
         let Some((_, running)) = split_machine(self.machines.get_mut(&number)) else {
             return;

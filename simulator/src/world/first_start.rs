@@ -131,6 +131,7 @@ impl World {
             return;
         };
         let own = machine.member_id;
+        machine.is_applicant = false;
         let why = match result {
             Ok(start) if start.identity() == machine.start.identity() => {
                 machine.start = start;
@@ -150,13 +151,19 @@ impl World {
             Err(error) => error.to_string(),
         };
         self.write_trace(|| format!("m{number} does not join: {why}"));
-        let is_removal_known = |m: &Machine| m.member().is_some_and(|m| m.status().is_removed(own));
-        if self.machines.values().any(is_removal_known) {
+        if self.is_removal_known(number) {
             return self
                 .remove_for_good(number, "is let go, since it was removed before its start");
         }
         self.hit("member could not join, and tried again");
         self.after(RETRY_MS, number, Event::Start);
+    }
+
+    /// Returns true if a running member knows that the member on machine `number` is removed.
+    pub(super) fn is_removal_known(&self, number: u64) -> bool {
+        let own = self.machines[&number].member_id;
+        let mut members = self.machines().filter_map(Machine::member);
+        members.any(|member| member.status().is_removed(own))
     }
 
     /// Handles a member that has run before, according to another one.
@@ -168,6 +175,8 @@ impl World {
         self.write_trace(|| text.clone());
         self.hit("member without its data was refused at its start");
         self.end_process(number, None);
-        self.set_status(number, Status::Failed(text));
+        if !self.schedule_rejoin(number) {
+            self.set_status(number, Status::Failed(text));
+        }
     }
 }

@@ -1,13 +1,14 @@
 //! Starts and stops of members.
-use std::collections::BTreeMap;
+use std::path::Path;
 
 use quorate_core::DIVERGED_MESSAGE;
+use quorate_node::rejoin::Note;
 
 use super::corruption_check::STOPPED_BY_OPERATOR;
 use super::{Event, WorkloadEvent, World};
 use crate::Machine;
-use crate::check::{KvSummary, Violation};
-use crate::node::{CLUSTER_VERSION, EMPTY_DISK, OLD_COPY, REVISION_BUMP, Status};
+use crate::check::Violation;
+use crate::node::{CLUSTER_VERSION, DATA_DIR, EMPTY_DISK, OLD_COPY, Status};
 use crate::plan::FaultKind;
 
 /// Milliseconds that a stopping member waits for a new leader, as in the server's raft loop.
@@ -18,10 +19,15 @@ const RESTART_MS: u64 = 100;
 impl World {
     /// Starts the member on machine `number` if it is down, may start again, and the machine is still in `epoch`.
     pub(super) fn start(&mut self, number: u64, epoch: u64) {
-        match self.machine_to_start(number, epoch) {
-            Some(m) if self.plan.asks_before_start && m.is_disk_new => self.begin_inquiry(number),
-            Some(_) => self.open_and_run(number),
-            None => {}
+        if self.machine_to_start(number, epoch).is_some() && !self.apply_if_lost(number) {
+            self.start_as_usual(number);
+        }
+    }
+
+    pub(super) fn start_as_usual(&mut self, number: u64) {
+        match self.plan.asks_before_start && self.machines[&number].is_disk_new {
+            true => self.begin_inquiry(number),
+            false => self.open_and_run(number),
         }
     }
 
@@ -43,6 +49,9 @@ impl World {
             return;
         };
         let opened = machine.start_from_disk(now_ms);
+        if self.plan.has_rejoins && opened.as_ref().is_ok_and(|found| found.is_new) {
+            Note::remove(&machine.disk, Path::new(DATA_DIR));
+        }
         if !machine.has_power() {
             self.write_trace(|| format!("m{number} loses power while it starts"));
             self.hit("power lost while starting");
@@ -70,6 +79,7 @@ impl World {
         let first = 1 + self.random.below(self.plan.limits.tick_ms);
         self.after(first, number, Event::Tick);
         self.start_comparisons(number);
+        self.promote_when_caught_up(number);
         self.finish_event(number, Ok(()));
     }
 
@@ -107,6 +117,9 @@ impl World {
             .is_some_and(|m| m.has_failed_for_database)
             && self.schedule_repair(number, &why)
         {
+            return;
+        }
+        if self.machines[&number].has_failed_for_log && self.schedule_rejoin(number) {
             return;
         }
         if is_damaged {
@@ -160,7 +173,9 @@ impl World {
         } else {
             self.hit("member stopped at a failed disk");
         }
-        if needs_repair && self.schedule_repair(number, &why) {
+        if needs_repair && self.schedule_repair(number, &why)
+            || why.contains("data was lost") && self.schedule_rejoin(number)
+        {
             return;
         }
         let is_final =
@@ -342,6 +357,17 @@ impl World {
         self.after(ms, number, Event::Start);
     }
 
+    /// Stops a member that is told of its removal. If it has not served yet, its files may be those of an earlier id.
+    pub(super) fn handle_removal_notice(&mut self, number: u64, why: &str) {
+        if self.plan.has_rejoins && self.running(number).is_some_and(|r| !r.is_ready) {
+            self.end_process(number, None);
+            if self.schedule_rejoin(number) {
+                return;
+            }
+        }
+        self.remove_for_good(number, why);
+    }
+
     /// Stops a removed member permanently.
     pub(super) fn remove_for_good(&mut self, number: u64, why: &str) {
         self.write_trace(|| format!("m{number} {why}"));
@@ -363,112 +389,6 @@ fn is_too_old(machine: &Machine, why: &str) -> bool {
         *status.cluster_version() != **own || !storage.is_empty() && *storage != **own
     });
     *own != CLUSTER_VERSION && why.contains("server version") && has_more
-}
-
-impl World {
-    /// Restarts all members, each by a kill, a power loss or an orderly stop.
-    pub(crate) fn restart_everything(&mut self) {
-        self.write_trace(|| "everything restarts".to_owned());
-        for number in self.up() {
-            match self.random.below(3) {
-                0 => self.kill(number),
-                1 => self.lose_power(number),
-                _ => self.finish_stop(number),
-            }
-        }
-    }
-
-    /// Runs a recovery drill with the data of one member: a forced new cluster, or a restored backup.
-    pub(crate) fn run_recovery_drill(&mut self, states: &BTreeMap<u64, KvSummary>) {
-        let sound: Vec<u64> = states
-            .keys()
-            .copied()
-            .filter(|n| !self.may_fail(*n) && self.machine(*n).is_some_and(Machine::is_voter))
-            .collect();
-        let (Some(number), way) = (self.random.pick(&sound), self.random.below(3)) else {
-            return;
-        };
-        let now_ms = self.now_ms;
-        let revision = states.get(&number).map_or(0, |state| state.revision);
-        let Some(machine) = self.machines.get_mut(&number) else {
-            return;
-        };
-        let (result, name) = match way {
-            0 => (
-                machine.check_force_new_cluster(now_ms, revision),
-                "member went on alone",
-            ),
-            1 => (
-                machine.check_restored_backup(now_ms, revision, None),
-                "backup became a new cluster",
-            ),
-            _ => (
-                machine.check_restored_backup(now_ms, revision, Some(REVISION_BUMP)),
-                "backup became a new cluster at a higher revision",
-            ),
-        };
-        self.write_trace(|| format!("m{number}'s data: {name}"));
-        self.hit(name);
-        if let Err(why) = result {
-            let text = format!("m{number}, {name}: {why}");
-            self.fail(Violation::new("copies hold what the member held", text));
-        }
-    }
-
-    /// Returns true if the member on a machine runs.
-    pub fn is_up(&self, number: u64) -> bool {
-        self.machine(number).is_some_and(|m| m.running.is_some())
-    }
-
-    /// Returns true if a response to a token is still pending.
-    pub fn is_pending(&self, token: quorate_core::Token) -> bool {
-        self.waiting.contains_key(&token)
-    }
-
-    /// Returns true if all running members have the same applied index.
-    pub fn has_equal_applied(&self) -> bool {
-        let mut applied = self
-            .machines()
-            .filter_map(|m| Some(m.member()?.status().applied()));
-        let first = applied.next();
-        applied.all(|a| Some(a) == first)
-    }
-
-    /// Returns true if no member has pending work for its disk.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.machines().filter_map(|m| m.running.as_ref()).all(|r| {
-            r.unwritten.is_empty()
-                && !r.is_writing
-                && r.compaction.is_none()
-                && r.defragmentation.is_none()
-                && r.install.is_none()
-                && r.incoming_snapshots.is_empty()
-                && r.snapshots_to_save.is_empty()
-                && !r.is_watch_due
-                && !r.member.status().is_compacting()
-                && r.member.status().proposals_pending() == 0
-        })
-    }
-
-    /// Describes the state of all members in one line.
-    pub fn describe(&self) -> String {
-        let one = |m: &Machine| match m.member() {
-            None => format!("m{} {:?}", m.number, m.status),
-            Some(member) => {
-                let status = member.status();
-                format!(
-                    "m{} term {} leader {} committed {} applied {} members {:?}",
-                    m.number,
-                    status.term(),
-                    status.leader(),
-                    status.committed(),
-                    status.applied(),
-                    status.members().iter().map(|m| m.id).collect::<Vec<_>>()
-                )
-            }
-        };
-        self.machines().map(one).collect::<Vec<_>>().join("; ")
-    }
 }
 
 #[cfg(test)]

@@ -57,6 +57,23 @@ impl World {
         }
     }
 
+    /// Destroys the data of a member. With `--rejoin` it starts again, and otherwise the operator replaces it.
+    pub(super) fn wipe_disk(&mut self, victim: u64) {
+        if self.plan.has_rejoins && self.may_get_empty_disk(victim) {
+            return self.replace_disk(victim, SimDisk::new(self.now_ms), EMPTY_DISK);
+        }
+        if !self.may_be_damaged(victim) || self.plan.is_beyond {
+            return;
+        }
+        self.write_trace(|| format!("m{victim} loses all its data"));
+        self.hit("member lost all its data");
+        self.end_process(victim, None);
+        if let Some(machine) = self.machines.get_mut(&victim) {
+            machine.damage = Some("wiped");
+            machine.status = Status::Failed("its data is gone".to_owned());
+        }
+    }
+
     /// Cuts all links of a machine for a time.
     fn isolate(&mut self, number: u64, ms: u64) {
         let until_ms = self.now_ms + ms;

@@ -26,6 +26,7 @@ mod digest;
 mod disk_damage;
 mod event_queue;
 mod events;
+mod final_phases;
 mod first_start;
 mod leadership;
 mod lifecycle;
@@ -36,9 +37,11 @@ mod observe;
 mod operator;
 mod pauses;
 mod quotas;
+mod rejoins;
 mod repairs;
 #[cfg(test)]
 mod scenarios;
+mod scrubs;
 mod send;
 mod snapshot_receive;
 mod trace_format;
@@ -55,6 +58,7 @@ use lost_disks::DiskCopy;
 use member_lists::MemberList;
 use nemesis::Nemesis;
 use operator::Operator;
+use rejoins::{RejoinStep, Rejoins};
 pub(crate) use repairs::DueRepair;
 
 /// Origin of an entry.
@@ -156,6 +160,7 @@ enum Event {
     MemberQuotas(Vec<MemberId>),
     /// A member without data gets a response, or has waited long enough.
     Inquire(Box<Inquiry>),
+    Rejoin(Box<RejoinStep>),
     WriteLog,
     Flush,
     Compact,
@@ -226,6 +231,7 @@ pub struct World {
     configuration: Configuration,
     invariants: Invariants,
     operator: Operator,
+    rejoins: Rejoins,
     nemesis: Nemesis,
     violation: Option<Violation>,
     coverage: Coverage,
@@ -272,6 +278,7 @@ impl World {
             configuration: Configuration::default(),
             invariants: Invariants::default(),
             operator: Operator::new(&plan),
+            rejoins: Rejoins::new(plan.seed),
             nemesis: Nemesis::new(&plan),
             violation: None,
             coverage: Coverage::default(),

@@ -185,6 +185,8 @@ impl World {
             FaultKind::EmptyDisk => self.empty_disk(random),
             FaultKind::OldCopy => self.copy_or_restore_disk(victim),
             FaultKind::Diverge if is_up => self.corrupt_state(victim),
+            FaultKind::Twin => self.start_twin(victim, random),
+            FaultKind::Scrub => self.scrub(victim),
             FaultKind::Membership => self.operator.draw_random_change(random),
             FaultKind::Transfer => self.transfer_leadership(victim, &machines, random),
             _ => {}
@@ -376,19 +378,6 @@ impl World {
         }
         self.nemesis.full.push(victim);
         self.fill_disk(victim, true, random);
-    }
-
-    fn wipe_disk(&mut self, victim: u64) {
-        if !self.may_be_damaged(victim) || self.plan.is_beyond {
-            return;
-        }
-        self.write_trace(|| format!("m{victim} loses all its data"));
-        self.hit("member lost all its data");
-        self.end_process(victim, None);
-        if let Some(machine) = self.machines.get_mut(&victim) {
-            machine.damage = Some("wiped");
-            machine.status = Status::Failed("its data is gone".to_owned());
-        }
     }
 
     fn transfer_leadership(&mut self, victim: u64, machines: &[u64], random: &mut Random) {

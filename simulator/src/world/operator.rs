@@ -3,15 +3,19 @@
 //! It derives the next change from the state of the members, so a lost response does no harm.
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{MemberChange, Proposal, Request, Submission, SubmitResult, Token};
+use quorate_core::{
+    MemberChange, Proposal, ReplacementStep, Request, Submission, SubmitResult, Token,
+    replacement_steps,
+};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
-use quorate_server::bootstrap::Start;
 
 use super::{Event, WorkloadEvent, World};
 use crate::Random;
-use crate::node::{Machine, Status, machine_at, peer_url};
+use crate::node::{Machine, Status, peer_url};
 use crate::plan::Plan;
+
+mod machines;
 
 /// Interval between two checks, in milliseconds.
 const CHECK_INTERVAL_MS: u64 = 300;
@@ -28,7 +32,7 @@ enum RandomChange {
 }
 
 /// Ports in the peer URLs of members. An update changes only the port.
-const PORTS: [u64; 3] = [2380, 2381, 2382];
+pub(super) const PORTS: [u64; 3] = [2380, 2381, 2382];
 
 /// Id that no member has.
 const UNKNOWN_MEMBER: MemberId = MemberId(7);
@@ -100,6 +104,11 @@ impl Operator {
         self.changes.remove(&token);
         self.client_tokens.remove(&token);
         self.own_tokens.remove(&token)
+    }
+
+    /// Notes that a member has a machine already.
+    pub(super) fn count_as_started(&mut self, id: MemberId) {
+        self.started_members.insert(id.0);
     }
 
     /// Stops counting `token` as a pending membership change of a client.
@@ -176,6 +185,12 @@ impl World {
     /// Takes the response to a request of the operator.
     pub(crate) fn take_operator_reply(&mut self, token: Token) -> Option<SubmitResult> {
         self.operator.answers.remove(&token)
+    }
+
+    /// Gives up a request of the operator.
+    pub(super) fn withdraw_as_operator(&mut self, token: Token) {
+        self.operator.drop_token(token);
+        self.cancel(token);
     }
 
     /// Puts a key as the operator.
@@ -266,10 +281,7 @@ impl World {
             if self.now_ms < since_ms + CHANGE_TIMEOUT_MS {
                 return;
             }
-            self.operator.pending = None;
-            self.operator.own_tokens.remove(&token);
-            self.operator.changes.remove(&token);
-            self.cancel(token);
+            self.withdraw_as_operator(token);
         }
         let Some(change) = self.next_change(&members) else {
             return;
@@ -301,86 +313,6 @@ impl World {
         }
     }
 
-    /// Starts machines for new members, and stops those of removed members.
-    pub(super) fn start_new_members(&mut self, members: &[pb::Member]) {
-        for member in members {
-            let id = MemberId(member.id);
-            if self.operator.started_members.contains(&member.id) {
-                continue;
-            }
-            let Some(number) = member.peer_ur_ls.iter().find_map(|url| machine_at(url)) else {
-                continue;
-            };
-            let Some(cluster_id) = self.machines.values().next().map(|m| m.cluster_id) else {
-                continue;
-            };
-            let is_taken = |m: &Machine| !m.is_removed();
-            if self.machines.get(&number).is_some_and(is_taken) {
-                continue;
-            }
-            let before = self.machines.remove(&number);
-            let start = Start::Join {
-                member_id: id,
-                cluster_id,
-                members: members.to_vec(),
-            };
-            self.write_trace(|| format!("m{number} joins as member {id}"));
-            self.hit("member joined");
-            self.operator.started_members.insert(member.id);
-            let limits = self.limits_of(number);
-            self.add_machine(number, start, limits);
-            if let Some(before) = before {
-                self.hit("member joined at the address of another");
-                self.inherit_machine(before);
-            }
-            if let Some(machine) = self.machines.get_mut(&number) {
-                machine.has_joined = false;
-            }
-            self.after(1, number, Event::Start);
-        }
-        let views: Vec<_> = self
-            .machines
-            .values()
-            .filter_map(|m| Some(m.member()?.status()))
-            .collect();
-        // A member that is far behind does not know newer members, but they are not removed.
-        let removed: Vec<u64> = self
-            .machines
-            .values()
-            .filter(|m| views.iter().any(|status| status.is_removed(m.member_id)))
-            .map(|m| m.number)
-            .collect();
-        for number in removed {
-            let Some(machine) = self.machines.get(&number) else {
-                continue;
-            };
-            if matches!(machine.status, Status::Failed(_)) {
-                self.set_status(number, Status::Removed);
-            } else if machine.running.is_some() && self.has_empty_disk(number) {
-                // Nobody contacts it any more, so nothing would stop it.
-                self.remove_for_good(number, "is let go, since it was removed without its data");
-            } else if machine.running.is_some() && !machine.has_joined {
-                // This member knows no others that could tell it, so it would wait forever.
-                let why = "is let go, since it was removed before it had joined";
-                self.remove_for_good(number, why);
-            }
-        }
-        for machine in self.machines.values_mut() {
-            if let Some(member) = machine.running.as_ref().map(|r| &r.member) {
-                let own = machine.member_id.0;
-                machine.has_joined |= member.status().members().iter().any(|m| m.id == own);
-            }
-        }
-    }
-
-    /// Returns true if a new member can never start, because its address is on a machine that another member uses.
-    fn has_stale_address(&self, member: &pb::Member) -> bool {
-        let number = member.peer_ur_ls.iter().find_map(|url| machine_at(url));
-        let machine = number.and_then(|number| self.machines.get(&number));
-        let is_taken = machine.is_some_and(|m| !m.is_removed());
-        is_taken && !self.operator.started_members.contains(&member.id)
-    }
-
     /// Returns the next membership change, if one is needed.
     fn next_change(&mut self, members: &[pb::Member]) -> Option<MemberChange> {
         if members.is_empty() || self.plan.is_beyond {
@@ -394,9 +326,18 @@ impl World {
             }
         });
         if let Some(lost) = lost {
-            return Some(MemberChange::Remove {
-                id: MemberId(lost.id),
-            });
+            let successor = members.iter().find(|m| m.is_learner && m.id != lost.id);
+            return Some(
+                match replacement_steps(Some(lost), false, successor).first()? {
+                    ReplacementStep::Remove => MemberChange::Remove {
+                        id: MemberId(lost.id),
+                    },
+                    ReplacementStep::Add => self.add_learner(),
+                    ReplacementStep::Promote => MemberChange::Promote {
+                        id: MemberId(successor?.id),
+                    },
+                },
+            );
         }
         if members.len() < self.operator.target {
             let as_voter = self.operator.is_finishing || self.plan.joiners > 0;
@@ -464,14 +405,6 @@ impl World {
         }
     }
 
-    /// Gives a new machine the clock and the next epoch of `before`, the machine with the same number that it replaces.
-    fn inherit_machine(&mut self, before: Machine) {
-        if let Some(machine) = self.machines.get_mut(&before.number) {
-            machine.epoch = before.epoch + 1;
-            machine.clock = before.clock;
-        }
-    }
-
     fn add_learner(&mut self) -> MemberChange {
         let number = self.operator.next_number;
         self.operator.next_number += 1;
@@ -492,6 +425,7 @@ impl World {
         let strays = self.machines.values().filter(|m| m.running.is_some());
         let mut strays = strays.filter(|m| members.iter().all(|other| other.id != m.member_id.0));
         self.operator.has_no_pending_change()
+            && self.have_all_rejoined()
             && is_enough
             && members.iter().all(runs)
             && strays.next().is_none()

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use quorate_core::{DIVERGED_MESSAGE, RowEncoder};
 use quorate_disk::Disk;
-use quorate_node::bootstrap::{InstallError, Repair};
+use quorate_node::bootstrap::{Error, InstallError, Repair};
 use quorate_node::repair::may_be_source;
 
 use super::{Event, World};
@@ -84,8 +84,9 @@ impl World {
             return true;
         };
         let is_damaged = machine.damage.is_some();
+        let has_lost_log = machine.has_failed_for_log;
         self.write_trace(|| format!("m{number} is not repaired: {error}"));
-        if self.schedule_repair(number, &why) {
+        if has_lost_log && self.schedule_rejoin(number) || self.schedule_repair(number, &why) {
             return false;
         }
         if is_damaged {
@@ -115,6 +116,7 @@ impl World {
         let machine = self.machines.get_mut(&number).ok_or("it is gone")?;
         let disk: Arc<dyn Disk> = Arc::new(machine.disk.clone());
         let repair = Repair::begin(&disk, &machine.bootstrap_options(&disk));
+        machine.has_failed_for_log = repair.as_ref().is_err_and(Error::is_of_log);
         machine.durable.allow_mark(state.index, state.term);
         let installed = repair
             .map_err(InstallError::from)
@@ -132,7 +134,9 @@ impl World {
                 && !is_cut
                 && !m.is_paused(self.now_ms)
         };
-        let voters = Vec::from_iter(self.machines().filter(is_usable));
+        let mut voters = Vec::from_iter(self.machines().filter(is_usable));
+        // The worst source is asked first.
+        voters.sort_by_key(|m| m.damage != Some(STATE_DIVERGED));
         let hash = |machine: &Machine, revision| {
             let hash = machine
                 .member()?

@@ -100,6 +100,7 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::Compare(step) => return format!("compares members: {:?}", step.task),
         Event::MemberQuotas(_) => "hears the quotas of others",
         Event::Inquire(_) => "waits for its first start",
+        Event::Rejoin(_) => "goes on with a rejoin",
         Event::Tick => "hears its clock tick",
         Event::Inbox => "reads what it is asked",
         Event::WriteLog => "writes its log",

@@ -392,6 +392,8 @@ impl Run {
             | Step::Set(who, ..)
             | Step::Reset(who)
             | Step::Rot(who)
+            | Step::Wipe(who)
+            | Step::Rejoined(who)
             | Step::FillDisk(who)
             | Step::FreeDisk(who)
             | Step::Stall(who, _)
@@ -437,6 +439,8 @@ impl Run {
                 Ok(())
             }
             Step::Rot(_) => self.cluster.member(place).rot_database(),
+            Step::Wipe(_) => self.cluster.member(place).wipe(),
+            Step::Rejoined(_) => self.cluster.wait_rejoined(place),
             Step::FillDisk(_) => {
                 self.full.push(place);
                 self.cluster.fill_disk(place, true)

@@ -727,6 +727,21 @@ impl Cluster {
         })
     }
 
+    /// Waits until a member with `--rejoin` serves as a voter under a new id.
+    ///
+    /// # Errors
+    /// It does not do so in time.
+    pub fn wait_rejoined(&mut self, place: Place) -> Outcome {
+        let url = self.members[place].peer_url();
+        self.ids[place] = self.retry(CHANGE_TIMEOUT, |cluster| {
+            let mut listed = cluster.list()?.into_iter();
+            let voter = listed.find(|m| m.peer_ur_ls.contains(&url) && !m.is_learner);
+            let id = voter.map(|m| m.id).filter(|id| *id != cluster.ids[place]);
+            id.ok_or_else(|| Failure::new("it is no voter with a new id"))
+        })?;
+        self.wait_ready(place)
+    }
+
     /// Waits until all members have the same revision, and returns it.
     ///
     /// # Errors

@@ -25,6 +25,7 @@ const POLL: Duration = Duration::from_millis(5);
 const TAIL_BYTES: u64 = 3_000;
 /// Size of a disk that will be filled, in MiB. It has space for a few preallocated log segments.
 const SMALL_DISK_MIB: u64 = 320;
+const REJOIN: &str = "--rejoin";
 
 /// Kind of a member's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -183,12 +184,16 @@ impl Member {
             .arg(format!("--initial-cluster={}", self.initial_cluster))
             .arg(format!("--initial-cluster-state={state}"))
             .args(self.binary.tls_args("peer-"))
-            .args(&self.args)
+            .args(self.args.iter().filter(|arg| *arg != REJOIN))
             .stdin(Stdio::null());
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("ETCD_") {
                 command.env_remove(name);
             }
+        }
+        // etcd ignores a variable that it does not know, but no flag.
+        if self.args.iter().any(|arg| arg == REJOIN) {
+            command.env("ETCD_REJOIN", "true");
         }
         Ok(command)
     }
@@ -310,7 +315,13 @@ impl Member {
     }
 
     /// Removes the data.
-    pub(super) fn wipe(&mut self) -> Outcome {
+    ///
+    /// # Errors
+    /// The directory cannot be removed.
+    ///
+    /// # Panics
+    /// It is running.
+    pub fn wipe(&self) -> Outcome {
         assert!(self.child.is_none(), "{} is running", self.name);
         match fs::remove_dir_all(self.data_dir()) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),

@@ -84,6 +84,10 @@ pub enum Step {
     Lose(MemberSelector),
     /// Flips a bit in each page of the database of a stopped member of Quorate, and forgets its earlier repairs.
     Rot(MemberSelector),
+    /// Deletes the data of a stopped member.
+    Wipe(MemberSelector),
+    /// Waits until a member is a voter under a new id.
+    Rejoined(MemberSelector),
     /// Adds a learner at the unused place.
     AddLearner,
     /// Promotes the learner.
@@ -395,6 +399,7 @@ pub const SCENARIOS: &[Scenario] = &[
         rows: "D3: a damaged database is repaired, also if the repair is interrupted",
         logged: Some("repaired this member"),
         steps: &[
+            Lead(Runs(Program::Last)),
             Wait(1_500, 2_000),
             Kill(Runs(Program::First)),
             Writes(50),
@@ -403,6 +408,25 @@ pub const SCENARIOS: &[Scenario] = &[
             Wait(0, 300),
             Kill(Same),
             Start(Same),
+            Writes(50),
+        ],
+        ..PLAIN
+    },
+    Scenario {
+        name: "rejoin",
+        rows: "D6: an emptied member rejoins, also if it is interrupted",
+        args: &["--rejoin"],
+        logged: Some("rejoining the cluster under a new id"),
+        steps: &[
+            Lead(Runs(Program::Last)),
+            Writes(50),
+            Kill(Runs(Program::First)),
+            Step::Wipe(Same),
+            BeginStart(Same),
+            Wait(4_500, 7_000),
+            Kill(Same),
+            BeginStart(Same),
+            Step::Rejoined(Same),
             Writes(50),
         ],
         ..PLAIN

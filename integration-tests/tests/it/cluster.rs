@@ -36,6 +36,7 @@ const SCENARIOS_OF_THREE: &[&str] = &[
     "slow-disk",
     "disk-full",
     "rot",
+    "rejoin",
     "snapshot-storm",
     "transfer",
     "learner",
@@ -137,6 +138,16 @@ fn mixed_clusters_keep_guarantees_and_migrate_over_tls() {
     run_each(
         &options(vec![etcd, quorate], 3, SCENARIO_TIME),
         scenarios_named(&["migrate"]),
+    );
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn members_heal_under_a_leader_of_etcd() {
+    let binaries = vec![quorate(), quorate(), Binary::etcd().unwrap()];
+    run_each(
+        &options(binaries, 3, SCENARIO_TIME),
+        scenarios_named(&["rot", "rejoin"]),
     );
 }
 

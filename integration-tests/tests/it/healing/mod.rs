@@ -2,9 +2,12 @@
 
 mod failover;
 mod joining;
+mod rejoin;
 mod repair;
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::{Binary, Failure};
@@ -49,6 +52,24 @@ fn lead(cluster: &Cluster, place: Place) {
 
 fn log(cluster: &Cluster, place: Place) -> String {
     fs::read_to_string(cluster.member(place).log_path()).unwrap()
+}
+
+/// Flips a bit in each `MARK` of a file, in place.
+fn flip_marks(path: &Path) {
+    let (bytes, file) = (
+        fs::read(path).unwrap(),
+        File::options().write(true).open(path).unwrap(),
+    );
+    let marks = (0..)
+        .zip(bytes.windows(4))
+        .filter(|(_, found)| found == b"MARK");
+    assert!(
+        marks
+            .map(|(at, _)| file.write_all_at(b"L", at).unwrap())
+            .count()
+            > 0
+    );
+    file.sync_all().unwrap();
 }
 
 /// Waits until a text has a part.

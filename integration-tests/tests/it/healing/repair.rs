@@ -1,14 +1,15 @@
 //! Tests of `scrub`, of repairs under the same id, and of what `doctor` says about them.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::{Binary, ServerSetup};
 
-use super::{among_etcd, assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use super::{
+    among_etcd, assert_has, ctl, direct_cluster, flip_marks, lead, log, quorate, wait_for,
+};
 use crate::archive::put_mebibytes;
 use crate::machine::share_machine;
 
@@ -19,24 +20,6 @@ fn database(cluster: &Cluster, place: Place) -> PathBuf {
         .member(place)
         .data_dir()
         .join("member/snap/quorate.db")
-}
-
-/// Flips a bit in each `MARK` of a file, in place.
-fn flip_marks(path: &Path) {
-    let (bytes, file) = (
-        fs::read(path).unwrap(),
-        File::options().write(true).open(path).unwrap(),
-    );
-    let marks = (0..)
-        .zip(bytes.windows(4))
-        .filter(|(_, found)| found == b"MARK");
-    assert!(
-        marks
-            .map(|(at, _)| file.write_all_at(b"L", at).unwrap())
-            .count()
-            > 0
-    );
-    file.sync_all().unwrap();
 }
 
 /// Writes the key `marked` with twice `padding` bytes between others, and stops the first member, as a follower of the last.

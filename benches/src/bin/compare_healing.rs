@@ -1,4 +1,4 @@
-//! Measures a scrub and a repair in a cluster of three under a steady load. etcd has neither.
+//! Measures a scrub, a repair and a rejoin in a cluster of three under a steady load. etcd has none of them.
 //!
 //! ```text
 //! compare_healing --server quorate --quorate PATH --quoratectl PATH [--rounds 3] [--scale 1.0]
@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Settings, measure, median};
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place, Probe};
+use quorate_integration_tests::Failure;
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Probe};
 
 const PUTS_PER_SECOND: u64 = 2_000;
 /// Keys of 4 KiB at scale 1.
 const KEYS: u64 = 250_000;
-const ARGS: [&str; 1] = ["--quota-backend-bytes=8000000000"];
+const ARGS: [&str; 2] = ["--quota-backend-bytes=8000000000", "--rejoin"];
 
 fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--quoratectl", "--server"])?;
@@ -57,20 +58,25 @@ fn main() -> Outcome<()> {
         "p99 with / without a scrub of the leader: {:.2}",
         median(ratios)
     );
-    repair(&mut cluster, (leader + 1) % 3)
-}
-
-/// Damages a follower, and measures the time from its start until it serves, with the longest gap between writes meanwhile.
-fn repair(cluster: &mut Cluster, follower: Place) -> Outcome<()> {
+    let follower = (leader + 1) % 3;
     cluster.kill(follower)?;
     cluster.member(follower).rot_database()?;
+    heal("repair", &mut cluster, |cluster| cluster.start_with(follower, &[]))?;
+    cluster.kill(follower)?;
+    cluster.member(follower).wipe()?;
+    heal("rejoin", &mut cluster, |cluster| {
+        cluster.begin_start(follower)?;
+        cluster.wait_rejoined(follower)
+    })
+}
+
+/// Measures the time from a follower's start until it serves as a voter, and the longest gap between writes meanwhile.
+fn heal(name: &str, cluster: &mut Cluster, start: impl FnOnce(&mut Cluster) -> Result<(), Failure>) -> Outcome<()> {
     let (probe, begun) = (Probe::start(&cluster.endpoints())?, Instant::now());
-    cluster.start_with(follower, &[])?;
+    start(cluster)?;
     let (took, times) = (begun.elapsed(), probe.finish()?);
-    let gap = times.windows(2).map(|pair| pair[1] - pair[0]).max();
-    println!(
-        "repair: {took:.1?}; longest gap {:.0?}",
-        gap.ok_or("nothing was written")?
-    );
+    let gaps = times.windows(2).map(|pair| (pair[1] - pair[0], pair[0] - begun));
+    let (gap, after) = gaps.max().ok_or("nothing was written")?;
+    println!("{name}: {took:.1?}; longest gap {gap:.0?}, after {after:.1?}");
     Ok(())
 }

@@ -213,7 +213,8 @@ impl Member {
             .step_by(4_096)
             .skip(2)
             .for_each(|byte| *byte ^= 1);
-        Ok(fs::write(path, bytes)?)
+        fs::write(&path, bytes)?;
+        Ok(fs::File::open(path)?.sync_all()?)
     }
 
     /// Starts the process without waiting until it serves.

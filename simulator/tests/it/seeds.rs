@@ -1,5 +1,5 @@
 //! Tests that run whole clusters. `cargo xtask sim` runs many more.
-use quorate_simulator::plan::{FaultKind, Plan, ShrinkOptions};
+use quorate_simulator::plan::{FaultKind, HEALING_SEEDS_FROM, Plan, ShrinkOptions};
 use quorate_simulator::{Canary, Report, RunResult, Trace, run_canary_seed, run_seed, shrink};
 
 /// Returns options for runs that are shorter than those of the program, since tests are built without optimization.
@@ -57,6 +57,19 @@ fn seeds_pass_all_checks_and_cover_basic_events() {
         "message lost",
         "put acknowledged",
     ] {
+        assert!(coverage.count(name) > 0, "{name:?} never happened");
+    }
+}
+
+#[test]
+fn members_heal_themselves_and_pass_all_checks() {
+    let mut coverage = quorate_simulator::coverage::Coverage::default();
+    for seed in HEALING_SEEDS_FROM..HEALING_SEEDS_FROM + 60 {
+        let report = run(seed);
+        assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
+        coverage.add(&report.coverage);
+    }
+    for name in ["member was repaired", "member rejoined under a new id", "power lost in a rejoin", "twin was refused"] {
         assert!(coverage.count(name) > 0, "{name:?} never happened");
     }
 }

@@ -69,7 +69,12 @@ fn members_heal_themselves_and_pass_all_checks() {
         assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
         coverage.add(&report.coverage);
     }
-    for name in ["member was repaired", "member rejoined under a new id", "power lost in a rejoin", "twin was refused"] {
+    for name in [
+        "member was repaired",
+        "member rejoined under a new id",
+        "power lost in a rejoin",
+        "twin was refused",
+    ] {
         assert!(coverage.count(name) > 0, "{name:?} never happened");
     }
 }

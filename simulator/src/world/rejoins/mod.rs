@@ -208,7 +208,7 @@ impl World {
 
     fn reply(&self, number: u64, to: u64) -> Reply {
         let machine = self.machine(to).filter(|_| self.responds(number, to));
-        match machine.map(|m| (m.member(), m.is_applicant)) {
+        match machine.map(|m| (m.member(), m.is_applicant && !m.has_lost_data)) {
             Some((Some(member), _)) => Reply::Members(RunningCluster {
                 cluster_id: member.status().cluster_id(),
                 members: member.status().members().to_vec(),
@@ -231,9 +231,13 @@ impl World {
         let number = application.number;
         let note = application.note.clone();
         let written = match response {
-            Response::NotListed => return self.remove_for_good(number, "is not listed, and exits"),
+            Response::NotListed if self.is_removal_known(number) => {
+                return self.remove_for_good(number, "is not listed, and exits");
+            }
+            // It has asked a member that has founded its cluster again.
+            Response::NotListed => return self.kill(number),
             Response::Lost => {
-                let note = Note::new(self.machines[&number].cluster_id, voters);
+                let note = Note::new(self.machines[&number].cluster_id, None, voters);
                 let disk = self.disk_that_may_lose_power(number);
                 let written = note.write(&*disk, Path::new(DATA_DIR));
                 application.note = Some(note);

@@ -50,7 +50,7 @@ impl World {
                 let has_caught_up = promotion
                     .catch_up
                     .record_read(matches!(result, Some(SubmitResult::ReadReady)));
-                // A damaged voter more would exceed the atlas.
+                // One more voter that is damaged would exceed the atlas.
                 let may_ask = |leader: &u64| {
                     has_caught_up && !self.is_lost(id.0) && self.responds(number, *leader)
                 };
@@ -66,7 +66,7 @@ impl World {
                 }
             }
         }
-        if promotion.read.is_none() {
+        if promotion.read.is_none() && !self.is_lost(id.0) {
             let token = self.submit_as_operator(number, |token| Submission::ReadIndex { token });
             promotion.read = token.map(|token| (token, self.now_ms + LAG_MS_MAX));
         }

@@ -14,7 +14,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("rejoin", Kind::Bool, "false", FlagSupport::Supported,
         "A member that has lost its disk or its log has its old id removed, and joins under a new one. Set it on all members."),
     flag("auto-promote", Kind::Bool, "false", FlagSupport::Supported,
-        "A learner asks for its promotion once it has caught up. --join and --rejoin imply it, unless --read-replica is set."),
+        "A learner asks for its promotion once it has caught up. --join and --rejoin make it the default, unless --read-replica is set."),
     flag("read-replica", Kind::Bool, "false", FlagSupport::Supported,
         "A learner serves the whole API, and is ready."),
     flag("leader-priority", Kind::Int, "0", FlagSupport::Supported,
@@ -46,7 +46,10 @@ impl HealingOptions {
         let rejoins = flags.bool("rejoin");
         let adds_itself = rejoins || !join.is_empty();
         Self {
-            promotes_itself: flags.bool("auto-promote") || adds_itself && !is_read_replica,
+            promotes_itself: match flags.is_given("auto-promote") {
+                true => flags.bool("auto-promote"),
+                false => adds_itself && !is_read_replica,
+            },
             rejoins,
             has_lost_data: false,
             join,

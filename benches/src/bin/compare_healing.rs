@@ -61,7 +61,9 @@ fn main() -> Outcome<()> {
     let follower = (leader + 1) % 3;
     cluster.kill(follower)?;
     cluster.member(follower).rot_database()?;
-    heal("repair", &mut cluster, |cluster| cluster.start_with(follower, &[]))?;
+    heal("repair", &mut cluster, |cluster| {
+        cluster.start_with(follower, &[])
+    })?;
     cluster.kill(follower)?;
     cluster.member(follower).wipe()?;
     heal("rejoin", &mut cluster, |cluster| {
@@ -71,11 +73,17 @@ fn main() -> Outcome<()> {
 }
 
 /// Measures the time from a follower's start until it serves as a voter, and the longest gap between writes meanwhile.
-fn heal(name: &str, cluster: &mut Cluster, start: impl FnOnce(&mut Cluster) -> Result<(), Failure>) -> Outcome<()> {
+fn heal(
+    name: &str,
+    cluster: &mut Cluster,
+    start: impl FnOnce(&mut Cluster) -> Result<(), Failure>,
+) -> Outcome<()> {
     let (probe, begun) = (Probe::start(&cluster.endpoints())?, Instant::now());
     start(cluster)?;
     let (took, times) = (begun.elapsed(), probe.finish()?);
-    let gaps = times.windows(2).map(|pair| (pair[1] - pair[0], pair[0] - begun));
+    let gaps = times
+        .windows(2)
+        .map(|pair| (pair[1] - pair[0], pair[0] - begun));
     let (gap, after) = gaps.max().ok_or("nothing was written")?;
     println!("{name}: {took:.1?}; longest gap {gap:.0?}, after {after:.1?}");
     Ok(())

@@ -214,7 +214,7 @@ impl Member {
             .skip(2)
             .for_each(|byte| *byte ^= 1);
         fs::write(&path, bytes)?;
-        Ok(fs::File::open(path)?.sync_all()?)
+        Ok(File::open(path)?.sync_all()?)
     }
 
     /// Starts the process without waiting until it serves.

@@ -32,7 +32,7 @@ impl Remedy {
         repair.or_else(|| {
             Self::rejoin_if(
                 config,
-                is_of_database || rejoin::is_loss_at_start(error),
+                is_of_database || rejoin::is_loss_at_start(config, error),
                 error,
             )
         })

@@ -70,6 +70,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     signals::watch(logger, move || drop(signal_events.send(MainEvent::Stop)))
         .map_err(StartError::Signals)?;
     let (mut config, mut has_run, mut is_removed) = (config.clone(), false, false);
+    let mut first_error = None;
     // Each further turn follows a remedy.
     loop {
         let started = Instant::now();
@@ -78,9 +79,14 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
                 Err(StartError::Node(NodeError::Rejoin(RejoinError::NotListed))) if is_removed => {
                     return Ok(ExitCode::SUCCESS);
                 }
+                // The cause of the rejoin has the remedies of a single member.
+                Err(StartError::Node(error @ NodeError::Rejoin(RejoinError::NoPeers))) => {
+                    return Err(first_error.unwrap_or(error).into());
+                }
                 Err(StartError::Node(error)) => {
                     let remedy = Remedy::of_start(&config, &error, has_run);
                     if remedy.is_some_and(|remedy| remedy.apply(&mut config, started)) {
+                        first_error = config.healing().has_lost_data.then_some(error);
                         continue;
                     }
                     return Err(error.into());

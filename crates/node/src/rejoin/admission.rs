@@ -62,7 +62,7 @@ pub enum Refusal {
     #[error("the cluster has heard its old id, or has removed a member, a moment ago")]
     Heard,
     /// The cluster would stay smaller after the removal.
-    #[error("there is no room for another learner under --max-learners")]
+    #[error("there is no room for another learner; raise --max-learners")]
     NoRoom,
 }
 
@@ -76,7 +76,7 @@ impl Request {
     }
 }
 
-/// Decides about a request. An id that may have run is never handed out again: its votes and acknowledgements are lost.
+/// Decides about a request. An id that the cluster knows to have run is never handed out again: its votes and acknowledgements are lost.
 ///
 /// # Errors
 /// See [`Refusal`].

@@ -24,9 +24,9 @@ pub struct Applicant {
 /// Reply of another member to the request for its list.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// There was none.
+    /// There was none, or that member has not started although it has data.
     Silent,
-    /// That member has not started either.
+    /// That member has not started either, and is empty.
     NotStarted,
     /// Its list, which may be outdated.
     Members(RunningCluster),
@@ -115,7 +115,9 @@ impl Applicant {
         } else if is_lost || self.founder_id.is_none() {
             Step::Wait("no other voter responds")
         } else {
-            Step::Wait("with --rejoin, a cluster is founded only when all initial members respond")
+            Step::Wait(
+                "with --rejoin, a cluster is founded only when all initial members respond, and are empty",
+            )
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::{BACKEND_FILE, unmark_new_history};
 use quorate_disk::{Disk, OpenMode, create_dir_durable, read_exact_at, replace_atomic};
-use quorate_proto::ClusterId;
+use quorate_proto::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 
 use super::Voter;
@@ -20,6 +20,8 @@ const NOTE_BYTES_MAX: u64 = 1 << 20;
 pub struct Note {
     /// Cluster that may add this member although it does not list it, because the old id may be removed already.
     pub(super) cluster_id: u64,
+    /// Id that is removed.
+    pub(super) old_id: Option<u64>,
     /// Peer URLs of its voters.
     pub voters: Vec<Vec<String>>,
     /// True while the old files are moved away. What is left of them must not be opened.
@@ -33,9 +35,10 @@ fn note_path(data_dir: &Path) -> PathBuf {
 impl Note {
     /// Creates the note of a member that is about to be replaced in a cluster with these voters.
     #[must_use]
-    pub fn new(cluster_id: ClusterId, voters: &[Voter]) -> Self {
+    pub fn new(cluster_id: ClusterId, old_id: Option<MemberId>, voters: &[Voter]) -> Self {
         Self {
             cluster_id: cluster_id.0,
+            old_id: old_id.map(|id| id.0),
             voters: voters.iter().map(|voter| voter.peer_urls.clone()).collect(),
             is_replaced: false,
         }

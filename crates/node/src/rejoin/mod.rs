@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
+use quorate_backend::Error::ForeignIdentity;
 use quorate_core::FailureKind;
 use quorate_disk::{Disk, RealDisk};
 use quorate_net::Listener;
@@ -48,7 +49,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const VOTER_TIMEOUTS: u64 = 4;
 /// Number of reasons for waiting that are not logged again.
 const LOGGED_REASONS_MAX: usize = 16;
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reason why a member does not rejoin.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +62,7 @@ pub enum RejoinError {
     Unsupported,
     /// Somebody else has removed it.
     #[error(
-        "its cluster has no member with its peer URLs; to add it, empty its directories and use --join"
+        "its cluster has no member with its peer URLs; compare with `member list`, or empty its directories and use --join"
     )]
     NotListed,
     /// The limit of a day is reached.
@@ -80,8 +81,12 @@ pub enum RejoinError {
 
 /// Returns true if a start has failed because the member has lost data that only a new id can do without.
 #[must_use]
-pub fn is_loss_at_start(error: &StartError) -> bool {
+pub fn is_loss_at_start(config: &Config, error: &StartError) -> bool {
     match error {
+        // The volume of the log is back after a rejoin. Any other foreign log may be that of another member.
+        StartError::Open(bootstrap::Error::Backend(ForeignIdentity { expected, .. })) => {
+            notes::read::<History>(&config.data_dir, notes::REPAIRS).has_left(expected.member_id)
+        }
         StartError::Open(error) => error.is_of_log(),
         error => matches!(
             error,
@@ -121,7 +126,10 @@ pub(crate) fn start_if_lost(
         .build()
         .map_err(StartError::Runtime)?;
     let token = RandomState::new().hash_one(unix_time_ms());
-    let newcomer = Arc::new(Newcomer::new(token));
+    let has_run = is_lost || note.is_some();
+    // The others must not found the cluster again while only its log is missing here.
+    let has_database = quorate_core::backend_path(&config.data_dir).exists();
+    let newcomer = Arc::new(Newcomer::new(token, !has_run && !has_database));
     for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
         runtime.spawn(serve_as_newcomer(
             listener,
@@ -132,7 +140,6 @@ pub(crate) fn start_if_lost(
     let initial = config
         .parse_initial_cluster(Instant::now() + LIST_TIMEOUT)
         .ok();
-    let has_run = is_lost || note.is_some();
     let rejoin = Rejoin {
         config,
         client: PeerClient::with_tls(LIST_TIMEOUT, config.links.local_address, Some(tls.clone())),
@@ -252,7 +259,7 @@ impl Rejoin<'_> {
                 cluster_id,
                 members,
             }),
-            Err(error) if Newcomer::is_shown_by(&error) => Reply::NotStarted,
+            Err(error) if Newcomer::is_empty_in(&error) => Reply::NotStarted,
             Err(_) => Reply::Silent,
         };
         requests
@@ -272,12 +279,13 @@ impl Rejoin<'_> {
                 Ok(Some(Start::Join {
                     member_id: MemberId(0),
                     cluster_id,
-                    ..
+                    members,
                 })) => {
-                    let note = self.note.insert(Note::new(cluster_id, voters));
+                    let old = members.first().map(|old| MemberId(old.id));
+                    let note = self.note.insert(Note::new(cluster_id, old, voters));
                     note.write(&RealDisk, &self.config.data_dir)?;
                     return Ok(Round::Wait(
-                        "it has lost its data, and has its old id removed".to_owned(),
+                        "it has lost its data, and asks for the removal of its old id".to_owned(),
                     ));
                 }
                 Ok(Some(start)) => return self.take_place(start).map(Some).map(Round::Done),
@@ -330,9 +338,10 @@ impl Rejoin<'_> {
         };
         let (config, disk): (_, Arc<dyn Disk>) = (self.config, Arc::new(RealDisk));
         let options = bootstrap_options(config, &Resources::detect(config).budgets, Start::Restart);
+        let old_id = note.old_id;
         set_aside(&disk, &options, note)?;
         let mut history: History = notes::read(&config.data_dir, notes::REPAIRS);
-        history.add(Fault::Loss, "rejoined under a new id", unix_time_ms());
+        history.add_rejoin(old_id, unix_time_ms());
         // Without the note, the limit only comes later.
         let _ = notes::write(&config.data_dir, notes::REPAIRS, &history);
         let id = start.identity().map_or(0, |identity| identity.member_id);

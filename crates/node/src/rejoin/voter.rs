@@ -14,7 +14,7 @@ use crate::config::Url;
 use crate::peers::Monitor;
 
 /// Topic of a [`Request`]. The response is a `MemberListResponse`, whose header has the applicant's id. That is 0 for
-/// [`Verdict::Lost`], and the header is missing for [`Verdict::NotListed`].
+/// [`Verdict::Lost`], which lists only the old member. The header is missing for [`Verdict::NotListed`].
 pub(crate) const REJOIN_TOPIC: &str = "rejoin";
 /// Topic of the question whether a member is absent. The body has its id: 8 bytes, big endian. The response is one byte, 1 for yes.
 pub(crate) const ABSENT_TOPIC: &str = "absent";
@@ -57,7 +57,7 @@ impl Monitor {
         let (id, members) =
             match judge(&request, &findings).map_err(|why| refusal(&why.to_string()))? {
                 Verdict::NotListed => return Ok(Bytes::new()),
-                Verdict::Lost => (MemberId(0), Vec::new()),
+                Verdict::Lost => (MemberId(0), Vec::from_iter(old.cloned())),
                 Verdict::Take(id) => (id, members.to_vec()),
                 Verdict::Replace(old, peer_urls) => self.replace(old, peer_urls).await?,
             };

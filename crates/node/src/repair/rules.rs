@@ -27,6 +27,8 @@ pub(super) struct Repaired {
     pub(super) unix_time_ms: u64,
     pub(super) fault: Fault,
     cause: String,
+    /// Id that the member has left in a rejoin.
+    old_id: Option<u64>,
 }
 
 impl Fault {
@@ -55,8 +57,23 @@ impl History {
             unix_time_ms,
             fault,
             cause: cause.to_owned(),
+            old_id: None,
         });
         self.0.drain(..self.0.len().saturating_sub(REMEMBERED_MAX));
+    }
+
+    /// Adds a rejoin.
+    pub fn add_rejoin(&mut self, old_id: Option<u64>, unix_time_ms: u64) {
+        self.add(Fault::Loss, "rejoined under a new id", unix_time_ms);
+        if let Some(added) = self.0.last_mut() {
+            added.old_id = old_id;
+        }
+    }
+
+    /// Returns true if the member has had this id before a rejoin.
+    #[must_use]
+    pub fn has_left(&self, id: u64) -> bool {
+        self.0.iter().any(|repaired| repaired.old_id == Some(id))
     }
 }
 

@@ -22,6 +22,7 @@ use crate::headers::{PEER_URLS, SERVER_VERSION};
 /// Maximum time for receiving the headers of a request.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 const NOT_STARTED: &str = "the member has not started";
+const EMPTY: &str = "empty";
 /// Largest number of callers that are remembered.
 const CALLERS_MAX: usize = 16;
 
@@ -31,14 +32,17 @@ const CALLERS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub struct Newcomer {
     token: Option<u64>,
+    is_empty: bool,
     callers: Mutex<BTreeSet<Vec<String>>>,
 }
 
 impl Newcomer {
+    /// `is_empty` is true if it has no data, and has never had any as far as it knows.
     #[must_use]
-    pub fn new(token: u64) -> Self {
+    pub fn new(token: u64, is_empty: bool) -> Self {
         Self {
             token: Some(token),
+            is_empty,
             ..Self::default()
         }
     }
@@ -48,19 +52,20 @@ impl Newcomer {
         self.callers.lock().clone()
     }
 
-    /// Returns true if a request has failed because it has reached a member that has not started.
+    /// Returns true if a request has failed because it has reached a member that has not started, and is empty.
     #[must_use]
-    pub fn is_shown_by(error: &Error) -> bool {
-        matches!(error, Error::Status { text, .. } if text.starts_with(NOT_STARTED))
+    pub fn is_empty_in(error: &Error) -> bool {
+        matches!(error, Error::Status { text, .. } if text.starts_with(NOT_STARTED) && text.trim_end().ends_with(EMPTY))
     }
 
-    /// Returns the token of that member.
+    /// Returns the token of the member that a failed request has reached.
     #[must_use]
     pub fn token_in(error: &Error) -> Option<u64> {
         let Error::Status { text, .. } = error else {
             return None;
         };
-        text.strip_prefix(NOT_STARTED)?.trim().parse().ok()
+        let mut words = text.strip_prefix(NOT_STARTED)?.split_whitespace();
+        words.next()?.parse().ok()
     }
 
     fn respond_to(&self, request: &Request<Incoming>) -> Bytes {
@@ -75,7 +80,8 @@ impl Newcomer {
         let token = self
             .token
             .map_or_else(String::new, |token| format!("{token}\n"));
-        format!("{NOT_STARTED}\n{token}").into()
+        let empty = if self.is_empty { EMPTY } else { "" };
+        format!("{NOT_STARTED}\n{token}{empty}").into()
     }
 }
 

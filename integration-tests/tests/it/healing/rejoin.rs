@@ -40,9 +40,19 @@ fn assert_rejoins(cluster: &mut Cluster, place: Place) {
 
 #[test]
 fn member_rejoins_on_an_empty_disk_and_again_when_its_volume_is_back() {
+    lose_and_return("member");
+}
+
+#[test]
+fn member_rejoins_without_its_log_and_again_when_that_is_back() {
+    lose_and_return("member/wal");
+}
+
+fn lose_and_return(path: &str) {
     let _turn = share_machine();
     let mut cluster = cluster_without_first(quorate());
-    let (data, volume) = (cluster.member(0).data_dir(), cluster.dir().join("volume"));
+    let data = cluster.member(0).data_dir().join(path);
+    let volume = cluster.dir().join("volume");
     fs::rename(&data, &volume).unwrap();
     assert_rejoins(&mut cluster, 0);
     assert_has(
@@ -51,7 +61,7 @@ fn member_rejoins_on_an_empty_disk_and_again_when_its_volume_is_back() {
     );
 
     cluster.kill(0).unwrap();
-    cluster.member(0).wipe().unwrap();
+    fs::remove_dir_all(&data).unwrap();
     fs::rename(&volume, &data).unwrap();
     assert_rejoins(&mut cluster, 0);
 }
@@ -148,6 +158,29 @@ fn two_empty_members_of_three_found_no_cluster_and_evict_nobody() {
     let ids = Vec::from_iter(cluster.list().unwrap().iter().map(|m| m.id));
     assert!(ids.contains(&cluster.id(1)) && ids.contains(&cluster.id(2)));
     wait_for("MARK", || ctl(&cluster.member(0).endpoint(), "get marked"));
+}
+
+#[test]
+fn two_empty_members_found_no_cluster_while_the_third_lacks_its_log() {
+    let _turn = share_machine();
+    let mut cluster = cluster_without_first(quorate());
+    // A stop flushes its database.
+    cluster.start_with(0, &[]).unwrap();
+    cluster.begin_stop(0).unwrap();
+    cluster.end_stop(0).unwrap();
+    for place in [1, 2] {
+        cluster.kill(place).unwrap();
+        cluster.member(place).wipe().unwrap();
+    }
+    fs::remove_dir_all(cluster.member(0).data_dir().join("member/wal")).unwrap();
+    for place in 0..3 {
+        cluster.begin_start(place).unwrap();
+    }
+    wait_for("no other voter responds", || log(&cluster, 0));
+    for place in [1, 2] {
+        wait_for("and are empty", || log(&cluster, place));
+        assert!(!cluster.member(place).data_dir().join("member").exists());
+    }
 }
 
 #[test]

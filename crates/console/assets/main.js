@@ -1,0 +1,56 @@
+// Start of the console, and who may use it.
+import { asCallError, call, forgetSecret, setToken, takeSecret, whenUnauthorized } from "./api.js";
+import { html } from "./html.js";
+import { Failure } from "./parts/states.js";
+import { Shell } from "./shell.js";
+import { applyTheme } from "./theme.js";
+import { useEffect, useState } from "./vendor/hooks.js";
+import { render } from "./vendor/preact.js";
+import { Gate, Login, SecretNeeded } from "./views/login.js";
+
+function Console() {
+  const [session, setSession] = useState(/** @type {Session | undefined} */ (undefined));
+  const [error, setError] = useState(/** @type {import("./api.js").CallError | undefined} */ (undefined));
+  const [user, setUser] = useState("");
+  const [asksLogin, setAsksLogin] = useState(false);
+
+  const open = async () => {
+    try {
+      const found = await call("session");
+      if (found.has_login) forgetSecret();
+      setSession(found);
+      setError(undefined);
+      return found;
+    } catch (thrown) {
+      setError(asCallError(thrown));
+      return undefined;
+    }
+  };
+  const leave = () => {
+    setToken("");
+    setUser("");
+    setAsksLogin(true);
+  };
+  /** @param {string} name @param {string} token */
+  const enter = (name, token) => {
+    setToken(token);
+    setUser(name);
+    setAsksLogin(false);
+  };
+  useEffect(() => {
+    // Authentication may be new, or `quoratectl` may have another secret.
+    whenUnauthorized(async () => (await open())?.has_login && leave());
+    open();
+  }, []);
+
+  if (error?.status === 401) return html`<${SecretNeeded} />`;
+  if (error) return html`<${Gate}><${Failure} error=${error} retry=${open} /><//>`;
+  if (!session) return null;
+  if (asksLogin) return html`<${Login} source=${session.source} enter=${enter} />`;
+  return html`<${Shell} session=${session} user=${user} leave=${leave} />`;
+}
+
+takeSecret();
+addEventListener("hashchange", () => takeSecret() && location.reload());
+applyTheme();
+render(html`<${Console} />`, /** @type {Element} */ (document.getElementById("console")));

@@ -1,0 +1,83 @@
+// Responses of the API. `src/api.rs` lists the calls.
+
+interface Session { source: string; has_login: boolean; allows_edits: boolean }
+
+type Counter = "reads" | "proposals" | "events" | "received_bytes" | "sent_bytes" | "cpu_seconds";
+type Histogram = "request" | "log_sync" | "round_trip";
+type Bucket = [bound: number | null, count: number];
+interface MemberStatus {
+  is_leader: boolean; version: string; term: number; revision: number; lag_entries: number;
+  file_bytes: number; used_bytes: number; quota_bytes: number; errors: string[];
+}
+interface Member {
+  id: string; name: string; client_urls: string[]; peer_urls: string[]; is_learner: boolean; is_only_connected: boolean;
+  error: string | null; status: MemberStatus | null; memory_bytes: number | null; watchers: number | null; keys: number | null;
+  counters: Record<Counter, number | null>; histograms: Record<Histogram, Bucket[] | null>;
+}
+interface Finding { check: string; member: string; problem: string; remedy: string }
+interface Doctor { voters: number; healthy_voters: number; tolerated_failures: number | null; notes: string[]; findings: Finding[] }
+interface Cluster { unix_ms: number; cluster_id: string; members: Member[]; doctor: Doctor }
+
+interface SpaceNode {
+  name: string; kind: "prefix" | "key" | "rest"; children?: SpaceNode[];
+  keys: number; live_bytes: number; history_bytes: number; growth_bytes: number; written_bytes: number;
+}
+interface Space {
+  root: SpaceNode; rows: SpaceNode[]; has_history: boolean; window_ms: number; revision: number; file_bytes: number; free_bytes: number;
+}
+
+interface Counts { reads: number; writes: number; bytes: number; scanned: number; events: number }
+interface Client { user: string; address: string; library: string }
+type Row<T> = Counts & { item: T };
+interface LaggingWatcher { client: Client; keys: string; revisions: number }
+interface Traffic {
+  total: Counts; keys: Row<string>[]; prefixes: Row<string>[]; clients: Row<Client>[]; connections: Row<Client>[];
+  lagging_watchers: LaggingWatcher[]; error: number; is_sampled: boolean; missing: string[];
+}
+interface Heat {
+  unix_ms: number; column_ms: number; columns_max: number; prefixes: (string | null)[];
+  columns: { unix_ms: number; sums: Counts[] }[]; missing: string[];
+}
+
+type Stage = "admission" | "log_sync" | "quorum" | "apply" | "read_index" | "read" | "send";
+interface SlowCall {
+  unix_ms: number; took_us: number; stages_us: Record<Stage, number>; member: string; method: string; keys: string;
+  client: Client; response_bytes: number; result: string;
+}
+
+interface KeyEntry { name: string; keys?: number; revision?: number; version?: number }
+interface KeyLevel { entries: KeyEntry[]; keys: number; next: string | null }
+interface Value { format: "kubernetes" | "json" | "text" | "binary"; text: string; bytes: number; has_hidden_data: boolean }
+type DiffLine = [sign: "+" | "-" | " " | "@", text: string];
+interface Version {
+  revision: number; unix_ms: number | null; change: "created" | "changed" | "deleted"; version: number; lease: string | null;
+  value: Value | null; diff: DiffLine[] | null;
+}
+interface KeyHistory { editable_text: string | null; versions: Version[]; has_more: boolean; has_deletions: boolean; compact_revision: number }
+interface Change { key: string; revision: number; is_deletion: boolean }
+interface Changes { revision: number; changes: Change[]; has_gap: boolean }
+
+interface Lease { id: string; remaining_s: number; granted_s: number; keys: number; first_keys: string[] }
+interface User { name: string; roles: string[] }
+interface Role { name: string; permissions: { type: string; keys: string }[] }
+interface Restorable { cluster_id: string; timeline: string; revisions: [number, number]; unix_ms: [number, number] }
+interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: string[] }
+
+interface Responses {
+  session: Session;
+  login: { token: string };
+  cluster: Cluster;
+  space: Space;
+  traffic: Traffic;
+  heat: Heat;
+  slow: { calls: SlowCall[]; missing: string[] };
+  keys: KeyLevel;
+  search: { keys: string[]; searched: number; next: string | null };
+  history: KeyHistory;
+  changes: Changes;
+  put: { revision: number };
+  delete: { revision: number };
+  leases: { count: number; page_size: number; leases: Lease[] };
+  users: { is_enabled: boolean; users: User[]; roles: Role[]; user_count: number; role_count: number };
+  backups: Backups | null;
+}

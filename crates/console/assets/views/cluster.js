@@ -1,0 +1,103 @@
+// Members, their health and their load.
+import { call } from "../api.js";
+import { bytes, count, NONE, percent, plural } from "../format.js";
+import { html } from "../html.js";
+import { useLoad } from "../load.js";
+import { Icon } from "../parts/icon.js";
+import { Badge, Card, Live, Meter, Page, Stat } from "../parts/page.js";
+import { whenLoaded } from "../parts/states.js";
+import { table } from "../parts/table.js";
+import { ClusterCharts, record } from "./cluster-charts.js";
+
+/** @param {Member} member */
+function role({ status, is_learner, is_only_connected, error }) {
+  if (is_only_connected) return html`<${Badge}>Connected<//>`;
+  if (!status) return html`<span title=${error}><${Badge} tone="bad">Unreachable<//></span>`;
+  const name = status.is_leader ? "Leader" : is_learner ? "Learner" : "Follower";
+  const alarm = status.errors.length > 0 && html` <span title=${status.errors.join("\n")}><${Badge} tone="bad">Error<//></span>`;
+  return html`<${Badge} tone=${status.is_leader ? "accent" : ""}>${name}<//>${alarm}`;
+}
+
+/** @param {Member} member */
+function database({ status }) {
+  if (!status) return NONE;
+  const share = status.file_bytes / status.quota_bytes;
+  if (status.quota_bytes <= 0) return bytes(status.file_bytes);
+  return html`
+    <span class="metered" title="${percent(share)} of the quota of ${bytes(status.quota_bytes)}">
+      ${bytes(status.file_bytes)}<${Meter} share=${share} tone=${share > 0.8 ? "bad" : ""} />
+    </span>`;
+}
+
+/** @param {Member} member */
+function lag({ status }) {
+  if (!status) return NONE;
+  return status.lag_entries === 0 ? "none" : `${count(status.lag_entries)} ${status.lag_entries === 1 ? "entry" : "entries"}`;
+}
+
+/** @param {Member[]} members */
+const memberTable = (members) =>
+  table("Members", members, [
+    { title: "Name", cell: ({ name, id }) => html`<b class="clip short" title="${name} (${id})">${name || id}</b>` },
+    { title: "Role", cell: role },
+    { title: "Client URL", kind: "wide", cell: ({ client_urls }) => html`<span class="key muted">${client_urls.join(", ") || "not started"}</span>` },
+    { title: "Version", cell: ({ status }) => status?.version ?? NONE },
+    { title: "Lag", kind: "number", cell: lag },
+    { title: "Watchers", kind: "number", cell: ({ watchers }) => count(watchers) },
+    { title: "Memory", kind: "number", cell: ({ memory_bytes }) => bytes(memory_bytes) },
+    { title: "Database", kind: "number", cell: database },
+  ]);
+
+/** @param {{cluster: Cluster}} props */
+function Summary({ cluster: { members, doctor } }) {
+  const leader = members.find(({ status }) => status?.is_leader);
+  const told = leader ?? members.find(({ status }) => status);
+  const { tolerated_failures: spare, findings } = doctor;
+  const [tone, health] = spare === null ? ["bad", "No quorum"] : findings.length > 0 ? ["warn", "Needs attention"] : ["good", "Healthy"];
+  const status = told?.status;
+  return html`
+    <div class="stats">
+      <${Stat} label="Status" tone=${tone} value=${health} note="${doctor.healthy_voters} of ${plural(doctor.voters, "voter")} healthy" />
+      <${Stat} label="Survives" value=${spare ? plural(spare, "failure") : "No failure"} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
+      <${Stat} label="Leader" value=${leader?.name ?? (members.every((member) => !member.is_only_connected) ? "None" : "Unknown")}
+        note=${status && `Term ${count(status.term)}`} />
+      <${Stat} label="Keys" value=${count(told?.keys)} note=${status && `Revision ${count(status.revision)}`} />
+      <${Stat} label="Database" value=${bytes(status?.file_bytes)}
+        note=${status && status.quota_bytes > 0 && `${percent(status.file_bytes / status.quota_bytes)} of ${bytes(status.quota_bytes)}`} />
+    </div>`;
+}
+
+/** Shows what is between backticks as code. @param {string} text */
+const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
+/** @param {{doctor: Doctor}} props */
+const Findings = ({ doctor: { findings, notes } }) => html`
+  <${Card} title="Doctor">
+    <ul class="findings">
+      ${findings.length === 0 && html`<li class="good"><${Icon} name="check" /><div>All checks pass.</div></li>`}
+      ${findings.map(({ check, member, problem, remedy }) => html`
+        <li class="warn">
+          <${Icon} name="warning" />
+          <div><b>${member}</b>: ${withCode(problem)}<p class="muted">${withCode(remedy)}</p></div>
+          <${Badge}>${check}<//>
+        </li>`)}
+      ${notes.map((note) => html`<li><${Icon} name="info" /><div class="muted">${withCode(note)}</div></li>`)}
+    </ul>
+  <//>`;
+
+export function ClusterView() {
+  const load = useLoad(async (signal) => {
+    const cluster = await call("cluster", {}, signal);
+    return { cluster, history: record(cluster) };
+  }, [], 2000);
+  const about = load.data ? html`ID <span class="key">${load.data.cluster.cluster_id}</span>` : "Members and their health";
+  return html`
+    <${Page} title="Cluster" about=${about} tools=${html`<${Live} loads=${[load]} />`}>
+      ${whenLoaded(load, ({ cluster, history }) => html`
+        <${Summary} cluster=${cluster} />
+        ${cluster.doctor.findings.length > 0 && html`<${Findings} doctor=${cluster.doctor} />`}
+        <${Card} title="Members">${memberTable(cluster.members)}<//>
+        <${ClusterCharts} history=${history} />
+        ${cluster.doctor.findings.length === 0 && html`<${Findings} doctor=${cluster.doctor} />`}`)}
+    <//>`;
+}

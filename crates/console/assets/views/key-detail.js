@@ -1,0 +1,132 @@
+// One key: its versions, their values and their differences.
+import { call } from "../api.js";
+import { bytes, count, moment } from "../format.js";
+import { html } from "../html.js";
+import { useChanges, useLoad } from "../load.js";
+import { Icon } from "../parts/icon.js";
+import { Badge, Choice, chosenOf, Live } from "../parts/page.js";
+import { Empty, Notice, whenLoaded } from "../parts/states.js";
+import { go, hrefWith } from "../route.js";
+import { useEffect, useRef, useState } from "../vendor/hooks.js";
+import { KeyEditor } from "./key-editor.js";
+import { Difference, ValueText } from "./key-value.js";
+
+const TABS = [{ name: "value", title: "Value" }, { name: "difference", title: "Difference" }];
+const FORMATS = { kubernetes: "Kubernetes", json: "JSON", text: "Text", binary: "Binary" };
+
+/**
+ * Loads a page of versions, from the revision `upTo` down or the newest ones. It follows the key while `follows` is true.
+ * @param {string} key @param {number} upTo @param {boolean} showsSecrets @param {number} round @param {boolean} follows
+ */
+function useVersions(key, upTo, showsSecrets, round, follows) {
+  const fields = { key, before: upTo && upTo + 1, shows_secrets: showsSecrets };
+  const load = useLoad((signal) => call("history", fields, signal), [fields]);
+  const [changed, setChanged] = useState(0);
+  const changes = useChanges(key, ({ changes: all, has_gap }, isFirst) => {
+    if (isFirst || has_gap || all.some((change) => change.key === key)) setChanged((last) => last + 1);
+  });
+  // A reload waits for the one before it, so a key that changes all the time still gets shown.
+  const seen = useRef(changed + round);
+  useEffect(() => {
+    if (load.isBusy || !follows || seen.current === changed + round) return;
+    seen.current = changed + round;
+    load.reload();
+  }, [changed, round, load.isBusy, follows]);
+  return { load, changes };
+}
+
+/** @param {{history: KeyHistory, shown: Version | undefined, upTo: number}} props */
+function Versions({ history: { versions, has_more, has_deletions, compact_revision }, shown, upTo }) {
+  const oldest = versions.at(-1);
+  const end = !has_deletions
+    ? "etcd tells nothing from before a deletion or a compaction."
+    : compact_revision > 0 && `History before revision ${count(compact_revision)} is compacted.`;
+  return html`
+    <nav class="versions" aria-label="Versions">
+      ${upTo > 0 && html`<a class="step" href=${hrefWith({ upto: "", revision: "" })}>Newest versions</a>`}
+      ${versions.map((version, at) => html`
+        <a key=${version.revision} href=${hrefWith({ revision: at === 0 && !upTo ? "" : String(version.revision) })}
+          aria-current=${version === shown ? "true" : undefined}>
+          <b>${count(version.revision)}</b><span class="change ${version.change}">${version.change}</span>
+          <span class="second">${version.unix_ms ? `about ${moment(version.unix_ms)}` : "time unknown"}</span>
+        </a>`)}
+      ${has_more && oldest
+        ? html`<a class="step" href=${hrefWith({ upto: String(oldest.revision - 1), revision: "" })}>Older versions</a>`
+        : end && html`<p class="second">${end}</p>`}
+    </nav>`;
+}
+
+/** @param {{version: Version, tab: string, reveal: () => void}} props */
+function Contents({ version, tab, reveal }) {
+  const { value, lease } = version;
+  if (!value) return html`<${Empty} icon="close" title="Deleted">The key was deleted at revision ${count(version.revision)}.<//>`;
+  return html`
+    <div class="facts">
+      <${Choice} field="tab" label="Show" chosen=${tab} choices=${TABS} />
+      <span class="muted">Version ${count(version.version)} · ${bytes(value.bytes)}${lease && html` · lease <span class="key">${lease}</span>`}</span>
+      <${Badge}>${FORMATS[value.format]}<//>
+    </div>
+    ${value.has_hidden_data && html`
+      <${Notice} tone="plain">The data of this Secret is hidden. <button type="button" class="link" onClick=${reveal}>Show it</button><//>`}
+    ${tab === "value" ? html`<${ValueText} value=${value} />` : html`<${Difference} version=${version} />`}`;
+}
+
+/** @param {{name: string, query: import("../route.js").Query, round: number, allowsEdits: boolean, onEdit: () => void}} props */
+export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
+  const [showsSecrets, setShowsSecrets] = useState(false);
+  const [edit, setEdit] = useState(/** @type {import("./key-editor.js").Edit | null} */ (null));
+  const [upTo = 0, revision = 0] = [query.upto, query.revision].map((text) => Math.max(0, Number.parseInt(text ?? "", 10) || 0));
+  // An address with a revision leads to that version, even if it is not on the first page.
+  const [start, setStart] = useState(0);
+  const top = upTo || (revision ? start : 0);
+  const { load, changes } = useVersions(name, top, showsSecrets, round, !revision && !top);
+  const versions = load.data?.versions ?? [];
+  const shown = revision ? versions.find((version) => version.revision === revision) : versions[0];
+  useEffect(() => {
+    if (!revision) setStart(0);
+    else if (load.data && !shown) setStart(revision);
+  }, [revision, load.data]);
+
+  const isCurrent = !top && shown?.value && shown === versions[0];
+  const text = load.data?.editable_text;
+  // A text area would turn a carriage return into a line feed.
+  const isEditable = typeof text === "string" && !text.includes("\r");
+  /** @param {"change" | "delete"} action */
+  const begin = (action) => shown && setEdit({ action, key: name, revision: shown.revision, text: text ?? "" });
+  const edited = () => {
+    go({ revision: "" });
+    onEdit();
+  };
+  /** @param {KeyHistory} history */
+  const show = (history) => {
+    if (history.versions.length === 0 && !top) {
+      return html`<${Empty} icon="keys" title="There is no such key">It has never existed, or its history is gone.<//>`;
+    }
+    return html`
+      <div class="detail fills">
+        <div class="contents">
+          ${shown
+            ? html`<${Contents} version=${shown} tab=${chosenOf(TABS, query.tab).name} reveal=${() => setShowsSecrets(true)} />`
+            : html`<${Empty} title="This version is not stored">It is compacted, or the key was not changed at that revision.<//>`}
+        </div>
+        <${Versions} history=${history} shown=${shown} upTo=${top} />
+      </div>`;
+  };
+  return html`
+    <section class="card pane" aria-label="Key">
+      <header>
+        <h2 class="key whole">${name}</h2>
+        <div class="row">
+          ${revision || top ? html`<a class="button" href=${hrefWith({ revision: "", upto: "" })}>Follow</a>` : html`<${Live} loads=${[changes]} />`}
+          ${showsSecrets && html`<button type="button" onClick=${() => setShowsSecrets(false)}>Hide data</button>`}
+          ${allowsEdits && isCurrent && html`
+            <button type="button" disabled=${!isEditable} title=${isEditable ? undefined : "Only text and JSON with plain line ends can be edited"}
+              onClick=${() => begin("change")}>Edit</button>
+            <button type="button" onClick=${() => begin("delete")}>Delete</button>`}
+          <a class="button" href=${hrefWith({ key: "", revision: "", upto: "" })} aria-label="Close the key"><${Icon} name="close" /></a>
+        </div>
+      </header>
+      ${whenLoaded(load, show, "Your roles may not read this key.")}
+      ${edit && html`<${KeyEditor} edit=${edit} onDone=${edited} onClose=${() => setEdit(null)} />`}
+    </section>`;
+}

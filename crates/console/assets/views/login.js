@@ -1,0 +1,54 @@
+// Pages for those who are not let in yet.
+import { asCallError, call } from "../api.js";
+import { html } from "../html.js";
+import { Notice } from "../parts/states.js";
+import { useLayoutEffect, useState } from "../vendor/hooks.js";
+
+/** @param {{children: unknown}} props */
+export const Gate = ({ children }) => html`
+  <main class="gate">
+    <div class="brand"><img src="icon.svg" alt="" width="28" height="28" />Quorate</div>
+    <div class="card">${children}</div>
+  </main>`;
+
+export const SecretNeeded = () => html`
+  <${Gate}>
+    <h1>Open the printed address</h1>
+    <p>This page lacks the secret of <code>quoratectl console</code>, which keeps other users of this machine out.</p>
+    <p>Open the whole address that the command has printed. It ends in <code>#secret=…</code>, and is new at each start.</p>
+  <//>`;
+
+/** @param {{source: string, enter: (name: string, token: string) => void}} props */
+export function Login({ source, enter }) {
+  const [problem, setProblem] = useState("");
+  const [isBusy, setBusy] = useState(false);
+  useLayoutEffect(() => {
+    document.title = "Log in · Quorate";
+    document.querySelector("input")?.focus();
+  }, []);
+  /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
+  const submit = async (event) => {
+    event.preventDefault();
+    const form = new FormData(event.currentTarget);
+    const name = String(form.get("user"));
+    setBusy(true);
+    try {
+      enter(name, (await call("login", { name, password: form.get("password") })).token);
+    } catch (thrown) {
+      const { message } = asCallError(thrown);
+      setProblem(message.includes("authentication failed") ? "The user or the password is wrong." : message);
+      setBusy(false);
+    }
+  };
+  return html`
+    <${Gate}>
+      <h1>Log in</h1>
+      <p>Use a user of the cluster of <b>${source}</b>. A reload of the page logs you out.</p>
+      <form onSubmit=${submit}>
+        <label>User<input name="user" autocomplete="username" autocapitalize="off" required /></label>
+        <label>Password<input name="password" type="password" autocomplete="current-password" /></label>
+        ${problem && html`<${Notice} tone="bad">${problem}<//>`}
+        <button type="submit" class="primary" disabled=${isBusy}>Log in</button>
+      </form>
+    <//>`;
+}

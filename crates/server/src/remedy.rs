@@ -1,4 +1,4 @@
-//! What the program does between two starts of its member, instead of exiting.
+//! Steps of the program between two starts of its member, instead of an exit.
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What a run does and asks after its faults have ended.
+//! Steps and questions of a run after its faults have ended.
 use std::collections::BTreeMap;
 
 use super::World;

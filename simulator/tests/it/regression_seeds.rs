@@ -447,3 +447,10 @@ fn seed_2000000000826_twin_of_a_replayed_segment_is_damaged() {
     let report = run_seed(2_000_000_000_826, &unasked(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
 }
+
+/// The sole initial member founds its cluster again. A member that rejoins must not take that for its own.
+#[test]
+fn seed_3000000063112_applicant_asks_a_second_cluster() {
+    let report = run_seed(3_000_000_063_112, &ShrinkOptions::default(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+}

@@ -1,4 +1,4 @@
-//! What a voter does for a member that asks to rejoin.
+//! A voter's decision about a member that asks to rejoin.
 use quorate_core::HasStarted as _;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{ClusterId, MemberId};
@@ -17,9 +17,11 @@ pub struct Request {
     pub has_run: bool,
     /// Id of the cluster that has told it [`Verdict::Lost`].
     pub noted_cluster: Option<u64>,
+    /// Id that it had in that cluster.
+    pub noted_id: Option<u64>,
 }
 
-/// What a voter knows after a linearizable read.
+/// Knowledge of a voter after a linearizable read.
 #[derive(Debug)]
 pub struct Findings<'a> {
     /// Its cluster.
@@ -34,6 +36,8 @@ pub struct Findings<'a> {
     pub is_at_its_place: bool,
     /// True if neither this voter nor another one that responds has heard the member at that place for a while.
     pub is_absent: bool,
+    /// True if the cluster has removed the id that the applicant has [noted](Request::noted_id).
+    pub has_removed_it: bool,
 }
 
 /// Decision of a voter.
@@ -64,6 +68,9 @@ pub enum Refusal {
     /// The cluster would stay smaller after the removal.
     #[error("there is no room for another learner; raise --max-learners")]
     NoRoom,
+    /// An initial member that has founded its cluster again has the same cluster id.
+    #[error("the voter has never had its old id, and may have founded a second cluster")]
+    Stranger,
 }
 
 impl Request {
@@ -93,6 +100,7 @@ pub fn judge(request: &Request, findings: &Findings<'_>) -> Result<Verdict, Refu
         Some(_) if !findings.is_absent => Err(Refusal::Heard),
         _ if learners >= findings.max_learners => Err(Refusal::NoRoom),
         _ if !is_noted => Ok(Verdict::Lost),
+        None if !findings.has_removed_it => Err(Refusal::Stranger),
         _ => Ok(Verdict::Replace(
             old.map(|old| MemberId(old.id)),
             peer_urls.to_vec(),
@@ -115,6 +123,7 @@ mod tests {
             token: 0,
             has_run: noted_cluster != 0,
             noted_cluster: Some(noted_cluster),
+            noted_id: Some(1),
         };
         let mut findings = Findings {
             cluster_id: ClusterId(9),
@@ -123,6 +132,7 @@ mod tests {
             is_allowed: true,
             is_at_its_place: true,
             is_absent: true,
+            has_removed_it: true,
         };
         change(&mut findings);
         judge(&request, &findings)
@@ -138,6 +148,10 @@ mod tests {
         assert_eq!(verdict("BCa", 9, |_| {}), replace(Some(3)));
         assert_eq!(verdict("BC", 9, |f| f.is_absent = false), replace(None));
         assert_eq!(verdict("BC", 8, |_| {}), Ok(Verdict::NotListed));
+        assert_eq!(
+            verdict("B", 9, |f| f.has_removed_it = false),
+            Err(Refusal::Stranger)
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What a member without usable data concludes from the lists of the others.
+//! Conclusions of a member without usable data from the lists of the others.
 use quorate_core::HasStarted as _;
 use quorate_proto::{ClusterId, MemberId};
 
@@ -26,7 +26,7 @@ pub struct Applicant {
 pub enum Reply {
     /// There was none, or that member has not started although it has data.
     Silent,
-    /// That member has not started either, and is empty.
+    /// The member has not started either, and is empty.
     NotStarted,
     /// Its list, which may be outdated.
     Members(RunningCluster),
@@ -69,6 +69,7 @@ impl Applicant {
             token,
             has_run: self.has_run || note.is_some(),
             noted_cluster: note.map(|note| note.cluster_id),
+            noted_id: note.and_then(|note| note.old_id),
         }
     }
 

@@ -53,6 +53,9 @@ impl Monitor {
             is_allowed: self.allows_rejoins,
             is_at_its_place: self.shows_token(urls, request.token).await,
             is_absent: self.is_absent_everywhere(old, &members).await,
+            has_removed_it: request
+                .noted_id
+                .is_some_and(|id| self.view.is_removed(MemberId(id))),
         };
         let (id, members) =
             match judge(&request, &findings).map_err(|why| refusal(&why.to_string()))? {

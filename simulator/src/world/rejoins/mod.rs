@@ -236,8 +236,8 @@ impl World {
             }
             // It has asked a member that has founded its cluster again.
             Response::NotListed => return self.kill(number),
-            Response::Lost => {
-                let note = Note::new(self.machines[&number].cluster_id, None, voters);
+            Response::Lost(old_id) => {
+                let note = Note::new(self.machines[&number].cluster_id, old_id, voters);
                 let disk = self.disk_that_may_lose_power(number);
                 let written = note.write(&*disk, Path::new(DATA_DIR));
                 application.note = Some(note);

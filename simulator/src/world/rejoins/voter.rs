@@ -34,7 +34,8 @@ enum Stage {
 
 /// Response of a voter that does not refuse.
 pub(super) enum Response {
-    Lost,
+    /// It has the old id.
+    Lost(Option<MemberId>),
     NotListed,
     Join(Start),
 }
@@ -112,7 +113,7 @@ impl World {
                 .verdict(&application, machine)
             {
                 None => None,
-                Some(Verdict::Lost) => Some(Response::Lost),
+                Some(Verdict::Lost) => Some(Response::Lost(self.old_id(&application, machine))),
                 Some(Verdict::NotListed) => Some(Response::NotListed),
                 Some(Verdict::Take(id)) => Some(self.join(machine, id, self.members_of(machine))),
                 Some(Verdict::Replace(Some(id), urls)) => {
@@ -167,11 +168,20 @@ impl World {
         status.map_or_else(Vec::new, |status| status.members().to_vec())
     }
 
+    /// Returns the id at the applicant's place, according to the member on `machine`.
+    fn old_id(&self, application: &Application, machine: u64) -> Option<MemberId> {
+        let (request, members) = (
+            application.applicant.request(0, None),
+            self.members_of(machine),
+        );
+        request.place(&members).0.map(|old| MemberId(old.id))
+    }
+
     /// Returns the verdict of the member on `machine`, or `None` if it refuses.
     fn verdict(&mut self, application: &Application, machine: u64) -> Option<Verdict> {
         let (number, members) = (application.number, self.members_of(machine));
         let request = application.applicant.request(0, application.note.as_ref());
-        let old = request.place(&members).0.map(|old| MemberId(old.id));
+        let old = self.old_id(application, machine);
         let voter = self.machine(machine)?;
         let others = members
             .iter()
@@ -188,6 +198,10 @@ impl World {
                 None => self.machine_to_start(number, application.epoch).is_some(),
             },
             is_absent: old.is_some_and(|old| asked.all(|member| member.status().is_absent(old))),
+            has_removed_it: request
+                .noted_id
+                .zip(voter.member())
+                .is_some_and(|(id, member)| member.status().is_removed(MemberId(id))),
         };
         let verdict = judge(&request, &findings);
         self.write_trace(|| format!("m{machine} judges m{number}: {verdict:?}"));

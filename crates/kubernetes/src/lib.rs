@@ -1,0 +1,23 @@
+//! Shows the objects that Kubernetes stores in etcd as YAML.
+//!
+//! **This crate is not offered**, and may change with any release.
+//!
+//! ```
+//! use quorate_kubernetes::{Secrets, decode};
+//!
+//! let decoded = decode(br#"{"kind":"Widget","apiVersion":"example.com/v1"}"#, Secrets::Hide).unwrap();
+//! assert_eq!(decoded.yaml, "apiVersion: example.com/v1\nkind: Widget\n");
+//! ```
+//!
+//! No value causes a panic. The depth is limited, and the output is at most a constant multiple of the input.
+
+mod node;
+mod object;
+mod protobuf;
+mod schema;
+mod secret;
+mod time;
+mod wire;
+mod yaml;
+
+pub use object::{Decoded, Secrets, decode};

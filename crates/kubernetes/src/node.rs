@@ -1,0 +1,121 @@
+//! The tree between the decoders and YAML. It borrows from the value, and is much smaller than `serde_json::Value`.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+
+pub(crate) type Entry<'a> = (Cow<'a, str>, Node<'a>);
+
+#[derive(Debug)]
+pub(crate) enum Node<'a> {
+    Null,
+    Bool(bool),
+    Int(i128),
+    Float(f64),
+    Text(Cow<'a, str>),
+    /// Binary or malformed data, which is shown in base64.
+    Bytes(&'a [u8]),
+    /// Size in bytes of data that is not shown.
+    Hidden(usize),
+    List(Vec<Node<'a>>),
+    Map(Vec<Entry<'a>>),
+}
+
+impl<'a> Node<'a> {
+    /// Parses JSON. `serde_json` limits the depth to 128.
+    pub(crate) fn from_json(json: &'a [u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok()
+    }
+
+    /// Returns a map that is sorted by key. Of equal keys, the last one stays.
+    pub(crate) fn map(mut entries: Vec<Entry<'a>>) -> Self {
+        entries.reverse();
+        entries.sort_by(|a, b| a.0.cmp(&b.0));
+        entries.dedup_by(|a, b| a.0 == b.0);
+        entries.shrink_to_fit();
+        Self::Map(entries)
+    }
+
+    pub(crate) fn text_at(&self, key: &str) -> Option<&str> {
+        let Self::Map(entries) = self else {
+            return None;
+        };
+        match entries.iter().find(|entry| entry.0 == key)? {
+            (_, Self::Text(text)) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Returns true for the zero value of a Go type.
+    pub(crate) fn is_zero(&self) -> bool {
+        match self {
+            Self::Null | Self::Bool(false) | Self::Int(0) | Self::Bytes([]) => true,
+            Self::Text(text) => text.is_empty(),
+            Self::List(items) => items.is_empty(),
+            Self::Map(entries) => entries.is_empty(),
+            _ => false,
+        }
+    }
+}
+
+impl<'a> Deserialize<'a> for Node<'a> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(NodeVisitor)
+    }
+}
+
+struct NodeVisitor;
+
+impl<'a> Visitor<'a> for NodeVisitor {
+    type Value = Node<'a>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Node<'a>, E> {
+        Ok(Node::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Node<'a>, E> {
+        Ok(Node::Bool(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Node<'a>, E> {
+        Ok(Node::Int(value.into()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Node<'a>, E> {
+        Ok(Node::Int(value.into()))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Node<'a>, E> {
+        Ok(Node::Float(value))
+    }
+
+    fn visit_borrowed_str<E>(self, value: &'a str) -> Result<Node<'a>, E> {
+        Ok(Node::Text(value.into()))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Node<'a>, E> {
+        Ok(Node::Text(value.to_owned().into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut access: A) -> Result<Node<'a>, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = access.next_element()? {
+            items.push(item);
+        }
+        items.shrink_to_fit();
+        Ok(Node::List(items))
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut access: A) -> Result<Node<'a>, A::Error> {
+        let mut entries = Vec::new();
+        while let Some((key, value)) = access.next_entry::<String, _>()? {
+            entries.push((key.into(), value));
+        }
+        Ok(Node::map(entries))
+    }
+}

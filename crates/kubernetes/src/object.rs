@@ -1,0 +1,125 @@
+//! Recognizes the format of a stored value.
+
+use crate::node::Node;
+use crate::protobuf::{Decoder, UnknownFields};
+use crate::wire::{Fields, Value};
+use crate::{schema, secret, yaml};
+
+/// Choice whether the data of Secrets is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Secrets {
+    /// Replaces the data, and all that may repeat it, by `<hidden: N bytes>`.
+    Hide,
+    /// Shows the data in base64, as kubectl does.
+    Show,
+}
+
+/// An object of Kubernetes in readable form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decoded {
+    /// Kind of the object in printable ASCII, or `encrypted`, or `malformed` if it cannot be read.
+    pub kind: String,
+    /// One YAML document. It ends with a line feed, and has no other control characters.
+    pub yaml: String,
+    /// True if [`Secrets::Show`] shows more.
+    pub has_hidden_data: bool,
+}
+
+/// Returns a stored value as YAML, or `None` if it is no Kubernetes object.
+///
+/// A malformed value that may be a Secret is never `None`, so that the caller does not print its bytes.
+pub fn decode(value: &[u8], secrets: Secrets) -> Option<Decoded> {
+    if let Some(envelope) = value.strip_prefix(b"k8s\0") {
+        Some(from_protobuf(envelope, secrets).unwrap_or_else(|| malformed(value, secrets)))
+    } else if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
+        Some(encrypted(rest))
+    } else if value.trim_ascii_start().starts_with(b"{") {
+        from_json(value, secrets)
+            .or_else(|| secret::is_named_in_json(value).then(|| malformed(value, secrets)))
+    } else {
+        None
+    }
+}
+
+/// Source: k8s.io/apimachinery pkg/runtime/generated.proto `Unknown` and `TypeMeta`.
+fn from_protobuf(envelope: &[u8], secrets: Secrets) -> Option<Decoded> {
+    let type_meta = bytes_field(envelope, 1)?;
+    let api_version = name(bytes_field(type_meta, 1)?)?;
+    let kind = name(bytes_field(type_meta, 2)?)?;
+    let body = bytes_field(envelope, 2)?;
+
+    let known = schema::message(api_version, kind);
+    // The table has all kinds of the core group. Another one may be a Secret with a damaged name.
+    let may_be_secret = kind == "Secret" || (api_version == "v1" && known.is_none());
+    let hide = may_be_secret && secrets == Secrets::Hide;
+    let decoder = Decoder::new(match hide {
+        true => UnknownFields::Opaque,
+        false => UnknownFields::Guessed,
+    });
+    let mut entries = match decoder.object(known, body) {
+        Node::Map(entries) => entries,
+        _ => vec![("malformed".into(), Node::Bytes(body))],
+    };
+    entries.push(("apiVersion".into(), Node::Text(api_version.into())));
+    entries.push(("kind".into(), Node::Text(kind.into())));
+    Some(render(kind, Node::map(entries), hide))
+}
+
+fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
+    let mut fields = Fields::new(message).map_while(Result::ok);
+    match fields.find(|field| field.number == number)?.value {
+        Value::Bytes(bytes) => Some(bytes),
+        _ => None,
+    }
+}
+
+fn from_json(value: &[u8], secrets: Secrets) -> Option<Decoded> {
+    let object = Node::from_json(value)?;
+    name(object.text_at("apiVersion")?.as_bytes())?;
+    let kind = name(object.text_at("kind")?.as_bytes())?.to_owned();
+    let hide = kind == "Secret" && secrets == Secrets::Hide;
+    Some(render(&kind, object, hide))
+}
+
+/// Longest kind, API version, or name of a provider or key.
+const NAME_BYTES_MAX: usize = 320;
+
+/// Returns a name if it is safe to print.
+fn name(bytes: &[u8]) -> Option<&str> {
+    let is_printable = |byte: &u8| (b' '..=b'~').contains(byte);
+    let is_name = (1..=NAME_BYTES_MAX).contains(&bytes.len()) && bytes.iter().all(is_printable);
+    str::from_utf8(bytes).ok().filter(|_| is_name)
+}
+
+/// Describes `PROVIDER:VERSION:KEY:CIPHERTEXT`.
+fn encrypted(rest: &[u8]) -> Decoded {
+    let parts: Vec<_> = rest.splitn(4, |byte| *byte == b':').map(name).collect();
+    let yaml = match parts[..] {
+        [Some(provider), Some(version), Some(key), _] => {
+            format!("# encrypted by Kubernetes: provider {provider} {version}, key {key}\n")
+        }
+        _ => "# encrypted by Kubernetes: unknown provider and key\n".to_owned(),
+    };
+    Decoded {
+        kind: "encrypted".to_owned(),
+        yaml,
+        has_hidden_data: false,
+    }
+}
+
+fn malformed(value: &[u8], secrets: Secrets) -> Decoded {
+    let object = Node::Map(vec![("malformed".into(), Node::Bytes(value))]);
+    render("malformed", object, secrets == Secrets::Hide)
+}
+
+fn render(kind: &str, mut object: Node, hide: bool) -> Decoded {
+    let has_hidden_data = hide && secret::hide(&mut object);
+    if let Node::Map(entries) = &mut object {
+        entries.sort_by_key(|(key, _)| (key != "apiVersion", key != "kind", key != "metadata"));
+    }
+    Decoded {
+        kind: kind.to_owned(),
+        yaml: yaml::document(&object),
+        has_hidden_data,
+    }
+}

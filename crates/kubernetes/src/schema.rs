@@ -1,0 +1,143 @@
+//! The table of field names, `fields.txt`.
+//!
+//! | line | meaning |
+//! |---|---|
+//! | `@apps/v1` | API version of the following messages |
+//! | `Deployment` | message with the following fields |
+//! | ` 2 spec DeploymentSpec` | number, name and type of a field |
+//!
+//! The name `^` inlines a field. With the name `=`, the last field that is set replaces its message. A type is a [`Type`] in
+//! lower case, or a message, with its API version and a dot if that differs. Its prefix is a [`Shape`].
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+/// Fields of a message, in ascending order of number.
+pub(crate) type Message = [FieldSchema];
+
+pub(crate) struct FieldSchema {
+    pub(crate) number: u64,
+    pub(crate) name: &'static str,
+    pub(crate) shape: Shape,
+    pub(crate) of: Type,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shape {
+    /// No prefix: one value, left out if it is zero.
+    Plain,
+    /// `*`: one value, also shown if it is zero.
+    KeepsZero,
+    /// `[]`
+    List,
+    /// `{}`: a map with strings as keys.
+    Map,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Type {
+    String,
+    Bytes,
+    Bool,
+    Int,
+    Double,
+    Time,
+    MicroTime,
+    Duration,
+    Json,
+    /// API version and name of a message.
+    Message(&'static str, &'static str),
+}
+
+/// Fields of an object of an unknown kind. All stored kinds begin with their metadata.
+pub(crate) const ANY_OBJECT: &Message = &[FieldSchema {
+    number: 1,
+    name: "metadata",
+    shape: Shape::Plain,
+    of: Type::Message("meta", "ObjectMeta"),
+}];
+
+pub(crate) fn message(api_version: &str, name: &str) -> Option<&'static Message> {
+    Some(TABLE.get(api_version)?.get(name)?)
+}
+
+/// Messages by API version and name.
+type Table = BTreeMap<&'static str, BTreeMap<&'static str, Vec<FieldSchema>>>;
+
+static TABLE: LazyLock<Table> = LazyLock::new(|| parse(include_str!("fields.txt")));
+
+fn parse(text: &'static str) -> Table {
+    let mut table = Table::new();
+    let (mut api_version, mut name) = ("", "");
+    for line in text.lines().filter(|line| !line.starts_with('#')) {
+        if let Some(rest) = line.strip_prefix('@') {
+            api_version = rest;
+            continue;
+        }
+        let field = line.strip_prefix(' ');
+        if field.is_none() {
+            name = line;
+        }
+        let fields = table
+            .entry(api_version)
+            .or_default()
+            .entry(name)
+            .or_default();
+        fields.extend(field.and_then(|field| parse_field(api_version, field)));
+    }
+    table
+}
+
+fn parse_field(api_version: &'static str, line: &'static str) -> Option<FieldSchema> {
+    let (number, rest) = line.split_once(' ')?;
+    let (name, of) = rest.split_once(' ')?;
+    let (shape, of) = [
+        ("*", Shape::KeepsZero),
+        ("[]", Shape::List),
+        ("{}", Shape::Map),
+    ]
+    .into_iter()
+    .find_map(|(prefix, shape)| Some((shape, of.strip_prefix(prefix)?)))
+    .unwrap_or((Shape::Plain, of));
+    let of = match of {
+        "string" => Type::String,
+        "bytes" => Type::Bytes,
+        "bool" => Type::Bool,
+        "int" => Type::Int,
+        "double" => Type::Double,
+        "time" => Type::Time,
+        "microtime" => Type::MicroTime,
+        "duration" => Type::Duration,
+        "json" => Type::Json,
+        _ => {
+            let (api_version, name) = of.rsplit_once('.').unwrap_or((api_version, of));
+            Type::Message(api_version, name)
+        }
+    };
+    Some(FieldSchema {
+        number: number.parse().ok()?,
+        name,
+        shape,
+        of,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_is_complete_and_sorted() {
+        let mut count = 0;
+        for fields in TABLE.values().flat_map(BTreeMap::values) {
+            assert!(fields.is_sorted_by(|a, b| a.number < b.number));
+            count += fields.len();
+            for field in fields {
+                if let Type::Message(api_version, name) = field.of {
+                    assert!(message(api_version, name).is_some(), "{api_version} {name}");
+                }
+            }
+        }
+        assert_eq!(count, include_str!("fields.txt").matches("\n ").count());
+    }
+}

@@ -1,0 +1,69 @@
+//! The wire format of protobuf.
+
+#[derive(Clone, Copy)]
+pub(crate) struct Field<'a> {
+    pub(crate) number: u64,
+    pub(crate) value: Value<'a>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Value<'a> {
+    Varint(i64),
+    Fixed64(u64),
+    Fixed32(u32),
+    Bytes(&'a [u8]),
+}
+
+pub(crate) struct Malformed;
+
+/// Iterator over the fields of a message. It ends after the first error.
+pub(crate) struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    pub(crate) fn new(message: &'a [u8]) -> Self {
+        Self(message)
+    }
+
+    fn field(&mut self) -> Option<Field<'a>> {
+        let tag = self.varint()?;
+        let value = match tag & 7 {
+            0 => Value::Varint(self.varint()?.cast_signed()),
+            1 => Value::Fixed64(u64::from_le_bytes(self.0.split_off(..8)?.try_into().ok()?)),
+            2 => {
+                let len = usize::try_from(self.varint()?).ok()?;
+                Value::Bytes(self.0.split_off(..len)?)
+            }
+            5 => Value::Fixed32(u32::from_le_bytes(self.0.split_off(..4)?.try_into().ok()?)),
+            _ => return None,
+        };
+        let number = tag >> 3;
+        (number > 0).then_some(Field { number, value })
+    }
+
+    fn varint(&mut self) -> Option<u64> {
+        let mut value = 0;
+        for shift in (0..64).step_by(7) {
+            let byte = *self.0.split_off_first()?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(value);
+            }
+        }
+        None
+    }
+}
+
+impl<'a> Iterator for Fields<'a> {
+    type Item = Result<Field<'a>, Malformed>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let field = self.field();
+        if field.is_none() {
+            self.0 = &[];
+        }
+        Some(field.ok_or(Malformed))
+    }
+}

@@ -75,6 +75,7 @@ mod view;
 mod visible_revisions;
 
 mod compare;
+mod inspect;
 mod interval_set;
 mod pinned_read;
 mod put_guard;
@@ -110,6 +111,8 @@ pub use error::Error;
 pub use event::{EventKind, EventRecord, RevisionEvents};
 pub use event_log::{EventLog, LogRead};
 pub use hash::{CompactionHash, HashKv};
+#[doc(hidden)]
+pub use inspect::{KeyChange, KeySizes};
 pub use key_range::KeyRange;
 pub use options::Options;
 pub use pinned_read::PinnedRead;

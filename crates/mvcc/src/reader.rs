@@ -23,7 +23,7 @@ use crate::{Error, EventKind, EventLog, EventRecord, History, RevisionEvents};
 /// never during I/O. A read sees the same revision from start to end.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Reader {

@@ -92,16 +92,20 @@ impl Record {
     }
 }
 
+/// Returns the size of the record of a put.
+pub(crate) fn put_len(key: &[u8], version: &KeyVersion, value: &[u8], lease: i64) -> usize {
+    let numbers = [
+        version.create_revision,
+        version.revision.main,
+        version.version,
+        lease,
+    ];
+    bytes_len(key) + bytes_len(value) + numbers.into_iter().map(number_len).sum::<usize>()
+}
+
 /// Encodes the record of a put.
 pub(crate) fn encode_put(key: &[u8], version: &KeyVersion, value: &[u8], lease: i64) -> Bytes {
-    let mut out = Vec::with_capacity(
-        bytes_len(key)
-            + number_len(version.create_revision)
-            + number_len(version.revision.main)
-            + number_len(version.version)
-            + bytes_len(value)
-            + number_len(lease),
-    );
+    let mut out = Vec::with_capacity(put_len(key, version, value, lease));
     put_bytes(&mut out, KEY, key);
     put_number(&mut out, CREATE_REVISION, version.create_revision);
     put_number(&mut out, MOD_REVISION, version.revision.main);
@@ -156,7 +160,7 @@ fn bytes_len(bytes: &[u8]) -> usize {
 }
 
 /// Returns the encoded length of the key field for a key given as prefix and suffix.
-fn key_parts_len((prefix, rest): (&[u8], &[u8])) -> usize {
+pub(crate) fn key_parts_len((prefix, rest): (&[u8], &[u8])) -> usize {
     match prefix.len() + rest.len() {
         0 => 0,
         len => 1 + varint_len(len as u64) + len,

@@ -123,7 +123,7 @@ impl KeyIndexBuilder {
                 sub: self.newest.sub,
                 expected: "a revision behind it",
             })?;
-            self.add(revision, tombstone, record)?;
+            self.add(revision, tombstone, record, record.len())?;
         }
         Ok(())
     }
@@ -135,8 +135,8 @@ impl KeyIndexBuilder {
         txn.visit_heads(
             Revision::MIN,
             Revision::MAX,
-            |revision, tombstone, record, _| {
-                result = builder.add(revision, tombstone, record);
+            |revision, tombstone, record, len| {
+                result = builder.add(revision, tombstone, record, len);
                 if result.is_ok() {
                     ControlFlow::Continue(())
                 } else {
@@ -147,8 +147,15 @@ impl KeyIndexBuilder {
         result.map(|()| builder)
     }
 
-    /// Checks one row, records the lease of its key, and queues the row for insertion into the index.
-    fn add(&mut self, revision: Revision, tombstone: bool, bytes: &[u8]) -> Result<(), Error> {
+    /// Checks one row, records the lease of its key, and queues the row for insertion into the index. `len` is the size
+    /// of the record with its value, which `bytes` may lack.
+    fn add(
+        &mut self,
+        revision: Revision,
+        tombstone: bool,
+        bytes: &[u8],
+        len: usize,
+    ) -> Result<(), Error> {
         let corrupt = |expected| Error::Corrupt {
             main: revision.main,
             sub: revision.sub,
@@ -178,11 +185,14 @@ impl KeyIndexBuilder {
         let row = if tombstone {
             RestoredRow::Tombstone(revision)
         } else {
-            RestoredRow::Put(KeyVersion {
-                revision,
-                create_revision: record.create_revision,
-                version: record.version,
-            })
+            RestoredRow::Put(
+                KeyVersion {
+                    revision,
+                    create_revision: record.create_revision,
+                    version: record.version,
+                },
+                len,
+            )
         };
         self.batch.push(BatchRow {
             start,

@@ -19,7 +19,7 @@ use crate::compaction::{CompactionJob, SCHEDULED_KEY, encode_compact_revision};
 use crate::index::WalkProgress;
 use crate::range::{CountMode, RangeResult, read_range, to_i64};
 use crate::reader::Reader;
-use crate::record::{Record, encode_put, encode_tombstone, key_offsets};
+use crate::record::{Record, encode_put, encode_tombstone, key_offsets, put_len};
 use crate::response_limit::{ResponseBudget, WriteResult};
 use crate::restore::{KeyIndexBuilder, restore};
 use crate::shared::Shared;
@@ -405,7 +405,8 @@ impl Store {
         }
         let revision = set.next_revision();
         // The index is a tree in memory with the revisions of each key. The values are only in the backend, by revision.
-        let (version, previous) = self.shared.index.write().put(&request.key, revision);
+        let len = |version: &_| put_len(&request.key, version, value, lease);
+        let (version, previous) = self.shared.index.write().put(&request.key, revision, len);
         let record = encode_put(&request.key, &version, value, lease);
         txn.put_revision(revision, false, record.clone());
         let key = record.slice(key_offsets(request.key.len()));

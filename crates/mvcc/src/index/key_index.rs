@@ -40,14 +40,15 @@ pub(crate) struct Removed<'a> {
 /// Index data of a row of the revision table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RestoredRow {
-    Put(KeyVersion),
+    /// A put, and the size of its record.
+    Put(KeyVersion, usize),
     Tombstone(Revision),
 }
 
 impl RestoredRow {
     pub(crate) fn revision(&self) -> Revision {
         match self {
-            RestoredRow::Put(version) => version.revision,
+            RestoredRow::Put(version, _) => version.revision,
             RestoredRow::Tombstone(revision) => *revision,
         }
     }
@@ -80,14 +81,21 @@ impl KeyIndex {
     }
 
     /// Adds a put. Returns the new version of the key, and the revision that it replaces if the key existed. The tree is
-    /// searched only once.
-    pub(crate) fn put(&mut self, key: &[u8], revision: Revision) -> (KeyVersion, Option<Revision>) {
+    /// searched only once. `record_len` returns the size of the version's record.
+    pub(crate) fn put(
+        &mut self,
+        key: &[u8],
+        revision: Revision,
+        record_len: impl Fn(&KeyVersion) -> usize,
+    ) -> (KeyVersion, Option<Revision>) {
         self.check_follows(revision);
         self.newest_main = revision.main;
         let (version, previous) = self.tree.upsert(key, |slot| match slot {
             Upsert::Found(versions) => {
                 let previous = versions.is_live().then(|| versions.newest());
-                (versions.put(revision), previous)
+                let version = versions.put(revision);
+                versions.set_newest_bytes(record_len(&version));
+                (version, previous)
             }
             Upsert::Absent(slot) => {
                 let version = KeyVersion {
@@ -95,7 +103,8 @@ impl KeyIndex {
                     create_revision: revision.main,
                     version: 1,
                 };
-                *slot = Some(Versions::with_put(version));
+                slot.insert(Versions::with_put(version))
+                    .set_newest_bytes(record_len(&version));
                 (version, None)
             }
         });
@@ -194,6 +203,27 @@ impl KeyIndex {
         })
     }
 
+    /// Visits up to `keys_max` keys of a range with all their revisions, also the deleted keys.
+    pub(crate) fn visit_versions(
+        &self,
+        range: &KeyRange,
+        keys_max: usize,
+        mut visitor: impl FnMut(KeyParts<'_>, &Versions),
+    ) -> WalkProgress {
+        let mut left = keys_max;
+        with_bounds(range, |bounds| {
+            let flow = self.tree.visit(bounds, false, |key, versions| {
+                visitor(key, versions);
+                left -= 1;
+                match left {
+                    0 => ControlFlow::Break([key.0, key.1].concat()),
+                    _ => ControlFlow::Continue(()),
+                }
+            });
+            WalkProgress::from(flow)
+        })
+    }
+
     /// Counts the keys of a range that exist at a main revision, without visiting them. Returns `None` for an interval if
     /// `recent_changes` no longer has all creations and deletions since that revision.
     pub(crate) fn count(&self, range: &KeyRange, main: i64) -> Option<usize> {
@@ -271,8 +301,9 @@ impl KeyIndex {
         self.newest_main = self.newest_main.max(revision.main);
         self.tree.upsert(key, |slot| match (slot, row) {
             (Upsert::Found(versions), _) if versions.newest() >= revision => false,
-            (Upsert::Found(versions), RestoredRow::Put(_)) => {
+            (Upsert::Found(versions), RestoredRow::Put(_, bytes)) => {
                 versions.put(revision);
+                versions.set_newest_bytes(bytes);
                 true
             }
             (Upsert::Found(versions), RestoredRow::Tombstone(_)) => {
@@ -280,8 +311,9 @@ impl KeyIndex {
                 versions.tombstone(revision);
                 true
             }
-            (Upsert::Absent(slot), RestoredRow::Put(version)) => {
-                *slot = Some(Versions::with_put(version));
+            (Upsert::Absent(slot), RestoredRow::Put(version, bytes)) => {
+                slot.insert(Versions::with_put(version))
+                    .set_newest_bytes(bytes);
                 true
             }
             (Upsert::Absent(slot), RestoredRow::Tombstone(_)) => {
@@ -361,6 +393,7 @@ mod tests {
                     main: i + 2,
                     sub: 0,
                 },
+                |_| 0,
             );
         }
         index
@@ -448,7 +481,7 @@ mod tests {
             |_| {},
         );
         for main in 203..303 {
-            index.put(b"k0000", Revision { main, sub: 0 });
+            index.put(b"k0000", Revision { main, sub: 0 }, |_| 0);
         }
         let (_, before) = index.size();
         let mut kept = Vec::new();
@@ -470,11 +503,14 @@ mod tests {
     fn restore_rejects_rows_in_wrong_revision_order() {
         let mut index = KeyIndex::new(1, 8);
         let put = |main| {
-            RestoredRow::Put(KeyVersion {
-                revision: Revision { main, sub: 0 },
-                create_revision: 2,
-                version: 4,
-            })
+            RestoredRow::Put(
+                KeyVersion {
+                    revision: Revision { main, sub: 0 },
+                    create_revision: 2,
+                    version: 4,
+                },
+                0,
+            )
         };
         assert!(index.restore(b"a", put(5)));
         assert!(!index.restore(b"a", put(5)));

@@ -16,9 +16,11 @@ pub(crate) enum Versions {
     /// A single put.
     One {
         main: i64,
-        create_revision: i64,
+        /// Difference between `main` and the create revision.
+        age: u32,
         sub: u32,
         version: NonZeroU32,
+        bytes: u32,
     },
     /// Several revisions, or a tombstone.
     Many(Box<KeyHistory>),
@@ -48,6 +50,8 @@ pub(crate) struct KeyHistory {
 struct Entry {
     main: i64,
     sub: u32,
+    /// Size of its record.
+    bytes: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,13 +77,13 @@ pub(crate) enum CompactResult {
 impl Versions {
     /// Creates the history of a key that begins with a put. For restored records, the put's version may be above 1.
     pub(crate) fn with_put(put: KeyVersion) -> Versions {
-        let version = u32::try_from(put.version).ok().and_then(NonZeroU32::new);
-        match version {
-            Some(version) => Versions::One {
+        match age_and_version(put) {
+            Some((age, version)) => Versions::One {
                 main: put.revision.main,
-                create_revision: put.create_revision,
+                age,
                 sub: sub(put.revision),
                 version,
+                bytes: 0,
             },
             None => Versions::Many(Box::new(KeyHistory {
                 entries: vec![Entry::new(put.revision)],
@@ -132,15 +136,16 @@ impl Versions {
         match self {
             Versions::One {
                 main: only,
-                create_revision,
+                age,
                 sub,
                 version,
+                ..
             } => (*only <= main).then(|| KeyVersion {
                 revision: Revision {
                     main: *only,
                     sub: i64::from(*sub),
                 },
-                create_revision: *create_revision,
+                create_revision: only - i64::from(*age),
                 version: i64::from(version.get()),
             }),
             Versions::Many(history) => history.at(main),
@@ -162,6 +167,35 @@ impl Versions {
             };
         }
         history.version_of(history.entries.len() - 1)
+    }
+
+    /// Sets the size of the newest revision's record, if that is a put.
+    pub(crate) fn set_newest_bytes(&mut self, len: usize) {
+        let newest = match self {
+            Versions::One { bytes, .. } => Some(bytes),
+            Versions::Many(history) => history.entries.last_mut().map(|entry| &mut entry.bytes),
+        };
+        if let Some(bytes) = newest {
+            *bytes = u32::try_from(len).unwrap_or(u32::MAX);
+        }
+    }
+
+    /// Returns all revisions in ascending order, each with the size of its record, or `None` for a tombstone.
+    pub(crate) fn revisions(&self) -> impl DoubleEndedIterator<Item = (Revision, Option<u32>)> {
+        let count = match self {
+            Versions::One { .. } => 1,
+            Versions::Many(history) => history.entries.len(),
+        };
+        (0..count).map(|position| match self {
+            Versions::One { bytes, .. } => (self.newest(), Some(*bytes)),
+            Versions::Many(history) => {
+                let entry = history.entries[position];
+                (
+                    entry.revision(),
+                    (!history.is_tombstone(position)).then_some(entry.bytes),
+                )
+            }
+        })
     }
 
     /// Adds a tombstone and returns the deleted version, or `None` if the key does not exist.
@@ -204,7 +238,9 @@ impl Versions {
                     .as_one_put()
                     .filter(|_| compacted != CompactResult::Nothing)
                 {
+                    let bytes = history.entries[0].bytes;
                     *self = Versions::with_put(put);
+                    self.set_newest_bytes(bytes as usize);
                 }
                 compacted
             }
@@ -227,19 +263,20 @@ impl Versions {
     fn history_mut(&mut self) -> &mut KeyHistory {
         if let Versions::One {
             main,
-            create_revision,
+            age,
             sub,
             version,
+            bytes,
         } = *self
         {
             let mut entries = Vec::with_capacity(2);
-            entries.push(Entry { main, sub });
+            entries.push(Entry { main, sub, bytes });
             let first_version = i64::from(version.get());
             *self = Versions::Many(Box::new(KeyHistory {
                 entries,
                 last: Generation {
                     start: 0,
-                    create_revision,
+                    create_revision: main - i64::from(age),
                     first_version,
                 },
                 dead: false,
@@ -258,6 +295,7 @@ impl Entry {
         Entry {
             main: revision.main,
             sub: sub(revision),
+            bytes: 0,
         }
     }
 
@@ -378,8 +416,14 @@ impl KeyHistory {
     fn as_one_put(&self) -> Option<KeyVersion> {
         (self.entries.len() == 1 && !self.dead)
             .then(|| self.version_of(0))
-            .filter(|put| u32::try_from(put.version).is_ok_and(|version| version > 0))
+            .filter(|put| age_and_version(*put).is_some())
     }
+}
+
+/// Returns these fields of `Versions::One`, if they can hold a put.
+fn age_and_version(put: KeyVersion) -> Option<(u32, NonZeroU32)> {
+    let age = u32::try_from(put.revision.main.checked_sub(put.create_revision)?).ok()?;
+    Some((age, NonZeroU32::new(u32::try_from(put.version).ok()?)?))
 }
 
 /// Returns the sub revision as a `u32`.

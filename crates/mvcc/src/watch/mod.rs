@@ -30,6 +30,7 @@ mod history;
 mod hub;
 mod indexed_events;
 mod interval_tree;
+mod lag;
 mod large_delivery;
 mod large_revision;
 mod message;

@@ -1,0 +1,110 @@
+//! Reads for people who look into a store: the sizes of its keys, and the versions of one.
+use bytes::Bytes;
+
+use crate::index::WalkProgress;
+use crate::record::key_parts_len;
+use crate::{Error, KeyRange, Reader};
+
+/// Sizes of the records of one key, in bytes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeySizes {
+    /// Size of its current version; 0 if it is deleted.
+    pub live: i64,
+    /// Size of all its records.
+    pub stored: i64,
+    /// Value that `live` had at the earlier revision.
+    pub live_before: i64,
+    /// Size of the records after that revision.
+    pub written: i64,
+}
+
+/// Main revision of a change, and the record of a put.
+#[doc(hidden)]
+pub type KeyChange = (i64, Option<Bytes>);
+
+impl Reader {
+    /// Visits the keys of a range in order, as they are at the revision `now`, and were at `before`. It reads only the index.
+    #[doc(hidden)]
+    pub fn visit_sizes(
+        &self,
+        range: &KeyRange,
+        before: i64,
+        now: i64,
+        mut visitor: impl FnMut(&[u8], KeySizes),
+    ) {
+        let (shared, mut rest, mut whole_key) = (&self.shared, range.clone(), Vec::new());
+        loop {
+            let index = shared.index.read();
+            let progress =
+                index.visit_versions(&rest, shared.options.index_chunk_keys, |key, versions| {
+                    let mut sizes = KeySizes::default();
+                    for (revision, put) in versions
+                        .revisions()
+                        .take_while(|(revision, _)| revision.main <= now)
+                    {
+                        sizes.live = put.map_or(0, i64::from);
+                        let bytes = put.map_or_else(
+                            || i64::try_from(key_parts_len(key)).unwrap_or(0),
+                            i64::from,
+                        );
+                        sizes.stored += bytes;
+                        match revision.main <= before {
+                            true => sizes.live_before = sizes.live,
+                            false => sizes.written += bytes,
+                        }
+                    }
+                    whole_key.clear();
+                    whole_key.extend_from_slice(key.0);
+                    whole_key.extend_from_slice(key.1);
+                    visitor(&whole_key, sizes);
+                });
+            drop(index);
+            match progress {
+                WalkProgress::Done => return,
+                WalkProgress::After(key) => rest = rest.after(&key),
+            }
+        }
+    }
+
+    /// Returns the changes of a key up to a revision, the newest first, and whether there are more. It stops after `count_max`
+    /// changes, or after two that reach `bytes_max`.
+    ///
+    /// # Errors
+    /// The backend fails.
+    #[doc(hidden)]
+    pub fn changes_of_key(
+        &self,
+        key: Bytes,
+        up_to: i64,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<(Vec<KeyChange>, bool), Error> {
+        let (shared, up_to) = (&self.shared, up_to.min(self.current_revision()));
+        let (_pin, mut found) = (shared.revisions.pin(), Vec::new());
+        shared
+            .index
+            .read()
+            .visit_versions(&KeyRange::single(key), 1, |_, versions| {
+                let newest_first = versions
+                    .revisions()
+                    .rev()
+                    .skip_while(|(revision, _)| revision.main > up_to);
+                found.extend(newest_first.take(count_max.saturating_add(1)));
+            });
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        for (revision, put) in found {
+            if changes.len() == count_max || changes.len() >= 2 && bytes >= bytes_max {
+                return Ok((changes, true));
+            }
+            let record = match put.map(|_| shared.backend.value(revision)).transpose()? {
+                // A compaction that began before the pin has removed it.
+                Some(None) => break,
+                record => record.flatten(),
+            };
+            bytes += record.as_ref().map_or(0, Bytes::len);
+            changes.push((revision.main, record));
+        }
+        Ok((changes, false))
+    }
+}

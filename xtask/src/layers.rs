@@ -33,6 +33,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-proto", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-random", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-go-std", uses: &[], tokio: Tokio::Never },
+    Layer { name: "quorate-kubernetes", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-metrics", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-disk", uses: &["quorate-random"], tokio: Tokio::Never },
     Layer { name: "quorate-http2", uses: &[], tokio: Tokio::Never },
@@ -52,6 +53,8 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-archive",
         uses: &["quorate-random", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-core"],
         tokio: Tokio::Never },
+    Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-core"], tokio: Tokio::Never },
+    Layer { name: "quorate-console", uses: &["quorate-proto", "quorate-kubernetes", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-dns", uses: &[], tokio: Tokio::May },
     Layer { name: "quorate-tls", uses: &["quorate-go-std", "quorate-random", "quorate-dns"], tokio: Tokio::Must },
@@ -67,11 +70,11 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core"],
         tokio: Tokio::Must },
     Layer { name: "quorate-rpc",
-        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2", "quorate-frontend"],
+        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2", "quorate-frontend", "quorate-insight", "quorate-console"],
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket"],
+        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket", "quorate-insight", "quorate-console"],
         tokio: Tokio::May },
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },
@@ -79,10 +82,10 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-frontend"],
         tokio: Tokio::Must },
     Layer { name: "quorate-node",
-        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-transport"],
+        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-transport", "quorate-insight"],
         tokio: Tokio::Must },
     Layer { name: "quorate-server",
-        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc"],
+        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc", "quorate-insight"],
         tokio: Tokio::Must },
 ];
 
@@ -103,7 +106,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("object_store", &["quorate-bucket"]),
     ("memmap2", &["quorate-disk"]),
     ("tonic", &["quorate-client", "quorate-discovery", "quorate-ctl"]),
-    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-frontend", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node"]),
+    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-frontend", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node", "quorate-insight", "quorate-console"]),
 ];
 
 /// A package and the dependencies in its manifest.

@@ -1,139 +1,19 @@
-//! Metrics of a server, from the text format of Prometheus.
+//! Metrics of a server.
 
 use std::time::Duration;
 
 use quorate_client::{Settings, http_get};
+pub(crate) use quorate_insight::Metrics;
 
-/// All samples of one server at one time.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Metrics {
-    samples: Vec<Sample>,
-}
-
-#[derive(Debug, Clone)]
-struct Sample {
-    name: String,
-    /// The labels as they are written, with the closing brace.
-    labels: String,
-    /// The label `le` of a bucket of a histogram.
-    bound: Option<f64>,
-    value: f64,
-}
-
-impl Metrics {
-    /// Reads `/metrics` of an endpoint.
-    pub(crate) async fn fetch(
-        settings: &Settings,
-        endpoint: &str,
-        timeout: Duration,
-    ) -> Result<Metrics, String> {
-        match tokio::time::timeout(timeout, http_get(settings, endpoint, "/metrics")).await {
-            Ok(Ok(text)) => Ok(Metrics::parse(&text)),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("context deadline exceeded".to_owned()),
-        }
-    }
-
-    /// Parses the samples, and skips all other lines.
-    pub(crate) fn parse(text: &str) -> Metrics {
-        let sample = |line: &str| {
-            let (series, value) = line.rsplit_once(' ')?;
-            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-            let bound = labels
-                .split(',')
-                .find_map(|label| label.strip_prefix("le=\"")?.split('"').next()?.parse().ok());
-            Some(Sample {
-                name: name.to_owned(),
-                labels: labels.to_owned(),
-                bound,
-                value: value.parse().ok()?,
-            })
-        };
-        Metrics {
-            samples: text
-                .lines()
-                .filter(|line| !line.starts_with('#'))
-                .filter_map(sample)
-                .collect(),
-        }
-    }
-
-    /// Returns the sum of a metric over all its labels, or `None` if it has no sample.
-    pub(crate) fn value(&self, name: &str) -> Option<f64> {
-        self.named(name)
-            .map(|sample| sample.value)
-            .reduce(|sum, value| sum + value)
-    }
-
-    /// Returns the samples of a metric, each with the values of its labels.
-    pub(crate) fn series(&self, name: &str) -> impl Iterator<Item = (Vec<&str>, f64)> {
-        self.named(name).map(|sample| {
-            (
-                sample.labels.split('"').skip(1).step_by(2).collect(),
-                sample.value,
-            )
-        })
-    }
-
-    /// Returns the growth of a counter since `before`. Returns `None` if either side lacks it, or if it has decreased,
-    /// as after a restart.
-    pub(crate) fn increase(&self, before: &Metrics, name: &str) -> Option<f64> {
-        Some(self.value(name)? - before.value(name)?).filter(|increase| *increase >= 0.0)
-    }
-
-    /// Returns the upper bound of the bucket with the 99th percentile of the observations since `before`, if there are any.
-    pub(crate) fn p99(&self, before: &Metrics, histogram: &str) -> Option<f64> {
-        let name = format!("{histogram}_bucket");
-        let up_to = |bound: f64| self.bucket(&name, bound) - before.bucket(&name, bound);
-        let total = Some(up_to(f64::INFINITY)).filter(|total| *total > 0.0)?;
-        // The first series has all bounds, in ascending order.
-        self.named(&name)
-            .filter_map(|sample| sample.bound)
-            .find(|bound| up_to(*bound) >= 0.99 * total)
-    }
-
-    /// Returns the count of the histogram bucket with the upper bound `bound`, summed over all other labels.
-    fn bucket(&self, name: &str, bound: f64) -> f64 {
-        self.named(name)
-            .filter(|sample| sample.bound == Some(bound))
-            .map(|sample| sample.value)
-            .sum()
-    }
-
-    fn named(&self, name: &str) -> impl Iterator<Item = &Sample> {
-        self.samples
-            .iter()
-            .filter(move |sample| sample.name == name)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn counters_are_summed_over_labels() {
-        let (before, now) = (
-            Metrics::parse("a 1"),
-            Metrics::parse("# a 9\na{t=\"x y\"} 2\na{t=\"z\"} 1e+01\nab 5\nbroken"),
-        );
-        assert_eq!((now.value("a"), now.value("b")), (Some(12.0), None));
-        assert_eq!(
-            (now.increase(&before, "a"), before.increase(&now, "a")),
-            (Some(11.0), None)
-        );
-    }
-
-    #[test]
-    fn percentile_counts_only_new_observations() {
-        let histogram = |[a, b, c]: [u32; 3]| {
-            Metrics::parse(&format!(
-                "h_bucket{{t=\"x\",le=\"0.1\"}} {a}\nh_bucket{{t=\"x\",le=\"1\"}} {b}\nh_bucket{{t=\"x\",le=\"+Inf\"}} {c}"
-            ))
-        };
-        let before = histogram([0, 0, 50]);
-        assert_eq!(histogram([100, 100, 151]).p99(&before, "h"), Some(0.1));
-        assert_eq!(histogram([90, 100, 150]).p99(&before, "h"), Some(1.0));
-        assert_eq!(before.p99(&before, "h"), None);
+/// Reads `/metrics` of an endpoint.
+pub(crate) async fn fetch_metrics(
+    settings: &Settings,
+    endpoint: &str,
+    timeout: Duration,
+) -> Result<Metrics, String> {
+    match tokio::time::timeout(timeout, http_get(settings, endpoint, "/metrics")).await {
+        Ok(Ok(text)) => Ok(Metrics::parse(&text)),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("context deadline exceeded".to_owned()),
     }
 }

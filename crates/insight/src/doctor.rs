@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::humanized;
 use quorate_proto::etcdserverpb as pb;
+use serde::Serialize;
 
-use crate::metrics::Metrics;
+use crate::Metrics;
 
 const DAY_S: f64 = 86_400.0;
 /// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
@@ -33,32 +34,45 @@ const LATENCIES: [(&str, f64, &str, &str); 2] = [
 const OBSERVATIONS_MIN: f64 = 200.0;
 
 /// A member with its responses.
-pub(super) struct Examined {
-    pub(super) member: pb::Member,
-    pub(super) endpoint: String,
-    pub(super) status: Result<pb::StatusResponse, String>,
-    pub(super) metrics: Option<Metrics>,
+pub struct Examined {
+    /// The member.
+    pub member: pb::Member,
+    /// URL at which it was asked.
+    pub endpoint: String,
+    /// Its status, or the reason why it has told none.
+    pub status: Result<pb::StatusResponse, String>,
+    /// Its metrics.
+    pub metrics: Option<Metrics>,
+    /// True if it could not be asked, but has a connection to a member that could.
+    pub is_only_connected: bool,
 }
 
 /// Something that needs a person.
-#[derive(Debug)]
-pub(super) struct Finding {
-    pub(super) check: &'static str,
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    /// Name of the check.
+    pub check: &'static str,
     /// Name and id of the member, or `cluster`.
-    pub(super) member: String,
-    pub(super) problem: String,
-    pub(super) remedy: String,
+    pub member: String,
+    /// Description of the problem.
+    pub problem: String,
+    /// Advice.
+    pub remedy: String,
 }
 
+/// Result of all checks.
 #[derive(Debug, Default)]
-pub(super) struct Report {
-    pub(super) voters: usize,
-    pub(super) healthy_voters: usize,
+pub struct Report {
+    /// Number of voters.
+    pub voters: usize,
+    /// Number of those that follow a leader, and keep up.
+    pub healthy_voters: usize,
     /// Healthy voters without a damaged value.
     intact_voters: usize,
     /// Facts that need no action.
-    pub(super) notes: Vec<String>,
-    pub(super) findings: Vec<Finding>,
+    pub notes: Vec<String>,
+    /// All that needs a person.
+    pub findings: Vec<Finding>,
 }
 
 impl Examined {
@@ -78,7 +92,7 @@ impl Examined {
 
 impl Report {
     /// Runs all checks. `now_s` is the time in seconds since 1970.
-    pub(super) fn of(members: &[Examined], now_s: f64) -> Self {
+    pub fn of(members: &[Examined], now_s: f64) -> Self {
         let mut report = Self::default();
         let statuses = members
             .iter()
@@ -115,9 +129,20 @@ impl Report {
     }
 
     /// Returns the number of voters that may still fail; `None` without a quorum.
-    pub(super) fn tolerated_failures(&self) -> Option<usize> {
+    pub fn tolerated_failures(&self) -> Option<usize> {
         let spare = self.healthy_voters.checked_sub(self.voters / 2 + 1)?;
         Some(spare.min(self.intact_voters.saturating_sub(1)))
+    }
+
+    /// Returns the report for programs.
+    pub fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({
+            "voters": self.voters,
+            "healthy_voters": self.healthy_voters,
+            "tolerated_failures": self.tolerated_failures(),
+            "notes": self.notes,
+            "findings": self.findings,
+        })
     }
 
     fn add(
@@ -139,6 +164,10 @@ impl Report {
     fn check_status(&mut self, examined: &Examined, committed: u64, has_leader: bool) -> bool {
         let (who, id) = (Some(examined), examined.member.id);
         let status = match &examined.status {
+            Err(_) if examined.is_only_connected => {
+                self.notes.push(format!("{} is connected. It is etcd or an earlier release, which `quoratectl doctor` can check.", examined.label()));
+                return true;
+            }
             Err(_) if examined.member.client_ur_ls.is_empty() => {
                 let remedy = format!("start it, or run: quoratectl member remove {id:x}");
                 self.add(
@@ -407,6 +436,7 @@ mod tests {
                 ..pb::StatusResponse::default()
             }),
             metrics: Some(Metrics::parse(metrics)),
+            is_only_connected: false,
         }
     }
 

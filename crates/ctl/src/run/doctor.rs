@@ -1,22 +1,19 @@
 //! The command `doctor`: one report from the status and the metrics of all members. It changes nothing, and works with etcd too.
 
-mod findings;
-
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
 use futures_util::future::join_all;
 use quorate_client::{CallError, RetryPolicy, Settings};
+use quorate_insight::doctor::{Examined, Report};
 use quorate_proto::etcdserverpb as pb;
-use serde_json::json;
 
-use self::findings::{Examined, Report};
 use super::Invocation;
 use super::endpoint::client_for_endpoint;
 use super::invocation::Connected;
 use super::member::member_list;
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::metrics::Metrics;
+use crate::metrics::fetch_metrics;
 use crate::print::Format;
 use crate::terminal::{escape_name_text, print};
 
@@ -39,7 +36,7 @@ pub(super) async fn doctor(invocation: Invocation) -> Outcome {
     let report = Report::of(&members, now_s);
     print(
         match s.printer.format {
-            Format::Json => to_json(&report),
+            Format::Json => format!("{}\n", report.to_json()),
             _ => to_text(&report),
         }
         .as_bytes(),
@@ -52,7 +49,7 @@ pub(super) async fn doctor(invocation: Invocation) -> Outcome {
 }
 
 /// Asks a member at the first of its client URLs, or else of the given endpoints, at which it responds itself.
-async fn examine(s: &Connected, settings: &Settings, member: pb::Member) -> Examined {
+pub(super) async fn examine(s: &Connected, settings: &Settings, member: pb::Member) -> Examined {
     let endpoints = Vec::from_iter(
         member
             .client_ur_ls
@@ -70,6 +67,7 @@ async fn examine(s: &Connected, settings: &Settings, member: pb::Member) -> Exam
         endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
         status: Err("another member responds at its URL".to_owned()),
         metrics: None,
+        is_only_connected: false,
         member,
     };
     for (at, (endpoint, response)) in endpoints.into_iter().zip(responses).enumerate() {
@@ -80,7 +78,7 @@ async fn examine(s: &Connected, settings: &Settings, member: pb::Member) -> Exam
                     .is_some_and(|header| header.member_id == examined.member.id) =>
             {
                 examined.metrics =
-                    Metrics::fetch(settings, &endpoint, s.flags.duration("command-timeout"))
+                    fetch_metrics(settings, &endpoint, s.flags.duration("command-timeout"))
                         .await
                         .ok();
                 (examined.endpoint, examined.status) = (endpoint, Ok(status));
@@ -130,16 +128,4 @@ fn to_text(report: &Report) -> String {
         text += "Nothing needs attention.\n";
     }
     text
-}
-
-fn to_json(report: &Report) -> String {
-    let finding = |f: &findings::Finding| json!({"check": f.check, "member": f.member, "problem": f.problem, "remedy": f.remedy});
-    let json = json!({
-        "voters": report.voters,
-        "healthy_voters": report.healthy_voters,
-        "tolerated_failures": report.tolerated_failures(),
-        "notes": report.notes,
-        "findings": Vec::from_iter(report.findings.iter().map(finding)),
-    });
-    format!("{json}\n")
 }

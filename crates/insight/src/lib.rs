@@ -1,0 +1,27 @@
+//! Statistics of a member, and the queries that `quoratectl` and the console make of them. This crate is not offered.
+//!
+//! | question | module | source of the data |
+//! |---|---|---|
+//! | what fills the database | [`space`] | a walk over the key index, which has the size of each version |
+//! | who causes the load | [`traffic`], [`heat`] | a sample of the calls |
+//! | why a call was slow | [`slow`], [`stalls`] | its waits, and the long steps of the log and the raft loop |
+//! | who changed a key | [`audit`] | each call, on the member that receives it |
+//!
+//! Nothing here is replicated or stored, or reads a clock. [`service`] has the messages, and [`query`] their client side.
+
+pub mod audit;
+pub mod doctor;
+pub mod heat;
+mod member;
+mod metrics;
+pub mod query;
+mod ring;
+pub mod service;
+pub mod slow;
+pub mod space;
+pub mod stalls;
+pub mod text;
+pub mod traffic;
+
+pub use member::Insight;
+pub use metrics::Metrics;

@@ -1,0 +1,328 @@
+//! Queries of a cluster. Those of space and history have a slower or poorer way for etcd.
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_proto::etcdserverpb as pb;
+use serde::Serialize;
+
+use crate::service::{
+    ActivityRequest, Binary, History, HistoryRequest, MemberActivity, PATH, Request, SpaceRequest,
+    Version,
+};
+use crate::slow::SlowCall;
+use crate::space::{Sizes, Space, TreeBuilder};
+use crate::text::{escape, prefix_end, unescape};
+use crate::traffic::Traffic;
+
+/// Size that a page of a scan should have, in bytes, and its most keys.
+const PAGE_BYTES: usize = 2 << 20;
+const PAGE_KEYS_MAX: usize = 5_000;
+/// Pause after each page.
+const PAGE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Error of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Its gRPC code.
+    pub code: i32,
+    /// Its text.
+    pub message: String,
+}
+
+impl Failure {
+    /// Code of a request that makes no sense.
+    pub const INVALID_ARGUMENT: i32 = 3;
+    /// Code of a revision that is compacted, or in the future.
+    pub const OUT_OF_RANGE: i32 = 11;
+    /// Code of an unknown method.
+    pub const UNIMPLEMENTED: i32 = 12;
+
+    /// Creates the failure of a request that makes no sense.
+    pub fn invalid(message: impl std::fmt::Display) -> Self {
+        Self {
+            code: Self::INVALID_ARGUMENT,
+            message: message.to_string(),
+        }
+    }
+
+    /// Creates the failure of a query that etcd cannot answer.
+    #[must_use]
+    pub fn needs_quorate() -> Self {
+        Self {
+            code: Self::UNIMPLEMENTED,
+            message: "this needs a member that runs this release of Quorate".to_owned(),
+        }
+    }
+}
+
+/// A connection to a cluster, with the rights of one user.
+#[expect(async_fn_in_trait, reason = "its futures stay on their thread")]
+pub trait Source {
+    /// Calls the unary method with this path.
+    ///
+    /// # Errors
+    /// Those of the call.
+    async fn call<Q: Message + Clone + 'static, A: Message + Default + 'static>(
+        &self,
+        path: &str,
+        request: Q,
+    ) -> Result<A, Failure>;
+
+    /// Waits.
+    async fn pause(&self, time: Duration);
+
+    /// Returns the time in milliseconds since 1970.
+    fn unix_time_ms(&self) -> u64;
+}
+
+/// Calls a method of `quorate.Insight`. Returns `None` if the cluster does not have it.
+///
+/// # Errors
+/// Those of the call.
+pub async fn ask<R: Request>(
+    source: &impl Source,
+    request: &R,
+) -> Result<Option<R::Response>, Failure> {
+    let request = serde_json::to_string(request).map_err(Failure::invalid)?;
+    match source
+        .call::<_, String>(&format!("{PATH}{}", R::METHOD), request)
+        .await
+    {
+        Ok(json) => serde_json::from_str(&json)
+            .map(Some)
+            .map_err(Failure::invalid),
+        Err(failure) if failure.code == Failure::UNIMPLEMENTED => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Reads a range.
+///
+/// # Errors
+/// Those of the call.
+pub async fn range(
+    source: &impl Source,
+    request: pb::RangeRequest,
+) -> Result<pb::RangeResponse, Failure> {
+    source.call("/etcdserverpb.KV/Range", request).await
+}
+
+/// Returns the request for all keys with a prefix.
+#[must_use]
+pub fn prefix_request(prefix: &[u8]) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: Bytes::copy_from_slice(if prefix.is_empty() { &[0] } else { prefix }),
+        range_end: prefix_end(prefix).into(),
+        ..pb::RangeRequest::default()
+    }
+}
+
+/// Returns the sizes below a prefix.
+///
+/// # Errors
+/// Those of the calls.
+pub async fn space(source: &impl Source, prefix: &[u8]) -> Result<Space, Failure> {
+    match ask(
+        source,
+        &SpaceRequest {
+            prefix: escape(prefix),
+        },
+    )
+    .await?
+    {
+        Some(space) => Ok(space),
+        None => scan_space(source, prefix).await,
+    }
+}
+
+/// Reads all keys with a prefix in pages, with pauses. It goes on at a newer revision after a compaction.
+///
+/// # Errors
+/// Those of the calls.
+pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Failure> {
+    let mut tree = TreeBuilder::new(prefix);
+    let mut request = pb::RangeRequest {
+        limit: 16,
+        serializable: true,
+        ..prefix_request(prefix)
+    };
+    loop {
+        let page = match range(source, request.clone()).await {
+            Err(failure) if failure.code == Failure::OUT_OF_RANGE && request.revision != 0 => {
+                request.revision = 0;
+                continue;
+            }
+            page => page?,
+        };
+        if request.revision == 0 {
+            request.revision = page.header.unwrap_or_default().revision;
+        }
+        for kv in &page.kvs {
+            let live_bytes = i64::try_from(kv.encoded_len()).unwrap_or(0);
+            tree.add(
+                &kv.key,
+                Sizes {
+                    keys: 1,
+                    live_bytes,
+                    ..Sizes::default()
+                },
+            );
+        }
+        let Some(last) = page.kvs.last().filter(|_| page.more) else {
+            break;
+        };
+        request.key = [&last.key[..], &[0]].concat().into();
+        let fitting = (page.kvs.len() * PAGE_BYTES / page.encoded_len()).clamp(1, PAGE_KEYS_MAX);
+        request.limit = i64::try_from(fitting).unwrap_or(1).min(4 * request.limit);
+        source.pause(PAGE_PAUSE).await;
+    }
+    // Only root may ask for it.
+    let status = source
+        .call("/etcdserverpb.Maintenance/Status", pb::StatusRequest {})
+        .await;
+    let status: pb::StatusResponse = status.unwrap_or_default();
+    Ok(Space {
+        root: tree.finish(),
+        revision: request.revision,
+        file_bytes: status.db_size,
+        free_bytes: status.db_size.saturating_sub(status.db_size_in_use),
+        ..Space::default()
+    })
+}
+
+/// Returns up to `limit` versions of a key below the revision `before`, or the newest ones for 0.
+///
+/// # Errors
+/// Those of the calls.
+pub async fn history(
+    source: &impl Source,
+    key: &[u8],
+    before: i64,
+    limit: usize,
+) -> Result<History, Failure> {
+    let request = HistoryRequest {
+        key: escape(key),
+        before,
+        limit,
+    };
+    match ask(source, &request).await? {
+        Some(history) => Ok(history),
+        None => history_by_ranges(source, &request).await,
+    }
+}
+
+async fn history_by_ranges(
+    source: &impl Source,
+    request: &HistoryRequest,
+) -> Result<History, Failure> {
+    let (mut history, mut before) = (History::default(), request.before);
+    while history.versions.len() < request.limit {
+        let (key, revision) = (unescape(&request.key).into(), (before - 1).max(0));
+        let kv = match range(
+            source,
+            pb::RangeRequest {
+                key,
+                revision,
+                ..pb::RangeRequest::default()
+            },
+        )
+        .await
+        {
+            Err(failure) if failure.code == Failure::OUT_OF_RANGE => None,
+            response => response?.kvs.pop(),
+        };
+        history.has_more = kv.as_ref().is_some_and(|kv| kv.version > 1);
+        let Some(kv) = kv else {
+            break;
+        };
+        before = kv.mod_revision;
+        let value = Binary(kv.value.into());
+        history.versions.push(Version {
+            revision: before,
+            unix_ms: None,
+            version: kv.version,
+            lease: kv.lease,
+            value,
+        });
+        if !history.has_more {
+            break;
+        }
+    }
+    Ok(history)
+}
+
+/// A result of all members.
+#[derive(Debug, Default, Serialize)]
+pub struct OfCluster<T> {
+    /// The result.
+    #[serde(flatten)]
+    pub result: T,
+    /// Members that are not in it, each with the reason.
+    pub missing: Vec<String>,
+}
+
+/// Asks all members, and adds up what they tell.
+///
+/// # Errors
+/// Those of the call, or no member has the service.
+pub async fn gather<T: Default>(
+    source: &impl Source,
+    request: ActivityRequest,
+    mut add: impl FnMut(&mut T, MemberActivity),
+) -> Result<OfCluster<T>, Failure> {
+    let mut all = OfCluster::default();
+    for member in ask(source, &request)
+        .await?
+        .ok_or_else(Failure::needs_quorate)?
+    {
+        match &member.error {
+            Some(error) if member.name.is_empty() => {
+                all.missing.push(format!("{:x}: {error}", member.id))
+            }
+            Some(error) => all
+                .missing
+                .push(format!("{}: {error}", escape(member.name.as_bytes()))),
+            None => add(&mut all.result, member),
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the traffic of the cluster.
+///
+/// # Errors
+/// See [`gather`].
+pub async fn traffic(source: &impl Source) -> Result<OfCluster<Traffic>, Failure> {
+    gather(
+        source,
+        ActivityRequest::Traffic,
+        |all: &mut Traffic, member| all.add(member.traffic),
+    )
+    .await
+}
+
+/// Slow calls of a cluster.
+#[derive(Debug, Default, Serialize)]
+pub struct SlowList {
+    /// The calls, the slowest first.
+    pub calls: Vec<SlowCall>,
+}
+
+/// Returns the slowest calls of the cluster.
+///
+/// # Errors
+/// See [`gather`].
+pub async fn slow_calls(source: &impl Source) -> Result<OfCluster<SlowList>, Failure> {
+    let add = |all: &mut SlowList, member: MemberActivity| {
+        let name = escape(member.name.as_bytes());
+        all.calls
+            .extend(member.slow_calls.into_iter().map(|call| SlowCall {
+                member: name.clone(),
+                ..call
+            }));
+        all.calls
+            .sort_by_key(|call| std::cmp::Reverse(call.took_us));
+    };
+    gather(source, ActivityRequest::Slow, add).await
+}

@@ -1,0 +1,184 @@
+//! Messages of the gRPC service `quorate.Insight`. Each travels as JSON in a `google.protobuf.StringValue`. Members send each other
+//! an [`ActivityRequest`] and a [`MemberActivity`] as JSON too. Keys are [escaped](crate::text::escape).
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::heat::{Column, Span};
+use crate::slow::SlowCall;
+use crate::space::Space;
+use crate::traffic::Traffic;
+
+/// Path of the service. The name of the method follows.
+pub const PATH: &str = "/quorate.Insight/";
+/// Topic of the requests between members.
+pub const ACTIVITY_TOPIC: &str = "activity";
+
+/// Request of a method.
+pub trait Request: Serialize + DeserializeOwned {
+    /// Name of the method.
+    const METHOD: &str;
+    /// Its response.
+    type Response: Serialize + DeserializeOwned;
+}
+
+/// Asks for the sizes below a prefix.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SpaceRequest {
+    /// The prefix.
+    pub prefix: String,
+}
+
+impl Request for SpaceRequest {
+    const METHOD: &str = "Space";
+    type Response = Space;
+}
+
+/// Asks all members for some of their statistics.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ActivityRequest {
+    /// The heaviest keys and clients.
+    #[default]
+    Traffic,
+    /// The heat map.
+    Heat(Span),
+    /// The slowest calls.
+    Slow,
+    /// Status and metrics.
+    Health,
+}
+
+impl Request for ActivityRequest {
+    const METHOD: &str = "Activity";
+    type Response = Vec<MemberActivity>;
+}
+
+/// Statistics of one member, as far as they were asked for.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberActivity {
+    /// Its id.
+    pub id: u64,
+    /// Its name.
+    pub name: String,
+    /// Reason why it has told nothing.
+    pub error: Option<String>,
+    /// True if it is connected, but is etcd or an earlier release.
+    pub is_foreign: bool,
+    /// Its traffic.
+    pub traffic: Traffic,
+    /// Its heat map.
+    pub heat: Vec<Column>,
+    /// Its slowest calls.
+    pub slow_calls: Vec<SlowCall>,
+    /// Its encoded `StatusResponse`.
+    pub status: Binary,
+    /// Its metrics in the text format.
+    pub metrics: String,
+}
+
+/// Asks for the versions of a key, the newest first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HistoryRequest {
+    /// The key.
+    pub key: String,
+    /// Revision below which versions are wanted; 0 for all.
+    pub before: i64,
+    /// Most versions. The member may send fewer.
+    pub limit: usize,
+}
+
+impl Request for HistoryRequest {
+    const METHOD: &str = "History";
+    type Response = History;
+}
+
+/// Versions of a key.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// The versions, the newest first.
+    pub versions: Vec<Version>,
+    /// True if there are older ones.
+    pub has_more: bool,
+    /// Revision before which history is compacted; 0 if that is unknown, or there was no compaction.
+    pub compact_revision: i64,
+    /// False if it is from ranges, which see neither deletions nor what came before them.
+    pub has_deletions: bool,
+}
+
+/// A put or a deletion.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Version {
+    /// Its revision.
+    pub revision: i64,
+    /// Approximate time in milliseconds since 1970, unless it is from before the member's start.
+    pub unix_ms: Option<u64>,
+    /// Number of the version since the key was created; 0 for a deletion.
+    pub version: i64,
+    /// Its lease, or 0.
+    pub lease: i64,
+    /// Its value.
+    pub value: Binary,
+}
+
+/// Asks what the continuous backup can restore.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct BackupsRequest {}
+
+impl Request for BackupsRequest {
+    const METHOD: &str = "Backups";
+    type Response = Option<Backups>;
+}
+
+/// The archive of a member with `--backup-url`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backups {
+    /// Its URL.
+    pub url: String,
+    /// Size of all its objects.
+    pub bytes: u64,
+    /// Ranges that can be restored.
+    pub ranges: Vec<Restorable>,
+    /// Objects that are missing.
+    pub problems: Vec<String>,
+}
+
+/// Revisions without a gap.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Restorable {
+    /// Id of the cluster, in hexadecimal.
+    pub cluster_id: String,
+    /// Name of the timeline.
+    pub timeline: String,
+    /// First and last revision.
+    pub revisions: (i64, i64),
+    /// Their times in milliseconds since 1970.
+    pub unix_ms: (u64, u64),
+}
+
+/// Bytes, which JSON has in Base64.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct Binary(pub Vec<u8>);
+
+impl From<Binary> for String {
+    fn from(bytes: Binary) -> Self {
+        STANDARD.encode(bytes.0)
+    }
+}
+
+impl TryFrom<String> for Binary {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        STANDARD.decode(text).map(Self)
+    }
+}

@@ -1,0 +1,139 @@
+//! Keys and ranges as text.
+use std::fmt::Write as _;
+
+/// Returns true for the bytes that end a segment of a key.
+#[must_use]
+pub fn is_separator(byte: u8) -> bool {
+    matches!(byte, b'/' | b':')
+}
+
+/// Returns a key as text without loss: a backslash is doubled, and each byte of a control character or of invalid UTF-8 is `\xNN`.
+#[must_use]
+pub fn escape(key: &[u8]) -> String {
+    fn push_hex(text: &mut String, bytes: &[u8]) {
+        for byte in bytes {
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    let mut text = String::with_capacity(key.len());
+    for chunk in key.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '\\' => text.push_str("\\\\"),
+                c if c.is_control() => push_hex(&mut text, c.encode_utf8(&mut [0; 4]).as_bytes()),
+                c => text.push(c),
+            }
+        }
+        push_hex(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// Does the same with at most `bytes_max` of a key, and marks a cut with `…`.
+#[must_use]
+pub fn escape_start(key: &[u8], bytes_max: usize) -> String {
+    match key.get(..bytes_max).filter(|start| start.len() < key.len()) {
+        Some(start) => escape(start) + "…",
+        None => escape(key),
+    }
+}
+
+/// Reverses [`escape`]. Any other backslash stands for itself.
+#[must_use]
+pub fn unescape(text: &str) -> Vec<u8> {
+    let (mut key, mut rest) = (Vec::new(), text);
+    while let Some((before, after)) = rest.split_once('\\') {
+        key.extend(before.bytes());
+        let digits = after.strip_prefix('x').and_then(|digits| digits.get(..2));
+        let (byte, len) = match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => (byte, 3),
+            None => (b'\\', usize::from(after.starts_with('\\'))),
+        };
+        key.push(byte);
+        rest = &after[len..];
+    }
+    key.extend(rest.bytes());
+    key
+}
+
+/// Returns the end of the range with all keys that have a prefix, as a request has it.
+#[must_use]
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    match prefix.iter().rposition(|byte| *byte < 0xff) {
+        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+        None => vec![0],
+    }
+}
+
+/// Returns the longest prefix that all keys in the range of a request have.
+#[must_use]
+pub fn common_prefix<'a>(key: &'a [u8], end: &[u8]) -> &'a [u8] {
+    let same = key.iter().zip(end).take_while(|(a, b)| a == b).count();
+    let longer = key.get(..=same).filter(|longer| prefix_end(longer) == end);
+    match end {
+        [] => key,
+        [0] => &[],
+        _ => longer.unwrap_or(&key[..same]),
+    }
+}
+
+/// Describes the range of a request in at most about twice `bytes_max`: `KEY`, `PREFIX*` or `FROM .. TO`.
+#[must_use]
+pub fn range_text(key: &[u8], end: &[u8], bytes_max: usize) -> String {
+    let (prefix, text) = (common_prefix(key, end), |key| escape_start(key, bytes_max));
+    match (key, end) {
+        (_, []) => text(key),
+        ([] | [0], [0]) => "*".to_owned(),
+        (_, [0]) => format!("{} ..", text(key)),
+        _ if prefix == key && prefix_end(key) == end => format!("{}*", text(key)),
+        _ => format!("{} .. {}", text(key), text(end)),
+    }
+}
+
+/// Returns a key as one word of a shell.
+#[must_use]
+pub fn shell_word(key: &[u8]) -> String {
+    let text = escape(key);
+    match text.contains(['\\', '\'']) {
+        true => format!("$'{}'", text.replace('\'', "\\'")),
+        false => format!("'{text}'"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_key_comes_back_from_its_text() {
+        for key in [
+            &b"/a/\xff\x00"[..],
+            b"\\x41\\",
+            "größe\u{9b}\n".as_bytes(),
+            b"",
+        ] {
+            assert!(!escape(key).contains(char::is_control));
+            assert_eq!(unescape(&escape(key)), key);
+        }
+        assert_eq!(unescape("a\\b\\xé"), "a\\b\\xé".as_bytes());
+        assert_eq!(shell_word(b"it's\n"), "$'it\\'s\\x0a'");
+    }
+
+    #[test]
+    fn ranges_are_described_and_covered_by_their_common_prefix() {
+        for (key, end, text, prefix) in [
+            ("/a", "", "/a", "/a"),
+            ("/a/", "/a0", "/a/*", "/a/"),
+            ("/a/k", "/a0", "/a/k .. /a0", "/a/"),
+            ("/ab", "/ax", "/ab .. /ax", "/a"),
+            ("\0", "\0", "*", ""),
+            ("/a", "\0", "/a ..", ""),
+        ] {
+            let (key, end) = (key.as_bytes(), end.as_bytes());
+            assert_eq!(
+                (&*range_text(key, end, 9), common_prefix(key, end)),
+                (text, prefix.as_bytes())
+            );
+        }
+    }
+}

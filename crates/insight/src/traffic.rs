@@ -1,0 +1,469 @@
+//! The keys and clients with the most traffic, from a sample of the calls.
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use quorate_random::SplitMix64;
+use serde::{Deserialize, Serialize};
+
+use crate::heat::{Column, HeatLog, Span, group_of};
+use crate::ring::Ring;
+use crate::text::{escape_start, range_text};
+
+/// Number of the items that stay for each measure when a table is full, and of those in a report.
+const KEPT_MAX: usize = 64;
+/// Number of items from which a table is full.
+const ITEMS_MAX: usize = 768;
+/// Longest key or name that is told apart, in bytes.
+const NAME_BYTES_MAX: usize = 160;
+
+/// Amounts of traffic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    /// Operations that change nothing.
+    pub reads: f64,
+    /// Operations that may change something.
+    pub writes: f64,
+    /// Bytes of requests, responses and events.
+    pub bytes: f64,
+    /// Keys that were read or deleted.
+    pub scanned: f64,
+    /// Events that were sent to watchers.
+    pub events: f64,
+}
+
+impl Counts {
+    /// Returns reads and writes together.
+    #[must_use]
+    pub fn operations(&self) -> f64 {
+        self.reads + self.writes
+    }
+
+    /// Returns the measures by which items are ranked: operations, bytes, scanned keys and events.
+    #[must_use]
+    pub fn measures(&self) -> [f64; 4] {
+        [self.operations(), self.bytes, self.scanned, self.events]
+    }
+
+    /// Adds a multiple of other counts.
+    pub fn add(&mut self, other: &Self, factor: f64) {
+        self.reads += factor * other.reads;
+        self.writes += factor * other.writes;
+        self.bytes += factor * other.bytes;
+        self.scanned += factor * other.scanned;
+        self.events += factor * other.events;
+    }
+}
+
+/// Origin of calls.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Client {
+    /// Its user, or else the common name of its certificate; empty if it has neither.
+    pub user: String,
+    /// Its address.
+    pub address: String,
+    /// Its `user-agent`.
+    pub library: String,
+}
+
+/// Returns the address of a client; `unix` for one on a Unix socket.
+#[must_use]
+pub fn address_text(remote: SocketAddr) -> String {
+    match remote.ip().is_unspecified() {
+        true => "unix".to_owned(),
+        false => SocketAddr::new(remote.ip().to_canonical(), remote.port()).to_string(),
+    }
+}
+
+impl Client {
+    /// Creates the client of a connection.
+    #[must_use]
+    pub fn new(user: &str, remote: SocketAddr, library: &str) -> Self {
+        let name = |name: &str| escape_start(name.as_bytes(), NAME_BYTES_MAX / 2);
+        Self {
+            user: name(user),
+            address: address_text(remote),
+            library: name(library),
+        }
+    }
+
+    fn without_port(&self) -> Self {
+        let host = self
+            .address
+            .rsplit_once(':')
+            .map_or(&*self.address, |(host, _)| host);
+        Self {
+            address: host.to_owned(),
+            ..self.clone()
+        }
+    }
+}
+
+/// An item with its counts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Row<T> {
+    /// The key, range, prefix or client.
+    pub item: T,
+    /// Its traffic.
+    #[serde(flatten)]
+    pub counts: Counts,
+}
+
+/// A watcher that has not been sent all events.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LaggingWatcher {
+    /// Its client.
+    pub client: Client,
+    /// Its range.
+    pub keys: String,
+    /// Number of revisions by which it is behind.
+    pub revisions: i64,
+}
+
+/// Traffic of the last seconds, per second.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traffic {
+    /// All of it.
+    pub total: Counts,
+    /// The heaviest keys and ranges.
+    pub keys: Vec<Row<String>>,
+    /// The heaviest prefixes of two segments.
+    pub prefixes: Vec<Row<String>>,
+    /// The heaviest clients, without their ports.
+    pub clients: Vec<Row<Client>>,
+    /// The heaviest connections.
+    pub connections: Vec<Row<Client>>,
+    /// The watchers that are furthest behind.
+    pub lagging_watchers: Vec<LaggingWatcher>,
+    /// Operations per second that a row may lack, because small items were dropped.
+    pub error: f64,
+    /// True if not each call was counted.
+    pub is_sampled: bool,
+}
+
+impl Traffic {
+    /// Adds the traffic of another member. The rows are then sorted by operations.
+    pub fn add(&mut self, other: Self) {
+        self.total.add(&other.total, 1.0);
+        add_rows(&mut self.keys, other.keys);
+        add_rows(&mut self.prefixes, other.prefixes);
+        add_rows(&mut self.clients, other.clients);
+        add_rows(&mut self.connections, other.connections);
+        self.lagging_watchers.extend(other.lagging_watchers);
+        self.lagging_watchers
+            .sort_by_key(|watcher| -watcher.revisions);
+        self.error += other.error;
+        self.is_sampled |= other.is_sampled;
+    }
+}
+
+fn add_rows<T: Ord + Clone>(rows: &mut Vec<Row<T>>, others: Vec<Row<T>>) {
+    let mut table = Table::default();
+    for row in rows.drain(..).chain(others) {
+        table
+            .items
+            .entry(row.item)
+            .or_default()
+            .add(&row.counts, 1.0);
+    }
+    table.prune();
+    rows.extend(
+        table
+            .items
+            .into_iter()
+            .map(|(item, counts)| Row { item, counts }),
+    );
+    rows.sort_by(|a, b| b.counts.operations().total_cmp(&a.counts.operations()));
+}
+
+/// Counts of a bounded number of items.
+#[derive(Debug)]
+struct Table<T> {
+    items: BTreeMap<T, Counts>,
+    /// Sum of the most operations that an item had when it was dropped.
+    error: f64,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self {
+            items: BTreeMap::new(),
+            error: 0.0,
+        }
+    }
+}
+
+impl<T: Ord + Clone> Table<T> {
+    fn add(&mut self, item: T, counts: &Counts, factor: f64) {
+        if self.items.len() >= ITEMS_MAX {
+            self.prune();
+        }
+        self.items.entry(item).or_default().add(counts, factor);
+    }
+
+    /// Keeps the heaviest items by each measure.
+    fn prune(&mut self) {
+        let measures = Vec::from_iter(self.items.values().map(Counts::measures));
+        let mut is_kept = vec![false; measures.len()];
+        for measure in 0..4 {
+            let mut order =
+                Vec::from_iter((0..measures.len()).filter(|at| measures[*at][measure] > 0.0));
+            if order.len() > KEPT_MAX {
+                order.select_nth_unstable_by(KEPT_MAX, |a, b| {
+                    measures[*b][measure].total_cmp(&measures[*a][measure])
+                });
+            }
+            order
+                .iter()
+                .take(KEPT_MAX)
+                .for_each(|at| is_kept[*at] = true);
+        }
+        let dropped = measures
+            .iter()
+            .zip(&is_kept)
+            .filter(|(_, is_kept)| !**is_kept);
+        self.error += dropped.map(|(measures, _)| measures[0]).fold(0.0, f64::max);
+        let mut is_kept = is_kept.into_iter();
+        self.items.retain(|_, _| is_kept.next() == Some(true));
+    }
+
+    fn rows(&self, factor: f64) -> Vec<Row<T>> {
+        let row = |(item, counts): (&T, _)| {
+            let mut row = Row {
+                item: item.clone(),
+                counts: Counts::default(),
+            };
+            row.counts.add(counts, factor);
+            row
+        };
+        self.items.iter().map(row).collect()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Window {
+    total: Counts,
+    keys: Table<String>,
+    prefixes: Table<String>,
+    clients: Table<Client>,
+    connections: Table<Client>,
+    is_sampled: bool,
+}
+
+type Windows = Ring<Window, 5_000, 3>;
+
+/// Traffic of one member.
+#[derive(Debug)]
+pub struct TrafficLog {
+    started_ms: u64,
+    windows: Windows,
+    heat: HeatLog,
+    /// Watchers that lag, by connection thread.
+    lagging: BTreeMap<usize, Vec<LaggingWatcher>>,
+}
+
+impl TrafficLog {
+    pub(crate) fn new(started_ms: u64) -> Self {
+        Self {
+            started_ms,
+            windows: Ring::default(),
+            heat: HeatLog::default(),
+            lagging: BTreeMap::new(),
+        }
+    }
+
+    /// Adds a call that stands for `weight` of them. Its ranges, each with key and end, get equal shares.
+    pub fn record(
+        &mut self,
+        now_ms: u64,
+        client: Client,
+        ranges: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)],
+        counts: &Counts,
+        weight: u32,
+    ) {
+        let (window, weight) = (self.windows.at(now_ms), f64::from(weight));
+        window.is_sampled |= weight > 1.0;
+        window.total.add(counts, weight);
+        window.clients.add(client.without_port(), counts, weight);
+        window.connections.add(client, counts, weight);
+        let share = weight / f64::from(u32::try_from(ranges.len()).unwrap_or(u32::MAX));
+        for (key, end) in ranges {
+            let (key, end) = (key.as_ref(), end.as_ref());
+            let prefix = group_of(key, end);
+            window
+                .keys
+                .add(range_text(key, end, NAME_BYTES_MAX), counts, share);
+            self.heat.record(now_ms, &prefix, counts, share);
+            window.prefixes.add(prefix, counts, share);
+        }
+    }
+
+    /// Replaces the lagging watchers of a connection thread.
+    pub fn set_lagging(&mut self, thread: usize, watchers: Vec<LaggingWatcher>) {
+        self.lagging.insert(thread, watchers);
+    }
+
+    /// Returns the traffic of the last 10 to 15 seconds.
+    #[must_use]
+    pub fn report(&self, now_ms: u64) -> Traffic {
+        let since_ms = Windows::oldest_ms(now_ms).max(self.started_ms.min(now_ms));
+        let factor = 1.0 / Duration::from_millis((now_ms - since_ms).max(1_000)).as_secs_f64();
+        let mut traffic = Traffic {
+            lagging_watchers: self.lagging.values().flatten().cloned().collect(),
+            ..Traffic::default()
+        };
+        for (_, window) in self.windows.recent(now_ms) {
+            traffic.total.add(&window.total, factor);
+            traffic.add(Traffic {
+                keys: window.keys.rows(factor),
+                prefixes: window.prefixes.rows(factor),
+                clients: window.clients.rows(factor),
+                connections: window.connections.rows(factor),
+                error: factor * window.keys.error.max(window.connections.error),
+                is_sampled: window.is_sampled,
+                ..Traffic::default()
+            });
+        }
+        traffic
+    }
+
+    /// Returns the columns of the heat map.
+    #[must_use]
+    pub fn heat(&self, now_ms: u64, span: Span) -> Vec<Column> {
+        self.heat.columns(now_ms, span)
+    }
+}
+
+/// Chooses the calls of one thread that are recorded: all as long as they are few, and then a random sample.
+#[derive(Debug)]
+pub struct Sampler {
+    random: SplitMix64,
+    weight: u32,
+    /// Calls since `since`.
+    calls: u32,
+    since: Instant,
+}
+
+impl Sampler {
+    /// Number of samples that are wanted in a period.
+    const SAMPLES: u32 = 50;
+    const PERIOD: Duration = Duration::from_millis(100);
+
+    /// Creates a sampler.
+    #[must_use]
+    pub fn new(seed: u64, now: Instant) -> Self {
+        Self {
+            random: SplitMix64::new(seed),
+            weight: 1,
+            calls: 0,
+            since: now,
+        }
+    }
+
+    /// Returns the number of calls for which this one stands, or `None` if it is not recorded.
+    pub fn weigh(&mut self, now: Instant) -> Option<u32> {
+        self.calls += 1;
+        let elapsed = now.saturating_duration_since(self.since);
+        if elapsed >= Self::PERIOD || self.calls / 2 >= Self::SAMPLES * self.weight {
+            let wanted = u128::from(Self::SAMPLES) * elapsed.as_micros().max(1_000);
+            let weight = (u128::from(self.calls) * Self::PERIOD.as_micros()).div_ceil(wanted);
+            self.weight = u32::try_from(weight).unwrap_or(u32::MAX).clamp(1, 10_000);
+            (self.calls, self.since) = (0, now);
+        }
+        self.random
+            .one_in(self.weight.into())
+            .then_some(self.weight)
+    }
+}
+
+#[cfg(test)]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "there is no other way to an `Instant`"
+)]
+mod tests {
+    use super::*;
+
+    const READ: Counts = Counts {
+        reads: 1.0,
+        writes: 0.0,
+        bytes: 10.0,
+        scanned: 1.0,
+        events: 0.0,
+    };
+
+    #[test]
+    fn one_percent_of_a_flood_is_among_the_first_twenty() {
+        let (begun, mut random) = (Instant::now(), SplitMix64::new(1));
+        let (mut log, mut sampler, mut samples) = (TrafficLog::new(0), Sampler::new(2, begun), 0);
+        for us in (0..10_000_000).step_by(20) {
+            let number = if random.one_in(100) {
+                0
+            } else {
+                1 + random.below(60_000)
+            };
+            if let Some(weight) = sampler.weigh(begun + Duration::from_micros(us)) {
+                let client = Client::new(&number.to_string(), ([10, 0, 0, 1], 7).into(), "");
+                log.record(
+                    us / 1_000,
+                    client,
+                    &[(format!("/a/b/{number}"), "")],
+                    &READ,
+                    weight,
+                );
+                samples += 1;
+            }
+        }
+        let traffic = log.report(10_000);
+        assert_eq!(
+            (&*traffic.keys[0].item, &*traffic.clients[0].item.user),
+            ("/a/b/0", "0")
+        );
+        assert_eq!(
+            (
+                &*traffic.prefixes[0].item,
+                &*traffic.clients[0].item.address
+            ),
+            ("/a/b/", "10.0.0.1")
+        );
+        assert!(
+            (47_000.0..53_000.0).contains(&traffic.total.reads),
+            "{traffic:?}"
+        );
+        assert!(samples < 6_000 && traffic.is_sampled && traffic.keys.len() <= 4 * KEPT_MAX);
+        assert!(log.report(30_000).keys.is_empty());
+    }
+
+    #[test]
+    fn few_calls_are_all_counted_and_a_rare_large_one_stays() {
+        let (begun, mut log) = (Instant::now(), TrafficLog::new(0));
+        let mut sampler = Sampler::new(2, begun);
+        log.record(
+            0,
+            Client::default(),
+            &[("/big/", "/big0")],
+            &Counts { bytes: 1e6, ..READ },
+            1,
+        );
+        for ms in (0..10_000).step_by(5) {
+            assert_eq!(sampler.weigh(begun + Duration::from_millis(ms)), Some(1));
+            log.record(
+                ms,
+                Client::default(),
+                &[((ms / 10).to_string(), "")],
+                &READ,
+                1,
+            );
+        }
+        assert!(
+            log.report(10_000)
+                .keys
+                .iter()
+                .any(|row| row.item == "/big/*")
+        );
+    }
+}

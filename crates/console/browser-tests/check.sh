@@ -7,7 +7,8 @@ readonly BYTES_MAX=400000
 fail() { echo "console: $1" >&2; exit 1; }
 
 biome lint --error-on-warnings .
-tsc --project .
+# conda-forge's wrapper finds its files by this variable.
+CONDA_PREFIX=$(dirname "$(command -v tsc)")/.. tsc --project .
 
 (cd assets/vendor && grep -E '^[0-9a-f]{64}  ' README.md | sha256sum --check --quiet) || fail "a vendored file has changed"
 

@@ -1,0 +1,201 @@
+//! Rules for requests and responses, which keep other pages out. No response has a CORS field or a cookie.
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HOST, HeaderValue, LOCATION, ORIGIN};
+use http::request::Parts;
+use http::{Method, Response, StatusCode};
+
+use crate::assets;
+
+/// Path of the console.
+pub const PATH: &str = "/console/";
+/// Largest body of a request, in bytes.
+pub const BODY_BYTES_MAX: usize = 4 << 20;
+pub(crate) const JSON: &str = "application/json";
+
+const FIELDS: [(&str, &str); 7] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+    ("referrer-policy", "no-referrer"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// The hosts under which the console may be reached without TLS, apart from IP addresses and `localhost`. The owner of any other
+/// name could let it resolve to this server, and a page of his would then have the same origin.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// Their names.
+    pub hosts: Vec<String>,
+}
+
+/// Kind of a request.
+#[derive(Debug)]
+pub enum Route<'a> {
+    /// It has this response.
+    Done(Response<Bytes>),
+    /// It calls the API by this name.
+    Api(&'a str),
+}
+
+impl Access {
+    /// Returns true if a path belongs to the console.
+    #[must_use]
+    pub fn serves(path: &str) -> bool {
+        path.starts_with(PATH) || path == PATH.trim_end_matches('/')
+    }
+
+    /// Checks a request, and responds to any other than a call of the API.
+    #[must_use]
+    pub fn route<'a>(&self, head: &'a Parts, is_tls: bool) -> Route<'a> {
+        let field = |name: &str| {
+            head.headers
+                .get(name)
+                .map(|value| value.to_str().unwrap_or("?"))
+        };
+        let authority = field(HOST.as_str())
+            .or(head.uri.authority().map(|a| a.as_str()))
+            .unwrap_or("");
+        let refusal = |status, text| Route::Done(error_response(status, text));
+        if !is_tls && !self.allows(authority) {
+            return refusal(
+                StatusCode::MISDIRECTED_REQUEST,
+                "the console is not served under this host name; use an IP address, or a name in --host-whitelist",
+            );
+        }
+        let Some(name) = head.uri.path().strip_prefix(PATH) else {
+            let mut redirect = response(StatusCode::FOUND, "text/plain", Bytes::new());
+            redirect
+                .headers_mut()
+                .insert(LOCATION, HeaderValue::from_static("console/"));
+            return Route::Done(redirect);
+        };
+        let Some(call) = name.strip_prefix("api/") else {
+            return match assets::find(if name.is_empty() { "index.html" } else { name }) {
+                Some((kind, bytes)) if matches!(head.method, Method::GET | Method::HEAD) => {
+                    Route::Done(response(StatusCode::OK, kind, Bytes::from_static(bytes)))
+                }
+                _ => refusal(StatusCode::NOT_FOUND, "not found"),
+            };
+        };
+        // Source: Go 1.26 net/http/csrf.go. A browser sends a client certificate by itself, so a token alone would not do.
+        let is_own = match (field("sec-fetch-site"), field(ORIGIN.as_str())) {
+            (Some(site), _) => matches!(site, "same-origin" | "none"),
+            (None, Some(origin)) => origin
+                .split_once("://")
+                .is_some_and(|(_, host)| host == authority),
+            (None, None) => true,
+        };
+        let is_json = field(CONTENT_TYPE.as_str()).is_some_and(|kind| kind.starts_with(JSON));
+        match head.method {
+            _ if !is_own => refusal(
+                StatusCode::FORBIDDEN,
+                "pages of other origins may not call the console",
+            ),
+            Method::POST if is_json => Route::Api(call),
+            _ => refusal(StatusCode::METHOD_NOT_ALLOWED, "the API takes JSON by POST"),
+        }
+    }
+
+    fn allows(&self, authority: &str) -> bool {
+        let host = match authority.rsplit_once(':') {
+            Some((host, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => host,
+            _ => authority,
+        };
+        let mut names = self.hosts.iter().map(String::as_str).chain(["localhost"]);
+        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || names.any(|name| name.eq_ignore_ascii_case(host))
+    }
+}
+
+pub(crate) fn response(
+    status: StatusCode,
+    content_type: &'static str,
+    body: Bytes,
+) -> Response<Bytes> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    for (name, value) in FIELDS.into_iter().chain([("content-type", content_type)]) {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Returns the response `{"error": TEXT}`.
+#[must_use]
+pub fn error_response(status: StatusCode, text: &str) -> Response<Bytes> {
+    response(
+        status,
+        JSON,
+        serde_json::json!({"error": text}).to_string().into(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the status of a request, or 0 if it gets to the API.
+    fn status(method: &str, path: &str, fields: &[(&'static str, &str)]) -> u16 {
+        let mut request = http::Request::builder()
+            .method(method)
+            .uri(path)
+            .body(())
+            .unwrap();
+        for (name, value) in [("host", "10.0.0.1:2379"), ("content-type", JSON)]
+            .iter()
+            .chain(fields)
+        {
+            request.headers_mut().insert(*name, value.parse().unwrap());
+        }
+        let access = Access {
+            hosts: vec!["etcd.example".to_owned()],
+        };
+        match access.route(&request.into_parts().0, false) {
+            Route::Done(response) => response.status().as_u16(),
+            Route::Api(_) => 0,
+        }
+    }
+
+    #[test]
+    fn only_the_own_pages_reach_the_api() {
+        for (fields, expected) in [
+            (&[][..], 0),
+            (&[("sec-fetch-site", "same-origin")], 0),
+            (&[("origin", "http://10.0.0.1:2379")], 0),
+            (&[("host", "[::1]:2379")], 0),
+            (&[("host", "ETCD.example")], 0),
+            (&[("sec-fetch-site", "same-site")], 403),
+            (&[("origin", "http://10.0.0.1:80")], 403),
+            (&[("origin", "null")], 403),
+            (&[("content-type", "text/plain")], 405),
+            (
+                &[
+                    ("host", "rebound.example:2379"),
+                    ("sec-fetch-site", "same-origin"),
+                ],
+                421,
+            ),
+        ] {
+            assert_eq!(
+                status("POST", "/console/api/keys", fields),
+                expected,
+                "{fields:?}"
+            );
+        }
+        assert_eq!(status("OPTIONS", "/console/api/keys", &[]), 405);
+        assert_eq!(
+            ["/console/", "/console", "/console/../x"].map(|path| status("GET", path, &[])),
+            [200, 302, 404]
+        );
+    }
+}

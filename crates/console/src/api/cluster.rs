@@ -1,0 +1,152 @@
+//! Calls about the members and their traffic.
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+use quorate_insight::Metrics;
+use quorate_insight::doctor::{Examined, Report};
+use quorate_insight::heat::{COLUMNS, OTHERS, Span, keep_heaviest};
+use quorate_insight::query::{self, Failure};
+use quorate_insight::service::{ActivityRequest, MemberActivity};
+use quorate_insight::traffic::Counts;
+use quorate_proto::etcdserverpb as pb;
+use serde_json::{Value as Json, json};
+
+use super::Cluster;
+
+/// Number of rows of the heat map.
+const PREFIXES_MAX: usize = 24;
+
+/// Counters and histograms of the charts, each with its metric.
+const COUNTERS: [(&str, &str); 6] = [
+    ("reads", "etcd_mvcc_range_total"),
+    ("proposals", "etcd_server_proposals_applied_total"),
+    ("events", "etcd_debugging_mvcc_events_total"),
+    (
+        "received_bytes",
+        "etcd_network_client_grpc_received_bytes_total",
+    ),
+    ("sent_bytes", "etcd_network_client_grpc_sent_bytes_total"),
+    ("cpu_seconds", "process_cpu_seconds_total"),
+];
+const HISTOGRAMS: [(&str, &str); 3] = [
+    ("request", "etcd_server_request_duration_seconds"),
+    ("log_sync", "etcd_disk_wal_fsync_duration_seconds"),
+    ("round_trip", "etcd_network_peer_round_trip_time_seconds"),
+];
+
+pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
+    let request = pb::MemberListRequest {
+        linearizable: false,
+    };
+    let list: pb::MemberListResponse = cluster
+        .call("/etcdserverpb.Cluster/MemberList", request)
+        .await?;
+    let activities = query::ask(cluster, &ActivityRequest::Health)
+        .await?
+        .unwrap_or_default();
+    let (mut members, mut foreign) = (Vec::new(), Vec::new());
+    for member in list.members {
+        match activities.iter().find(|activity| activity.id == member.id) {
+            Some(activity) if !activity.is_foreign => members.push(examined(member, activity)),
+            _ => foreign.push(member),
+        }
+    }
+    members.extend(cluster.examine(foreign).await);
+    members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
+    let now_ms = cluster.unix_time_ms();
+    let report = Report::of(
+        &members,
+        std::time::Duration::from_millis(now_ms).as_secs_f64(),
+    );
+    let statuses = members
+        .iter()
+        .filter_map(|examined| examined.status.as_ref().ok());
+    let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
+    Ok(json!({
+        "unix_ms": now_ms,
+        "cluster_id": format!("{:x}", list.header.unwrap_or_default().cluster_id),
+        "members": Vec::from_iter(members.iter().map(|examined| member(examined, committed))),
+        "doctor": report.to_json(),
+    }))
+}
+
+fn examined(member: pb::Member, activity: &MemberActivity) -> Examined {
+    let status =
+        pb::StatusResponse::decode(&activity.status.0[..]).map_err(|error| error.to_string());
+    Examined {
+        endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
+        status: activity.error.clone().map_or(status, Err),
+        metrics: activity
+            .error
+            .is_none()
+            .then(|| Metrics::parse(&activity.metrics)),
+        is_only_connected: false,
+        member,
+    }
+}
+
+fn member(examined: &Examined, committed: u64) -> Json {
+    let (member, metrics) = (&examined.member, examined.metrics.as_ref());
+    let status = examined.status.as_ref().ok().map(|status| {
+        json!({
+            "is_leader": status.leader == member.id,
+            "version": status.version,
+            "term": status.raft_term,
+            "revision": status.header.unwrap_or_default().revision,
+            "lag_entries": committed.saturating_sub(status.raft_applied_index),
+            "file_bytes": status.db_size,
+            "used_bytes": status.db_size_in_use,
+            "quota_bytes": status.db_size_quota,
+            "errors": status.errors,
+        })
+    });
+    let value = |name| metrics.and_then(|metrics| metrics.value(name));
+    let buckets = |name| metrics.map(|metrics| metrics.buckets(name));
+    json!({
+        "id": format!("{:x}", member.id),
+        "name": member.name,
+        "client_urls": member.client_ur_ls,
+        "peer_urls": member.peer_ur_ls,
+        "is_learner": member.is_learner,
+        "is_only_connected": examined.is_only_connected,
+        "error": examined.status.as_ref().err(),
+        "status": status,
+        "memory_bytes": value("process_resident_memory_bytes"),
+        "watchers": value("etcd_debugging_mvcc_watcher_total"),
+        "keys": value("etcd_debugging_mvcc_keys_total"),
+        "counters": BTreeMap::from(COUNTERS.map(|(label, name)| (label, value(name)))),
+        // Each bucket is its upper bound in seconds, which is null for the last, and the count up to that.
+        "histograms": BTreeMap::from(HISTOGRAMS.map(|(label, name)| (label, buckets(name)))),
+    })
+}
+
+/// Returns the heat map: the heaviest prefixes in their order, with null for all others, and the sums of each column that has any.
+pub(super) async fn heat(cluster: &impl Cluster, span: Span) -> Result<Json, Failure> {
+    let add = |all: &mut Vec<_>, member: MemberActivity| all.extend(member.heat);
+    let gathered = query::gather(cluster, ActivityRequest::Heat(span), add).await?;
+    let mut rows = BTreeMap::<String, Counts>::new();
+    for (prefix, counts) in gathered.result.iter().flat_map(|(_, sums)| sums) {
+        rows.entry(prefix.clone()).or_default().add(counts, 1.0);
+    }
+    keep_heaviest(&mut rows, PREFIXES_MAX);
+    let has_others = rows.remove(OTHERS).is_some();
+    let prefixes = Vec::from_iter(rows.keys().map(Some).chain(has_others.then_some(None)));
+    let mut columns = BTreeMap::new();
+    for (start_ms, sums) in &gathered.result {
+        let column = columns
+            .entry(start_ms)
+            .or_insert_with(|| vec![Counts::default(); prefixes.len()]);
+        for (prefix, counts) in sums {
+            let row = prefixes.iter().position(|row| *row == Some(prefix));
+            column[row.unwrap_or(prefixes.len() - 1)].add(counts, 1.0);
+        }
+    }
+    Ok(json!({
+        "unix_ms": cluster.unix_time_ms(),
+        "column_ms": span.column_ms(),
+        "columns_max": COLUMNS,
+        "prefixes": prefixes,
+        "columns": Vec::from_iter(columns.iter().map(|(start_ms, sums)| json!({"unix_ms": start_ms, "sums": sums}))),
+        "missing": gathered.missing,
+    }))
+}

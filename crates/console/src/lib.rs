@@ -1,0 +1,13 @@
+//! The console: static pages below `/console/`, and their API below `/console/api/`. This crate is not offered.
+//!
+//! A host program checks each request with [`Access::route`], reads its body, and passes it to [`respond`] with a [`Cluster`] that
+//! has the rights of the request's user. The crate has no I/O of its own. `api.rs` lists the calls.
+
+mod access;
+mod api;
+mod assets;
+mod value;
+
+pub use access::{Access, BODY_BYTES_MAX, PATH, Route, error_response};
+pub use api::{Change, Changes, Cluster, Session, respond};
+pub use value::{Change as ValueChange, DiffLine, Format, Shown, Value, describe};

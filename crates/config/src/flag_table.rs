@@ -69,6 +69,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: crate::healing::FLAGS,
     },
     Section {
+        title: "Audit log and console",
+        flags: crate::insight::FLAGS,
+    },
+    Section {
         title: "Continuous backup",
         flags: crate::backup::FLAGS,
     },

@@ -28,6 +28,7 @@ mod healing;
 mod help;
 mod ignored_flags;
 mod initial_cluster;
+mod insight;
 mod load;
 mod log_options;
 mod member_config;
@@ -60,6 +61,8 @@ pub use go_values::GoDuration;
 #[doc(hidden)]
 pub use healing::HealingOptions;
 pub use initial_cluster::{InitialClusterConfig, LOOKUP_TIMEOUT, same_addresses};
+#[doc(hidden)]
+pub use insight::{AuditLevel, InsightOptions};
 pub use load::{Exit, Loaded, load};
 pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLevel};
 #[doc(hidden)]

@@ -6,6 +6,7 @@ use crate::backup::BackupOptions;
 use crate::error::Error;
 use crate::flag_set::FlagSet;
 use crate::healing::HealingOptions;
+use crate::insight::InsightOptions;
 use crate::log_options;
 use crate::resource_limits::ResourceLimits;
 
@@ -24,6 +25,7 @@ pub struct Observability {
     /// Options of the continuous backup, for the same reason.
     pub(crate) backup: Option<BackupOptions>,
     pub(crate) healing: HealingOptions,
+    pub(crate) insight: InsightOptions,
 }
 
 /// Options of the traces.
@@ -60,6 +62,7 @@ impl Observability {
             resource_limits: ResourceLimits::from_flags(flags),
             backup: BackupOptions::from_flags(flags)?,
             healing: HealingOptions::from_flags(flags),
+            insight: InsightOptions::from_flags(flags)?,
         })
     }
 }

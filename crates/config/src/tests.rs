@@ -84,7 +84,8 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
     let own = migration::FLAGS.len()
         + resource_limits::FLAGS.len()
         + backup::FLAGS.len()
-        + healing::FLAGS.len();
+        + healing::FLAGS.len()
+        + insight::FLAGS.len();
     assert_eq!(known, rows.len() + own, "and no other");
 }
 

@@ -427,6 +427,9 @@ pub enum LogEvent {
         /// Number of expired leases found in this tick.
         count: usize,
     },
+    /// The same with their ids, for the audit log. They still have their keys.
+    #[doc(hidden)]
+    RevokingLeases(Vec<quorate_proto::LeaseId>),
     /// The leader's process has ended, so an election begins at once.
     LeaderGone {
         /// Id of that leader.

@@ -1,5 +1,5 @@
 //! All that a service knows about a call, apart from its method and its messages.
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,8 +8,12 @@ use std::time::Instant;
 use crate::connection_info::{CallOrigin, ConnectionInfo, InputBacklog};
 use crate::memory_budget::ConnectionUsage;
 use crate::metadata::Metadata;
+use crate::method::InsightMethod;
 use crate::send_buffer::ByteBudget;
 use crate::trace_headers::TraceHeaders;
+
+/// Most bytes of a `user-agent` that are kept.
+const LIBRARY_BYTES_MAX: usize = 96;
 
 /// Context of a call: what its client has sent and proved, and the connection towards which its work and its memory count.
 ///
@@ -27,6 +31,9 @@ pub struct Call {
     /// User that needs no further proof. Only a service sets it, after it has checked a proof.
     #[doc(hidden)]
     pub verified_user: Option<Box<str>>,
+    /// Method of Quorate's own service, if the call is for that. Its [`Method`](crate::Method) is then `MaintenanceStatus`.
+    #[doc(hidden)]
+    pub insight: Option<InsightMethod>,
     connection: Option<Rc<CallConnection>>,
     deadline: Option<Instant>,
     /// True if the response is sent without regard to earlier ones, as that of a unary gRPC call is.
@@ -50,6 +57,8 @@ pub(crate) struct CallConnection {
     pub(crate) unsent: Rc<ByteBudget>,
     /// Backlog that was found at the start of the connection's turn to read; `InputBacklog::None` outside a turn.
     pub(crate) backlog: Cell<InputBacklog>,
+    /// The `user-agent` of its first call.
+    library: OnceCell<Box<str>>,
 }
 
 impl CallConnection {
@@ -58,6 +67,7 @@ impl CallConnection {
             info,
             unsent,
             backlog: Cell::new(InputBacklog::None),
+            library: OnceCell::new(),
         })
     }
 }
@@ -75,6 +85,32 @@ impl Call {
     /// Sets the deadline of a gRPC call, and whether it is unary.
     pub(crate) fn set_grpc(&mut self, deadline: Option<Instant>, is_unary: bool) {
         (self.deadline, self.responds_at_once) = (deadline, is_unary);
+    }
+
+    /// Notes the client's library, unless an earlier call of the connection has done that.
+    pub(crate) fn note_library<'a>(&self, user_agent: impl FnOnce() -> Option<&'a [u8]>) {
+        if let Some(connection) = &self.connection {
+            connection.library.get_or_init(|| {
+                let text = user_agent().unwrap_or_default();
+                String::from_utf8_lossy(&text[..text.len().min(LIBRARY_BYTES_MAX)]).into()
+            });
+        }
+    }
+
+    /// Returns the `user-agent` of the client; empty if it is unknown.
+    #[doc(hidden)]
+    pub fn library(&self) -> &str {
+        let library = self
+            .connection
+            .as_ref()
+            .and_then(|connection| connection.library.get());
+        library.map_or("", |library| library)
+    }
+
+    /// Returns the common name of the connection's verified certificate, whether it stands for a user or not.
+    #[doc(hidden)]
+    pub fn common_name(&self) -> Option<&str> {
+        self.connection.as_ref()?.info.common_name.as_deref()
     }
 
     /// Returns a call with the same connection and deadline, but without metadata, proofs or trace context.

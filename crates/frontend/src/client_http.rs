@@ -2,7 +2,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use hyper::header::{HOST, HeaderValue, ORIGIN};
+use hyper::header::{HOST, HeaderValue, ORIGIN, USER_AGENT};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Response, StatusCode};
 #[cfg(feature = "member")]
@@ -136,12 +136,18 @@ impl<S: Service> ClientHttp<S> {
             );
             return http1::respond(unknown_host(host), false);
         }
+        let user_agent = || head.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
+        client
+            .new_call(Metadata::default())
+            .note_library(user_agent);
         let mut routes = self.service.http_routes().iter();
         if let Some(route) = routes.find(|route| route.0.serves(head.uri.path()))
-            && head.method != hyper::Method::OPTIONS
+            && (head.method != hyper::Method::OPTIONS || !route.0.allows_cors())
         {
             let mut response = route.0.respond(route_request(&head, body, client)).await;
-            self.allow_origin(&head.headers, response.headers_mut());
+            if route.0.allows_cors() {
+                self.allow_origin(&head.headers, response.headers_mut());
+            }
             return response;
         }
         let mut request = http1::to_http_request(&head);

@@ -36,6 +36,11 @@ pub trait RouteHandler {
     /// Returns true if a request with this path, which is still percent-encoded, is for this route.
     fn serves(&self, path: &str) -> bool;
 
+    /// Returns false if `--cors` does not apply. The route then gets `OPTIONS` too.
+    fn allows_cors(&self) -> bool {
+        true
+    }
+
     /// Answers a request. The future is dropped if the client goes away first.
     fn respond<'a>(&'a self, request: RouteRequest<'a>) -> RouteFuture<'a>;
 }

@@ -71,6 +71,8 @@ pub use connection_info::Traffic;
 pub use http_route::{HttpRoute, V2Api};
 pub use message::Message;
 pub use metadata::{ClientApiVersion, Metadata};
+#[doc(hidden)]
+pub use method::InsightMethod;
 pub use method::{Method, MethodKind, MethodLookup};
 pub use metrics::{
     DefragmentGuard, HealthReport, Histogram, HistogramSnapshot, MaintenanceMetrics, MetricKind,

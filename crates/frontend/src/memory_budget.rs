@@ -173,9 +173,15 @@ pub struct MemoryPermit {
     permit: OwnedSemaphorePermit,
     spare: Option<OwnedSemaphorePermit>,
     usage: Arc<ConnectionUsage>,
+    guard: std::sync::OnceLock<Box<dyn std::any::Any + Send + Sync>>,
 }
 
 impl MemoryPermit {
+    /// Keeps a value until the permit is released, unless it has one.
+    pub fn hold(&self, guard: impl std::any::Any + Send + Sync) {
+        drop(self.guard.set(Box::new(guard)));
+    }
+
     /// Wraps a permit of the server's budget, and counts its memory in the connection's `usage`.
     fn new(permit: OwnedSemaphorePermit, usage: Arc<ConnectionUsage>) -> Self {
         let taken_kib = u32::try_from(permit.num_permits()).unwrap_or(BUDGET_KIB);
@@ -184,6 +190,7 @@ impl MemoryPermit {
             permit,
             spare: None,
             usage,
+            guard: Default::default(),
         }
     }
 
@@ -216,6 +223,7 @@ impl MemoryPermit {
         let excess = self.permit.num_permits().checked_sub(kib(bytes) as usize);
         if let Some(permit) = excess.and_then(|excess| self.permit.split(excess)) {
             drop(Self {
+                guard: Default::default(),
                 permit,
                 spare: None,
                 usage: self.usage.clone(),

@@ -201,6 +201,21 @@ impl Message {
         self
     }
 
+    /// Returns the first bytes of the first message. They have the header of a response.
+    #[doc(hidden)]
+    pub fn first_bytes(&self) -> &[u8] {
+        let first = self.chunks.first().filter(|chunk| chunk.own_len == 0);
+        first
+            .and_then(|chunk| chunk.shared.get(PREFIX_BYTES..))
+            .unwrap_or_default()
+    }
+
+    /// Returns the memory that a large response keeps until it is sent.
+    #[doc(hidden)]
+    pub fn permit(&self) -> Option<&MemoryPermit> {
+        self.memory_permit.as_deref()
+    }
+
     /// Splits a message without a remainder into its chunks and its reserved memory.
     pub(crate) fn into_parts(self) -> (Vec<MessageChunk>, Option<Arc<MemoryPermit>>) {
         (self.chunks, self.memory_permit)

@@ -163,6 +163,29 @@ impl Method {
     }
 }
 
+/// Method of the service `quorate.Insight`. [`Method`] has only those of etcd, and programs may match all of its variants.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InsightMethod {
+    Space,
+    Activity,
+    History,
+    Backups,
+}
+
+impl InsightMethod {
+    /// Finds the method for a path.
+    pub fn find(path: &[u8]) -> Option<Self> {
+        Some(match path.strip_prefix(b"/quorate.Insight/")? {
+            b"Space" => Self::Space,
+            b"Activity" => Self::Activity,
+            b"History" => Self::History,
+            b"Backups" => Self::Backups,
+            _ => return None,
+        })
+    }
+}
+
 /// Splits a path of the form `/service/method` into service and method.
 fn split(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix('/')?.rsplit_once('/')

@@ -37,4 +37,6 @@ pub use logger::{Logger, QUEUE_BYTES_MAX, QUEUE_LINES_MAX};
 pub use options::{Format, Options, Output, OutputOptions};
 pub use record::Record;
 pub use redact::{HIDDEN, without_credentials};
+#[doc(hidden)]
+pub use rotation::RotatingFile;
 pub use rotation::Rotation;

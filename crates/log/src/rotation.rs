@@ -32,7 +32,8 @@ pub struct Rotation {
 }
 
 /// The current log file.
-pub(crate) struct RotatingFile {
+#[doc(hidden)]
+pub struct RotatingFile {
     backups: Backups,
     /// Wakes the thread that compresses rotated files; `None` if they are not compressed.
     compressor: Option<SyncSender<()>>,
@@ -44,11 +45,10 @@ pub(crate) struct RotatingFile {
 
 impl RotatingFile {
     /// Opens the file for appending. Creates the file and the directories above it if they are missing.
-    pub(crate) fn open(
-        path: &Path,
-        rotation: &Rotation,
-        options: &OutputOptions,
-    ) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// Those of the system.
+    pub fn open(path: &Path, rotation: &Rotation, options: &OutputOptions) -> io::Result<Self> {
         let mut file = Self::with_clock(path, rotation, unix_micros)?;
         file.backups.uses_local_time = options.uses_local_time;
         if options.compresses_backups && file.is_regular_file {

@@ -182,6 +182,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("process_virtual_memory_max_bytes", Gauge, &[], "Maximum amount of virtual memory available in bytes."),
     etcd("promhttp_metric_handler_requests_in_flight", Gauge, &[], "Current number of scrapes being served."),
     etcd("promhttp_metric_handler_requests_total", Counter, &["code"], "Total number of scrapes by HTTP status code."),
+    own("quorate_audit_dropped_lines_total", Counter, &[], "The total number of lines that the audit log has lost.").note("Only with `--audit-log`."),
     own("quorate_backend_damaged_values", Gauge, &[], "Number of stored values that are known to be damaged."),
     own("quorate_backend_flush_duration_seconds", Histogram, &[], "The latency distribution of flushes of applied entries to the database file."),
     own("quorate_backup_base_age_seconds", Gauge, &[], "Age of the newest base in the archive.").note(BACKUP),

@@ -55,6 +55,7 @@ pub(crate) struct DiskThreads {
 /// Settings of the threads.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskThreadOptions {
+    pub(crate) insight: std::sync::Arc<quorate_insight::Insight>,
     /// Fixed pause between two steps of a compaction, if the operator has set one.
     pub(crate) compaction_pause: Option<Duration>,
     /// Number of snapshot files to keep.
@@ -86,7 +87,7 @@ impl DiskThreads {
         threads.spawn("free-space", move || {
             free_space::watch(&member_dir, &wal_dir, &member, &stop);
         })?;
-        let writer = WalWriter::new(wal, background_jobs.clone());
+        let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
         let events = queue.clone();
         threads.spawn("wal", move || {

@@ -31,6 +31,7 @@ mod error;
 mod feed;
 mod force_new_cluster;
 pub mod found_or_join;
+mod insight;
 mod local_client;
 mod metrics;
 mod node;
@@ -63,6 +64,8 @@ pub use disk_threads::free_space::{is_of_full_disk, wait_for_room};
 pub use error::{ExitReason, Failure, StartError};
 #[doc(hidden)]
 pub use feed::{Feed, Feeds};
+#[doc(hidden)]
+pub use insight::ActivityCall;
 pub use node::{Node, NodeEvent, Options, start};
 pub use peers::{Capabilities, CatchUp};
 pub use runtime_thread::RuntimeThread;

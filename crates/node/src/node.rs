@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread::{self, JoinHandle};
 
+use quorate_archive::Archive;
 use quorate_core::{
     Handles, Member, RecoveredLog, ReplySink, Stores, backend_path, has_new_history,
 };
 use quorate_disk::{File, RealDisk};
+use quorate_insight::Insight;
+use quorate_insight::service::Backups;
 use quorate_metrics::TextEncoder;
 use quorate_net::{Clock, Listener};
 use quorate_proto::{MemberId, TXN_STACK_BYTES};
@@ -15,6 +18,7 @@ use quorate_snap::Snapshotter;
 use quorate_tls::ClientTls;
 use quorate_transport::Transport;
 use quorate_wal::Wal;
+use tokio::sync::mpsc;
 
 use crate::backup::{self, Backup, OpenArchive};
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate, MemoryBudgets};
@@ -22,6 +26,7 @@ use crate::crate_options::member_config;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
 use crate::feed::{FeedChannels, Feeds};
+use crate::insight::{ActivityCall, SharedInsight, list_backups};
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::Logger;
 use crate::metrics::{self, Metrics};
@@ -84,6 +89,10 @@ pub struct Node {
     transfers: repair::source::Transfers,
     feeds: Feeds,
     backup: Option<Backup>,
+    /// URL and store of the continuous backup.
+    archive: Option<(String, Archive)>,
+    insight: Arc<Insight>,
+    activity_calls: Option<mpsc::Receiver<ActivityCall>>,
     /// Dropping it ends the thread `scrub`.
     scrubber: Option<SyncSender<()>>,
     metrics: Metrics,
@@ -110,6 +119,7 @@ pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<N
     };
     backup::restore_if_empty(config, &archive)?;
     let (mut node, monitor) = start_without_backup(options)?;
+    node.archive = Some(archive.location());
     node.backup = Some(archive.start(backup::StartArgs {
         config,
         budgets: &budgets,
@@ -140,6 +150,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
     let snapshot_receiver =
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
     let peers_runtime = RuntimeThread::start("peers".to_owned()).map_err(StartError::Thread)?;
+    let (insight, activity_calls) = SharedInsight::new(config);
     let peers = peers::start(peers::StartArgs {
         config,
         handles: &handles,
@@ -154,6 +165,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         tls: &options.peer_tls,
         remotes: &data_dir.remotes,
         is_new: opened.is_new,
+        insight: &insight,
     })?;
     let (feeds, feed_channels) = Feeds::new(queue.clone(), config.wal_dir());
     let mut node = Node {
@@ -163,6 +175,9 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         transfers: peers.monitor.transfers.clone(),
         feeds,
         backup: None,
+        archive: None,
+        insight: insight.statistics,
+        activity_calls: Some(activity_calls),
         scrubber: None,
         metrics,
         clock,
@@ -206,7 +221,7 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
 ) -> Result<JoinHandle<ExitReason>, StartError> {
     node.transport
         .limit_queued_bytes(options.budgets.peer_messages);
-    let disk_options = disk_thread_options(options.config);
+    let disk_options = disk_thread_options(options.config, &node.insight);
     let disk_threads = DiskThreads::start(
         parts.wal,
         parts.snapshotter,
@@ -277,8 +292,9 @@ fn handles_of(member: &Member, queue: &Queue) -> Handles {
     }
 }
 
-fn disk_thread_options(config: &Config) -> DiskThreadOptions {
+fn disk_thread_options(config: &Config, insight: &Arc<Insight>) -> DiskThreadOptions {
     DiskThreadOptions {
+        insight: insight.clone(),
         // With the default, a compaction pauses only while it makes writes slower.
         compaction_pause: Some(config.compaction_sleep_interval)
             .filter(|pause| *pause != COMPACTION_SLEEP_INTERVAL),
@@ -331,6 +347,33 @@ impl Node {
     #[must_use]
     pub fn feeds(&self) -> &Feeds {
         &self.feeds
+    }
+
+    /// Returns the statistics of the member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn insight(&self) -> &Arc<Insight> {
+        &self.insight
+    }
+
+    /// Takes the requests of other members for these statistics.
+    #[doc(hidden)]
+    pub fn take_activity_calls(&mut self) -> Option<mpsc::Receiver<ActivityCall>> {
+        self.activity_calls.take()
+    }
+
+    /// Returns a function that lists what the continuous backup can restore, if there is one. It waits for the store.
+    #[doc(hidden)]
+    pub fn backup_listing(
+        &self,
+    ) -> impl Fn() -> Result<Option<Backups>, String> + Send + Sync + use<> {
+        let archive = self.archive.clone();
+        move || {
+            archive
+                .as_ref()
+                .map(|(url, archive)| list_backups(url, archive))
+                .transpose()
+        }
     }
 
     /// Returns the clock of the raft loop.

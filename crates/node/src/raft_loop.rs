@@ -131,9 +131,7 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
                 loop_state
                     .catch_panic(|state| state.exit_reason = state.raft_loop.perform_all(true));
             } else {
-                let started = Instant::now();
-                loop_state.catch_panic(|state| state.run_once(&mut batch, Some(&mut next_tick)));
-                self.queue.count_busy(started.elapsed());
+                loop_state.run_timed(&mut batch, Some(&mut next_tick));
             }
             if let Some(exit_reason) = loop_state.exit_reason.take() {
                 let raft_loop = slot.take().map(|running| running.raft_loop);
@@ -161,10 +159,7 @@ impl<O: ReplySink + Send + 'static> InlineRunner for SharedRaftLoop<O> {
             let loop_state = slot.as_mut().expect("its end owns the inbox for ever");
             let mut batch = std::mem::take(&mut loop_state.batch);
             self.queue.try_take(&mut batch);
-            let started = Instant::now();
-            loop_state.catch_panic(|state| state.run_once(&mut batch, None));
-            let took = started.elapsed();
-            self.queue.count_busy(took);
+            let took = loop_state.run_timed(&mut batch, None);
             loop_state.had_slow_inline_run |= took > INLINE_RUN_MAX;
             loop_state.batch = batch;
             let has_exited = loop_state.exit_reason.is_some();
@@ -188,6 +183,17 @@ impl<O: ReplySink> LoopState<O> {
         if !has_panicked && catch_unwind(AssertUnwindSafe(|| work(self))).is_err() {
             self.exit_reason = Some(ExitReason::Fatal(Failure::Panic));
         }
+    }
+
+    /// Runs one iteration, and records and returns its duration.
+    fn run_timed(&mut self, batch: &mut InboxBatch, next_tick: Option<&mut Instant>) -> Duration {
+        let started = Instant::now();
+        self.raft_loop.stalls().begin_apply(started);
+        self.catch_panic(|state| state.run_once(batch, next_tick));
+        let took = started.elapsed();
+        self.raft_loop.stalls().end_apply(started, took);
+        self.raft_loop.queue.count_busy(took);
+        took
     }
 
     /// Returns true if other threads than the raft thread may run the loop. Returns false if this member is the sole
@@ -313,6 +319,10 @@ impl<O: ReplySink> RaftLoop<O> {
         let is_due = self.ticks_early && self.member.status().reads_are_linearizable();
         self.ticks_early &= !is_due && self.on_ready.is_some();
         is_due
+    }
+
+    fn stalls(&self) -> &quorate_insight::stalls::Stalls {
+        &self.peers.monitor.insight.statistics.stalls
     }
 
     /// Returns true if this member was removed from the cluster and should stop now, because its grace period is over.
@@ -462,6 +472,7 @@ impl<O: ReplySink> RaftLoop<O> {
         }
         for notice in &actions.notices {
             self.operator_log.log(notice);
+            self.peers.monitor.insight.audit(&self.member, notice);
         }
         if actions.removed {
             self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));

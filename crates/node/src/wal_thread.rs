@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_background::record_write_latency;
+use quorate_insight::Insight;
 use quorate_wal::{Batch, PreparedSegment, Synced, Wal};
 
 use crate::disk_threads::BackgroundJob;
@@ -40,11 +41,17 @@ pub(crate) struct WalWriter {
     wal: Wal,
     background_jobs: SyncSender<BackgroundJob>,
     last_append_time: Duration,
+    insight: Arc<Insight>,
 }
 
 impl WalWriter {
-    pub(crate) fn new(wal: Wal, background_jobs: SyncSender<BackgroundJob>) -> Self {
+    pub(crate) fn new(
+        wal: Wal,
+        background_jobs: SyncSender<BackgroundJob>,
+        insight: Arc<Insight>,
+    ) -> Self {
         Self {
+            insight,
             wal,
             background_jobs,
             last_append_time: Duration::ZERO,
@@ -54,8 +61,10 @@ impl WalWriter {
     /// Writes and syncs the batches, and records how long that took.
     fn append(&mut self, batches: &[Batch]) -> Result<Synced, Failure> {
         let started = Instant::now();
+        self.insight.stalls.begin_sync(started);
         let result = self.wal.append(batches);
         self.last_append_time = started.elapsed();
+        self.insight.stalls.end_sync(started, self.last_append_time);
         record_write_latency(self.last_append_time);
         result.map_err(Failure::WriteLog)
     }

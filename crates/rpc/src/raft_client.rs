@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -34,10 +34,12 @@ use crate::shared_resources::ResourceSlot;
 
 mod admission;
 mod classify;
+mod notes;
 mod waiters;
 
 pub(crate) use admission::{PassedWrites, WriteSource};
 pub(crate) use classify::first_key_of_txn;
+pub(crate) use notes::Notes;
 
 /// Inbox of one connection thread.
 #[derive(Debug, Default)]
@@ -166,6 +168,8 @@ pub(crate) struct RaftClient {
     /// Start of the clock of `admission`.
     started: Instant,
     metrics: Arc<ThreadMetrics>,
+    /// Notes of the call that is being polled. `service/insight/observer.rs` puts them here for that time.
+    pub(crate) notes: RefCell<Notes>,
 }
 
 impl RaftClient {
@@ -193,6 +197,7 @@ impl RaftClient {
             admission: RefCell::new(Admission::new(limits)),
             started: Instant::now(),
             metrics,
+            notes: RefCell::default(),
         })
     }
 
@@ -407,20 +412,44 @@ impl ProposalFuture {
     pub(crate) fn is_refused(&self) -> bool {
         self.result.token.is_none()
     }
+
+    /// Returns the time at which the request went to the raft loop, if it has.
+    fn submitted(&self) -> Option<Instant> {
+        let waiters = self.result.client.waiters.borrow();
+        waiters.submitted(self.result.token?, self.started)
+    }
+
+    /// Notes the wait for the raft loop, and returns the whole duration.
+    fn note_end(&self, submitted: Option<Instant>) -> Duration {
+        let (now, mut notes) = (Instant::now(), self.result.client.notes.borrow_mut());
+        let first = notes.replicated.map(|(first, _)| first).or(submitted);
+        notes.replicated = first.map(|first| (first, now));
+        now - self.started
+    }
+}
+
+impl Drop for ProposalFuture {
+    fn drop(&mut self) {
+        if self.result.token.is_some() {
+            self.note_end(self.submitted());
+        }
+    }
 }
 
 impl Future for ProposalFuture {
     type Output = Result<ApplyResult, Status>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let submitted = self.submitted();
         let result = ready!(Pin::new(&mut self.result).poll(cx));
+        let took = self.note_end(submitted);
         if !matches!(result, SubmitResult::Failed(Error::TooManyRequests)) {
             let was_dropped = matches!(
                 result,
                 SubmitResult::Failed(Error::ProposalDropped | Error::DeadlineExceeded)
             );
             let metrics = &self.result.client.metrics;
-            metrics.replicated(self.op, !was_dropped, self.started.elapsed());
+            metrics.replicated(self.op, !was_dropped, took);
         }
         Poll::Ready(match result {
             SubmitResult::Applied(applied) => Ok(applied),

@@ -7,8 +7,8 @@ use quorate_core::Handles;
 use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
-    ApiServer, Clock, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions, Services,
-    Stop, Traffic, V2Options,
+    ApiServer, Clock, InsightOptions, LeaderClient, LeaderLink, Mailboxes, Registry,
+    ServiceOptions, Services, Stop, Traffic, V2Options,
 };
 use quorate_trace::Tracer;
 
@@ -35,6 +35,7 @@ pub(crate) struct ServiceParts {
     pub(crate) registry: Arc<Registry>,
     pub(crate) clock: Clock,
     pub(crate) leader: Arc<dyn LeaderClient>,
+    pub(crate) insight: InsightOptions,
     /// `None` if the v2 API is not served.
     pub(crate) v2: Option<V2Options>,
 }
@@ -141,10 +142,11 @@ pub(crate) fn start_connection_threads(
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move || {
             let services = || {
-                let v2 = parts.v2.clone();
+                let (v2, insight) = (parts.v2.clone(), parts.insight.clone());
                 let services = parts
                     .services(index, options)
-                    .with_client_cert_auth(client_cert_auth);
+                    .with_client_cert_auth(client_cert_auth)
+                    .with_insight(index, &insight);
                 match &v2 {
                     Some(v2) => services.with_v2(v2),
                     None => services,

@@ -37,6 +37,7 @@ mod connection_threads;
 mod discovery;
 mod embed;
 mod error;
+mod insight;
 mod jwt_keys;
 mod leader_client;
 mod listen;

@@ -16,6 +16,7 @@ use crate::connection_threads::{
     BoundServer, RunningServer, ServiceParts, start_connection_threads,
 };
 use crate::error::{REMOVED_MESSAGE, StartError};
+use crate::insight::{self, AuditWriter};
 use crate::leader_client::PeerLeaderClient;
 use crate::listen::{Listeners, SocketFiles};
 use crate::log::Logger;
@@ -63,6 +64,7 @@ pub(crate) struct RunningMember {
     socket_files: SocketFiles,
     /// Exporter of traces, which must outlive all calls.
     exporter: Option<Exporter>,
+    audit_writer: Option<AuditWriter>,
 }
 
 impl RunningMember {
@@ -85,7 +87,8 @@ impl RunningMember {
         let client_urls = bound_urls::client_urls(&listeners);
         // The additional mailbox is for the metrics listeners.
         let mailboxes = Mailboxes::new(threads + 1).with_waiting_bytes_max(budgets.waiting_writes);
-        let node = quorate_node::start(quorate_node::Options {
+        let audit_file = insight::open_audit_log(&config).map_err(StartError::Setup)?;
+        let mut node = quorate_node::start(quorate_node::Options {
             config: &config,
             budgets,
             logger,
@@ -102,7 +105,9 @@ impl RunningMember {
         let mut registry = metrics::registry(&config, logger, &node, threads + 1);
         registry.add_source(credentials.metrics_source());
         let credential_thread = credentials.follow(node.handles().auth.clone(), node.clock())?;
+        let audit_writer = audit_file.map(|file| AuditWriter::start(file, node.insight()));
         let parts = ServiceParts {
+            insight: insight::options(&config, &mut node),
             threads,
             budgets,
             handles: node.handles().clone(),
@@ -133,6 +138,7 @@ impl RunningMember {
             _acceptors: acceptors,
             socket_files: listeners.socket_files,
             exporter,
+            audit_writer: audit_writer.transpose().map_err(StartError::Setup)?,
         })
     }
 
@@ -218,6 +224,7 @@ impl RunningMember {
         drop(self.metrics_server.take());
         drop(std::mem::take(&mut self.socket_files));
         drop(self.exporter.take());
+        drop(self.audit_writer.take());
         std::mem::forget(self);
     }
 }

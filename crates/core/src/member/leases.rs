@@ -214,6 +214,9 @@ impl Member {
         }
         let count = expired.len();
         self.actions.notices.push(LogEvent::LeasesExpired { count });
+        self.actions
+            .notices
+            .push(LogEvent::RevokingLeases(expired.clone()));
         let metrics = self.shared_status.metrics();
         metrics.leases_expired.add(count as u64);
         for id in expired {

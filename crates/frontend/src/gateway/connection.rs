@@ -208,6 +208,11 @@ impl ClientConnection {
         &self.connection.info
     }
 
+    /// Returns true if the connection uses TLS.
+    pub fn is_tls(&self) -> bool {
+        self.info().is_tls
+    }
+
     /// Returns the memory that the connection's requests may use.
     pub fn requests(&self) -> &Rc<RequestQuota> {
         &self.requests

@@ -22,6 +22,7 @@ use super::request::{certificate, validate_headers};
 use super::response::send_trailers_only;
 use super::shared::{SharedConnection, StreamHandle};
 use super::{MessageStream, ResponseWriter, http_request, shedding};
+use crate::InsightMethod;
 use crate::call::{Call, CallConnection};
 use crate::client_http::ClientHttp;
 use crate::connection_info::{ConnectionInfo, InputBacklog};
@@ -457,6 +458,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         call.set_grpc(deadline_ms.map(|ms| thread.clock.instant_of(ms)), is_unary);
         call.certificate = certificate(&self.client.info, head);
         call.trace = TraceHeaders::of(head);
+        call.insight = InsightMethod::find(&head.path);
+        call.note_library(|| head.get("user-agent").map(|value| &value[..]));
         let permit = self.requests.new_permit();
         let inbound = MessageStream::new(stream, accepted.is_gzip, method, permit, thread.clone());
         if is_unary {

@@ -9,7 +9,7 @@ use crate::connection_info::ConnectionInfo;
 use crate::gzip;
 use crate::message_reader::no_decompressor;
 use crate::metadata::{Metadata, parse_timeout_ms};
-use crate::method::{Method, MethodLookup};
+use crate::method::{InsightMethod, Method, MethodLookup};
 use crate::status::{Code, Status};
 
 pub(super) const GRPC: &str = "application/grpc";
@@ -91,6 +91,7 @@ pub(super) fn validate_headers(head: &RequestHead) -> Result<Accepted, Box<Rejec
     }
     let method = match find_method(&head.path) {
         Ok(method) => method,
+        Err(_) if InsightMethod::find(&head.path).is_some() => Method::MaintenanceStatus,
         Err(status) => return reject(200, status),
     };
     let is_gzip = match parse_encoding(first("grpc-encoding")) {

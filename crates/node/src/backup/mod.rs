@@ -110,6 +110,14 @@ impl OpenArchive {
         }))
     }
 
+    /// Returns the URL without credentials, and the store.
+    pub(crate) fn location(&self) -> (String, Archive) {
+        (
+            quorate_log::without_credentials(&self.options.url).to_string(),
+            self.archive.clone(),
+        )
+    }
+
     /// Starts the backup. The raft loop must be running.
     pub(crate) fn start(self, args: StartArgs<'_>) -> Result<Backup, StartError> {
         let (config, view) = (args.config, &args.handles.view);

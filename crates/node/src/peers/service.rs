@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_auth::{AuthReader, Operation, Stage};
 use quorate_core::{CurrentStores, Error, MemberChange, MemberStatus, Submission, SubmitResult};
+use quorate_insight::service::ACTIVITY_TOPIC;
 use quorate_net::Clock;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{LeaseId, MemberId};
@@ -302,9 +303,13 @@ impl Service for PeerService {
                 (PROMOTE_TOPIC, Some(monitor)) => monitor.handle_promote_request(&body).await,
                 (REJOIN_TOPIC, Some(monitor)) => monitor.handle_rejoin_request(&body).await,
                 (ABSENT_TOPIC, Some(monitor)) => Ok(monitor.handle_absent_request(&body)),
-                (REPAIR_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC, None) => {
-                    Err(RejectReason::NotCaughtUp)
+                (ACTIVITY_TOPIC, Some(monitor)) => {
+                    monitor.insight.handle_activity_request(body).await
                 }
+                (
+                    REPAIR_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC | ACTIVITY_TOPIC,
+                    None,
+                ) => Err(RejectReason::NotCaughtUp),
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
                 _ => Err(RejectReason::unknown_topic(&topic)),
             }

@@ -42,6 +42,7 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) remotes: &'a [pb::Member],
     /// True if this is the first start of the member.
     pub(crate) is_new: bool,
+    pub(crate) insight: &'a crate::insight::SharedInsight,
 }
 
 /// Starts the connections to other members: the listeners and the periodic checks.
@@ -55,17 +56,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
     let shared_monitor = Arc::new(OnceLock::new());
     let parts = Parts {
-        receiver: Arc::new(PeerMessageHandler {
-            queue: args.queue.clone(),
-            snapshot_receiver: args.snapshot_receiver.clone(),
-            member_list_probe: MemberListProbe::new(
-                view.clone(),
-                args.local_client.clone(),
-                args.queue.clone(),
-                args.config.links.local_address,
-                args.tls.clone(),
-            ),
-        }),
+        receiver: Arc::new(message_handler(&args)),
         service: Arc::new(PeerService {
             local_client: args.local_client.clone(),
             view: view.clone(),
@@ -104,6 +95,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         workers: args.workers.clone(),
         healing: args.config.healing().clone(),
         transfers: Default::default(),
+        insight: args.insight.clone(),
         max_learners: args.config.max_learners,
         allows_rejoins: args.config.healing().rejoins || authenticates_peers(args.config),
         rejoin_turn: Arc::default(),
@@ -121,6 +113,20 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         _service_monitor: shared_monitor,
         clock_zero: args.clock.instant_of(0),
     })
+}
+
+fn message_handler(args: &StartArgs<'_>) -> PeerMessageHandler {
+    PeerMessageHandler {
+        queue: args.queue.clone(),
+        snapshot_receiver: args.snapshot_receiver.clone(),
+        member_list_probe: MemberListProbe::new(
+            args.handles.view.clone(),
+            args.local_client.clone(),
+            args.queue.clone(),
+            args.config.links.local_address,
+            args.tls.clone(),
+        ),
+    }
 }
 
 fn authenticates_peers(config: &Config) -> bool {

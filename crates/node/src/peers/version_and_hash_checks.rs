@@ -43,6 +43,7 @@ pub(crate) struct Monitor {
     pub(crate) workers: Workers,
     pub(crate) healing: crate::config::HealingOptions,
     pub(crate) transfers: crate::repair::source::Transfers,
+    pub(crate) insight: crate::insight::SharedInsight,
     pub(crate) max_learners: usize,
     /// True if members may have their old ids removed here.
     pub(crate) allows_rejoins: bool,

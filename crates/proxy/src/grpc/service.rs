@@ -42,6 +42,12 @@ impl Service for Proxy {
     }
 
     fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
+        if call.insight.is_some() {
+            return UnaryResponse::Now(Err(Status::new(
+                Code::Unimplemented,
+                "unknown service quorate.Insight",
+            )));
+        }
         let proxy = self.clone();
         UnaryResponse::later(async move {
             let started = proxy.shared.options.logs_calls.then(Instant::now);

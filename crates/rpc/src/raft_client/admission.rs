@@ -77,6 +77,7 @@ impl RaftClient {
             let to_us = |timeout: Duration| u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX);
             let timeout_us = origin.timeout(now).map(to_us);
             let ticket = admission.push(flow, cost, timeout_us, Box::new((proposal, origin)));
+            self.waiters.borrow_mut().set_admitted(token, None);
             (Stage::Queued(ticket), None)
         };
         self.waiters.borrow_mut().replace_stage(token, stage);
@@ -144,7 +145,7 @@ impl RaftClient {
     /// Submits the waiting writes that admission lets through, and fails those that it refuses. Returns false if it
     /// stopped after `REFUSALS_MAX` refusals and must be called again soon.
     pub(super) fn admit_queued(&self) -> bool {
-        let mut refusals = 0;
+        let (mut refusals, mut now) = (0, None);
         while refusals < REFUSALS_MAX {
             let Some((queued, verdict)) = self.admission.borrow_mut().pop() else {
                 return true;
@@ -154,6 +155,8 @@ impl RaftClient {
                 Ok(call) => {
                     let mut waiters = self.waiters.borrow_mut();
                     waiters.replace_stage(proposal.token, Stage::Admitted(call));
+                    waiters
+                        .set_admitted(proposal.token, Some(*now.get_or_insert_with(Instant::now)));
                     let submission = Submission::Propose(proposal);
                     self.outgoing.borrow_mut().push(submission);
                 }
@@ -236,7 +239,8 @@ mod tests {
     }
 
     fn propose_from(client: &Rc<RaftClient>, origin: CallOrigin, p: Proposal) -> SubmitFuture {
-        client.propose(origin, p.request, p.raw, p.identity).result
+        let mut proposed = client.propose(origin, p.request, p.raw, p.identity);
+        client.future(proposed.result.token.take())
     }
 
     /// Answers all that the client submits, until it submits no more. Returns the requests in their order.

@@ -1,5 +1,6 @@
 //! Requests of one thread that wait for their results, by token.
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use quorate_core::{Admitted, SubmitResult, Ticket, Token};
 
@@ -20,6 +21,8 @@ struct Slot {
     generation: u32,
     state: State,
     stage: Stage,
+    /// Set if the request has had to wait for admission: to the time at which it got it, if it has.
+    admitted: Option<Option<Instant>>,
 }
 
 /// Place of a request that has no result yet.
@@ -56,12 +59,13 @@ impl Waiters {
                     generation: 0,
                     state: State::Free,
                     stage: Stage::Submitted,
+                    admitted: None,
                 });
                 u32::try_from(self.slots.len() - 1).expect("there are fewer waiters than that")
             }
         };
         let at = usize::try_from(slot).expect("a slot's number indexes memory");
-        self.slots[at].state = State::Waiting(None);
+        (self.slots[at].state, self.slots[at].admitted) = (State::Waiting(None), None);
         Some(token(thread, self.slots[at].generation, slot))
     }
 
@@ -69,6 +73,21 @@ impl Waiters {
     pub(super) fn replace_stage(&mut self, token: Token, stage: Stage) -> Stage {
         let slot = self.slot(token);
         slot.map_or(Stage::Submitted, |s| std::mem::replace(&mut s.stage, stage))
+    }
+
+    /// Notes that a request waits for admission, or the time at which that has ended.
+    pub(super) fn set_admitted(&mut self, token: Token, at: Option<Instant>) {
+        if let Some(slot) = self.slot(token) {
+            slot.admitted = Some(at);
+        }
+    }
+
+    /// Returns the time at which a request that was made at `started` has passed admission, if it has.
+    pub(super) fn submitted(&self, token: Token, started: Instant) -> Option<Instant> {
+        self.slots
+            .get(slot_of(token))?
+            .admitted
+            .unwrap_or(Some(started))
     }
 
     /// Stores the result of a request and wakes its task. Ignores the result of a cancelled request.

@@ -1,10 +1,11 @@
 //! State that the services of one thread share: raft client, readers of the stores, watch hub.
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use quorate_auth::{Access, AuthReader, Identity, Operation, Stage};
 use quorate_core::{
     AdmissionLimits, Handles, MemberStatus, StoreHandles, Submission, SubmitResult,
@@ -21,6 +22,7 @@ use tokio::time::sleep;
 
 use super::credentials::identify;
 use super::defragment::DefragmentLog;
+use super::insight::{Observer, TimedWait};
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::blocking::{BlockingPool, drop_on_pool};
@@ -97,6 +99,8 @@ pub(crate) struct Context {
     pub(crate) has_client_cert_auth: Cell<bool>,
     /// This thread's share of the values that proposed puts with `ignore_value` write again, in thousandths.
     pub(crate) kept_values: tokio::sync::Semaphore,
+    /// Statistics and audit log, if the member has them.
+    pub(super) observer: OnceCell<Observer>,
     /// Stores, with the generation at which they were read.
     cached_stores: RefCell<(u64, StoreHandles)>,
     clock: Clock,
@@ -155,6 +159,7 @@ impl Context {
             registry,
             watch_driver: watch,
             kept_values: tokio::sync::Semaphore::new(1000),
+            observer: OnceCell::new(),
             cached_stores: RefCell::new((generation, current)),
             clock,
             leader_watchdog: LeaderWatchdog::default(),
@@ -303,6 +308,7 @@ impl Context {
         if self.handles.view.reads_are_linearizable() {
             return Ok(());
         }
+        let _wait = TimedWait::begin(self, |notes| &mut notes.read_index);
         match self
             .raft_client
             .submit(|token| Submission::ReadIndex { token })
@@ -310,6 +316,14 @@ impl Context {
         {
             SubmitResult::ReadReady => Ok(()),
             other => Err(unexpected_result_status(other)),
+        }
+    }
+
+    /// Waits while the caller has left too many responses unread.
+    pub(crate) async fn wait_for_reader(&self, call: &Call) {
+        if call.wait_for_reader().now_or_never().is_none() {
+            let _wait = TimedWait::begin(self, |notes| &mut notes.held_back);
+            call.wait_for_reader().await;
         }
     }
 
@@ -358,6 +372,9 @@ impl Context {
                 tasks: tasks as u64,
             });
             self.auth().sweep_tokens(now_ms);
+            if let Some(observer) = self.observer.get() {
+                observer.publish_lagging_watchers(self, stats.slow_watchers > 0);
+            }
             // Otherwise an idle thread would keep the stores that a snapshot has replaced: their memory, and their file.
             drop(self.stores());
             self.watch_driver.refresh_store();

@@ -11,6 +11,19 @@ pub(super) fn as_verified_user(call: &Call, name: &str) -> Call {
     call
 }
 
+/// Returns the name under which a call is logged: its user, or else the common name of its certificate.
+pub(super) fn name_of_caller(auth: &AuthReader, now_ms: u64, call: &Call) -> String {
+    match &call.metadata.token {
+        Some(token) if auth.is_enabled() => {
+            let identity = auth.identity_of_token(Some(token), now_ms);
+            identity
+                .map(|identity| identity.username)
+                .unwrap_or_default()
+        }
+        _ => call.common_name().unwrap_or_default().to_owned(),
+    }
+}
+
 /// Returns the identity of the caller. A token takes precedence over the certificate, even an invalid token. `certificate` is
 /// that of the call, or `None` without `client-cert-auth`.
 ///

@@ -21,7 +21,7 @@ use quorate_mvcc::{
 };
 use quorate_proto::etcdserverpb as pb;
 
-use self::read::read_inline_or_on_pool;
+use self::read::{count_keys, read_inline_or_on_pool};
 use super::context::{Context, decode, decode_ref};
 use crate::blocking::{BlockingPool, SMALL_READ};
 use crate::encode;
@@ -51,7 +51,7 @@ pub(super) fn range(
         if !request.serializable {
             context.read_index().await?;
         }
-        call.wait_for_reader().await;
+        context.wait_for_reader(&call).await;
         let identity = context.identity(&call).await?;
         read_range(&context, &call, begun, identity, request)
             .wait()
@@ -293,11 +293,14 @@ pub(super) fn delete_range(
     let request: pb::DeleteRangeRequest = decode_ref(&body)?;
     validate::delete_range(&request)?;
     let encode = |context: &Context, applied| match applied {
-        ApplyResult::DeleteRange(result) => encode::delete_range(
-            &context.header(result.revision),
-            result.deleted,
-            &result.prevs,
-        ),
+        ApplyResult::DeleteRange(result) => {
+            context.raft_client.notes.borrow_mut().deleted += result.deleted.unsigned_abs();
+            encode::delete_range(
+                &context.header(result.revision),
+                result.deleted,
+                &result.prevs,
+            )
+        }
         other => panic_on_unexpected_result(&other),
     };
     if !request.prev_kv || request.range_end.is_empty() {
@@ -366,7 +369,14 @@ fn replicate_txn(
     body: Bytes,
 ) -> UnaryResponse {
     let encode = |context: &Context, applied| match applied {
-        ApplyResult::Txn(result) => encode::txn(&context.header(result.revision), &result),
+        ApplyResult::Txn(result) => {
+            let ((read, deleted), mut notes) = (
+                count_keys(&result.responses),
+                context.raft_client.notes.borrow_mut(),
+            );
+            (notes.read, notes.deleted) = (notes.read + read, notes.deleted + deleted);
+            encode::txn(&context.header(result.revision), &result)
+        }
         other => panic_on_unexpected_result(&other),
     };
     if may_read_much(&request) {
@@ -395,7 +405,7 @@ fn read_only_txn(context: &Rc<Context>, call: &Call, request: pb::TxnRequest) ->
         if !is_local {
             context.read_index().await?;
         }
-        call.wait_for_reader().await;
+        context.wait_for_reader(&call).await;
         let identity = context.identity(&call).await?;
         read_txn(&context, &call, begun, identity, request)
             .wait()

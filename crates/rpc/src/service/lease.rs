@@ -7,10 +7,12 @@ use quorate_auth::{Operation, Stage};
 use quorate_core::{ApplyResult, Request, Submission, SubmitResult};
 use quorate_frontend::metrics::StreamApi;
 use quorate_frontend::{Call, Code, Message, RequestStream, ResponseSink, Status, UnaryResponse};
+use quorate_insight::traffic::Counts;
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, decode_ref};
+use super::insight::count_traffic;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use super::on_leader::run_on_leader;
 use crate::leader_client::LeaseTime;
@@ -118,6 +120,15 @@ async fn answer_keep_alive(
     body: Bytes,
 ) -> Result<Message, Status> {
     let id = LeaseId(decode::<pb::LeaseKeepAliveRequest>(body)?.id);
+    count_traffic(
+        context,
+        call,
+        &[],
+        Counts {
+            reads: 1.0,
+            ..Counts::default()
+        },
+    );
     // The header is created before the renewal. Otherwise its revision could include a concurrent revocation of the
     // lease.
     let header = context.header_now();

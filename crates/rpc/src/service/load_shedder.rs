@@ -10,10 +10,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_frontend::shedder::WriteFilter;
 use quorate_frontend::{Call, LoadShedder, Method};
+use quorate_insight::traffic::Counts;
 use quorate_mvcc::is_read_only;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
+use super::insight::{amount, count_traffic};
 use crate::raft_client::{PassedWrites, WriteSource, first_key_of_txn};
 
 /// First byte of a put or a delete as clients encode them: the tag of the key.
@@ -50,7 +52,16 @@ impl WriteFilter for AdmissionFilter {
                 user,
                 key: &key,
             };
-            self.context.raft_client.try_shed(&write, &mut self.passed)
+            let is_shed = self.context.raft_client.try_shed(&write, &mut self.passed);
+            if is_shed {
+                let counts = Counts {
+                    writes: 1.0,
+                    bytes: amount(message.len()),
+                    ..Counts::default()
+                };
+                count_traffic(&self.context, call, &[(&key, &[])], counts);
+            }
+            is_shed
         })
     }
 }

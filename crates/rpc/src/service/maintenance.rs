@@ -67,7 +67,7 @@ pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRe
     })
 }
 
-fn status_of(context: &Context) -> pb::StatusResponse {
+pub(super) fn status_of(context: &Context) -> pb::StatusResponse {
     let view = &context.handles.view;
     let sizes = context.stores().backend.sizes();
     let leader = view.leader().0;

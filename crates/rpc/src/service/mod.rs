@@ -7,6 +7,7 @@ mod defragment;
 mod election;
 mod health;
 mod http_endpoints;
+mod insight;
 mod key_watch;
 mod kv;
 mod lease;
@@ -27,6 +28,7 @@ mod watchdog;
 
 pub use context::ServiceOptions;
 pub use defragment::{DefragmentEvent, DefragmentLog};
+pub use insight::{ConsoleOptions, InsightLink, InsightOptions, MemberError};
 pub use v2::{FollowerStats, V2Options};
 
 use std::rc::Rc;
@@ -101,85 +103,97 @@ impl Services {
         self
     }
 
-    /// Rejects a call if this member is a learner that may not answer it, if its API version is invalid, or if it
-    /// requires a leader and there is none. Except in the first two cases, counts the call by its API version. Removes what the
-    /// handlers do not need, so that they copy less.
-    ///
-    /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go.
-    fn admit(
-        &self,
-        method: Method,
-        call: &mut Call,
-        is_stream: bool,
-        body: &Bytes,
-    ) -> Result<(), Status> {
-        let version = std::mem::take(&mut call.metadata.client_api_version);
-        call.trace = None;
-        let context = &self.context;
-        let view = &context.handles.view;
-        if view.is_restricted_learner() && !is_for_learners(method, body) {
-            return Err(Status::NOT_SUPPORTED_FOR_LEARNER);
-        }
-        if version == ClientApiVersion::Invalid {
-            return Err(Status::INVALID_CLIENT_API_VERSION);
-        }
-        context.metrics.client_request(is_stream, &version);
-        if call.metadata.has_leader && view.leader().0 == 0 {
-            return Err(Status::NO_LEADER);
-        }
-        Ok(())
+    /// Keeps statistics, writes the audit log, and serves `quorate.Insight` and the console. Must be called where
+    /// [`Services::new`] is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_insight(mut self, thread: usize, options: &InsightOptions) -> Self {
+        self.routes
+            .extend(insight::start(&self.context, thread, options));
+        self
     }
+}
 
-    /// Passes a unary call to the handler of its method. Fails if the call is rejected at once.
-    fn start_unary(
-        &self,
-        method: Method,
-        mut call: Call,
-        body: Bytes,
-    ) -> Result<UnaryResponse, Status> {
-        self.admit(method, &mut call, false, &body)?;
-        let context = &self.context;
-        let caller = || Caller::new(context, &call);
-        Ok(match method {
-            Method::KvRange => kv::range(context, &call, body)?,
-            Method::KvPut => kv::put(context, &call, body)?,
-            Method::KvDeleteRange => kv::delete_range(context, &call, body)?,
-            Method::KvTxn => kv::txn(context, &call, body)?,
-            Method::KvCompact => kv::compact(context, &call, body)?,
-            Method::LeaseGrant => lease::grant(context, &call, body)?,
-            Method::LeaseRevoke => lease::revoke(context, &call, body)?,
-            Method::LeaseTimeToLive => lease::time_to_live(context, call, body)?,
-            Method::LeaseLeases => lease::leases(context, call),
-            Method::ClusterMemberList => cluster::member_list(context, call, body)?,
-            Method::ClusterMemberAdd => cluster::member_add(context, call, body)?,
-            Method::ClusterMemberRemove => cluster::member_remove(context, call, body)?,
-            Method::ClusterMemberUpdate => cluster::member_update(context, call, body)?,
-            Method::ClusterMemberPromote => cluster::member_promote(context, call, body)?,
-            Method::MaintenanceDowngrade => maintenance::downgrade(context, call, body)?,
-            Method::MaintenanceAlarm => maintenance::alarm(context, &call, body)?,
-            Method::MaintenanceStatus => maintenance::status(context, &call, body),
-            Method::MaintenanceHash => maintenance::hash(context, &call),
-            Method::MaintenanceHashKv => maintenance::hash_kv(context, &call, body)?,
-            Method::MaintenanceDefragment => defragment::defragment(context, &call),
-            Method::MaintenanceMoveLeader => maintenance::move_leader(context, &call, body)?,
-            Method::AuthAuthenticate => auth::authenticate(context, call, body)?,
-            Method::ElectionCampaign => UnaryResponse::later(election::campaign(caller(), body)),
-            Method::ElectionProclaim => UnaryResponse::later(election::proclaim(caller(), body)),
-            Method::ElectionLeader => UnaryResponse::later(election::leader(caller(), body)),
-            Method::ElectionResign => UnaryResponse::later(election::resign(caller(), body)),
-            Method::LockLock => UnaryResponse::later(lock::lock(caller(), body)),
-            Method::LockUnlock => UnaryResponse::later(lock::unlock(caller(), body)),
-            Method::HealthList => health::list(context),
-            Method::HealthCheck => health::check(context, body),
-            method if method.service() == Method::AuthEnable.service() => {
-                auth::handle_replicated_request(context, &call, method, body)
-            }
-            // etcd has this method, but this server does not yet.
-            method => {
-                return Err(Status::unknown_method(method.service(), method.name()));
-            }
-        })
+/// Rejects a call if this member is a learner that may not answer it, if its API version is invalid, or if it
+/// requires a leader and there is none. Except in the first two cases, counts the call by its API version. Removes what the
+/// handlers do not need, so that they copy less.
+///
+/// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go.
+fn admit(
+    context: &Rc<Context>,
+    method: Method,
+    call: &mut Call,
+    is_stream: bool,
+    body: &Bytes,
+) -> Result<(), Status> {
+    let version = std::mem::take(&mut call.metadata.client_api_version);
+    call.trace = None;
+    let view = &context.handles.view;
+    if view.is_restricted_learner() && !is_for_learners(method, body) {
+        return Err(Status::NOT_SUPPORTED_FOR_LEARNER);
     }
+    if version == ClientApiVersion::Invalid {
+        return Err(Status::INVALID_CLIENT_API_VERSION);
+    }
+    context.metrics.client_request(is_stream, &version);
+    if call.metadata.has_leader && view.leader().0 == 0 {
+        return Err(Status::NO_LEADER);
+    }
+    Ok(())
+}
+
+/// Passes a unary call to the handler of its method. Fails if the call is rejected at once.
+fn start_unary(
+    context: &Rc<Context>,
+    method: Method,
+    call: &mut Call,
+    body: Bytes,
+) -> Result<UnaryResponse, Status> {
+    admit(context, method, call, false, &body)?;
+    let call = &*call;
+    if let Some(method) = call.insight {
+        return Ok(insight::serve(context, call, method, body));
+    }
+    let caller = || Caller::new(context, call);
+    Ok(match method {
+        Method::KvRange => kv::range(context, call, body)?,
+        Method::KvPut => kv::put(context, call, body)?,
+        Method::KvDeleteRange => kv::delete_range(context, call, body)?,
+        Method::KvTxn => kv::txn(context, call, body)?,
+        Method::KvCompact => kv::compact(context, call, body)?,
+        Method::LeaseGrant => lease::grant(context, call, body)?,
+        Method::LeaseRevoke => lease::revoke(context, call, body)?,
+        Method::LeaseTimeToLive => lease::time_to_live(context, call.clone(), body)?,
+        Method::LeaseLeases => lease::leases(context, call.clone()),
+        Method::ClusterMemberList => cluster::member_list(context, call.clone(), body)?,
+        Method::ClusterMemberAdd => cluster::member_add(context, call.clone(), body)?,
+        Method::ClusterMemberRemove => cluster::member_remove(context, call.clone(), body)?,
+        Method::ClusterMemberUpdate => cluster::member_update(context, call.clone(), body)?,
+        Method::ClusterMemberPromote => cluster::member_promote(context, call.clone(), body)?,
+        Method::MaintenanceDowngrade => maintenance::downgrade(context, call.clone(), body)?,
+        Method::MaintenanceAlarm => maintenance::alarm(context, call, body)?,
+        Method::MaintenanceStatus => maintenance::status(context, call, body),
+        Method::MaintenanceHash => maintenance::hash(context, call),
+        Method::MaintenanceHashKv => maintenance::hash_kv(context, call, body)?,
+        Method::MaintenanceDefragment => defragment::defragment(context, call),
+        Method::MaintenanceMoveLeader => maintenance::move_leader(context, call, body)?,
+        Method::AuthAuthenticate => auth::authenticate(context, call.clone(), body)?,
+        Method::ElectionCampaign => UnaryResponse::later(election::campaign(caller(), body)),
+        Method::ElectionProclaim => UnaryResponse::later(election::proclaim(caller(), body)),
+        Method::ElectionLeader => UnaryResponse::later(election::leader(caller(), body)),
+        Method::ElectionResign => UnaryResponse::later(election::resign(caller(), body)),
+        Method::LockLock => UnaryResponse::later(lock::lock(caller(), body)),
+        Method::LockUnlock => UnaryResponse::later(lock::unlock(caller(), body)),
+        Method::HealthList => health::list(context),
+        Method::HealthCheck => health::check(context, body),
+        method if method.service() == Method::AuthEnable.service() => {
+            auth::handle_replicated_request(context, call, method, body)
+        }
+        // etcd has this method, but this server does not yet.
+        method => {
+            return Err(Status::unknown_method(method.service(), method.name()));
+        }
+    })
 }
 
 /// Returns true if a learner may answer the call: `Status`, a serializable `Range`, or the stream `Snapshot`.
@@ -207,8 +221,7 @@ impl Service for Services {
     }
 
     fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
-        let response = self.start_unary(method, call, body);
-        response.unwrap_or_else(|status| UnaryResponse::Now(Err(status)))
+        insight::observe_unary(&self.context, method, call, body)
     }
 
     fn stream_call(
@@ -218,7 +231,7 @@ impl Service for Services {
         inbound: RequestStream,
         outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {
-        let admitted = self.admit(method, &mut call, true, &Bytes::new());
+        let admitted = admit(&self.context, method, &mut call, true, &Bytes::new());
         let context = self.context.clone();
         let has_leader = call.metadata.has_leader;
         Box::pin(async move {
@@ -277,7 +290,13 @@ fn serve_stream(
         Method::KvRangeStream => Box::pin(range_stream::serve(context, call, inbound, outbound)),
         Method::WatchWatch => Box::pin(watch::serve(context, call, inbound, outbound)),
         Method::LeaseKeepAlive => Box::pin(lease::keep_alive(context, call, inbound, outbound)),
-        Method::MaintenanceSnapshot => Box::pin(snapshot::serve(context, call, inbound, outbound)),
+        Method::MaintenanceSnapshot => Box::pin(async move {
+            let observed =
+                insight::ObservedCall::begin(&context, method, call.clone(), Bytes::new());
+            observed
+                .run_stream(snapshot::serve(context, call, inbound, outbound))
+                .await
+        }),
         Method::ElectionObserve => Box::pin(async move {
             let caller = Caller::new(&context, &call);
             election::observe(caller, inbound, outbound).await

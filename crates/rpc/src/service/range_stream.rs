@@ -2,13 +2,16 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use quorate_auth::Operation;
 use quorate_core::MemberStatus;
-use quorate_frontend::{Call, Message, RequestStream, ResponseSink, Status};
+use quorate_frontend::{Call, Message, Method, RequestStream, ResponseSink, Status};
+use quorate_insight::traffic::Counts;
 use quorate_mvcc::{Error, RangeStream, RangeStreamOptions, validate};
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, header};
+use super::insight::{ObservedCall, amount, count_traffic};
 use crate::encode;
 
 /// Handles `RangeStream`: sends a range in chunks, as fast as the client reads them. Fails after the last chunk if the
@@ -19,7 +22,20 @@ pub(super) async fn serve(
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
-    let request: pb::RangeRequest = decode(inbound.only().await?)?;
+    let body = inbound.only().await?;
+    let observed = ObservedCall::begin(&context, Method::KvRangeStream, call.clone(), body.clone());
+    observed
+        .run_stream(send(context, call, body, outbound))
+        .await
+}
+
+async fn send(
+    context: Rc<Context>,
+    call: Call,
+    body: Bytes,
+    outbound: ResponseSink,
+) -> Result<(), Status> {
+    let request: pb::RangeRequest = decode(body)?;
     validate::range_stream(&request)?;
     if !request.serializable {
         context.read_index().await?;
@@ -31,8 +47,20 @@ pub(super) async fn serve(
     };
     let mut stream = context.reader().range_stream(&request, options)?;
     // The first chunk has few keys, so it is read on this thread.
-    let mut chunk = read_next_chunk(&mut stream, &context.handles.view)?;
+    let mut keys = 0;
+    let mut chunk = read_next_chunk(&mut stream, &context.handles.view, &mut keys)?;
     while let Some(message) = chunk {
+        let counts = Counts {
+            bytes: amount(message.wire_len()),
+            scanned: amount(keys),
+            ..Counts::default()
+        };
+        count_traffic(
+            &context,
+            &call,
+            &[(&request.key, &request.range_end)],
+            counts,
+        );
         outbound.send_now(message)?;
         // A chunk is only read from the store when the client has room for it.
         poll_fn(|cx| outbound.poll_ready(cx)).await;
@@ -41,20 +69,21 @@ pub(super) async fn serve(
         }
         let view = context.handles.view.clone();
         let (pool, bytes) = (context.pool(&call), options.chunk_bytes.saturating_mul(2));
-        (stream, chunk) = pool
+        ((stream, keys), chunk) = pool
             .read_chunk(bytes, move || {
-                let piece = read_next_chunk(&mut stream, &view);
-                (stream, piece)
+                let piece = read_next_chunk(&mut stream, &view, &mut keys);
+                ((stream, keys), piece)
             })
             .await?;
     }
     Ok(context.auth().recheck(&identity)?)
 }
 
-/// Reads and encodes the next chunk of a streamed range. Returns `None` after the last.
+/// Reads and encodes the next chunk of a streamed range, and sets the number of its `keys`. Returns `None` after the last.
 fn read_next_chunk(
     stream: &mut RangeStream,
     view: &MemberStatus,
+    keys: &mut usize,
 ) -> Result<Option<Message>, Error> {
     let Some(chunk) = stream.next_chunk()? else {
         return Ok(None);
@@ -65,5 +94,6 @@ fn read_next_chunk(
         .as_ref()
         .zip(header.as_ref())
         .map(|(end, header)| (header, end.more, end.count));
+    *keys = chunk.kvs.len();
     Ok(Some(encode::range_chunk(last, &chunk.kvs)))
 }

@@ -13,12 +13,13 @@ use prost::Message as _;
 use quorate_auth::Operation;
 use quorate_frontend::message::MessageBuilder;
 use quorate_frontend::metrics::{StreamApi, WatchSendCounts};
-use quorate_frontend::{Call, Code, Message, RequestStream, ResponseSink, Status};
+use quorate_frontend::{Call, Code, Message, Method, RequestStream, ResponseSink, Status};
 use quorate_mvcc::{DeferredResponse, ResponsePart, StreamId, WatchCreate, WatchResponse};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::context::{Context, decode};
+use super::insight::{ObservedCall, count_events};
 use crate::encode;
 
 /// Maximum size of the responses taken from the hub at one time, in bytes, so that many streams can share the thread.
@@ -34,7 +35,7 @@ const REQUESTS_PER_TURN: usize = 16;
 struct Stream {
     context: Rc<Context>,
     id: StreamId,
-    call: Call,
+    call: Rc<Call>,
     /// Large response that is being sent. Later responses wait in the hub.
     deferred: RefCell<Option<Box<DeferredResponse>>>,
 }
@@ -42,6 +43,9 @@ struct Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         self.context.watch_driver.close(self.id);
+        if let Some(observer) = self.context.observer.get() {
+            observer.watch_streams.borrow_mut().remove(&self.id);
+        }
     }
 }
 
@@ -57,6 +61,10 @@ pub(super) async fn serve(
         .hub
         .borrow_mut()
         .open_stream(context.now_ms());
+    let call = Rc::new(call);
+    if let Some(observer) = context.observer.get() {
+        observer.watch_streams.borrow_mut().insert(id, call.clone());
+    }
     let stream = Stream {
         context,
         id,
@@ -147,6 +155,13 @@ impl Stream {
         };
         let started = Instant::now();
         let (message, counts) = encode_part(self.context.header(0), &part);
+        count_events(
+            &self.context,
+            &self.call,
+            self.id,
+            &part,
+            (counts.events, message.wire_len()),
+        );
         if message.wire_len() > 0 {
             outbound
                 .send_now(message)
@@ -199,9 +214,19 @@ impl Stream {
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/watch.go `recvLoop`.
     async fn create(&self, request: pb::WatchCreateRequest) {
-        if request.start_revision >= 0
-            && let Err(status) = self.authorize(&request).await
-        {
+        let permitted = match request.start_revision >= 0 {
+            true => self.authorize(&request).await,
+            false => Ok(()),
+        };
+        let body = request.encode_to_vec().into();
+        ObservedCall::begin(
+            &self.context,
+            Method::WatchWatch,
+            Call::clone(&self.call),
+            body,
+        )
+        .end_stream(&permitted);
+        if let Err(status) = permitted {
             let reason = cancel_reason(status).to_string();
             return self.context.watch_driver.refuse(self.id, reason);
         }

@@ -30,6 +30,13 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
     registry.add_source(node.disk_metrics());
     registry.add_source(node.healing_metrics(config));
     registry.add_source(shared_settings(config));
+    let insight = node.insight().clone();
+    registry.add_source(move |text: &mut TextEncoder| {
+        if let Some(log) = &insight.audit {
+            text.own_metric("quorate_audit_dropped_lines_total")
+                .sample(&[], log.dropped());
+        }
+    });
     let version = version::ETCD_VERSION.to_owned();
     registry.add_source(quorate_rpc::member_source(handles.clone(), version));
     let process = ProcessSource::new(SystemTime::now());

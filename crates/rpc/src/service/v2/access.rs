@@ -144,7 +144,7 @@ impl Api {
 }
 
 /// Returns the name and the password in the header `Authorization`, or `None` if it is not valid basic authentication.
-fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
+pub(super) fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
     let decoded = STANDARD
         .decode(encoded)

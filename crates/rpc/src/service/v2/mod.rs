@@ -43,6 +43,7 @@ use self::options::{PeerVersion, Shared};
 use self::response::{Reply, method_not_allowed, moved};
 use self::watch::Watchers;
 use super::context::Context;
+use super::insight::observe_v2;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 
 /// Maximum size of the body of a request, in bytes.
@@ -100,7 +101,14 @@ impl RouteHandler for Route {
     }
 
     fn respond<'a>(&'a self, request: RouteRequest<'a>) -> RouteFuture<'a> {
-        Box::pin(self.route(request))
+        Box::pin(async move {
+            let (head, call) = (request.head, request.call.clone());
+            let reply = self.route(request).await;
+            let credentials = head.headers.get(hyper::header::AUTHORIZATION);
+            let user = || Some(access::basic_credentials(credentials?.as_bytes())?.0);
+            observe_v2(&self.0.context, &call, user, head, &reply);
+            reply
+        })
     }
 }
 

@@ -1,0 +1,82 @@
+//! Options of the audit log and of the console.
+
+use std::path::PathBuf;
+
+use quorate_log::Rotation;
+
+use crate::Config;
+use crate::error::Error;
+use crate::flag::{Flag, FlagSupport, Kind, flag};
+use crate::flag_set::FlagSet;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    flag("audit-log", Kind::Text, "", FlagSupport::Supported,
+        "File that gets a line of JSON for each call that this member receives."),
+    flag("audit-log-level", Kind::Text, "writes", FlagSupport::Supported,
+        "Calls that get a line: 'admin' for administration, 'writes' for changes of keys and leases too, or 'all'."),
+    flag("audit-log-max-size", Kind::Uint, "100", FlagSupport::Supported,
+        "Size in megabytes at which the audit log is rotated."),
+    flag("audit-log-max-backups", Kind::Uint, "10", FlagSupport::Supported,
+        "Number of rotated audit logs that are kept; 0 keeps all."),
+    flag("console", Kind::Bool, "true", FlagSupport::Supported,
+        "Serves the console under /console/ on the client URLs. Unless it is given, it follows --enable-grpc-gateway."),
+    flag("console-edits", Kind::Bool, "false", FlagSupport::Supported,
+        "Lets users of the console put and delete keys."),
+];
+
+/// Calls that get a line in the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum AuditLevel {
+    Admin,
+    Writes,
+    All,
+}
+
+/// Options of the audit log and of the console.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct InsightOptions {
+    pub audit: Option<(PathBuf, AuditLevel, Rotation)>,
+    /// `None` if the flag is not given.
+    pub has_console: Option<bool>,
+    pub allows_edits: bool,
+}
+
+impl InsightOptions {
+    pub(crate) fn from_flags(flags: &FlagSet) -> Result<Self, Error> {
+        let level = match flags.text("audit-log-level") {
+            "admin" => AuditLevel::Admin,
+            "writes" => AuditLevel::Writes,
+            "all" => AuditLevel::All,
+            other => {
+                return Err(Error::Invalid(format!(
+                    "--audit-log-level must be admin, writes or all, not {other:?}"
+                )));
+            }
+        };
+        let rotation = Rotation {
+            max_bytes: flags
+                .uint("audit-log-max-size")
+                .max(1)
+                .saturating_mul(1 << 20),
+            max_backups: usize::try_from(flags.uint("audit-log-max-backups")).unwrap_or(0),
+            max_age_days: 0,
+        };
+        let path = Some(flags.text("audit-log")).filter(|path| !path.is_empty());
+        Ok(Self {
+            audit: path.map(|path| (path.into(), level, rotation)),
+            has_console: flags.is_given("console").then(|| flags.bool("console")),
+            allows_edits: flags.bool("console-edits"),
+        })
+    }
+}
+
+impl Config {
+    /// Returns the options of the audit log and of the console.
+    #[doc(hidden)]
+    pub fn insight(&self) -> &InsightOptions {
+        &self.observability.insight
+    }
+}

@@ -1,0 +1,121 @@
+//! The node's part in the statistics: their creation, the audit lines of its own actions, and the requests of other members.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_archive::{Archive, Catalog};
+use quorate_core::{LogEvent, Member};
+use quorate_insight::Insight;
+use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
+use quorate_insight::service::{Backups, Restorable};
+use quorate_insight::text::escape_start;
+use quorate_transport::RejectReason;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::config::{AuditLevel, Config};
+use crate::crate_options::unix_time_ms;
+
+/// Number of requests of other members that wait for the API server.
+const REQUESTS_MAX: usize = 16;
+
+/// Request of another member for this one's statistics, and the place for the response.
+pub type ActivityCall = (Bytes, oneshot::Sender<Bytes>);
+
+/// Statistics of a member, and the way to the API server, which tells them to others.
+#[derive(Clone)]
+pub(crate) struct SharedInsight {
+    pub(crate) statistics: Arc<Insight>,
+    calls: mpsc::Sender<ActivityCall>,
+}
+
+impl SharedInsight {
+    pub(crate) fn new(config: &Config) -> (Self, mpsc::Receiver<ActivityCall>) {
+        let level = config
+            .insight()
+            .audit
+            .as_ref()
+            .map(|(_, level, _)| match level {
+                AuditLevel::Admin => Level::Admin,
+                AuditLevel::Writes => Level::Writes,
+                AuditLevel::All => Level::All,
+            });
+        let statistics = Arc::new(Insight::new(unix_time_ms, level.map(AuditLog::new)));
+        let (calls, receiver) = mpsc::channel(REQUESTS_MAX);
+        (Self { statistics, calls }, receiver)
+    }
+
+    pub(crate) async fn handle_activity_request(&self, body: Bytes) -> Result<Bytes, RejectReason> {
+        let (sender, response) = oneshot::channel();
+        // A request that does not fit is dropped with its sender.
+        let _ = self.calls.try_send((body, sender));
+        response
+            .await
+            .map_err(|_| RejectReason::Other("it does not serve clients yet".to_owned()))
+    }
+
+    /// Writes the lines for what the member does by itself: expiries of leases, and compactions.
+    pub(crate) fn audit(&self, member: &Member, event: &LogEvent) {
+        let Some(log) = &self.statistics.audit else {
+            return;
+        };
+        let record = |method: &str, keys: &[String], target: &str| {
+            log.record(
+                unix_time_ms(),
+                &Line {
+                    method,
+                    keys,
+                    target,
+                    result: "proposed",
+                    ..Line::default()
+                },
+            );
+        };
+        match event {
+            LogEvent::RevokingLeases(ids) if log.level >= Level::Writes => {
+                for id in ids {
+                    let keys = member.stores().lessor.keys(*id).unwrap_or_default();
+                    let named = Vec::from_iter(
+                        keys.iter()
+                            .take(KEYS_MAX)
+                            .map(|key| escape_start(key, KEY_BYTES_MAX)),
+                    );
+                    record(
+                        "LeaseExpiry",
+                        &named,
+                        &format!("ID={:x} keys={}", id.0, keys.len()),
+                    );
+                }
+            }
+            LogEvent::AutoCompactionStarted { revision }
+            | LogEvent::CompactionForSpace { revision } => {
+                record("AutoCompaction", &[], &format!("revision={revision}"));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Lists what an archive can restore. It waits for the store.
+pub(crate) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, String> {
+    let mut backups = Backups {
+        url: url.to_owned(),
+        ..Backups::default()
+    };
+    for catalog in Catalog::load(archive)
+        .map_err(|error| error.to_string())?
+        .timelines
+    {
+        backups.bytes += catalog.size_bytes;
+        backups
+            .problems
+            .extend(catalog.missing().iter().map(ToString::to_string));
+        backups
+            .ranges
+            .extend(catalog.histories.iter().map(|history| Restorable {
+                cluster_id: format!("{:x}", catalog.timeline.cluster_id),
+                timeline: catalog.timeline.id.to_string(),
+                revisions: (history.start().revision, history.end().revision),
+                unix_ms: (history.start().time_ms, history.end().time_ms),
+            }));
+    }
+    Ok(backups)
+}

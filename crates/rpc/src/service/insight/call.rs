@@ -1,0 +1,332 @@
+//! Follows each call from its start to its end.
+//!
+//! Most calls only cost two looks at the clock and a random number. A request is decoded again only if its call is in the sample,
+//! is slow, or is audited.
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_frontend::{Call, Message, Method, Status, UnaryResponse};
+use quorate_insight::Insight;
+use quorate_insight::audit::Level;
+use quorate_insight::slow::{SLOW_MIN, SlowCall, Stages};
+use quorate_insight::text::range_text;
+use quorate_insight::traffic::Counts;
+
+use super::audit;
+use super::observer::{KEY_BYTES_MAX, Observer, amount, client_of};
+use super::request::{Described, ResponseHead, level_of};
+use crate::raft_client::Notes;
+use crate::service::context::Context;
+use crate::service::credentials::name_of_caller;
+use crate::service::start_unary;
+
+/// Adds the time until it is dropped to one of the notes of the call.
+pub(in crate::service) struct TimedWait<'a> {
+    context: &'a Context,
+    begun: Instant,
+    field: fn(&mut Notes) -> &mut Duration,
+}
+
+impl<'a> TimedWait<'a> {
+    pub(in crate::service) fn begin(
+        context: &'a Context,
+        field: fn(&mut Notes) -> &mut Duration,
+    ) -> Self {
+        Self {
+            context,
+            begun: Instant::now(),
+            field,
+        }
+    }
+}
+
+impl Drop for TimedWait<'_> {
+    fn drop(&mut self) {
+        *(self.field)(&mut self.context.raft_client.notes.borrow_mut()) += self.begun.elapsed();
+    }
+}
+
+/// Passes a unary call to its handler, and observes it.
+pub(in crate::service) fn observe_unary(
+    context: &Rc<Context>,
+    method: Method,
+    call: Call,
+    body: Bytes,
+) -> UnaryResponse {
+    let mut observed = ObservedCall::begin(context, method, call, body.clone());
+    let started =
+        observed.with_notes(|observed| start_unary(context, method, &mut observed.call, body));
+    let result = match started {
+        Ok(UnaryResponse::Later(handler)) => {
+            return UnaryResponse::later(observed.run(handler, |response| Some(response)));
+        }
+        Ok(UnaryResponse::Now(result)) => result,
+        Err(status) => Err(status),
+    };
+    observed.end(result.as_ref().map(Some));
+    UnaryResponse::Now(result)
+}
+
+/// A call between its start and its end.
+pub(in crate::service) struct ObservedCall {
+    pub(super) context: Rc<Context>,
+    pub(super) method: Method,
+    pub(super) call: Call,
+    pub(super) body: Bytes,
+    begun: Instant,
+    pub(super) notes: Notes,
+    /// Its user at the start, if it is audited. The call may end that user's token.
+    pub(super) user: String,
+    /// Number of the keys that a deletion of a range finds at its start, and the revision then.
+    pub(super) found: Option<(u64, i64)>,
+}
+
+type Handler<T> = Pin<Box<dyn Future<Output = Result<T, Status>>>>;
+
+/// A call with its handler. If it is dropped before its end, it ends as canceled.
+struct Running<T> {
+    observed: ObservedCall,
+    handler: Option<Handler<T>>,
+}
+
+impl<T> Drop for Running<T> {
+    fn drop(&mut self) {
+        if let Some(handler) = self.handler.take() {
+            self.observed.with_notes(|_| drop(handler));
+            self.observed.end(Err(&Status::CONTEXT_CANCELED));
+        }
+    }
+}
+
+impl ObservedCall {
+    pub(in crate::service) fn begin(
+        context: &Rc<Context>,
+        method: Method,
+        call: Call,
+        body: Bytes,
+    ) -> Self {
+        let audit = context
+            .observer
+            .get()
+            .and_then(|observer| observer.insight.audit.as_ref());
+        let is_audited = audit.is_some_and(|log| level_of(method) <= log.level);
+        Self {
+            user: if is_audited {
+                name_of_caller(context.auth(), context.now_ms(), &call)
+            } else {
+                String::new()
+            },
+            found: (method == Method::KvDeleteRange)
+                .then(|| audit::keys_to_delete(context, &body))
+                .flatten(),
+            context: context.clone(),
+            method,
+            call,
+            body,
+            begun: Instant::now(),
+            notes: Notes::default(),
+        }
+    }
+
+    /// Runs a step of the handler, which adds to the notes of this call.
+    fn with_notes<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+        self.context.raft_client.notes.replace(self.notes);
+        let result = step(self);
+        self.notes = self.context.raft_client.notes.take();
+        result
+    }
+
+    fn run<T>(
+        self,
+        handler: Handler<T>,
+        response: fn(&T) -> Option<&Message>,
+    ) -> impl Future<Output = Result<T, Status>> {
+        let mut running = Running {
+            observed: self,
+            handler: Some(handler),
+        };
+        poll_fn(move |cx| {
+            let Running { observed, handler } = &mut running;
+            let future = handler
+                .as_mut()
+                .expect("a future is not polled after its end");
+            observed
+                .with_notes(|_| future.as_mut().poll(cx))
+                .map(|result| {
+                    *handler = None;
+                    observed.end(result.as_ref().map(response));
+                    result
+                })
+        })
+    }
+
+    /// Runs the handler of a stream with one request.
+    pub(in crate::service) async fn run_stream(
+        self,
+        handler: impl Future<Output = Result<(), Status>> + 'static,
+    ) -> Result<(), Status> {
+        self.run(Box::pin(handler), |()| None).await
+    }
+
+    /// Ends one request of a stream.
+    pub(in crate::service) fn end_stream(self, result: &Result<(), Status>) {
+        self.end(result.as_ref().map(|()| None));
+    }
+
+    fn end(&self, result: Result<Option<&Message>, &Status>) {
+        let Some(observer) = self.context.observer.get() else {
+            return;
+        };
+        let (now, response) = (Instant::now(), result.ok().flatten());
+        let mut counts = Counts {
+            bytes: amount(self.body.len() + response.map_or(0, Message::wire_len)),
+            scanned: amount(self.notes.read + self.notes.deleted),
+            ..Counts::default()
+        };
+        let is_own = self.call.insight.is_some();
+        let weight = observer.weigh(now, &counts).filter(|_| !is_own);
+        let (took, permit) = (now - self.begun, response.and_then(Message::permit));
+        let is_slow = !is_own && self.may_be_slow(&observer.insight, took, permit.is_some());
+        let log = observer
+            .insight
+            .audit
+            .as_ref()
+            .filter(|log| level_of(self.method) <= log.level);
+        let has_deleted = self.notes.deleted > 1 || self.found.is_some();
+        if weight.is_none() && !is_slow && log.is_none() && !has_deleted {
+            return;
+        }
+        let head = response.and_then(ResponseHead::of);
+        let succeeded = head
+            .filter(|_| self.method == Method::KvTxn)
+            .map(|head| head.number != 0);
+        let request = Described::new(self.method, &self.body, succeeded);
+        let result = result.map_or_else(Status::message, |_| "ok");
+        if let Some(weight) = weight {
+            *(if request.level == Level::All {
+                &mut counts.reads
+            } else {
+                &mut counts.writes
+            }) = 1.0;
+            observer.record(
+                client_of(&self.context, &self.call),
+                &request.ranges,
+                &counts,
+                weight,
+            );
+        }
+        if let Some(log) = log.filter(|log| request.level <= log.level) {
+            audit::write_line(
+                log,
+                (observer.insight.unix_time_ms)(),
+                self,
+                &request,
+                (result, head, succeeded),
+            );
+        }
+        if has_deleted {
+            audit::log_deletion(observer, self, &request, (result, head));
+        }
+        if is_slow {
+            let call = self.slow_call(observer, &request, took, result, response);
+            let sending = Sending {
+                insight: observer.insight.clone(),
+                call,
+                since: now,
+            };
+            if let Some(permit) = permit {
+                permit.hold(sending);
+            }
+        }
+    }
+
+    /// Returns true if the call is among the slowest, or may still become so because its response is large.
+    fn may_be_slow(&self, insight: &Insight, took: Duration, is_large: bool) -> bool {
+        // These wait for as long as their clients like.
+        let may_wait = matches!(
+            self.method,
+            Method::LockLock | Method::ElectionCampaign | Method::MaintenanceSnapshot
+        );
+        let is_wanted = || {
+            insight
+                .slow_calls
+                .wants((insight.unix_time_ms)(), micros(took))
+        };
+        !may_wait && (is_large || took >= SLOW_MIN && is_wanted())
+    }
+
+    fn slow_call(
+        &self,
+        observer: &Observer,
+        request: &Described,
+        took: Duration,
+        result: &str,
+        response: Option<&Message>,
+    ) -> SlowCall {
+        let Notes {
+            replicated,
+            read_index,
+            held_back,
+            ..
+        } = self.notes;
+        let (from, to) = replicated.unwrap_or((self.begun, self.begun));
+        let (log_sync, apply) = observer.insight.stalls.split(from, to);
+        let (mut quorum, mut rest) = (
+            (to - from).saturating_sub(log_sync + apply),
+            took.saturating_sub(to - from + read_index + held_back),
+        );
+        // A sole voter waits for nobody. Its write has waited for a thread.
+        if self.context.handles.view.reads_are_linearizable() {
+            rest += std::mem::take(&mut quorum);
+        }
+        let is_write = replicated.is_some() || request.level == Level::Writes;
+        let first = request.ranges.first();
+        SlowCall {
+            took_us: micros(took),
+            stages_us: Stages {
+                admission: if is_write { micros(rest) } else { 0 },
+                log_sync: micros(log_sync),
+                quorum: micros(quorum),
+                apply: micros(apply),
+                read_index: micros(read_index),
+                read: if is_write { 0 } else { micros(rest) },
+                send: micros(held_back),
+            },
+            method: self.method.name().to_owned(),
+            keys: first
+                .map(|(key, end)| range_text(key, end, KEY_BYTES_MAX))
+                .unwrap_or_default(),
+            client: client_of(&self.context, &self.call),
+            response_bytes: response.map_or(0, Message::wire_len) as u64,
+            result: result.chars().take(KEY_BYTES_MAX).collect(),
+            ..SlowCall::default()
+        }
+    }
+}
+
+/// A call whose response is being sent. It is recorded when this is dropped, if it is slow by then.
+struct Sending {
+    insight: Arc<Insight>,
+    call: SlowCall,
+    since: Instant,
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        let (mut call, send_us) = (std::mem::take(&mut self.call), micros(self.since.elapsed()));
+        call.stages_us.send += send_us;
+        call.took_us += send_us;
+        call.unix_ms = (self.insight.unix_time_ms)();
+        if call.took_us >= micros(SLOW_MIN) {
+            self.insight.slow_calls.record(call);
+        }
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

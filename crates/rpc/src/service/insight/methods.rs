@@ -1,0 +1,271 @@
+//! The service `quorate.Insight`. With authentication, `History` needs the permission to read its key, and all else the role `root`.
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use prost::Message as _;
+use quorate_auth::Operation;
+use quorate_core::{MemberStatus, TimeMark};
+use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse};
+use quorate_insight::Insight;
+use quorate_insight::query::prefix_request;
+use quorate_insight::service::{
+    ActivityRequest, Backups, Binary, History, HistoryRequest, MemberActivity, SpaceRequest,
+    Version,
+};
+use quorate_insight::space::{Node, Sizes, Space, TreeBuilder};
+use quorate_insight::text::unescape;
+use quorate_mvcc::{KeyRange, Reader};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::{MemberId, etcdserverpb as pb};
+use serde::de::DeserializeOwned;
+use serde_json::to_string;
+
+use super::{ActivityCalls, MemberError, Observer};
+use crate::service::context::Context;
+use crate::service::maintenance::status_of;
+
+/// Longest time that growth refers to, in milliseconds.
+const GROWTH_WINDOW_MS: u64 = 3_600_000;
+/// Most versions in a response, and the size from which it gets no further one.
+const VERSIONS_MAX: usize = 1_000;
+const VERSIONS_BYTES_MAX: usize = 4 << 20;
+/// Longest wait for a read index. A member without a quorum then tells what it has.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn parse<R: DeserializeOwned>(body: Bytes) -> Result<R, Status> {
+    let request = String::decode(body)
+        .ok()
+        .and_then(|json| serde_json::from_str(&json).ok());
+    request.ok_or_else(|| Status::new(Code::InvalidArgument, "the request is malformed"))
+}
+
+/// Handles a call.
+pub(in crate::service) fn serve(
+    context: &Rc<Context>,
+    call: &Call,
+    method: InsightMethod,
+    body: Bytes,
+) -> UnaryResponse {
+    let (context, call) = (context.clone(), call.clone());
+    UnaryResponse::later(async move {
+        let observer = context
+            .observer
+            .get()
+            .ok_or_else(|| Status::new(Code::Unimplemented, "unknown service quorate.Insight"))?;
+        if method != InsightMethod::History {
+            context.authorize(&context.identity(&call).await?, &Operation::Maintenance)?;
+        }
+        let json = match method {
+            InsightMethod::Space => {
+                to_string(&space(&context, observer, &call, parse(body)?).await?)
+            }
+            InsightMethod::Activity => {
+                to_string(&activities(&context, observer, parse(body)?).await)
+            }
+            InsightMethod::History => to_string(&history(&context, &call, parse(body)?).await?),
+            InsightMethod::Backups => to_string(&backups(&context, observer, &call).await?),
+        };
+        Ok(Message::encode(&json.unwrap_or_default()))
+    })
+}
+
+async fn catch_up(context: &Context) {
+    let _ = tokio::time::timeout(READ_INDEX_TIMEOUT, context.read_index()).await;
+}
+
+async fn space(
+    context: &Context,
+    observer: &Observer,
+    call: &Call,
+    request: SpaceRequest,
+) -> Result<Space, Status> {
+    catch_up(context).await;
+    let (reader, file, now_ms) = (
+        context.reader().clone(),
+        context.stores().backend.sizes(),
+        (observer.insight.unix_time_ms)(),
+    );
+    let revision = reader.current_revision();
+    let is_usable = |mark: &TimeMark| mark.time_ms + GROWTH_WINDOW_MS >= now_ms;
+    let since = {
+        let times = context.handles.view.applied_times();
+        let oldest = times
+            .at(now_ms.saturating_sub(GROWTH_WINDOW_MS))
+            .into_iter()
+            .chain(times.after(0).filter(is_usable));
+        oldest
+            .into_iter()
+            .find(|mark| mark.revision >= reader.compact_revision())
+    };
+    let (before, window_ms) = since.map_or((revision, 0), |mark| {
+        (mark.revision, now_ms.saturating_sub(mark.time_ms))
+    });
+    let walk = move || sum_up(&reader, &unescape(&request.prefix), before, revision);
+    Ok(Space {
+        root: context.pool(call).hash_store(walk).await?,
+        has_history: true,
+        window_ms: window_ms.min(GROWTH_WINDOW_MS),
+        revision,
+        file_bytes: i64::try_from(file.total_bytes).unwrap_or(0),
+        free_bytes: i64::try_from(file.total_bytes.saturating_sub(file.in_use_bytes)).unwrap_or(0),
+    })
+}
+
+fn sum_up(reader: &Reader, prefix: &[u8], before: i64, now: i64) -> Node {
+    let (mut tree, all) = (TreeBuilder::new(prefix), prefix_request(prefix));
+    reader.visit_sizes(
+        &KeyRange::from_wire(&all.key, &all.range_end),
+        before,
+        now,
+        |key, sizes| {
+            let sizes = Sizes {
+                keys: (sizes.live > 0).into(),
+                live_bytes: sizes.live,
+                history_bytes: sizes.stored - sizes.live,
+                growth_bytes: sizes.live - sizes.live_before,
+                written_bytes: sizes.written,
+            };
+            tree.add(key, sizes);
+        },
+    );
+    tree.finish()
+}
+
+async fn history(
+    context: &Context,
+    call: &Call,
+    request: HistoryRequest,
+) -> Result<History, Status> {
+    let read = pb::RangeRequest {
+        key: unescape(&request.key).into(),
+        ..pb::RangeRequest::default()
+    };
+    quorate_mvcc::validate::range(&read)?;
+    catch_up(context).await;
+    context.authorize(&context.identity(call).await?, &Operation::Range(&read))?;
+    let (reader, view) = (context.reader().clone(), context.handles.view.clone());
+    let up_to = if request.before > 0 {
+        request.before - 1
+    } else {
+        i64::MAX
+    };
+    let list = move || {
+        let (changes, has_more) = reader.changes_of_key(
+            read.key,
+            up_to,
+            request.limit.min(VERSIONS_MAX),
+            VERSIONS_BYTES_MAX,
+        )?;
+        let marks = marks_of(&view);
+        let version = |(revision, record): (i64, Option<Bytes>)| {
+            let kv = record
+                .and_then(|record| KeyValue::decode(record).ok())
+                .unwrap_or_default();
+            // The first mark is that of the member's start.
+            let first =
+                Some(marks.partition_point(|mark| mark.revision < revision)).filter(|at| *at > 0);
+            let unix_ms = first
+                .and_then(|at| marks.get(at).or(marks.last()))
+                .map(|mark| mark.time_ms);
+            Version {
+                revision,
+                unix_ms,
+                version: kv.version,
+                lease: kv.lease,
+                value: Binary(kv.value.into()),
+            }
+        };
+        let versions = changes.into_iter().map(version).collect();
+        Ok(History {
+            versions,
+            has_more,
+            compact_revision: reader.compact_revision().max(0),
+            has_deletions: true,
+        })
+    };
+    context.pool(call).step(list).await
+}
+
+fn marks_of(view: &MemberStatus) -> Vec<TimeMark> {
+    view.applied_times().after(0).collect()
+}
+
+async fn backups(
+    context: &Context,
+    observer: &Observer,
+    call: &Call,
+) -> Result<Option<Backups>, Status> {
+    let link = observer.link.clone();
+    let listed = context
+        .pool(call)
+        .hash_store(move || link.list_backups())
+        .await?;
+    listed.map_err(|error| Status::new(Code::FailedPrecondition, error))
+}
+
+async fn activities(
+    context: &Context,
+    observer: &Observer,
+    request: ActivityRequest,
+) -> Vec<MemberActivity> {
+    let (members, body) = (
+        context.handles.view.members(),
+        Bytes::from(to_string(&request).unwrap_or_default()),
+    );
+    let ask = async |member: &pb::Member| {
+        let failed = |error: &str, is_foreign| MemberActivity {
+            error: Some(error.to_owned()),
+            is_foreign,
+            ..MemberActivity::default()
+        };
+        let activity = match MemberId(member.id) {
+            id if id == context.handles.view.member_id() => {
+                own_activity(context, &observer.insight, request)
+            }
+            id => match observer.link.ask_member(id, body.clone()).await {
+                Ok(json) => serde_json::from_slice(&json)
+                    .unwrap_or_else(|_| failed("its response is malformed", false)),
+                Err(MemberError::Foreign) => failed("it is etcd or an earlier release", true),
+                Err(MemberError::Other(error)) => failed(&error, false),
+            },
+        };
+        MemberActivity {
+            id: member.id,
+            name: member.name.clone(),
+            ..activity
+        }
+    };
+    join_all(members.iter().map(ask)).await
+}
+
+fn own_activity(context: &Context, insight: &Insight, request: ActivityRequest) -> MemberActivity {
+    let (mut own, now_ms) = (MemberActivity::default(), (insight.unix_time_ms)());
+    match request {
+        ActivityRequest::Traffic => own.traffic = insight.traffic.lock().report(now_ms),
+        ActivityRequest::Heat(span) => own.heat = insight.traffic.lock().heat(now_ms, span),
+        ActivityRequest::Slow => own.slow_calls = insight.slow_calls.report(now_ms),
+        ActivityRequest::Health => {
+            own.status = Binary(status_of(context).encode_to_vec());
+            own.metrics = context.registry.scrape();
+        }
+    }
+    own
+}
+
+/// Responds to the requests of other members.
+pub(super) async fn serve_members(
+    context: Rc<Context>,
+    insight: Arc<Insight>,
+    mut calls: ActivityCalls,
+) {
+    while let Some((body, response)) = calls.recv().await {
+        if let Ok(request) = serde_json::from_slice(&body) {
+            let json = to_string(&own_activity(&context, &insight, request));
+            // The other member may have given up.
+            let _ = response.send(json.unwrap_or_default().into());
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Statistics, the audit log and the console. `quorate-insight` has their data.
+//!
+//! | file | job |
+//! |---|---|
+//! | `call.rs` | follows each call, and takes its time |
+//! | `observer.rs` | counts the traffic of a thread |
+//! | `request.rs` | finds the keys and other names in a request |
+//! | `audit.rs` | writes its line, and logs a large deletion |
+//! | `methods.rs` | serves `quorate.Insight` |
+//! | `console.rs` | serves the console |
+mod audit;
+mod call;
+mod console;
+mod methods;
+mod observer;
+mod request;
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_frontend::HttpRoute;
+use quorate_insight::Insight;
+use quorate_insight::service::Backups;
+use quorate_proto::MemberId;
+use tokio::sync::{mpsc, oneshot};
+
+pub(super) use self::audit::observe_v2;
+pub(super) use self::call::{ObservedCall, TimedWait, observe_unary};
+pub(super) use self::methods::serve;
+pub(super) use self::observer::{Observer, amount, count_events, count_traffic};
+pub(super) use self::request::keys_in;
+use super::context::Context;
+
+/// Requests of other members for this one's statistics, each with the place for its response.
+type ActivityCalls = mpsc::Receiver<(Bytes, oneshot::Sender<Bytes>)>;
+
+/// Options of [`Services::with_insight`](crate::Services::with_insight).
+#[derive(Clone)]
+pub struct InsightOptions {
+    /// Statistics of the member.
+    pub insight: Arc<Insight>,
+    /// Way to the other members and to the backup.
+    pub link: Arc<dyn InsightLink>,
+    /// Requests of other members. The first thread takes them.
+    pub activity_calls: Arc<Mutex<Option<ActivityCalls>>>,
+    /// Options of the console, if it is served.
+    pub console: Option<ConsoleOptions>,
+}
+
+/// Options of the console.
+#[derive(Clone, Debug)]
+pub struct ConsoleOptions {
+    /// Name of the member.
+    pub name: String,
+    /// Host names under which it may be reached without TLS.
+    pub hosts: Vec<String>,
+    /// True if keys may be changed.
+    pub allows_edits: bool,
+}
+
+/// Reason why another member has told nothing.
+#[derive(Debug)]
+pub enum MemberError {
+    /// It is connected, but is etcd or an earlier release.
+    Foreign,
+    /// Any other reason.
+    Other(String),
+}
+
+/// Parts of a member that lie beyond its API server.
+pub trait InsightLink: Send + Sync {
+    /// Sends a request for statistics to another member.
+    fn ask_member(
+        &self,
+        id: MemberId,
+        body: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, MemberError>>>>;
+
+    /// Lists what the continuous backup can restore, if there is one. It blocks.
+    ///
+    /// # Errors
+    /// The archive cannot be listed.
+    fn list_backups(&self) -> Result<Option<Backups>, String>;
+}
+
+/// Starts the statistics of one thread. Returns the route of the console, if there is one.
+pub(super) fn start(
+    context: &Rc<Context>,
+    thread: usize,
+    options: &InsightOptions,
+) -> Option<HttpRoute> {
+    context
+        .observer
+        .get_or_init(|| Observer::new(thread, context.options.seed, options));
+    if let Some(calls) = options.activity_calls.lock().take() {
+        tokio::task::spawn_local(methods::serve_members(
+            context.clone(),
+            options.insight.clone(),
+            calls,
+        ));
+    }
+    Some(console::route(context, options.console.as_ref()?))
+}

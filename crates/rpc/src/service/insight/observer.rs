@@ -1,0 +1,165 @@
+//! Counts the traffic of one thread.
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quorate_frontend::Call;
+use quorate_insight::Insight;
+use quorate_insight::text::range_text;
+use quorate_insight::traffic::{Client, Counts, LaggingWatcher, Sampler};
+use quorate_mvcc::{ResponsePart, StreamId};
+
+use super::{InsightLink, InsightOptions};
+use crate::service::context::Context;
+use crate::service::credentials::name_of_caller;
+
+/// Bytes and keys from which a call is always counted. A sample would miss the rare large ones.
+const HEAVY: (f64, f64) = (256e3, 1e3);
+/// Most ranges of a call that are counted.
+const RANGES_MAX: usize = 16;
+/// Most lagging watchers that a thread reports.
+const LAGGING_MAX: usize = 20;
+pub(super) const KEY_BYTES_MAX: usize = 256;
+
+/// The statistics of the member, as one thread keeps them.
+pub(in crate::service) struct Observer {
+    pub(super) insight: Arc<Insight>,
+    pub(super) link: Arc<dyn InsightLink>,
+    thread: usize,
+    sampler: RefCell<Sampler>,
+    /// Time and size of the last deletion that was logged.
+    pub(super) last_deletion: Cell<Option<(Instant, u64)>>,
+    pub(in crate::service) watch_streams: RefCell<BTreeMap<StreamId, Rc<Call>>>,
+    has_lagging: Cell<bool>,
+}
+
+/// Converts a count. None that is counted at once is that large.
+pub(in crate::service) fn amount(count: impl TryInto<u32>) -> f64 {
+    count.try_into().unwrap_or(u32::MAX).into()
+}
+
+pub(super) fn client_of(context: &Context, call: &Call) -> Client {
+    Client::new(
+        &name_of_caller(context.auth(), context.now_ms(), call),
+        call.origin().remote,
+        call.library(),
+    )
+}
+
+impl Observer {
+    pub(super) fn new(thread: usize, seed: u64, options: &InsightOptions) -> Self {
+        Self {
+            insight: options.insight.clone(),
+            link: options.link.clone(),
+            thread,
+            sampler: RefCell::new(Sampler::new(seed, Instant::now())),
+            last_deletion: Cell::new(None),
+            watch_streams: RefCell::default(),
+            has_lagging: Cell::new(false),
+        }
+    }
+
+    /// Returns the number of calls for which one with these counts stands, if it is counted.
+    pub(super) fn weigh(&self, now: Instant, counts: &Counts) -> Option<u32> {
+        match counts.bytes >= HEAVY.0 || counts.scanned >= HEAVY.1 {
+            true => Some(1),
+            false => self.sampler.borrow_mut().weigh(now),
+        }
+    }
+
+    pub(super) fn record(
+        &self,
+        client: Client,
+        ranges: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)],
+        counts: &Counts,
+        weight: u32,
+    ) {
+        let (now_ms, ranges) = (
+            (self.insight.unix_time_ms)(),
+            &ranges[..ranges.len().min(RANGES_MAX)],
+        );
+        self.insight
+            .traffic
+            .lock()
+            .record(now_ms, client, ranges, counts, weight);
+    }
+
+    /// Tells the member which of this thread's watchers are behind, if any are or were.
+    pub(in crate::service) fn publish_lagging_watchers(&self, context: &Context, has_any: bool) {
+        if !self.has_lagging.replace(has_any) && !has_any {
+            return;
+        }
+        let (hub, streams) = (
+            context.watch_driver.hub.borrow(),
+            self.watch_streams.borrow(),
+        );
+        let mut lags = Vec::from_iter(
+            streams
+                .iter()
+                .filter_map(|(id, call)| Some((hub.lag_of(*id)?, call))),
+        );
+        lags.sort_by_key(|((_, revisions), _)| -revisions);
+        let watchers = lags
+            .into_iter()
+            .take(LAGGING_MAX)
+            .map(|(((key, end), revisions), call)| LaggingWatcher {
+                client: client_of(context, call),
+                keys: range_text(key, end, KEY_BYTES_MAX),
+                revisions,
+            });
+        self.insight
+            .traffic
+            .lock()
+            .set_lagging(self.thread, watchers.collect());
+    }
+}
+
+/// Counts traffic that is not that of a unary call.
+pub(in crate::service) fn count_traffic(
+    context: &Context,
+    call: &Call,
+    ranges: &[(&[u8], &[u8])],
+    counts: Counts,
+) {
+    if let Some(observer) = context.observer.get()
+        && let Some(weight) = observer.weigh(Instant::now(), &counts)
+    {
+        observer.record(client_of(context, call), ranges, &counts, weight);
+    }
+}
+
+/// Counts the events and bytes that a watch stream sends at once.
+pub(in crate::service) fn count_events(
+    context: &Context,
+    call: &Call,
+    stream: StreamId,
+    part: &ResponsePart,
+    (events, bytes): (u64, usize),
+) {
+    let counts = Counts {
+        events: amount(events),
+        bytes: amount(bytes),
+        ..Counts::default()
+    };
+    if let Some(observer) = context.observer.get().filter(|_| events > 0)
+        && let Some(weight) = observer.weigh(Instant::now(), &counts)
+    {
+        let responses = match part {
+            ResponsePart::Messages(responses) => &responses[..],
+            ResponsePart::Begin { .. } | ResponsePart::Events(_) => &[],
+        };
+        let hub = context.watch_driver.hub.borrow();
+        let ranges = responses
+            .iter()
+            .take(RANGES_MAX)
+            .filter_map(|response| hub.range_of(stream, response.watch_id));
+        observer.record(
+            client_of(context, call),
+            &Vec::from_iter(ranges),
+            &counts,
+            weight,
+        );
+    }
+}

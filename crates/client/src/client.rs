@@ -24,6 +24,7 @@ use crate::call_error::{CallError, is_unreached, is_unsent};
 use crate::channel::{self, ConnectError, Opened, Reconnect};
 use crate::deadline::{Deadline, with_deadline};
 use crate::endpoint::Endpoint;
+use crate::requests::ReceiverStream;
 use crate::settings::{Credentials, Settings, Warning};
 
 /// Shortest and longest pause after all endpoints have failed. It doubles each time.
@@ -476,22 +477,13 @@ impl Client {
     }
 }
 
-/// Stream of requests from a queue. It ends when the sender is dropped.
-pub(crate) struct ReceiverStream<T>(pub(crate) mpsc::Receiver<T>);
-
-impl<T> futures_core::Stream for ReceiverStream<T> {
-    type Item = T;
-
-    fn poll_next(
-        mut self: std::pin::Pin<&mut Self>,
-        cx: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<T>> {
-        self.0.poll_recv(cx)
-    }
-}
-
-/// Returns the gRPC path of a method such as `KV/Put`.
+/// Returns the gRPC path of a method such as `KV/Put`. One that begins with `/` is a path already.
 fn path(method: &str) -> PathAndQuery {
-    let path = Bytes::from(format!("/etcdserverpb.{method}"));
+    let package = if method.starts_with('/') {
+        ""
+    } else {
+        "/etcdserverpb."
+    };
+    let path = Bytes::from(format!("{package}{method}"));
     PathAndQuery::from_maybe_shared(path).expect("method names are plain ASCII")
 }

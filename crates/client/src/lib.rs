@@ -31,6 +31,7 @@ mod endpoint;
 mod gated_channel;
 mod http_get;
 mod raw_channel;
+mod requests;
 mod settings;
 mod socket;
 

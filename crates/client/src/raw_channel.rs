@@ -13,9 +13,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 use crate::channel::{self, ConnectError, Reconnect};
-use crate::client::ReceiverStream;
 use crate::endpoint::Endpoint;
 use crate::gated_channel::{Gate, GatedChannel};
+use crate::requests::ReceiverStream;
 use crate::settings::Settings;
 
 /// Initial size of the two buffers of a call. A proxy has many idle calls.

@@ -1,25 +1,12 @@
 //! Ends of key ranges.
 
 use bytes::Bytes;
+pub(crate) use quorate_insight::text::prefix_end;
 
 /// Returns the key and the range end for all keys with a prefix, which may be empty.
 pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
     let key = if prefix.is_empty() { FROM_KEY } else { prefix };
     (key.to_vec().into(), prefix_end(prefix).into())
-}
-
-/// Returns the range end for all keys with a prefix. If no greater key exists, returns one zero byte, which means no
-/// end.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    let kept = prefix.iter().rposition(|byte| *byte < 0xff);
-    match kept {
-        Some(last) => {
-            let mut end = prefix[..=last].to_vec();
-            end[last] += 1;
-            end
-        }
-        None => FROM_KEY.to_vec(),
-    }
 }
 
 /// Range end for all keys from the first one on.

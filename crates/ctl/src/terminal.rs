@@ -114,6 +114,12 @@ pub(crate) fn columns() -> Option<usize> {
     Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
 }
 
+/// Returns its height.
+pub(crate) fn lines() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    Some(usize::from(size.ws_row)).filter(|lines| *lines > 0)
+}
+
 /// Escapes a key or a name for a line of standard output, so that it cannot break the line on a terminal.
 pub(crate) fn escape_name(name: &[u8]) -> Cow<'_, [u8]> {
     escape_for_stream(&io::stdout(), name, &[])

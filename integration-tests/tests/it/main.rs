@@ -15,6 +15,7 @@ mod embedded;
 mod fault_catalogue;
 mod healing;
 mod host_features;
+mod insight;
 mod listeners;
 mod lost_data;
 mod machine;

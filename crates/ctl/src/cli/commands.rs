@@ -12,7 +12,7 @@ pub(crate) const GROUPS: [&str; 5] = [
     "Authentication commands",
     "Utility commands",
 ];
-const KV: Option<usize> = Some(0);
+pub(super) const KV: Option<usize> = Some(0);
 pub(super) const CLUSTER: Option<usize> = Some(1);
 const CONCURRENCY: Option<usize> = Some(2);
 const AUTH: Option<usize> = Some(3);
@@ -279,6 +279,7 @@ pub(crate) const GET: Command = top_level_command(
     &[
         CONSISTENCY,
         Flag::boolean("count-only", "only count the keys"),
+        Flag::boolean("decode", "show objects of Kubernetes as YAML"),
         FROM_KEY,
         Flag::boolean("keys-only", "leave the values out"),
         Flag::int("limit", "the most results to return"),
@@ -293,11 +294,15 @@ pub(crate) const GET: Command = top_level_command(
             "print only values in the \"simple\" format",
         ),
         Flag::int("rev", "the revision to read at"),
+        SHOW_SECRETS,
         Flag::text("sort-by", "CREATE, KEY, MODIFY, VALUE, or VERSION"),
         Flag::boolean("stream", "read the range as a stream"),
     ],
     Action::Get,
 );
+
+pub(super) const SHOW_SECRETS: Flag =
+    Flag::boolean("show-secrets", "show the data of decoded Secrets");
 
 /// Command `put`, which is also allowed in a transaction.
 pub(crate) const PUT: Command = Command {

@@ -9,6 +9,7 @@ pub(crate) mod env;
 pub(crate) mod flags;
 mod healing;
 pub(crate) mod help;
+mod insight;
 pub(crate) mod programs;
 mod utility;
 mod v2;

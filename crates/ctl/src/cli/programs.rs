@@ -10,6 +10,7 @@ use super::commands::{
 use super::data::DATA;
 use super::flags::{Flag, Kind};
 use super::healing::{DOCTOR, SCRUB};
+use super::insight::{CONSOLE, DU, HISTORY, SLOW};
 use super::utility::{COMPLETION, HELP, VERSION};
 use super::v2::V2;
 
@@ -33,8 +34,8 @@ pub(super) static QUORATECTL: Command = Command {
     ..ROOT
 };
 
-const ADDED: [Command; 9] = [
-    BACKUP, DATA, DOCTOR, HASH_KV, MIGRATE, ROLLBACK, SCRUB, TOP, V2,
+const ADDED: [Command; 13] = [
+    BACKUP, CONSOLE, DATA, DOCTOR, DU, HASH_KV, HISTORY, MIGRATE, ROLLBACK, SCRUB, SLOW, TOP, V2,
 ];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {
@@ -116,8 +117,8 @@ const MIGRATE: Command = top_level_command(
 
 const TOP: Command = top_level_command(
     CLUSTER,
-    "top [options]",
-    "Shows members, rates, latencies, sizes and alarms live",
+    "top [options] [members|keys|clients]",
+    "Shows members, or the keys or clients with the most traffic, live",
     &[
         Flag::new(
             "cluster",
@@ -132,6 +133,13 @@ const TOP: Command = top_level_command(
             "the time between two updates",
         ),
         Flag::int("iterations", "the number of updates (0 for no limit)").short(b'n'),
+        Flag::boolean("once", "print one update, and end"),
+        Flag::new(
+            "sort-by",
+            Kind::Text,
+            "ops",
+            "order keys and clients by ops, bytes, scanned or events",
+        ),
     ],
     Action::Top,
 );

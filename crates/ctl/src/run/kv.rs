@@ -1,6 +1,7 @@
 //! Commands `get`, `put`, `del` and `compaction`.
 
 use quorate_client::{Deadline, RetryPolicy, with_deadline};
+use quorate_console::Value;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, RangeStreamResponse,
 };
@@ -16,12 +17,18 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
     let request = kv_requests::range(&invocation.flags, &invocation.args)?;
     let s = invocation.connect().await?;
     let deadline = s.deadline();
-    let answer = if s.flags.bool("stream") {
+    let mut answer: RangeResponse = if s.flags.bool("stream") {
         stream(&s, request, deadline).await?
     } else {
         s.call("KV/Range", request, deadline, RetryPolicy::Repeatable)
             .await?
     };
+    for kv in answer.kvs.iter_mut().filter(|_| s.flags.bool("decode")) {
+        let value = Value::new(&kv.value, s.flags.bool("show-secrets"));
+        if value.format == quorate_console::Format::Kubernetes {
+            kv.value = value.text.trim_end_matches('\n').to_owned().into();
+        }
+    }
     let mut printer = s.printer;
     if s.flags.bool("count-only") && printer.format != Format::Fields {
         return Err(Failure::bad_args(

@@ -9,6 +9,7 @@ mod data;
 mod doctor;
 mod elect;
 mod endpoint;
+mod insight;
 mod interrupt;
 mod invocation;
 mod kv;
@@ -258,6 +259,10 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::CheckPerf => check::perf(s).await,
         Action::CheckDatascale => check::datascale(s).await,
         Action::Top => top::top(s).await,
+        Action::Du => insight::du(s).await,
+        Action::Slow => insight::slow(s).await,
+        Action::History => insight::history(s).await,
+        Action::Console => insight::console(s).await,
         Action::Doctor => doctor::doctor(s).await,
         Action::Scrub => scrub::scrub(s).await,
         Action::MemberReplace => replace::replace(s).await,

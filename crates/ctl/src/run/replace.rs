@@ -15,7 +15,7 @@ use super::endpoint::client_for_endpoint;
 use super::invocation::{Connected, to_failure};
 use super::member::{member_id, member_list, new_member_settings, peer_urls};
 use crate::failure::{Failure, Outcome};
-use crate::metrics::Metrics;
+use crate::metrics::fetch_metrics;
 use crate::terminal::{print, print_error};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,7 +125,7 @@ async fn doubt_about_pair(
 async fn is_active_peer(s: &Connected, id: u64) -> bool {
     let (id, timeout) = (format!("{id:x}"), s.flags.duration("command-timeout"));
     let endpoints = s.settings.endpoints.iter();
-    let metrics = join_all(endpoints.map(|url| Metrics::fetch(&s.settings, url, timeout))).await;
+    let metrics = join_all(endpoints.map(|url| fetch_metrics(&s.settings, url, timeout))).await;
     let mut peers = metrics
         .iter()
         .flatten()

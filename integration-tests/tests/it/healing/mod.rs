@@ -16,7 +16,7 @@ use crate::backups::quoratectl;
 use crate::membership::eventually;
 
 /// Starts three members without proxies between them, so that the port of an ended one refuses connections.
-fn direct_cluster(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
+pub(crate) fn direct_cluster(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
     let setup = ClusterSetup {
         is_direct: true,
         ..ClusterSetup::three_members(binaries, args)
@@ -24,12 +24,12 @@ fn direct_cluster(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
     Cluster::start(&setup).unwrap()
 }
 
-fn quorate() -> Vec<Binary> {
+pub(crate) fn quorate() -> Vec<Binary> {
     vec![Binary::quorate().unwrap()]
 }
 
 /// Returns the first member as Quorate, the second too if `has_two`, and the others as etcd.
-fn among_etcd(has_two: bool) -> Vec<Binary> {
+pub(crate) fn among_etcd(has_two: bool) -> Vec<Binary> {
     let second = if has_two {
         Binary::quorate()
     } else {
@@ -40,7 +40,7 @@ fn among_etcd(has_two: bool) -> Vec<Binary> {
         .to_vec()
 }
 
-fn lead(cluster: &Cluster, place: Place) {
+pub(crate) fn lead(cluster: &Cluster, place: Place) {
     eventually("a transfer", || match cluster.wait_leader()? {
         leader if leader == place => Ok(()),
         leader => Err(Failure::new(format!(
@@ -74,7 +74,7 @@ fn flip_marks(path: &Path) {
 
 /// Waits until a text has a part.
 #[track_caller]
-fn wait_for(part: &str, mut text: impl FnMut() -> String) {
+pub(crate) fn wait_for(part: &str, mut text: impl FnMut() -> String) {
     eventually(part, || match text() {
         text if text.contains(part) => Ok(()),
         text => Err(Failure::new(text)),
@@ -82,7 +82,7 @@ fn wait_for(part: &str, mut text: impl FnMut() -> String) {
 }
 
 /// Returns all output of `quoratectl`, and its exit code after the word `exit`.
-fn ctl(endpoint: &str, line: &str) -> String {
+pub(crate) fn ctl(endpoint: &str, line: &str) -> String {
     let mut command = std::process::Command::new(quoratectl());
     command
         .args(["--endpoints", endpoint])
@@ -97,7 +97,7 @@ fn ctl(endpoint: &str, line: &str) -> String {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub(crate) fn assert_has(text: &str, parts: &[&str]) {
     assert!(
         parts.iter().all(|part| text.contains(part)),
         "{parts:?} in {text}"

@@ -20,7 +20,7 @@ use super::endpoint::client_for_endpoint;
 use super::interrupt::Interrupt;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::metrics::Metrics;
+use crate::metrics::fetch_metrics;
 use crate::range::prefix_range;
 use crate::terminal::print;
 
@@ -209,7 +209,7 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
 /// Returns the resident memory of the first endpoint, or prints why it cannot be read and fails. `when` is "before" or
 /// "after", for that message.
 async fn memory_bytes(s: &Connected, when: &str) -> Outcome<f64> {
-    let metrics = Metrics::fetch(&s.settings, &s.settings.endpoints[0], REQUEST_TIMEOUT).await;
+    let metrics = fetch_metrics(&s.settings, &s.settings.endpoints[0], REQUEST_TIMEOUT).await;
     let reason = match metrics.map(|metrics| metrics.value(MEMORY_METRIC)) {
         Ok(Some(bytes)) => return Ok(bytes),
         Ok(None) => format!("could not find: {MEMORY_METRIC}"),

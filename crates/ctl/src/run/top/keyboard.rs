@@ -1,11 +1,11 @@
-//! The key that ends `top`.
+//! The keys that control `top`.
 
 use std::io::{self, IsTerminal as _, Read as _};
 
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcsetattr,
 };
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 
 use crate::failure::{Failure, Outcome};
 use crate::run::interrupt::Interrupt;
@@ -15,6 +15,7 @@ pub(super) struct Keyboard {
     former_mode: Termios,
     /// Keeps a signal from ending the program before the mode is restored.
     interrupt: Interrupt,
+    keys: mpsc::Receiver<u8>,
 }
 
 impl Keyboard {
@@ -32,22 +33,23 @@ impl Keyboard {
         mode.special_codes[SpecialCodeIndex::VMIN] = 1;
         tcsetattr(io::stdin(), OptionalActions::Now, &mode)
             .map_err(|e| Failure::error(e.to_string()))?;
+        let (pressed, keys) = mpsc::channel(1);
+        std::thread::spawn(move || {
+            let mut keys = io::stdin().lock().bytes().map_while(Result::ok);
+            keys.try_for_each(|key| pressed.blocking_send(key.to_ascii_lowercase()))
+        });
         Ok(Some(Self {
+            keys,
             former_mode,
             interrupt,
         }))
     }
 
-    /// Waits for `q`, the end of the input, or a signal.
-    pub(super) async fn quit(&mut self) {
-        let (pressed, key) = oneshot::channel();
-        std::thread::spawn(move || {
-            let mut keys = io::stdin().lock().bytes().map_while(Result::ok);
-            pressed.send(keys.find(|key| key.eq_ignore_ascii_case(&b'q')))
-        });
+    /// Waits for a key. The end of the input and a signal count as `q`.
+    pub(super) async fn next(&mut self) -> u8 {
         tokio::select! {
-            _ = key => {}
-            () = self.interrupt.wait() => {}
+            key = self.keys.recv() => key.unwrap_or(b'q'),
+            () = self.interrupt.wait() => b'q',
         }
     }
 }

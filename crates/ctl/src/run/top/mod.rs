@@ -1,12 +1,15 @@
-//! Command `top`: shows the members live, from their status and their metrics. It works with etcd too.
+//! Command `top`: shows the members live, from their status and their metrics. That works with etcd too. Further views
+//! have the keys and the clients with the most traffic.
 
 mod frame;
 mod keyboard;
+mod traffic;
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_client::{CallError, Client, RetryPolicy, Settings};
+use quorate_insight::query;
 use quorate_proto::etcdserverpb::{
     Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse,
 };
@@ -15,16 +18,30 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use self::frame::{Row, Sample};
 use self::keyboard::Keyboard;
+use self::traffic::MEASURES;
 use super::Invocation;
 use super::endpoint::client_for_endpoint;
+use super::insight::Remote;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
-use crate::metrics::Metrics;
-use crate::terminal::{columns, print_frame};
+use crate::metrics::fetch_metrics;
+use crate::print::Format;
+use crate::terminal::{columns, lines, print_frame, print_or_end};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Shortest time that a member has for a response. Above it, the time is one interval, so that a dead member hardly delays the frames.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// Width of the views of traffic if the output is no terminal.
+const COLUMNS: usize = 80;
+const HELP: &str = "\nm members   k keys   c clients   s sort   q quit\n";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum View {
+    Members,
+    Keys,
+    Clients,
+}
 
 pub(super) async fn top(invocation: Invocation) -> Outcome {
     let interval = invocation.flags.duration("interval");
@@ -33,22 +50,98 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
             "--interval must be at least 100ms, and --iterations must not be negative",
         ));
     }
-    let s = invocation.connect().await?;
-    let keyboard = Keyboard::open()?;
-    let quit = async {
-        match keyboard {
-            Some(mut keyboard) => keyboard.quit().await,
-            None => std::future::pending().await,
-        }
+    let mut view = match &invocation.args[..] {
+        [] => View::Members,
+        [name] if name == b"members" => View::Members,
+        [name] if name == b"keys" => View::Keys,
+        [name] if name == b"clients" => View::Clients,
+        _ => return Err(Failure::bad_args("top shows members, keys or clients")),
     };
-    tokio::select! {
-        ended = show(&s, interval) => ended,
-        () = quit => Ok(()),
+    let measure = MEASURES
+        .iter()
+        .position(|name| *name == invocation.flags.string("sort-by"));
+    let mut measure = measure
+        .ok_or_else(|| Failure::bad_args("--sort-by must be ops, bytes, scanned or events"))?;
+    let s = invocation.connect().await?;
+    let is_live =
+        !s.flags.bool("once") && (view == View::Members || s.printer.format != Format::Json);
+    let Some(mut keyboard) = (if is_live { Keyboard::open()? } else { None }) else {
+        return match view {
+            View::Members => show(&s, interval, "").await,
+            _ => show_traffic(&s, interval, view, measure, "").await,
+        };
+    };
+    loop {
+        let next_key = async {
+            loop {
+                if let key @ (b'm' | b'k' | b'c' | b's' | b'q') = keyboard.next().await {
+                    break key;
+                }
+            }
+        };
+        let key = tokio::select! {
+            ended = show(&s, interval, HELP), if view == View::Members => return ended,
+            ended = show_traffic(&s, interval, view, measure, HELP), if view != View::Members => return ended,
+            key = next_key => key,
+        };
+        match key {
+            b'm' => view = View::Members,
+            b'k' => view = View::Keys,
+            b'c' => view = View::Clients,
+            b's' => measure = (measure + 1) % MEASURES.len(),
+            _ => return Ok(()),
+        }
     }
 }
 
+/// Returns the number of frames after which the command ends; 0 for none.
+fn iterations(s: &Connected) -> i64 {
+    if s.flags.bool("once") {
+        1
+    } else {
+        s.flags.int("iterations")
+    }
+}
+
+/// Prints keys or clients as [`show`] does. A live view shows an error, and goes on.
+async fn show_traffic(
+    s: &Connected,
+    interval: Duration,
+    view: View,
+    measure: usize,
+    help: &str,
+) -> Outcome {
+    let cluster = Remote::new(s);
+    for round in 1.. {
+        let frame = match query::traffic(&cluster).await {
+            Ok(mut all) => {
+                traffic::sort(&mut all.result, measure);
+                let height = lines().filter(|_| !help.is_empty());
+                match s.printer.format {
+                    Format::Json => format!("{}\n", serde_json::json!(all)),
+                    _ => {
+                        traffic::render(&all, view, measure, (columns().unwrap_or(COLUMNS), height))
+                    }
+                }
+            }
+            Err(failure) if help.is_empty() => return Err(failure.into()),
+            Err(failure) => format!("Error: {}\n", failure.message),
+        };
+        if s.flags.bool("once") || s.printer.format == Format::Json {
+            print_or_end(frame.as_bytes())?;
+        } else if !print_frame((frame + help).as_bytes())? {
+            break;
+        }
+        if round == iterations(s) {
+            break;
+        }
+        tokio::time::sleep(interval).await;
+    }
+    Ok(())
+}
+
 /// Prints a frame after each `interval`, until `--iterations` is reached or the output is closed.
-async fn show(s: &Connected, interval: Duration) -> Outcome {
+async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
     let mut members = member_list(&s.client, s.flags.duration("command-timeout"))
         .await
         .map_err(to_failure)?;
@@ -73,8 +166,9 @@ async fn show(s: &Connected, interval: Duration) -> Outcome {
         }
         let rows: Vec<&Row> = probes.iter().map(|probe| &probe.row).collect();
         if round > 0
-            && (!print_frame(&frame::render(&members, &rows, columns()))?
-                || round == s.flags.int("iterations"))
+            && (!print_frame(
+                &[&frame::render(&members, &rows, columns()), help.as_bytes()].concat(),
+            )? || round == iterations(s))
         {
             break;
         }
@@ -192,7 +286,7 @@ async fn sample(
             RetryPolicy::Repeatable,
         )
         .await?;
-    let metrics = Metrics::fetch(settings, endpoint, timeout).await;
+    let metrics = fetch_metrics(settings, endpoint, timeout).await;
     Ok(Sample {
         at: Instant::now(),
         status,

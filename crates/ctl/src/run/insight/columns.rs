@@ -1,0 +1,107 @@
+//! Plain tables, and amounts in few characters.
+
+use quorate_core::humanized;
+
+/// Formats rows below their heads. The first `numbers` columns are aligned to the right, and the last one is not padded.
+pub(in crate::run) fn table(
+    heads: &[&str],
+    numbers: usize,
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> String {
+    let heads = Vec::from_iter(heads.iter().map(|head| (*head).to_owned()));
+    let rows = Vec::from_iter([heads].into_iter().chain(rows));
+    let width = |column: usize| {
+        rows.iter()
+            .map(|row| row[column].chars().count())
+            .max()
+            .unwrap_or(0)
+    };
+    let widths = Vec::from_iter((0..rows[0].len()).map(width));
+    let line = |row: &Vec<String>| {
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .enumerate()
+            .map(|(column, (cell, width))| match column < numbers {
+                true => format!("{cell:>width$}"),
+                false => format!("{cell:<width$}"),
+            });
+        Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+/// Cuts the middle out of a text that has more than `width` characters.
+pub(in crate::run) fn shorten(text: &str, width: usize) -> String {
+    let len = text.chars().count();
+    if len <= width {
+        return text.to_owned();
+    }
+    let head = width / 2;
+    text.chars()
+        .take(head)
+        .chain(['…'])
+        .chain(text.chars().skip(len + head + 1 - width.max(1)))
+        .collect()
+}
+
+/// Formats a size, with a sign if it is negative.
+pub(super) fn bytes(size: i64) -> String {
+    format!(
+        "{}{}",
+        if size < 0 { "-" } else { "" },
+        humanized(size.unsigned_abs())
+    )
+}
+
+/// Formats a rate in at most five characters, with `-` for none.
+pub(in crate::run) fn rate(value: f64) -> String {
+    let units = [(1e9, "G"), (1e6, "M"), (1e3, "k")];
+    match units.into_iter().find(|(size, _)| value >= 0.9995 * size) {
+        Some((size, unit)) if value < 99.95 * size => format!("{:.1}{unit}", value / size),
+        Some((size, unit)) => format!("{:.0}{unit}", value / size),
+        None if value <= 0.0 => "-".to_owned(),
+        None if value < 9.95 => format!("{:.1}", value.max(0.1)),
+        None => format!("{value:.0}"),
+    }
+}
+
+/// Formats microseconds with the unit that fits.
+pub(super) fn time(micros: u64) -> String {
+    match micros {
+        0..9_950 => format!("{}.{} ms", micros / 1_000, micros / 100 % 10),
+        9_950..2_000_000 => format!("{} ms", (micros + 500) / 1_000),
+        2_000_000..10_000_000 => format!("{}.{} s", micros / 1_000_000, micros / 100_000 % 10),
+        10_000_000..120_000_000 => format!("{} s", micros / 1_000_000),
+        _ => format!("{} min", micros / 60_000_000),
+    }
+}
+
+/// Returns a line for each member that is not in a result.
+pub(in crate::run) fn missing(members: &[String]) -> String {
+    members
+        .iter()
+        .map(|member| format!("Not counted: {member}\n"))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_are_short_and_names_keep_both_ends() {
+        assert_eq!(
+            [0.0, 0.01, 12.4, 999.9, 99_960.0, 2.5e6].map(rate),
+            ["-", "0.1", "12", "1.0k", "100k", "2.5M"]
+        );
+        assert_eq!(
+            [1_250, 10_400, 7_050_000].map(time),
+            ["1.2 ms", "10 ms", "7.0 s"]
+        );
+        assert_eq!(
+            [shorten("äbcdefgh", 5), shorten("abc", 3)],
+            ["äb…gh", "abc"]
+        );
+    }
+}

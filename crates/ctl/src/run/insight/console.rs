@@ -1,0 +1,122 @@
+//! The command `console`: serves the pages on loopback, and makes their calls with the certificate and user of the command.
+//!
+//! Other users of the machine reach that port too, so the API needs a secret. It is in the fragment of the address, which a
+//! browser sends to nobody.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_console::{Access, BODY_BYTES_MAX, PATH, Route, Session, error_response, respond};
+use tokio::net::TcpListener;
+
+use super::Remote;
+use crate::failure::{Failure, Outcome};
+use crate::run::Invocation;
+use crate::run::interrupt::Interrupt;
+use crate::run::member::member_list;
+use crate::terminal::{print, print_error};
+
+const CONNECTIONS_MAX: usize = 64;
+/// Pause after a connection could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+struct Console<'a> {
+    cluster: Remote<'a>,
+    session: Session,
+    secret: String,
+}
+
+pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
+    let address = invocation
+        .flags
+        .string("listen")
+        .replace("localhost:", "127.0.0.1:")
+        .parse()
+        .ok();
+    let address = address.filter(|address: &SocketAddr| address.ip().is_loopback());
+    let address = address.ok_or_else(|| {
+        Failure::bad_args("--listen must be a loopback address with a port, such as 127.0.0.1:8080")
+    })?;
+    let mut s = invocation.connect().await?;
+    member_list(&s, false).await?;
+    // The pages show the errors.
+    s.settings.warn = |_| {};
+    let cannot_listen = |error| Failure::error(format!("cannot listen on {address}: {error}"));
+    let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(|error| Failure::error(error.to_string()))?;
+    let console = Console {
+        cluster: Remote::new(&s),
+        session: Session {
+            source: s.settings.endpoints.join(", "),
+            has_login: false,
+            allows_edits: s.flags.bool("allow-edits"),
+        },
+        secret: format!("{:032x}", u128::from_le_bytes(random)),
+    };
+    let mut interrupt = Interrupt::unless_ignored()?;
+    print(
+        format!(
+            "http://{}{PATH}#secret={}\n",
+            listener.local_addr().map_err(cannot_listen)?,
+            console.secret
+        )
+        .as_bytes(),
+    );
+    print_error(
+        "Open this address in a browser. It gives the rights of this command until you press Ctrl-C.",
+    );
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                Ok((socket, _)) => {
+                    let service = service_fn(async |request| Ok::<_, Infallible>(console.respond(request).await.map(Full::new)));
+                    connections.push(http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(socket), service));
+                }
+                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            },
+            Some(_) = connections.next() => {}
+            () = interrupt.wait() => return Ok(()),
+        }
+    }
+}
+
+impl Console<'_> {
+    async fn respond(&self, request: Request<Incoming>) -> Response<Bytes> {
+        let (head, body) = request.into_parts();
+        let name = match Access::default().route(&head, false) {
+            Route::Done(response) => return response,
+            Route::Api(name) => name,
+        };
+        let given = head
+            .headers
+            .get("authorization")
+            .map_or(&[][..], |value| value.as_bytes());
+        // The time of this does not tell how much is right.
+        let difference = given
+            .iter()
+            .zip(self.secret.bytes())
+            .fold(0, |sum, (a, b)| sum | a ^ b);
+        if difference != 0 || given.len() != self.secret.len() {
+            return error_response(
+                StatusCode::UNAUTHORIZED,
+                "open the address that `quoratectl console` has printed",
+            );
+        }
+        match Limited::new(body, BODY_BYTES_MAX).collect().await {
+            Ok(body) => respond(&self.cluster, &self.session, name, &body.to_bytes()).await,
+            Err(_) => error_response(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large"),
+        }
+    }
+}

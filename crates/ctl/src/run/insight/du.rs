@@ -1,0 +1,125 @@
+//! The command `du`.
+
+use std::fmt::Write as _;
+
+use quorate_insight::query::{scan_space, space};
+use quorate_insight::space::{Kind, Node, Space};
+use serde_json::json;
+
+use super::columns::{bytes, table, time};
+use super::{Remote, limit, print_either};
+use crate::failure::{Failure, Outcome};
+use crate::run::Invocation;
+use crate::terminal::show_progress;
+
+/// Size from which history or free space gets advice, if it is also most of the file.
+const ADVICE_BYTES_MIN: i64 = 10_000_000;
+
+pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
+    if invocation.args.len() > 1 {
+        return Err(Failure::bad_args("du takes at most one prefix"));
+    }
+    let s = invocation.connect().await?;
+    let (limit, prefix, cluster) = (
+        limit(&s)?,
+        s.args.first().cloned().unwrap_or_default(),
+        Remote::new(&s),
+    );
+    show_progress("adding up the keys");
+    let space = match s.flags.bool("scan") {
+        true => scan_space(&cluster, &prefix).await,
+        false => space(&cluster, &prefix).await,
+    };
+    show_progress("");
+    let space = space?;
+    let (rows, mut json) = (space.root.rows(), json!(space));
+    json["rows"] = json!(rows);
+    print_either(&s, json, || to_text(&space, &rows, limit));
+    Ok(())
+}
+
+fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
+    let known = |text: String| {
+        if space.has_history {
+            text
+        } else {
+            "?".to_owned()
+        }
+    };
+    let cells = |row: &Node, name: String| {
+        let sizes = row.sizes;
+        let growth = format!(
+            "{}{}",
+            if sizes.growth_bytes > 0 { "+" } else { "" },
+            bytes(sizes.growth_bytes)
+        );
+        let history = [
+            bytes(sizes.history_bytes),
+            growth,
+            bytes(sizes.written_bytes),
+        ]
+        .map(known);
+        [sizes.keys.to_string(), bytes(sizes.live_bytes)]
+            .into_iter()
+            .chain(history)
+            .chain([name])
+            .collect()
+    };
+    let name = |row: &Node| match row.kind {
+        Kind::Key => row.name.clone(),
+        Kind::Prefix => format!("{}*", row.name),
+        Kind::Rest => format!("{}* (others)", row.name),
+    };
+    let shown = rows.iter().take(limit).map(|row| cells(row, name(row)));
+    let total = cells(
+        &space.root,
+        if rows.len() > limit {
+            format!("total, with {} more rows", rows.len() - limit)
+        } else {
+            "total".to_owned()
+        },
+    );
+    let mut text = table(
+        &[
+            "KEYS",
+            "LIVE",
+            "HISTORY",
+            "GROWTH",
+            "WRITTEN",
+            "PREFIX OR KEY",
+        ],
+        5,
+        shown.chain([total]),
+    );
+    text += &match space.has_history {
+        true => format!(
+            "\nGrowth and written bytes are those of the last {}.\n",
+            time(space.window_ms * 1_000)
+        ),
+        false => "\nThis is from a scan, which does not see history.\n".to_owned(),
+    };
+    if space.file_bytes > 0 {
+        let _ = writeln!(
+            text,
+            "The database file has {}, of which {} are free.",
+            bytes(space.file_bytes),
+            bytes(space.free_bytes)
+        );
+    }
+    text + &advice(space)
+}
+
+/// Returns the command that frees the most, if there is much to free.
+fn advice(space: &Space) -> String {
+    let is_much = |size: i64| size >= ADVICE_BYTES_MIN && 2 * size >= space.file_bytes;
+    if is_much(space.root.sizes.history_bytes) {
+        format!(
+            "Most of it is history. `quoratectl compaction {}` drops that for good, and the server's\n--auto-compaction-retention does so regularly.\n",
+            space.revision
+        )
+    } else if is_much(space.free_bytes) {
+        "`quoratectl defrag` returns the free part to the disk.\n".to_owned()
+    } else {
+        String::new()
+    }
+}

@@ -1,0 +1,116 @@
+//! The command `history`.
+
+use std::fmt::Write as _;
+
+use quorate_console::{Shown, ValueChange, describe};
+use quorate_insight::query;
+use quorate_insight::service::History;
+use quorate_insight::text::escape;
+use serde_json::json;
+
+use super::{Remote, limit, print_either};
+use crate::failure::{Failure, Outcome};
+use crate::run::Invocation;
+use crate::run::backup::moment;
+
+pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
+    if invocation.args.len() != 1 {
+        return Err(Failure::bad_args("history needs one key"));
+    }
+    let s = invocation.connect().await?;
+    let (wanted, key, cluster) = (limit(&s)?.saturating_add(1), &s.args[0], Remote::new(&s));
+    let mut history = query::history(&cluster, key, 0, wanted).await?;
+    while let Some(oldest) = history
+        .versions
+        .last()
+        .filter(|_| history.has_more && history.versions.len() < wanted)
+    {
+        let older = query::history(
+            &cluster,
+            key,
+            oldest.revision,
+            wanted - history.versions.len(),
+        )
+        .await?;
+        history.has_more = older.has_more && !older.versions.is_empty();
+        history.versions.extend(older.versions);
+    }
+    history.has_more = history.versions.len() == wanted;
+    let versions = describe(&history, s.flags.bool("show-secrets"));
+    let json = json!({
+        "key": escape(key),
+        "versions": versions,
+        "has_more": history.has_more,
+        "has_deletions": history.has_deletions,
+        "compact_revision": history.compact_revision,
+    });
+    print_either(&s, json, || {
+        Vec::from_iter(
+            versions
+                .iter()
+                .map(version_text)
+                .chain(footer(&history, &versions)),
+        )
+        .join("\n")
+    });
+    Ok(())
+}
+
+fn version_text(shown: &Shown) -> String {
+    let when = shown
+        .unix_ms
+        .map_or_else(String::new, |ms| format!(", about {}", moment::format(ms)));
+    let mut text = match shown.change {
+        ValueChange::Created => format!("revision {}{when}: created", shown.revision),
+        ValueChange::Changed => format!(
+            "revision {}{when}: version {}",
+            shown.revision, shown.version
+        ),
+        ValueChange::Deleted => format!("revision {}{when}: deleted", shown.revision),
+    };
+    text += &shown
+        .lease
+        .as_ref()
+        .map_or("\n".to_owned(), |lease| format!(", with lease {lease}\n"));
+    let whole = shown
+        .value
+        .iter()
+        .flat_map(|value| value.text.lines())
+        .map(|line| (' ', line.to_owned()));
+    for (sign, line) in shown.diff.clone().unwrap_or_else(|| whole.collect()) {
+        let _ = writeln!(text, "  {sign} {line}");
+    }
+    if shown.diff.as_ref().is_some_and(Vec::is_empty) {
+        text += "    (no difference in what is shown)\n";
+    }
+    text
+}
+
+fn footer(history: &History, versions: &[Shown]) -> Option<String> {
+    let is_hidden = versions
+        .iter()
+        .filter_map(|shown| shown.value.as_ref())
+        .any(|value| value.has_hidden_data);
+    let lines = [
+        versions
+            .is_empty()
+            .then(|| "This key has no version.".to_owned()),
+        history
+            .has_more
+            .then(|| "There are older versions; raise --limit.".to_owned()),
+        (!history.has_more && history.compact_revision > 0).then(|| {
+            format!(
+                "History before revision {} is compacted.",
+                history.compact_revision
+            )
+        }),
+        (!history.has_deletions).then(|| {
+            "This server tells no times, no deletions, and nothing before a deletion.".to_owned()
+        }),
+        is_hidden.then(|| "--show-secrets shows the data of the Secret.".to_owned()),
+    ];
+    Some(String::from_iter(
+        lines.into_iter().flatten().map(|line| line + "\n"),
+    ))
+    .filter(|text| !text.is_empty())
+}

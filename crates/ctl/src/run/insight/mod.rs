@@ -1,0 +1,43 @@
+//! The commands that look inside a cluster: `du`, `slow`, `history` and `console`.
+
+pub(super) mod columns;
+mod console;
+mod du;
+mod history;
+mod slow;
+mod source;
+
+pub(super) use self::console::console;
+pub(super) use self::du::du;
+pub(super) use self::history::history;
+pub(super) use self::slow::slow;
+pub(super) use self::source::Remote;
+use super::invocation::Connected;
+use crate::failure::{Failure, Outcome};
+use crate::print::Format;
+use crate::terminal::print;
+
+/// Returns `--limit`.
+fn limit(s: &Connected) -> Outcome<usize> {
+    let limit = usize::try_from(s.flags.int("limit"))
+        .ok()
+        .filter(|limit| *limit > 0);
+    limit.ok_or_else(|| Failure::bad_args("--limit must be at least 1"))
+}
+
+/// Prints a result as JSON if that is the format, and otherwise its text.
+fn print_either(s: &Connected, json: impl serde::Serialize, text: impl FnOnce() -> String) {
+    print(
+        match s.printer.format {
+            Format::Json => format!("{}\n", serde_json::json!(json)),
+            _ => text(),
+        }
+        .as_bytes(),
+    );
+}
+
+impl From<quorate_insight::query::Failure> for Failure {
+    fn from(failure: quorate_insight::query::Failure) -> Self {
+        Self::error(failure.message)
+    }
+}

@@ -1,0 +1,78 @@
+//! The command `slow`.
+
+use std::cmp::Reverse;
+use std::fmt::Write as _;
+
+use quorate_core::humanized;
+use quorate_insight::query::{Source as _, slow_calls};
+use quorate_insight::slow::{SLOW_MIN, SlowCall};
+
+use super::columns::{missing, time};
+use super::{Remote, limit, print_either};
+use crate::failure::{Failure, Outcome};
+use crate::run::Invocation;
+
+pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
+        return Err(Failure::bad_args("slow takes no argument"));
+    }
+    let s = invocation.connect().await?;
+    let (limit, cluster) = (limit(&s)?, Remote::new(&s));
+    let (mut found, now_ms) = (slow_calls(&cluster).await?, cluster.unix_time_ms());
+    let (age_ms, since) = (
+        |call: &SlowCall| now_ms.saturating_sub(call.unix_ms),
+        s.flags.duration("since"),
+    );
+    // The members keep no more than the default, and their clocks may differ from this one.
+    found
+        .result
+        .calls
+        .retain(|call| !s.flags.is_given("since") || u128::from(age_ms(call)) <= since.as_millis());
+    found.result.calls.truncate(limit);
+    print_either(&s, &found, || {
+        let calls = found
+            .result
+            .calls
+            .iter()
+            .map(|call| describe(call, age_ms(call)));
+        let none = found
+            .result
+            .calls
+            .is_empty()
+            .then(|| format!("No recent call took {} ms or more.\n", SLOW_MIN.as_millis()));
+        Vec::from_iter(calls.chain(none)).join("\n") + &missing(&found.missing)
+    });
+    Ok(())
+}
+
+fn describe(call: &SlowCall, age_ms: u64) -> String {
+    let mut stages = call.stages_us.named();
+    stages.sort_by_key(|(_, micros)| Reverse(*micros));
+    let stages = stages
+        .iter()
+        .filter(|(_, micros)| micros * 100 >= call.took_us);
+    let stages = Vec::from_iter(stages.map(|(name, micros)| format!("{name} {}", time(*micros))));
+    let client = [
+        &call.client.user,
+        &call.client.address,
+        &call.client.library,
+    ]
+    .map(String::as_str);
+    let client = Vec::from_iter(client.into_iter().filter(|part| !part.is_empty())).join(" ");
+    let outcome = if call.result == "ok" {
+        humanized(call.response_bytes)
+    } else {
+        call.result.clone()
+    };
+    let mut text = format!("{:>7}  {} {}", time(call.took_us), call.method, call.keys)
+        .trim_end()
+        .to_owned();
+    let _ = writeln!(text, " -> {outcome}\n{:9}{}", "", stages.join(", "));
+    let age = if age_ms < 120_000 {
+        format!("{} s", age_ms / 1_000)
+    } else {
+        time(age_ms * 1_000)
+    };
+    let _ = writeln!(text, "{:9}{age} ago on {}, from {client}", "", call.member);
+    text
+}

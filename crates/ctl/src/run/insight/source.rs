@@ -1,0 +1,227 @@
+//! A cluster as the source of queries.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use futures_util::future::join_all;
+use prost::Message;
+use quorate_client::{CallError, Client, RetryPolicy};
+use quorate_console::{Change, Changes, Cluster};
+use quorate_insight::doctor::Examined;
+use quorate_insight::query::{Failure, Source, prefix_request};
+use quorate_insight::service::PATH;
+use quorate_insight::text::escape;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::mvccpb::event::EventType;
+use tokio::time::{Instant, timeout_at};
+
+use crate::run::doctor::examine;
+use crate::run::endpoint::client_for_endpoint;
+use crate::run::invocation::Connected;
+use crate::run::member::member_list;
+
+/// Time limit of a call of `quorate.Insight` unless `--command-timeout` is given. It may walk all keys, or list an archive.
+const INSIGHT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which changes are collected, and for which another member is tried.
+const WATCH_TIME: Duration = Duration::from_millis(700);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const UNAVAILABLE: i32 = 14;
+
+/// The cluster of a command.
+pub(in crate::run) struct Remote<'a> {
+    s: &'a Connected,
+    /// Client of a member with `quorate.Insight`, if the first one that was reached is etcd.
+    quorate: RefCell<Option<Rc<Client>>>,
+}
+
+fn failure(error: CallError) -> Failure {
+    match error {
+        CallError::Status(status) => Failure {
+            code: status.code().into(),
+            message: status.message().to_owned(),
+        },
+        error => Failure {
+            code: UNAVAILABLE,
+            message: error.to_string(),
+        },
+    }
+}
+
+impl<'a> Remote<'a> {
+    pub(in crate::run) fn new(s: &'a Connected) -> Self {
+        Self {
+            s,
+            quorate: RefCell::default(),
+        }
+    }
+
+    /// Returns a client of another member that has `quorate.Insight`.
+    async fn find_quorate(&self) -> Option<Rc<Client>> {
+        let members = member_list(self.s, false).await.ok()?.members;
+        let urls = members.iter().flat_map(|member| &member.client_ur_ls);
+        let mut settings = self.s.settings.clone();
+        settings.warn = |_| {};
+        let probe = async |url: &String| {
+            let (client, path) = (
+                client_for_endpoint(&settings, url).await.ok()?,
+                format!("{PATH}Activity"),
+            );
+            let called = client
+                .call::<_, String>(
+                    &path,
+                    &"\"slow\"".to_owned(),
+                    None,
+                    RetryPolicy::NonRepeatable,
+                )
+                .await;
+            called
+                .map_err(failure)
+                .map_or_else(
+                    |failure| ![Failure::UNIMPLEMENTED, UNAVAILABLE].contains(&failure.code),
+                    |_| true,
+                )
+                .then_some(client)
+        };
+        let probes = settings
+            .endpoints
+            .iter()
+            .chain(urls)
+            .map(|url| tokio::time::timeout(PROBE_TIMEOUT, probe(url)));
+        join_all(probes)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .next()
+            .map(Rc::new)
+    }
+}
+
+impl Source for Remote<'_> {
+    async fn call<Q: Message + Clone + 'static, A: Message + Default + 'static>(
+        &self,
+        path: &str,
+        request: Q,
+    ) -> Result<A, Failure> {
+        let (s, is_own) = (self.s, path.starts_with(PATH));
+        let retry = if path.ends_with("/Txn") {
+            RetryPolicy::NonRepeatable
+        } else {
+            RetryPolicy::Repeatable
+        };
+        // A cluster that is out of reach is reported as early as by any command.
+        s.client.endpoint(s.deadline()).await.map_err(failure)?;
+        let deadline = match is_own && !s.flags.is_given("command-timeout") {
+            true => Instant::now().checked_add(INSIGHT_TIMEOUT),
+            false => s.deadline(),
+        };
+        let known = self.quorate.borrow().clone().filter(|_| is_own);
+        let result = known
+            .as_deref()
+            .unwrap_or(&s.client)
+            .call(path, &request, deadline, retry)
+            .await
+            .map_err(failure);
+        let (client, result) = match result {
+            Err(first) if is_own && first.code == Failure::UNIMPLEMENTED => {
+                let client = self.find_quorate().await.ok_or(first)?;
+                let result = client
+                    .call(path, &request, deadline, retry)
+                    .await
+                    .map_err(failure);
+                (Some(client), result)
+            }
+            result => (known, result),
+        };
+        if is_own {
+            self.quorate.replace(client.filter(|_| result.is_ok()));
+        }
+        result
+    }
+
+    async fn pause(&self, time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+
+    fn unix_time_ms(&self) -> u64 {
+        u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+impl Cluster for Remote<'_> {
+    async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure> {
+        let (all, deadline) = (prefix_request(prefix), Instant::now() + WATCH_TIME);
+        let create = pb::WatchCreateRequest {
+            key: all.key,
+            range_end: all.range_end,
+            start_revision: after.saturating_add(1),
+            ..Default::default()
+        };
+        let (requests, receiver) = tokio::sync::mpsc::channel(1);
+        let _ = requests.try_send(pb::WatchRequest {
+            request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
+        });
+        let mut stream = self
+            .s
+            .client
+            .stream::<_, pb::WatchResponse>("Watch/Watch", receiver, false)
+            .await
+            .map_err(failure)?;
+        let mut found = Changes {
+            revision: after,
+            ..Changes::default()
+        };
+        while let Ok(response) = timeout_at(deadline, stream.message()).await {
+            let Some(response) = response.map_err(|status| failure(CallError::Status(status)))?
+            else {
+                break;
+            };
+            if response.compact_revision > 0 {
+                return Ok(Changes {
+                    revision: response.compact_revision,
+                    has_gap: true,
+                    ..found
+                });
+            } else if response.canceled {
+                return Err(Failure::invalid(response.cancel_reason));
+            }
+            for (kind, kv) in response
+                .events
+                .into_iter()
+                .filter_map(|event| Some((event.r#type(), event.kv?)))
+            {
+                found.revision = kv.mod_revision;
+                found.changes.push(Change {
+                    key: escape(&kv.key),
+                    revision: kv.mod_revision,
+                    is_deletion: kind == EventType::Delete,
+                });
+            }
+            found.has_gap |= found
+                .changes
+                .drain(..found.changes.len().saturating_sub(Changes::COUNT_MAX))
+                .len()
+                > 0;
+        }
+        Ok(found)
+    }
+
+    async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
+        join_all(
+            members
+                .into_iter()
+                .map(|member| examine(self.s, &self.s.settings, member)),
+        )
+        .await
+    }
+
+    async fn offload<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        tokio::task::spawn_blocking(work)
+            .await
+            .map_err(Failure::invalid)
+    }
+}

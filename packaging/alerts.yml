@@ -1,4 +1,4 @@
-# Alert rules of Prometheus for the continuous backup and for repairs. Add this file to `rule_files`.
+# Alert rules of Prometheus for Quorate's own metrics. Add this file to `rule_files`. Each cluster needs a `job` of its own.
 groups:
   - name: quorate-backup
     rules:
@@ -24,7 +24,7 @@ groups:
   - name: quorate-healing
     rules:
       - alert: QuorateMemberRepaired
-        expr: time() - quorate_repair_last_time_seconds < 86400
+        expr: time() - quorate_repair_last_time_seconds{fault!="loss"} < 86400
         labels:
           severity: warning
         annotations:
@@ -35,3 +35,70 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has a damaged file. Its log has the remedy."
+      - alert: QuorateMemberRejoined
+        expr: time() - quorate_repair_last_time_seconds{fault="loss"} < 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has lost its disk or its log, and has rejoined under a new id."
+      - alert: QuorateValuesDamaged
+        expr: quorate_backend_damaged_values > 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged values and has not repaired itself. Its log has the remedy."
+      # A member that was never scrubbed may have scrubs turned off. Raise the limit for a `--scrub-interval` of a week or more.
+      - alert: QuorateScrubOverdue
+        expr: |
+          time() - (quorate_scrub_last_time_seconds > 0) > 7 * 86400
+          and time() - process_start_time_seconds > 86400
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.instance }} was last scrubbed {{ $value | humanizeDuration }} ago. Run `quoratectl scrub`."
+  - name: quorate-resources
+    rules:
+      # At this limit, the member logs `the disk is nearly full`.
+      - alert: QuorateDiskNearlyFull
+        expr: |
+          quorate_disk_free_bytes
+          < ignoring (dir) group_left clamp(etcd_server_quota_backend_bytes / 4, 32 * 2^20, 512 * 2^20)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free for {{ $labels.dir }}."
+      - alert: QuorateDiskFull
+        expr: quorate_disk_free_bytes < 32 * 2^20
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free for {{ $labels.dir }}, and is about to refuse puts."
+      - alert: QuorateQuotaNearlyFull
+        expr: quorate_server_quota_nearly_full == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses 90% of its quota or more. Compact, delete keys, or raise the quota."
+  - name: quorate-security
+    rules:
+      - alert: QuorateAuditLinesDropped
+        expr: increase(quorate_audit_dropped_lines_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its audit log."
+      # A short-lived certificate is in order while it has a quarter of its time left.
+      - alert: QuorateCertificateNotRenewed
+        expr: |
+          quorate_certificate_expiry_days < 7
+          and max_over_time(quorate_certificate_expiry_days[14d]) > 4 * quorate_certificate_expiry_days
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate in {{ $labels.file }} of {{ $labels.instance }} has {{ $value | humanize }} days left."

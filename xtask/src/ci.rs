@@ -5,7 +5,7 @@ use std::{env, thread};
 
 use crate::reference::Reference;
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, dependencies, fuzz, layers, sim, tidy, upgrade};
+use crate::{Outcome, dependencies, fuzz, layers, optional, sim, tidy, upgrade};
 
 /// Crates that can be used outside of this repository, and the crates that they depend on.
 const PACKAGES: &[&str] = &[
@@ -36,13 +36,10 @@ const TEST_THREADS: &str = "RUST_TEST_THREADS";
 /// Smallest number of tests that run at once. Those with processes mostly wait for timers.
 const TEST_THREADS_MIN: usize = 4;
 
-/// Tests that need an S3 server, and the variable with the path of its program.
-const S3_TESTS: &str = "archive::s3::";
-const MINIO: &str = "QUORATE_MINIO";
-
 /// Ignored tests that do not need etcd. Other commands run them.
-const TESTS_OF_OTHER_COMMANDS: [&str; 4] = [
-    S3_TESTS,
+const TESTS_OF_OTHER_COMMANDS: [&str; 5] = [
+    optional::S3_TESTS,
+    optional::BROWSER_TESTS,
     upgrade::TESTS,
     "all_bit_flips_in_fixed_log_are_detected_or_harmless",
     "short_run_of_all_targets",
@@ -115,7 +112,22 @@ const STEPS: &[Step] = &[
     Step {
         name: "s3",
         is_slow: false,
-        run: |_| s3_tests(),
+        run: |_| optional::s3(),
+    },
+    Step {
+        name: "scripts",
+        is_slow: false,
+        run: |_| optional::scripts(),
+    },
+    Step {
+        name: "browser",
+        is_slow: false,
+        run: |_| optional::browser(),
+    },
+    Step {
+        name: "monitoring",
+        is_slow: false,
+        run: |_| optional::monitoring(),
     },
     Step {
         name: "examples",
@@ -266,23 +278,6 @@ fn test(scope: &Scope) -> Outcome {
         command.arg("--exact").args(slow_tests().flat_map(skip));
     }
     run_command(&mut command)
-}
-
-/// Runs the tests that need an S3 server, if there is one.
-fn s3_tests() -> Outcome {
-    if env::var_os(MINIO).is_none() {
-        println!("ci: SKIPPED the tests with an S3 server: {MINIO} is not set");
-        return Ok(());
-    }
-    let targets = [
-        "test",
-        "--workspace",
-        "--features",
-        FEATURES,
-        "--bins",
-        "--tests",
-    ];
-    run_command(cargo().args(targets).args(["--", "--ignored", S3_TESTS]))
 }
 
 /// Returns the names of the tests that only a full run has.

@@ -10,6 +10,7 @@ mod dependencies;
 mod fuzz;
 mod layers;
 mod mutants;
+mod optional;
 mod reference;
 mod sim;
 mod tidy;

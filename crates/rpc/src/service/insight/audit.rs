@@ -6,7 +6,7 @@ use hyper::Response;
 use hyper::http::request::Parts;
 use quorate_frontend::{Call, Method};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, Level, Line};
-use quorate_insight::text::{common_prefix, escape_start, range_text, shell_word};
+use quorate_insight::text::{common_prefix, escape_start, prefix_end, range_text, shell_word};
 use quorate_insight::traffic::{Client, Counts, address_text};
 use quorate_proto::etcdserverpb as pb;
 
@@ -18,8 +18,33 @@ use crate::service::credentials::name_of_caller;
 
 /// Number of keys from which a deletion is large. So is one of several keys that leaves no more than it takes.
 const LARGE_DELETION_KEYS: u64 = 100;
-/// Time within which a further deletion is only logged if it is twice as large.
-const DELETION_INTERVAL: Duration = Duration::from_secs(1);
+/// Most lines about large deletions that a thread logs in a second.
+const DELETION_LINES_MAX: u64 = 20;
+/// Most ranges that such a line names.
+const NAMED_RANGES_MAX: usize = 8;
+
+/// Limit of the lines about large deletions.
+#[derive(Default)]
+pub(super) struct DeletionLines {
+    /// Start of the current second, and the lines in it.
+    second: Option<(Instant, u64)>,
+    skipped: u64,
+}
+
+impl DeletionLines {
+    /// Returns the number of lines that were skipped since the last one, if another one may be logged.
+    fn admit(&mut self, now: Instant) -> Option<u64> {
+        self.second
+            .take_if(|(begun, _)| now - *begun >= Duration::from_secs(1));
+        let (_, lines) = self.second.get_or_insert((now, 0));
+        *lines += 1;
+        if *lines > DELETION_LINES_MAX {
+            self.skipped += 1;
+            return None;
+        }
+        Some(std::mem::take(&mut self.skipped))
+    }
+}
 
 fn user_of(observed: &ObservedCall) -> String {
     match observed.user.is_empty() {
@@ -68,7 +93,7 @@ pub(super) fn write_line(
         result,
         revision: head.and_then(|head| head.revision),
         deleted: head
-            .and(request.deletion.as_ref())
+            .and(request.deletions.first())
             .map(|_| observed.notes.deleted),
         succeeded,
     };
@@ -102,29 +127,26 @@ pub(super) fn log_deletion(
     };
     let is_large = count >= LARGE_DELETION_KEYS
         || count > 1 && count >= observed.context.reader().keys_total() as u64;
-    let is_repeated = observer
-        .last_deletion
-        .get()
-        .is_some_and(|(at, last)| at.elapsed() < DELETION_INTERVAL && count < 2 * last);
-    let Some((key, end)) = request
-        .deletion
-        .as_ref()
-        .filter(|_| is_large && !is_repeated)
-    else {
+    if !is_large || request.deletions.is_empty() {
+        return;
+    }
+    let Some(skipped) = observer.deletion_lines.borrow_mut().admit(Instant::now()) else {
         return;
     };
-    observer.last_deletion.set(Some((Instant::now(), count)));
-    let prefix = common_prefix(key, end);
+    let named = &request.deletions[..request.deletions.len().min(NAMED_RANGES_MAX)];
+    let each = |text: &dyn Fn(&[u8], &[u8]) -> String, separator| {
+        let texts = named.iter().map(|(key, end)| text(key, end));
+        let more = (named.len() < request.deletions.len()).then(|| "…".to_owned());
+        Vec::from_iter(texts.chain(more)).join(separator)
+    };
     tracing::warn!(
         user = user_of(observed),
         remote = address_text(observed.call.origin().remote),
-        range = range_text(key, end, KEY_BYTES_MAX),
+        range = each(&|key, end| range_text(key, end, KEY_BYTES_MAX), ", "),
         count,
         revision = head.and_then(|head| head.revision),
-        undo = format!(
-            "quoratectl rollback {} --to-revision {before}",
-            shell_word(&prefix[..prefix.len().min(KEY_BYTES_MAX)])
-        ),
+        undo = each(&|key, end| undo_command(key, end, before), "; "),
+        "skipped-lines" = (skipped > 0).then_some(skipped),
         "{}",
         if is_open {
             "a client may have deleted many keys"
@@ -132,6 +154,19 @@ pub(super) fn log_deletion(
             "a client has deleted many keys"
         }
     );
+}
+
+/// Returns the command that restores a range. If that would reach other keys too, it only lists its changes.
+fn undo_command(key: &[u8], end: &[u8], revision: i64) -> String {
+    let prefix = common_prefix(key, end);
+    let prefix = &prefix[..prefix.len().min(KEY_BYTES_MAX)];
+    let is_all = matches!((key, end), ([] | [0], [0]));
+    let is_exact = is_all || prefix == key && prefix_end(key) == end;
+    let caution = if is_exact { "" } else { " --dry-run" };
+    format!(
+        "quoratectl rollback {} --to-revision {revision}{caution}",
+        shell_word(prefix)
+    )
 }
 
 /// Counts and audits a request of the v2 API. `user` returns the name that it claims.
@@ -196,5 +231,34 @@ pub(in crate::service) fn observe_v2<B>(
             ..Line::default()
         };
         log.record((observer.insight.unix_time_ms)(), &line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn undo_changes_nothing_outside_the_deleted_range() {
+        for (key, end, command) in [
+            ("/a/", "/a0", "'/a/' --to-revision 7"),
+            ("\0", "\0", "'' --to-revision 7"),
+            ("/m/", "/n2", "'/' --to-revision 7 --dry-run"),
+            ("/lock", "", "'/lock' --to-revision 7 --dry-run"),
+            ("/m", "\0", "'' --to-revision 7 --dry-run"),
+        ] {
+            assert_eq!(
+                undo_command(key.as_bytes(), end.as_bytes(), 7),
+                format!("quoratectl rollback {command}")
+            );
+        }
+    }
+
+    #[test]
+    fn next_line_counts_those_beyond_the_limit() {
+        let (mut lines, now) = (DeletionLines::default(), Instant::now());
+        let admitted = (0..DELETION_LINES_MAX + 3).filter_map(|_| lines.admit(now));
+        assert_eq!(admitted.count() as u64, DELETION_LINES_MAX);
+        assert_eq!(lines.admit(now + Duration::from_secs(1)), Some(3));
     }
 }

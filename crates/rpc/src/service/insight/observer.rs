@@ -11,6 +11,7 @@ use quorate_insight::text::range_text;
 use quorate_insight::traffic::{Client, Counts, LaggingWatcher, Sampler};
 use quorate_mvcc::{ResponsePart, StreamId};
 
+use super::audit::DeletionLines;
 use super::{InsightLink, InsightOptions};
 use crate::service::context::Context;
 use crate::service::credentials::name_of_caller;
@@ -29,8 +30,7 @@ pub(in crate::service) struct Observer {
     pub(super) link: Arc<dyn InsightLink>,
     thread: usize,
     sampler: RefCell<Sampler>,
-    /// Time and size of the last deletion that was logged.
-    pub(super) last_deletion: Cell<Option<(Instant, u64)>>,
+    pub(super) deletion_lines: RefCell<DeletionLines>,
     pub(in crate::service) watch_streams: RefCell<BTreeMap<StreamId, Rc<Call>>>,
     has_lagging: Cell<bool>,
 }
@@ -55,7 +55,7 @@ impl Observer {
             link: options.link.clone(),
             thread,
             sampler: RefCell::new(Sampler::new(seed, Instant::now())),
-            last_deletion: Cell::new(None),
+            deletion_lines: RefCell::default(),
             watch_streams: RefCell::default(),
             has_lagging: Cell::new(false),
         }

@@ -63,8 +63,8 @@ pub(super) struct Described {
     pub(super) level: Level,
     /// Its first ranges, each with key and end.
     pub(super) ranges: Vec<(Bytes, Bytes)>,
-    /// Range of its deletion. Of several, it is one that covers all.
-    pub(super) deletion: Option<(Bytes, Bytes)>,
+    /// Its first ranges that it deletes.
+    pub(super) deletions: Vec<(Bytes, Bytes)>,
 }
 
 /// Returns the lowest level of the audit log that may have calls of a method.
@@ -99,7 +99,7 @@ impl Described {
         let mut this = Self {
             level: level_of(method),
             ranges: Vec::new(),
-            deletion: None,
+            deletions: Vec::new(),
         };
         let request = match method {
             Method::KvRange | Method::KvRangeStream => decode(body).ok().map(Request::RequestRange),
@@ -134,12 +134,10 @@ impl Described {
             Some(Request::RequestRange(range)) => (range.key, range.range_end),
             Some(Request::RequestPut(put)) => (put.key, Bytes::new()),
             Some(Request::RequestDeleteRange(delete)) => {
-                let (range, all) = ((delete.key, delete.range_end), Bytes::from_static(&[0]));
-                self.deletion = Some(
-                    self.deletion
-                        .as_ref()
-                        .map_or_else(|| range.clone(), |_| (all.clone(), all)),
-                );
+                let range = (delete.key, delete.range_end);
+                if self.deletions.len() < KEYS_MAX {
+                    self.deletions.push(range.clone());
+                }
                 range
             }
             Some(Request::RequestTxn(txn)) => {
@@ -266,11 +264,7 @@ mod tests {
             failure: vec![delete("b")],
             compare: Vec::new(),
         };
-        for (succeeded, keys, deletion) in [
-            (Some(true), "a", "a"),
-            (Some(false), "b", "b"),
-            (None, "ab", "\0"),
-        ] {
+        for (succeeded, keys) in [(Some(true), "a"), (Some(false), "b"), (None, "ab")] {
             let described = Described::new(Method::KvTxn, &txn.encode_to_vec().into(), succeeded);
             assert!(
                 described
@@ -280,8 +274,8 @@ mod tests {
                     .eq(keys.bytes())
             );
             assert_eq!(
-                (described.level, described.deletion.unwrap().0),
-                (Level::Writes, deletion.into())
+                (described.level, described.deletions),
+                (Level::Writes, described.ranges)
             );
         }
     }

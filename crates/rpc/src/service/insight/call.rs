@@ -246,10 +246,15 @@ impl ObservedCall {
 
     /// Returns true if the call is among the slowest, or may still become so because its response is large.
     fn may_be_slow(&self, insight: &Insight, took: Duration, is_large: bool) -> bool {
-        // These wait for as long as their clients like.
+        // These are slow by nature, and would push out the calls that should not be.
         let may_wait = matches!(
             self.method,
-            Method::LockLock | Method::ElectionCampaign | Method::MaintenanceSnapshot
+            Method::LockLock
+                | Method::ElectionCampaign
+                | Method::MaintenanceSnapshot
+                | Method::MaintenanceDefragment
+                | Method::KvCompact
+                | Method::AuthAuthenticate
         );
         let is_wanted = || {
             insight

@@ -41,6 +41,7 @@ pub struct RotatingFile {
     len: u64,
     /// True if the file can be rotated. A pipe or a terminal cannot.
     is_regular_file: bool,
+    follows_path: bool,
 }
 
 impl RotatingFile {
@@ -55,6 +56,24 @@ impl RotatingFile {
             file.compressor = Some(file.backups.clone().start_compressor()?);
         }
         Ok(file)
+    }
+
+    /// Makes each write open the path anew if another program has renamed or removed the file.
+    #[must_use]
+    pub fn following_path(self) -> Self {
+        Self {
+            follows_path: self.is_regular_file,
+            ..self
+        }
+    }
+
+    fn reopen_if_moved(&mut self) -> io::Result<()> {
+        let (open, named) = (self.file.metadata()?, self.backups.path.metadata());
+        if !named.is_ok_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino())) {
+            self.file = open_for_append(&self.backups.path)?;
+            self.len = self.file.metadata()?.len();
+        }
+        Ok(())
     }
 
     /// Opens the file for appending, without compression. `now_micros` is the clock for the names and ages of rotated
@@ -72,6 +91,7 @@ impl RotatingFile {
             compressor: None,
             len: metadata.len(),
             is_regular_file: metadata.is_file(),
+            follows_path: false,
             file,
         })
     }
@@ -103,6 +123,9 @@ impl RotatingFile {
 
 impl Write for RotatingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.follows_path {
+            self.reopen_if_moved()?;
+        }
         let is_full =
             self.len > 0 && self.len + bytes.len() as u64 > self.backups.rotation.max_bytes;
         if is_full && self.is_regular_file {

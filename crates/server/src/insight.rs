@@ -90,7 +90,8 @@ impl<F: Fn() -> Result<Option<Backups>, String> + Send + Sync> InsightLink for L
 pub(crate) fn open_audit_log(config: &Config) -> Result<Option<RotatingFile>, String> {
     let opened = config.insight().audit.as_ref().map(|(path, _, rotation)| {
         let file = RotatingFile::open(path, rotation, &Default::default());
-        file.map_err(|error| format!("cannot open --audit-log {}: {error}", path.display()))
+        file.map(RotatingFile::following_path)
+            .map_err(|error| format!("cannot open --audit-log {}: {error}", path.display()))
     });
     opened.transpose()
 }

@@ -112,6 +112,18 @@ fn audit_log_that_cannot_be_written_stops_no_call_and_counts_its_lines() {
 }
 
 #[test]
+fn removed_audit_log_is_created_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let (setup, _server) = start(&[&format!("--audit-log={}", path.display())]);
+    std::fs::remove_file(&path).unwrap();
+    run(&setup.endpoint(), &["put later 1"]);
+    wait_for("later", || {
+        std::fs::read_to_string(&path).unwrap_or_default()
+    });
+}
+
+#[test]
 fn large_deletion_is_logged_with_a_command_that_undoes_it() {
     let (setup, _server) = start(&[]);
     let (endpoint, undo) = (setup.endpoint(), "rollback '/app/' --to-revision 7");

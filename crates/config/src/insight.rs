@@ -65,6 +65,11 @@ impl InsightOptions {
             max_age_days: 0,
         };
         let path = Some(flags.text("audit-log")).filter(|path| !path.is_empty());
+        if !flags.is_given("audit-log") && flags.is_given("audit-log-level") {
+            return Err(Error::Invalid(
+                "--audit-log-level needs --audit-log".to_owned(),
+            ));
+        }
         Ok(Self {
             audit: path.map(|path| (path.into(), level, rotation)),
             has_console: flags.is_given("console").then(|| flags.bool("console")),

@@ -138,7 +138,13 @@ impl Invocation {
             limit("max-request-bytes").unwrap_or(settings.max_request_bytes);
         settings.max_response_bytes =
             limit("max-recv-bytes").unwrap_or(settings.max_response_bytes);
-        settings.warn = |warning| log::write("warn", warning.message, warning.fields);
+        settings.warn = match self.chosen.command().action {
+            // They expect failures, such as those of methods that etcd lacks, and report the others themselves.
+            Some(Action::Du | Action::Slow | Action::History | Action::Console | Action::Top) => {
+                |_| {}
+            }
+            _ => |warning| log::write("warn", warning.message, warning.fields),
+        };
         Ok(settings)
     }
 

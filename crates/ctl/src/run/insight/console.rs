@@ -47,10 +47,8 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
     let address = address.ok_or_else(|| {
         Failure::bad_args("--listen must be a loopback address with a port, such as 127.0.0.1:8080")
     })?;
-    let mut s = invocation.connect().await?;
+    let s = invocation.connect().await?;
     member_list(&s, false).await?;
-    // The pages show the errors.
-    s.settings.warn = |_| {};
     let cannot_listen = |error| Failure::error(format!("cannot listen on {address}: {error}"));
     let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
     let mut random = [0; 16];

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use quorate_insight::query::{scan_space, space};
-use quorate_insight::space::{Kind, Node, Space};
+use quorate_insight::space::{Kind, Node, Sizes, Space};
 use serde_json::json;
 
 use super::columns::{bytes, table, time};
-use super::{Remote, limit, print_either};
+use super::{Remote, from_printed, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::terminal::show_progress;
@@ -26,10 +26,19 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
         Remote::new(&s),
     );
     show_progress("adding up the keys");
-    let space = match s.flags.bool("scan") {
-        true => scan_space(&cluster, &prefix).await,
-        false => space(&cluster, &prefix).await,
+    let space_of = async |prefix: &[u8]| match s.flags.bool("scan") {
+        true => scan_space(&cluster, prefix).await,
+        false => space(&cluster, prefix).await,
     };
+    let mut space = space_of(&prefix).await;
+    let pasted = from_printed(prefix.strip_suffix(b"*").unwrap_or(&prefix));
+    if pasted != prefix
+        && space
+            .as_ref()
+            .is_ok_and(|space| space.root.sizes == Sizes::default())
+    {
+        space = space_of(&pasted).await;
+    }
     show_progress("");
     let space = space?;
     let (rows, mut json) = (space.root.rows(), json!(space));

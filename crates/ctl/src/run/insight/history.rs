@@ -8,7 +8,7 @@ use quorate_insight::service::History;
 use quorate_insight::text::escape;
 use serde_json::json;
 
-use super::{Remote, limit, print_either};
+use super::{Remote, from_printed, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
@@ -18,8 +18,13 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("history needs one key"));
     }
     let s = invocation.connect().await?;
-    let (wanted, key, cluster) = (limit(&s)?.saturating_add(1), &s.args[0], Remote::new(&s));
+    let (wanted, cluster) = (limit(&s)?.saturating_add(1), Remote::new(&s));
+    let (mut key, pasted) = (&s.args[0], from_printed(&s.args[0]));
     let mut history = query::history(&cluster, key, 0, wanted).await?;
+    if history.versions.is_empty() && pasted != *key {
+        key = &pasted;
+        history = query::history(&cluster, key, 0, wanted).await?;
+    }
     while let Some(oldest) = history
         .versions
         .last()

@@ -25,6 +25,11 @@ fn limit(s: &Connected) -> Outcome<usize> {
     limit.ok_or_else(|| Failure::bad_args("--limit must be at least 1"))
 }
 
+/// Returns the key that is printed as `text`. It is tried if there is none with just these bytes.
+fn from_printed(text: &[u8]) -> Vec<u8> {
+    str::from_utf8(text).map_or_else(|_| text.to_vec(), quorate_insight::text::unescape)
+}
+
 /// Prints a result as JSON if that is the format, and otherwise its text.
 fn print_either(s: &Connected, json: impl serde::Serialize, text: impl FnOnce() -> String) {
     print(

@@ -17,8 +17,7 @@ use super::Cluster;
 const PREFIXES_MAX: usize = 24;
 
 /// Counters and histograms of the charts, each with its metric.
-const COUNTERS: [(&str, &str); 6] = [
-    ("reads", "etcd_mvcc_range_total"),
+const COUNTERS: [(&str, &str); 5] = [
     ("proposals", "etcd_server_proposals_applied_total"),
     ("events", "etcd_debugging_mvcc_events_total"),
     (
@@ -102,6 +101,8 @@ fn member(examined: &Examined, committed: u64) -> Json {
     });
     let value = |name| metrics.and_then(|metrics| metrics.value(name));
     let buckets = |name| metrics.map(|metrics| metrics.buckets(name));
+    let mut counters = BTreeMap::from(COUNTERS.map(|(label, name)| (label, value(name))));
+    counters.insert("reads", metrics.map(range_calls));
     json!({
         "id": format!("{:x}", member.id),
         "name": member.name,
@@ -114,10 +115,17 @@ fn member(examined: &Examined, committed: u64) -> Json {
         "memory_bytes": value("process_resident_memory_bytes"),
         "watchers": value("etcd_debugging_mvcc_watcher_total"),
         "keys": value("etcd_debugging_mvcc_keys_total"),
-        "counters": BTreeMap::from(COUNTERS.map(|(label, name)| (label, value(name)))),
+        "counters": counters,
         // Each bucket is its upper bound in seconds, which is null for the last, and the count up to that.
         "histograms": BTreeMap::from(HISTOGRAMS.map(|(label, name)| (label, buckets(name)))),
     })
+}
+
+/// Returns the number of calls that read a range. The store's own counter also has each compare, on each member.
+fn range_calls(metrics: &Metrics) -> f64 {
+    let calls = metrics.series("grpc_server_started_total");
+    let ranges = calls.filter(|(labels, _)| labels.iter().any(|label| label.starts_with("Range")));
+    ranges.fold(0.0, |sum, (_, count)| sum + count)
 }
 
 /// Returns the heat map: the heaviest prefixes in their order, with null for all others, and the sums of each column that has any.

@@ -202,7 +202,10 @@ fn slow(settings: &Settings) -> Outcome<()> {
         println!("{case}: {longest:?} of {} µs", calls["calls"][0]["took_us"]);
         Ok(())
     };
-    name_stage("large range", "get --prefix key --sort-by VALUE --limit 1")?;
+    name_stage(
+        "large range",
+        "get --prefix key --sort-by VALUE --order DESCEND --limit 1",
+    )?;
     for follower in [1, 2].map(|step| (leader + step) % 3) {
         cluster
             .network()

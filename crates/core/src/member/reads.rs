@@ -1,6 +1,6 @@
 //! Linearizable reads of this member, and ReadIndex requests of its followers.
-use raft::StateRole;
 use raft::eraftpb::Message;
+use raft::{ReadOnlyOption, StateRole};
 
 use super::Member;
 use crate::read_index::{AfterRead, WaitingRead};
@@ -104,7 +104,22 @@ impl Member {
         for entry in request.mut_entries() {
             entry.data = [&request_id, &entry.data[..]].concat().into();
         }
+        // Raft's other mode responds at once, without a round of heartbeats.
+        if self.is_quorum_with(request.from) {
+            self.node.raft.read_only.option = ReadOnlyOption::LeaseBased;
+        }
         let _ = self.node.step(request);
+        self.node.raft.read_only.option = ReadOnlyOption::Safe;
+    }
+
+    /// Returns true if this leader and a follower are a majority, as in a cluster of three.
+    ///
+    /// The follower's read then needs no heartbeats. They would prove that a majority is still in the leader's term after the read
+    /// has begun. The leader is when it responds, and the follower when it takes the response: in a later term it drops it.
+    fn is_quorum_with(&self, follower: u64) -> bool {
+        let (conf, own) = (self.node.store().conf_state(), self.config.member_id.0);
+        let are_voters = conf.voters.contains(&own) && conf.voters.contains(&follower);
+        are_voters && follower != own && conf.voters.len() <= 3 && conf.voters_outgoing.is_empty()
     }
 }
 

@@ -146,6 +146,33 @@ fn read_during_batch(second: Vec<u8>) -> (Vec<(Token, SubmitResult)>, Option<Str
     (actions.replies, actions.fatal)
 }
 
+/// A leader of three responds without asking anybody, so the follower's term is the only proof that it still leads.
+#[test]
+fn read_index_of_an_earlier_term_is_dropped() {
+    for (later_terms, replies) in [(0, 1), (1, 0)] {
+        let (mut member, _wal) = follower();
+        member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
+        member.handle_submissions(vec![Submission::ReadIndex { token: Token(5) }]);
+        let sent = member.take_actions().send;
+        let request = sent
+            .iter()
+            .find(|m| m.r#type() == MessageType::MsgReadIndex);
+        let term = Some(member.status().term() + later_terms);
+        member.handle_messages(vec![
+            Message {
+                term,
+                ..from_leader(MessageType::MsgHeartbeat)
+            },
+            Message {
+                index: Some(0),
+                entries: request.unwrap().entries.clone(),
+                ..from_leader(MessageType::MsgReadIndexResp)
+            },
+        ]);
+        assert_eq!(member.take_actions().replies.len(), replies);
+    }
+}
+
 /// The first entry was applied, but is not published when the second one stops the member. A read would miss it.
 #[test]
 fn member_that_stops_within_batch_answers_no_reads() {

@@ -159,10 +159,8 @@ fn read_index_of_follower_waits_for_first_commit_of_term() {
     assert_eq!(early, []);
     let index = leading.member.status().appended();
     let sent = leading.commit();
-    let [context] = &heartbeat_contexts(&sent)[..] else {
-        panic!("{sent:?}");
-    };
-    let sent = leading.exchange(MessageType::MsgHeartbeatResp, heartbeat_response(context));
+    // The two are a majority.
+    assert!(heartbeat_contexts(&sent).is_empty(), "{sent:?}");
     let answer = sent
         .iter()
         .find(|m| m.r#type() == MessageType::MsgReadIndexResp)
@@ -193,8 +191,15 @@ pub(crate) fn heartbeat_response(context: &Bytes) -> Message {
 #[test]
 fn read_index_confirmations_do_not_count_for_later_requests() {
     let mut leading = LeaderHarness::elected();
-    let first = leading.exchange(MessageType::MsgReadIndex, read_index_request(b"question"));
-    let first = heartbeat_contexts(&first).pop().unwrap();
+    // Its sender is no voter, so it needs confirmations.
+    let request = Message {
+        r#type: Some(MessageType::MsgReadIndex.into()),
+        from: Some(9),
+        to: Some(MEMBER),
+        ..read_index_request(b"question")
+    };
+    leading.member.handle_messages(vec![request.clone()]);
+    let first = heartbeat_contexts(&leading.take_sent()).pop().unwrap();
     let answered = leading.exchange(MessageType::MsgHeartbeatResp, heartbeat_response(&first));
     assert!(
         answered
@@ -204,7 +209,7 @@ fn read_index_confirmations_do_not_count_for_later_requests() {
     let read = Submission::ReadIndex { token: Token(5) };
     leading.member.handle_submissions(vec![read]);
     let own = heartbeat_contexts(&leading.take_sent()).pop().unwrap();
-    leading.exchange(MessageType::MsgReadIndex, read_index_request(b"question"));
+    leading.member.handle_messages(vec![request]);
     leading.exchange(MessageType::MsgHeartbeatResp, heartbeat_response(&first));
     assert!(leading.replies.is_empty(), "{:?}", leading.replies);
     leading.exchange(MessageType::MsgHeartbeatResp, heartbeat_response(&own));

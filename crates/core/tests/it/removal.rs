@@ -8,7 +8,7 @@ use quorate_wal::Wal;
 
 use crate::following::{LEADER, follower, from_leader};
 use crate::harness::{Harness, MEMBER};
-use crate::leading::{LeaderHarness, OTHER, heartbeat_contexts, heartbeat_response};
+use crate::leading::{LeaderHarness, OTHER};
 
 fn change(id: u64, kind: ConfChangeType, context: Option<Bytes>) -> Entry {
     let change = ConfChange {
@@ -215,10 +215,7 @@ fn leader_announces_removal_after_its_commit_index_is_durable() {
     let removal = joined + 1;
     leading.deliver(MessageType::MsgAppResp, acknowledged(removal));
     leading.deliver(MessageType::MsgReadIndex, asked(Entry::default()));
-    let mut sent = leading.take_sent_before_sync();
-    let context = heartbeat_contexts(&sent).pop().unwrap();
-    leading.deliver(MessageType::MsgHeartbeatResp, heartbeat_response(&context));
-    sent.extend(leading.take_sent_before_sync());
+    let sent = leading.take_sent_before_sync();
     let view = leading.member.status();
     assert_eq!((view.committed(), view.applied()), (removal, joined));
     let answers = |m: &Message| m.r#type() == MessageType::MsgReadIndexResp;

@@ -11,18 +11,25 @@ fn unasked() -> ShrinkOptions {
 }
 
 fn assert_clean(seed: u64, seconds: u64) {
+    assert_clean_without(seed, seconds, None);
+}
+
+fn assert_clean_without(seed: u64, seconds: u64, fault: Option<FaultKind>) {
     let length_ms = seconds * 1_000;
     let options = ShrinkOptions {
         length_ms: Some(length_ms),
         // These faults would lead the seeds away from their cases.
-        without: [FaultKind::EmptyDisk, FaultKind::OldCopy].into(),
+        without: [FaultKind::EmptyDisk, FaultKind::OldCopy]
+            .into_iter()
+            .chain(fault)
+            .collect(),
         ..unasked()
     };
     let report = run_seed(seed, &options, Trace::Off);
     assert_eq!(
         report.ended,
         RunResult::Clean,
-        "cargo xtask sim --seed {seed} --length-ms {length_ms} --unasked --without empty-disk,old-copy"
+        "cargo xtask sim --seed {seed} --length-ms {length_ms} --unasked --without empty-disk,old-copy; also without {fault:?}"
     );
     assert!(report.committed > 30, "seed {seed} does something");
 }
@@ -80,8 +87,8 @@ fn seeds_384_741_and_1131_finish_compactions_in_time() {
 /// an end, which a leader reports before it has applied the first entry of its term.
 #[test]
 fn seeds_1000103_and_1000105_accept_early_progress_and_unlimited_lease() {
-    // The run is long because the faults hardly leave a quorum in the first minutes.
-    assert_clean(1_000_103, 600);
+    // With its cuts there is hardly ever a quorum.
+    assert_clean_without(1_000_103, 60, Some(FaultKind::Cut));
     assert_clean(1_000_105, 30);
 }
 

@@ -6,6 +6,24 @@ use super::Member;
 use super::reads::restore_request_id;
 use crate::raft_conversion::message_from_raft;
 
+/// Term, index and commit index of a follower's last acknowledgement of entries.
+#[derive(Debug, Default)]
+pub(super) struct LastAcknowledgement(Option<(u64, u64, u64)>);
+
+impl LastAcknowledgement {
+    /// Records a response to an append. Returns true if it only confirms a new commit index, for which no leader waits.
+    ///
+    /// If the earlier response was lost, the leader appends again after a heartbeat. That commits nothing, so it gets its response.
+    fn is_repeated_by(&mut self, response: &Message) -> bool {
+        let next = (response.term, response.index, response.commit);
+        let last = std::mem::replace(&mut self.0, (!response.reject).then_some(next));
+        !response.reject
+            && last.is_some_and(|(term, index, commit)| {
+                (term, index) == (next.0, next.1) && commit < next.2
+            })
+    }
+}
+
 impl Member {
     /// Sends the messages that may go now, and returns those that must wait for the log. Drops those to removed members
     /// and to members with another history. `after_log` is true for raft's persisted messages.
@@ -25,6 +43,11 @@ impl Member {
                 continue;
             }
             let kind = message.get_msg_type();
+            if kind == MessageType::MsgAppendResponse
+                && self.last_acknowledgement.is_repeated_by(&message)
+            {
+                continue;
+            }
             if kind == MessageType::MsgReadIndexResp {
                 restore_request_id(&mut message);
             }
@@ -76,5 +99,34 @@ pub(super) fn push_message(to: &mut Vec<raftpb::Message>, message: raftpb::Messa
         *last = message;
     } else {
         to.push(message);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_confirmation_of_a_new_commit_index_is_left_out() {
+        let mut last = LastAcknowledgement::default();
+        for (term, index, commit, reject, is_left_out) in [
+            (2, 7, 6, false, false),
+            (2, 7, 7, false, true),
+            (2, 7, 7, false, false),
+            (2, 9, 8, false, false),
+            (3, 9, 9, false, false),
+            (3, 12, 9, false, false),
+            (3, 12, 10, true, false),
+            (3, 12, 11, false, false),
+        ] {
+            let response = Message {
+                term,
+                index,
+                commit,
+                reject,
+                ..Message::default()
+            };
+            assert_eq!(last.is_repeated_by(&response), is_left_out, "{response:?}");
+        }
     }
 }

@@ -103,14 +103,14 @@ impl MemoryLog {
     /// `bytes` of data remain. Unapplied entries always remain.
     pub(crate) fn compact_point(&self, applied: u64, count: u64, bytes: usize) -> u64 {
         let by_count = applied.saturating_sub(count);
-        let mut kept = 0;
+        let mut kept = self.entry_bytes;
         let mut by_bytes = self.base.index;
-        for entry in self.entries.iter().rev().take_while(|e| e.index > by_count) {
-            kept += entry.data.len();
-            if kept > bytes {
-                by_bytes = entry.index;
+        for entry in &self.entries {
+            if kept <= bytes {
                 break;
             }
+            kept -= entry.data.len();
+            by_bytes = entry.index;
         }
         by_count.max(by_bytes).min(applied)
     }

@@ -8,6 +8,10 @@ use crate::{recovery, version};
 /// Unflushed bytes that start a flush at once. They are fewer than the backend's cache holds: a full cache writes pages
 /// that the same flush then has to read again.
 const FLUSH_BYTES: u64 = 8 << 20;
+/// Number of `--backend-batch-interval`s between flushes of little data, and the longest time between them in milliseconds. Such a
+/// flush costs as much as dozens of writes, and only saves a start some milliseconds of applying the log.
+const SMALL_FLUSH_INTERVALS: u64 = 50;
+const SMALL_FLUSH_MS_MAX: u64 = 5_000;
 /// Largest batch of entries that is written to the log or applied at once. Source: etcd v3.7.1 maxSizePerMsg.
 const BATCH_BYTES: u64 = 1 << 20;
 /// Largest number of simple tokens.
@@ -16,6 +20,12 @@ const TOKENS_MAX: usize = 1_000_000;
 const UNFLUSHED_FLUSHES_MIN: u64 = 4;
 /// Smallest size of the entries after which the log is shortened, in bytes.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 4 << 20;
+
+/// Returns the milliseconds between flushes of little data.
+pub(crate) fn small_flush_interval_ms(config: &Config) -> u64 {
+    let interval_ms = ms(config.backend_batch_interval).saturating_mul(SMALL_FLUSH_INTERVALS);
+    interval_ms.min(SMALL_FLUSH_MS_MAX)
+}
 
 /// Returns the options for opening the data directory.
 pub(crate) fn bootstrap_options(

@@ -273,6 +273,7 @@ fn start_member<R>(
     if config.feature_gates.is_enabled(Gate::PriorityRequest) {
         member.enable_priority_requests();
     }
+    member.set_small_flush_interval(crate::crate_options::small_flush_interval_ms(config));
     member.expect_member_lists();
     member
         .status()

@@ -6,7 +6,7 @@ const IDLE_FLUSH_MS: u64 = 5_000;
 /// Number of unflushed bytes from which the configured flush interval applies. Smaller flushes wait longer: each flush
 /// needs several disk syncs, which slow down the log, and the log already makes the data durable.
 const FLUSH_SOON_BYTES: u64 = 4 << 20;
-/// Milliseconds between flushes of fewer bytes than [`FLUSH_SOON_BYTES`].
+/// Milliseconds between flushes of fewer bytes than [`FLUSH_SOON_BYTES`], unless the driver sets another time.
 const SMALL_FLUSH_MS: u64 = 1_000;
 
 /// State of the last flush.
@@ -14,6 +14,7 @@ const SMALL_FLUSH_MS: u64 = 1_000;
 pub(super) struct FlushState {
     is_running: bool,
     started_ms: u64,
+    small_interval_ms: u64,
 }
 
 impl FlushState {
@@ -21,11 +22,18 @@ impl FlushState {
         Self {
             is_running: false,
             started_ms: now_ms,
+            small_interval_ms: SMALL_FLUSH_MS,
         }
     }
 }
 
 impl Member {
+    /// Sets the milliseconds between flushes of less than 4 MiB.
+    #[doc(hidden)]
+    pub fn set_small_flush_interval(&mut self, interval_ms: u64) {
+        self.flush.small_interval_ms = interval_ms;
+    }
+
     /// Starts a flush if the backend has unflushed entries and the interval since the last flush is over. The interval
     /// is longer if few or no rows are unflushed, unless a compaction waits. A forced snapshot does not wait for it.
     pub(super) fn flush_when_due(&mut self) {
@@ -35,7 +43,7 @@ impl Member {
         let interval_ms = if pending >= FLUSH_SOON_BYTES || self.callers.compactions.has_waiting() {
             interval_ms
         } else if pending > 0 {
-            interval_ms.max(SMALL_FLUSH_MS)
+            interval_ms.max(self.flush.small_interval_ms)
         } else {
             interval_ms.max(IDLE_FLUSH_MS)
         };
@@ -59,10 +67,8 @@ impl Member {
             return;
         }
         if let Some(job) = self.stores.backend.freeze() {
-            self.flush = FlushState {
-                is_running: true,
-                started_ms: self.now_ms,
-            };
+            self.flush.is_running = true;
+            self.flush.started_ms = self.now_ms;
             self.actions.flush = Some(job);
         }
     }

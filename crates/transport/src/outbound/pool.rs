@@ -21,6 +21,8 @@ use crate::url::PeerUrl;
 
 /// Maximum idle time of a pooled connection. Peers close it after their read timeout of 5 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a request that may be repeated. Probes come every 4 s, and would otherwise need a TLS handshake each.
+const IDEMPOTENT_IDLE_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// Maximum number of idle connections to one URL.
 const IDLE_CONNECTIONS_MAX: usize = 32;
@@ -117,7 +119,7 @@ impl Pool {
 
     /// Sends a request on an idle connection or a new one, without a time limit for the response.
     async fn call_untimed(&self, url: &PeerUrl, call: &PeerRequest) -> Result<PeerResponse, Error> {
-        if let Some(mut sender) = self.take_idle(url)
+        if let Some(mut sender) = self.take_idle(url, call.idempotent)
             && sender.ready().await.is_ok()
         {
             match self.call_on(url, sender, call).await {
@@ -185,10 +187,15 @@ impl Pool {
     }
 
     /// Removes the most recently used idle connection to a URL from the pool, if one is still usable.
-    fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<RequestBody>> {
+    fn take_idle(&self, url: &PeerUrl, is_idempotent: bool) -> Option<SendRequest<RequestBody>> {
         let mut idle = self.idle.lock();
         let kept = idle.get_mut(url.as_str())?;
-        kept.retain(|one| one.since.elapsed() < IDLE_TIMEOUT && !one.sender.is_closed());
+        let timeout = if is_idempotent {
+            IDEMPOTENT_IDLE_TIMEOUT
+        } else {
+            IDLE_TIMEOUT
+        };
+        kept.retain(|one| one.since.elapsed() < timeout && !one.sender.is_closed());
         let newest = kept.pop();
         if kept.is_empty() {
             idle.remove(url.as_str());
@@ -200,7 +207,7 @@ impl Pool {
     fn put_idle(&self, url: &PeerUrl, sender: SendRequest<RequestBody>) {
         let mut idle = self.idle.lock();
         idle.retain(|_, kept| {
-            kept.retain(|one| one.since.elapsed() < IDLE_TIMEOUT);
+            kept.retain(|one| one.since.elapsed() < IDEMPOTENT_IDLE_TIMEOUT);
             !kept.is_empty()
         });
         let kept = idle.entry(url.as_str().to_owned()).or_default();

@@ -317,24 +317,41 @@ impl ConnectionThread {
     }
 }
 
-/// Ticks the thread's state and the service forever: every `TICK_MS` while the thread is in use, and otherwise when one of
-/// them has something to do.
+/// Ticks the thread's state and the service forever: every `TICK_MS` while the thread is busy, and otherwise when one of
+/// them has something to do. Under a light load a wake-up costs as much as a call.
 async fn tick<S: Service>(thread: Rc<ThreadState>, service: Rc<S>) {
     let mut due_ms = thread.clock.now_ms();
     loop {
-        let now_ms = thread.tick(due_ms);
-        service.tick(now_ms);
-        due_ms = thread.next_tick_ms(now_ms);
-        due_ms = due_ms.min(service.next_tick_ms(now_ms));
-        due_ms = due_ms.max(now_ms + TICK_MS);
-        let pause = tokio::time::sleep(Duration::from_millis(due_ms - now_ms));
-        if due_ms == now_ms + TICK_MS {
-            pause.await;
-        } else {
-            tokio::select! {
-                () = pause => {}
-                () = thread.now_ms.stop_until_read() => {}
-            }
+        let ticked_ms = thread.tick(due_ms);
+        service.tick(ticked_ms);
+        due_ms = ticked_ms + TICK_MS;
+        match thread.now_ms.begin_pause() {
+            true => tokio::time::sleep(Duration::from_millis(TICK_MS)).await,
+            false => due_ms = wait_until_due(&thread, &*service, ticked_ms).await,
+        }
+    }
+}
+
+/// Waits until the thread or the service needs the tick after the one at `ticked_ms`, and returns the time for which it was planned.
+async fn wait_until_due(thread: &ThreadState, service: &impl Service, ticked_ms: u64) -> u64 {
+    let (mut due_ms, mut pause) = (u64::MAX, std::pin::pin!(tokio::time::sleep(Duration::MAX)));
+    loop {
+        let now_ms = thread.clock.now_ms();
+        let needed_ms = thread
+            .next_tick_ms(ticked_ms)
+            .min(service.next_tick_ms(now_ms));
+        let needed_ms = needed_ms.max(ticked_ms + TICK_MS).max(now_ms);
+        if needed_ms < due_ms {
+            due_ms = needed_ms;
+            pause
+                .as_mut()
+                .reset(tokio::time::Instant::now() + Duration::from_millis(due_ms - now_ms));
+        }
+        // Whoever reads the clock may have added something that is due earlier.
+        tokio::select! {
+            biased;
+            () = &mut pause => return due_ms,
+            () = thread.now_ms.next_read() => {}
         }
     }
 }

@@ -1,18 +1,22 @@
-//! Clock of a connection thread, which calls read without a system call.
+//! Clock of a connection thread, which the calls of a busy thread read without asking the system.
 use std::cell::Cell;
 
 use tokio::sync::Notify;
 
 use crate::Clock;
 
-/// Time that the thread's ticks advance. The ticks stop while nobody reads it, and the next reader starts them again.
+/// Number of reads since the last tick from which a thread is busy.
+const BUSY_READS: u32 = 32;
+
+/// Time that the ticks of a busy thread advance. Any other thread has no regular ticks, and each reader gets the exact time.
 #[derive(Debug)]
 pub(crate) struct CoarseClock {
     clock: Clock,
     now_ms: Cell<u64>,
-    was_read: Cell<bool>,
-    is_stopped: Cell<bool>,
-    started: Notify,
+    /// Number of reads since the last tick.
+    reads: Cell<u32>,
+    is_exact: Cell<bool>,
+    was_read: Notify,
 }
 
 impl CoarseClock {
@@ -20,41 +24,51 @@ impl CoarseClock {
         Self {
             clock,
             now_ms: Cell::new(clock.now_ms()),
-            was_read: Cell::new(false),
-            is_stopped: Cell::new(false),
-            started: Notify::new(),
+            reads: Cell::new(0),
+            is_exact: Cell::new(false),
+            was_read: Notify::new(),
         }
     }
 
     /// Returns the time in milliseconds, at most one tick old.
     pub(crate) fn get(&self) -> u64 {
-        self.was_read.set(true);
-        if self.is_stopped.get() {
-            self.advance();
-            self.started.notify_one();
+        self.reads.set(self.reads.get().saturating_add(1));
+        if self.is_exact.get() {
+            self.now_ms.set(self.clock.now_ms());
+            self.was_read.notify_one();
         }
         self.now_ms.get()
     }
 
-    /// Sets the clock to the current time, and returns that.
+    /// Sets the clock to the current time for a tick, and returns that.
     pub(crate) fn advance(&self) -> u64 {
-        self.is_stopped.set(false);
         self.now_ms.set(self.clock.now_ms());
         self.now_ms.get()
     }
 
-    /// Returns true if the clock was read since the last call.
-    pub(crate) fn take_was_read(&self) -> bool {
-        self.was_read.take()
+    /// Returns true if the clock was read since the last tick.
+    pub(crate) fn has_reads(&self) -> bool {
+        self.reads.get() > 0
     }
 
-    /// Stops the clock, and waits until it is read.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.reads.get() >= BUSY_READS
+    }
+
+    /// Begins the time until the next tick. Returns true if the thread is busy, and so must tick regularly.
+    pub(crate) fn begin_pause(&self) -> bool {
+        let is_busy = self.is_busy();
+        self.reads.set(0);
+        self.is_exact.set(!is_busy);
+        is_busy
+    }
+
+    /// Waits until the clock of a thread that is not busy is read.
     ///
     /// # Cancel safety
     ///
-    /// Safe: the clock stays stopped until it is read or advanced.
-    pub(crate) async fn stop_until_read(&self) {
-        self.is_stopped.set(true);
-        self.started.notified().await;
+    /// Cancel safe.
+    pub(crate) async fn next_read(&self) {
+        self.was_read.notified().await;
     }
 }

@@ -26,8 +26,8 @@ use crate::status::Status;
 const CONNECTIONS_MAX: usize = 256;
 /// Time that a connection has to finish its request after it was told to close for another.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
-/// Interval at which the service is ticked.
-const TICK: Duration = Duration::from_millis(100);
+/// Shortest and longest time between two ticks of the service, in milliseconds.
+const TICK_MS: (u64, u64) = (100, 1_000);
 /// Pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -90,10 +90,16 @@ impl MetricsListener {
                 tokio::task::spawn_local(accept(listener, service, open));
             }
             let mut stopped = self.stopped;
-            let mut interval = tokio::time::interval(TICK);
             loop {
+                let now_ms = self.clock.now_ms();
+                service.tick(now_ms);
+                let pause_ms = service
+                    .0
+                    .next_tick_ms(now_ms)
+                    .saturating_sub(now_ms)
+                    .clamp(TICK_MS.0, TICK_MS.1);
                 tokio::select! {
-                    _ = interval.tick() => service.tick(self.clock.now_ms()),
+                    () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
                     _ = stopped.wait_for(|stop| *stop) => return,
                 }
             }

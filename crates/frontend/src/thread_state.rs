@@ -55,7 +55,8 @@ pub(crate) struct ThreadState {
     connections: RefCell<Vec<Weak<ConnectionState>>>,
     /// Connections whose PING acks wait for other frames. **Limit:** one entry per connection.
     delayed_flushes: RefCell<Vec<Weak<ConnectionState>>>,
-    flushed_ms: Cell<u64>,
+    /// Time at which they are flushed; `u64::MAX` if there are none.
+    flush_due_ms: Cell<u64>,
     connections_open: Cell<usize>,
     /// Time of the last tick at which the thread was in use or had a connection.
     connected_ms: Cell<u64>,
@@ -93,7 +94,7 @@ impl ThreadState {
             busy_connections: TurnQueue::default(),
             connections: RefCell::default(),
             delayed_flushes: RefCell::default(),
-            flushed_ms: Cell::new(0),
+            flush_due_ms: Cell::new(u64::MAX),
             connections_open: Cell::new(0),
             connected_ms: Cell::new(0),
             is_draining: Cell::new(false),
@@ -112,8 +113,11 @@ impl ThreadState {
             self.for_each_connection(|connection| connection.restart_timeouts(now_ms));
         }
         self.deadlines.sweep(now_ms);
-        if now_ms >= self.flushed_ms.get() + PING_ACK_DELAY_MS {
-            self.flushed_ms.set(now_ms);
+        if self.now_ms.has_reads() || self.connection_count() > 0 {
+            self.connected_ms.set(now_ms);
+        }
+        if now_ms >= self.flush_due_ms.get() {
+            self.flush_due_ms.set(u64::MAX);
             let delayed = std::mem::take(&mut *self.delayed_flushes.borrow_mut());
             for connection in delayed.iter().filter_map(Weak::upgrade) {
                 connection.flush();
@@ -126,21 +130,19 @@ impl ThreadState {
         now_ms
     }
 
-    /// Returns the time at which the thread needs its next tick, unless its clock is read before.
-    pub(crate) fn next_tick_ms(&self, now_ms: u64) -> u64 {
-        let was_read = self.now_ms.take_was_read();
-        if was_read || self.connection_count() > 0 {
-            self.connected_ms.set(now_ms);
-        }
-        if was_read || !self.delayed_flushes.borrow().is_empty() {
-            return now_ms;
+    /// Returns the time at which the thread needs the tick after the one at `ticked_ms`, as far as it knows now.
+    pub(crate) fn next_tick_ms(&self, ticked_ms: u64) -> u64 {
+        if self.now_ms.is_busy() {
+            return ticked_ms;
         }
         let idle_ms = match self.unsent.bytes() {
-            0 if now_ms >= self.connected_ms.get() + UNUSED_TICK_MS => UNUSED_TICK_MS,
+            _ if self.now_ms.has_reads() => INSPECT_MS,
+            0 if ticked_ms >= self.connected_ms.get() + UNUSED_TICK_MS => UNUSED_TICK_MS,
             0 => IDLE_TICK_MS,
             _ => INSPECT_MS,
         };
-        self.deadlines.next_ms().min(now_ms + idle_ms)
+        let due_ms = self.deadlines.next_ms().min(self.flush_due_ms.get());
+        due_ms.min(ticked_ms + idle_ms)
     }
 
     /// Closes connections whose clients read too slowly, and checks the keep-alive and the timeouts of all connections.
@@ -182,6 +184,8 @@ impl ThreadState {
 
     /// Schedules a flush of the connection's delayed PING acks.
     pub(crate) fn flush_later(&self, connection: &Rc<ConnectionState>) {
+        let due_ms = self.now_ms.get() + PING_ACK_DELAY_MS;
+        self.flush_due_ms.set(self.flush_due_ms.get().min(due_ms));
         self.delayed_flushes
             .borrow_mut()
             .push(Rc::downgrade(connection));

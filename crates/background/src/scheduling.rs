@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// Time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The same after a sample with fewer than [`FEW_WAITING`] callers, under the normal policy.
+const QUIET_SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
 /// Number of callers waiting for the raft loop at one time from which on threads use the batch policy.
 const MANY_WAITING: usize = 48;
 /// Number of waiting callers below which there are few.
@@ -64,6 +66,15 @@ impl Scheduling {
             calm_samples: 0,
             run_queue_delay: None,
             read_interval_ms: 0,
+        }
+    }
+
+    /// Returns the time until the next sample, after one with this number of waiting callers.
+    #[must_use]
+    pub fn sample_interval(&self, most_waiting: usize) -> Duration {
+        match self.is_batch || most_waiting >= FEW_WAITING {
+            true => SAMPLE_INTERVAL,
+            false => QUIET_SAMPLE_INTERVAL,
         }
     }
 

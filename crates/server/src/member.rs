@@ -150,7 +150,7 @@ impl RunningMember {
         mut on_ready: impl FnMut(),
     ) -> ExitReason {
         // The policy concerns all threads of the process.
-        let (mut scheduling, interval) = match self.host {
+        let (mut scheduling, mut interval) = match self.host {
             Host::Own => (Some(Scheduling::of_process()), SAMPLE_INTERVAL),
             Host::Other => (None, Duration::MAX),
         };
@@ -158,7 +158,7 @@ impl RunningMember {
             match events.recv_timeout(interval) {
                 Err(RecvTimeoutError::Timeout) => {
                     if let Some(scheduling) = &mut scheduling {
-                        self.adapt_to_load(scheduling);
+                        interval = self.adapt_to_load(scheduling);
                     }
                 }
                 Ok(MainEvent::Node(NodeEvent::Ready)) => {
@@ -199,12 +199,15 @@ impl RunningMember {
         }
     }
 
-    fn adapt_to_load(&self, scheduling: &mut Scheduling) {
+    /// Takes a sample of the load, and returns the time until the next.
+    fn adapt_to_load(&self, scheduling: &mut Scheduling) -> Duration {
+        let most_waiting = self.parts.mailboxes.take_waiters_peak();
         let is_sole_voter = self.parts.handles.view.reads_are_linearizable();
-        scheduling.update_policy(self.parts.mailboxes.take_waiters_peak(), is_sole_voter);
+        scheduling.update_policy(most_waiting, is_sole_voter);
         if let Some(interval_ms) = scheduling.update_read_interval() {
             self.node.set_read_interval(interval_ms);
         }
+        scheduling.sample_interval(most_waiting)
     }
 
     fn log_exit(&self, exit_reason: &ExitReason) {

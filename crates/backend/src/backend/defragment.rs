@@ -190,6 +190,27 @@ impl DefragmentJob {
             .is_some_and(ReplacedFile::has_readers)
     }
 
+    /// Returns the result as soon as the copy has replaced the file. Further steps only free the space of the old one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn early_result(&self) -> Option<DefragmentResult> {
+        self.replaced.as_ref().map(|_| DefragmentResult {
+            before: self.before,
+            after: self.backend().sizes(),
+            copied: true,
+        })
+    }
+
+    /// Returns the shortest pause before the next step that does not delay the writes to other files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pause_min(&self) -> std::time::Duration {
+        self.replaced
+            .as_ref()
+            .map(|_| super::replaced_file::STEP_PAUSE)
+            .unwrap_or_default()
+    }
+
     /// Runs all steps.
     ///
     /// # Errors

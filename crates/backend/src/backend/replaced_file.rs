@@ -3,9 +3,13 @@
 use crate::paged_file::PagedFile;
 use crate::redb_file::RedbFile;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Bytes that one step cuts off.
-const STEP_BYTES: u64 = 16 << 20;
+const STEP_BYTES: u64 = 4 << 20;
+/// Pause between two steps. The file system may report freed blocks to the device later, and syncs wait behind these reports. So
+/// neither the duration of a step nor that of the next writes shows how fast is too fast.
+pub(super) const STEP_PAUSE: Duration = Duration::from_millis(15);
 
 /// A file without a name. Closing it would free all of its blocks at once, which delays the syncs of other files. So it is
 /// truncated in steps before.

@@ -62,7 +62,7 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
             while job.old_file_has_readers() && reader_pauses.next().is_some() {
                 pause(compacted, READER_PAUSE)?;
             }
-            pause(compacted, throttle.delay_after(worked))
+            pause(compacted, throttle.delay_after(worked).max(job.pause_min()))
         };
         match defragmenter.run_if_due(&handles.live.backend(), between_steps) {
             // The next check is at once, because a compaction may have ended during the copy.

@@ -16,6 +16,10 @@ use super::context::Context;
 
 /// Pause before the next attempt while the server defragments by itself.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
+/// Longest time that the response waits while the space of the old file is freed.
+const FREEING_WAIT: Duration = Duration::from_secs(1);
+/// Most pauses while readers use the old file.
+const READER_PAUSES_MAX: u32 = 300;
 
 /// Progress of a defragmentation, for the log.
 #[derive(Clone, Debug)]
@@ -107,15 +111,46 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
     }
 }
 
-/// Runs the steps of `job` on the background thread until it ends. The inner result is that of the job; the outer one
+/// Runs the last steps of a job, with their pauses.
+async fn free_old_file(context: Rc<Context>, job: DefragmentJob) -> Result<(), Status> {
+    let mut throttle = Throttle::new(context.handles.view.clone());
+    let (mut rest, mut reader_pauses) = (Some(job), 0..READER_PAUSES_MAX);
+    let step = |rest: &mut Option<DefragmentJob>| {
+        if let Some(Ok(DefragmentStep::More(more))) = rest.take().map(DefragmentJob::step) {
+            *rest = Some(more);
+        }
+    };
+    while let Some(job) = rest.take() {
+        tokio::time::sleep(job.pause_min()).await;
+        rest = match job.old_file_has_readers() && reader_pauses.next().is_some() {
+            true => Some(job),
+            false => {
+                context
+                    .resources
+                    .background
+                    .run_step(&mut throttle, Some(job), step)
+                    .await?
+                    .0
+            }
+        };
+    }
+    Ok(())
+}
+
+/// Runs the steps of `job` on the background thread until the copy is in use. The inner result is that of the job; the outer one
 /// is an error if the member stops.
 async fn run_steps(
-    context: &Context,
+    context: &Rc<Context>,
     throttle: &mut Throttle,
     mut job: DefragmentJob,
 ) -> Result<Result<DefragmentResult, Error>, Status> {
     let background = &context.resources.background;
     while context.is_serving() {
+        if let Some(done) = job.early_result() {
+            let freeing = tokio::task::spawn_local(free_old_file(context.clone(), job));
+            let _ = tokio::time::timeout(FREEING_WAIT, freeing).await;
+            return Ok(Ok(done));
+        }
         let step = |job: &mut Option<DefragmentJob>| job.take().map(DefragmentJob::step);
         job = match background.run_step(throttle, Some(job), step).await? {
             (_, Some(Ok(DefragmentStep::More(more)))) => more,

@@ -6,11 +6,9 @@ use crate::flush::FlushJob;
 use crate::maintenance::MaintenanceTxn;
 use crate::memtable::Memtable;
 use crate::options::{Identity, Options};
-use crate::paged_file::io_error;
 use crate::read::{MemtableView, ReadTxn};
 use crate::redb_file::{Opened, RedbFile, Snapshot};
 use crate::revision::{Revision, RevisionRow};
-use crate::size_accounting::{Sizes, database_bytes};
 use crate::state::{Applied, StateRow};
 use crate::table::Table;
 use crate::value_cache::ValueCache;
@@ -29,6 +27,7 @@ mod damaged_file;
 mod defragment;
 mod file_writer;
 mod replaced_file;
+mod usage;
 
 use damaged_file::needs_recovery;
 pub use defragment::{
@@ -286,35 +285,6 @@ impl Backend {
     /// Sets the size in bytes from which on values are stored apart from their keys, in later writes. The default is 512.
     pub fn set_large_value_bytes(&self, bytes: usize) {
         self.shared.writer.lock().file.set_large_value_bytes(bytes);
-    }
-
-    /// Returns the space that the file takes on the disk, in bytes. It is less than [`Sizes::file_bytes`] if the file has holes.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
-    pub fn disk_bytes(&self) -> Result<u64, Error> {
-        let file = Arc::clone(self.shared.view.read().snapshot.file());
-        let pages = file.pages();
-        let allocated = pages.file().allocated_bytes();
-        let allocated = allocated.map_err(|source| io_error(pages.path(), source))?;
-        Ok(allocated.min(pages.physical_len()))
-    }
-
-    /// Returns the sizes of the database without reading the file. Rows that are not flushed yet are included; until then a
-    /// replaced row counts twice.
-    #[must_use]
-    pub fn sizes(&self) -> Sizes {
-        let view = self.shared.view.read();
-        let pending: u64 = view
-            .memtables()
-            .map(|layer| layer.read().logical_bytes())
-            .sum();
-        let in_use_bytes = database_bytes(view.durable.rows_bytes + pending);
-        Sizes {
-            total_bytes: view.durable.high_water_bytes.max(in_use_bytes),
-            in_use_bytes,
-            file_bytes: view.snapshot.file().pages().physical_len(),
-        }
     }
 }
 

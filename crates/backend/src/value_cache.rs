@@ -5,6 +5,7 @@ use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 use std::hash::{BuildHasher, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Estimated memory of an entry without its value, in bytes.
 const ENTRY_MEMORY_BYTES: u64 = 96;
@@ -15,8 +16,19 @@ const VALUE_BYTES_MEAN: u64 = 512;
 
 type Entries = Cache<Revision, Bytes, ByteWeighter, FixedHash, DefaultLifecycle<Revision, Bytes>>;
 
+/// Size below which the cache does not shrink, in bytes.
+const SHRUNK_BYTES_MIN: u64 = 1 << 20;
+
 /// A cache with a limit in bytes. Entries are never stale, since the record of a revision never changes.
-pub(crate) struct ValueCache(Option<Entries>);
+///
+/// It shrinks while little is read from the file, and grows back as soon as more is read than it holds.
+pub(crate) struct ValueCache {
+    entries: Option<Entries>,
+    capacity_bytes_max: u64,
+    capacity_bytes: AtomicU64,
+    /// Bytes that were read from the file since the capacity was last considered.
+    missed_bytes: AtomicU64,
+}
 
 #[derive(Clone)]
 struct ByteWeighter;
@@ -67,9 +79,15 @@ impl Hasher for FixedHasher {
 
 impl ValueCache {
     pub(crate) fn new(capacity_bytes: u64) -> ValueCache {
-        if capacity_bytes == 0 {
-            return ValueCache(None);
+        ValueCache {
+            entries: (capacity_bytes > 0).then(|| Self::new_entries(capacity_bytes)),
+            capacity_bytes_max: capacity_bytes,
+            capacity_bytes: AtomicU64::new(capacity_bytes),
+            missed_bytes: AtomicU64::new(0),
         }
+    }
+
+    fn new_entries(capacity_bytes: u64) -> Entries {
         let items = usize::try_from(capacity_bytes / VALUE_BYTES_MEAN)
             .unwrap_or(usize::MAX)
             .max(1);
@@ -78,29 +96,52 @@ impl ValueCache {
             .estimated_items_capacity(items)
             .build()
             .expect("both capacities are set");
-        ValueCache(Some(Cache::with_options(
+        Cache::with_options(
             options,
             ByteWeighter,
             FixedHash,
             DefaultLifecycle::default(),
-        )))
+        )
+    }
+
+    /// Halves the cache if a quarter of it would hold what was read from the file since the last call.
+    pub(crate) fn shrink_if_unused(&self) {
+        let capacity_bytes = self.capacity_bytes.load(Relaxed);
+        if self.missed_bytes.swap(0, Relaxed) < capacity_bytes / 4 {
+            self.resize(capacity_bytes / 2);
+        }
+    }
+
+    fn resize(&self, bytes: u64) {
+        let bytes = bytes.max(SHRUNK_BYTES_MIN).min(self.capacity_bytes_max);
+        if let Some(entries) = &self.entries
+            && self.capacity_bytes.swap(bytes, Relaxed) != bytes
+        {
+            entries.set_capacity(bytes);
+        }
     }
 
     pub(crate) fn get(&self, rev: Revision) -> Option<Bytes> {
-        self.0.as_ref()?.get(&rev)
+        self.entries.as_ref()?.get(&rev)
     }
 
     /// Caches a value, unless it has 1 MiB or more or the cache is disabled.
     pub(crate) fn insert(&self, rev: Revision, value: &Bytes) {
-        if let Some(entries) = &self.0
+        if let Some(entries) = &self.entries
             && value.len() < VALUE_BYTES_MAX
         {
+            let missed_bytes = self
+                .missed_bytes
+                .fetch_add(ByteWeighter.weight(&rev, value), Relaxed);
+            if missed_bytes > self.capacity_bytes.load(Relaxed) {
+                self.resize(2 * missed_bytes);
+            }
             entries.insert(rev, value.clone());
         }
     }
 
     pub(crate) fn remove(&self, rev: Revision) {
-        if let Some(entries) = &self.0 {
+        if let Some(entries) = &self.entries {
             entries.remove(&rev);
         }
     }
@@ -117,11 +158,25 @@ mod tests {
         for main in 0..1000 {
             cache.insert(Revision::new(main, 0), &value);
         }
-        assert!(cache.0.as_ref().unwrap().weight() <= 100_000);
+        assert!(cache.entries.as_ref().unwrap().weight() <= 100_000);
         cache.insert(Revision::new(5000, 1), &value);
         assert_eq!(cache.get(Revision::new(5000, 1)), Some(value));
         cache.remove(Revision::new(5000, 1));
         assert_eq!(cache.get(Revision::new(5000, 1)), None);
+    }
+
+    #[test]
+    fn cache_shrinks_without_misses_and_grows_with_them() {
+        let (cache, value) = (ValueCache::new(16 << 20), Bytes::from(vec![7; 1000]));
+        let fill = || (0..20_000).for_each(|main| cache.insert(Revision::new(main, 0), &value));
+        let weight = || cache.entries.as_ref().unwrap().weight();
+        fill();
+        cache.shrink_if_unused();
+        assert!(weight() > 15 << 20);
+        (0..10).for_each(|_| cache.shrink_if_unused());
+        assert!(weight() <= SHRUNK_BYTES_MIN);
+        fill();
+        assert!((8 << 20..=16 << 20).contains(&weight()));
     }
 
     #[test]

@@ -115,6 +115,23 @@ impl EventLog {
         drop(forgotten);
     }
 
+    /// Removes the oldest revisions before `revision`, as long as the log has more than `bytes_min`. The newest one always stays.
+    #[doc(hidden)]
+    pub fn forget_before(&self, revision: i64, bytes_min: usize) {
+        let revision = revision.min(self.last_revision());
+        // Each is freed without the lock, for which the store may wait.
+        let take_oldest = || {
+            let mut inner = self.inner.lock();
+            let is_large = inner.bytes > bytes_min;
+            let oldest = inner
+                .revisions
+                .pop_front_if(|oldest| is_large && oldest.revision.main < revision)?;
+            inner.bytes -= oldest.bytes;
+            Some(oldest)
+        };
+        while take_oldest().is_some() {}
+    }
+
     /// Returns the newest appended revision. Without any, returns the revision that was passed to [`EventLog::new`].
     pub fn last_revision(&self) -> i64 {
         self.last.load(Ordering::Acquire)
@@ -205,6 +222,16 @@ mod tests {
         match log.read(from, to, revisions_max, bytes_max, &mut out) {
             LogRead::Read => Some(out.iter().map(|revision| revision.main).collect()),
             LogRead::Forgotten => None,
+        }
+    }
+
+    #[test]
+    fn old_revisions_are_forgotten_down_to_a_size() {
+        let log = EventLog::new(1, usize::MAX);
+        log.append((2..=11).map(|main| revision(main, 10_000)).collect());
+        for (before, bytes_min, first) in [(4, 0, 4), (99, 55_000, 7), (99, 0, 11)] {
+            log.forget_before(before, bytes_min);
+            assert_eq!(log.first_revision(), first);
         }
     }
 

@@ -18,7 +18,9 @@ use crate::queue::{Event, Queue};
 use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
 use crate::workers::Workers;
 
+mod cache_trimmer;
 pub(crate) mod free_space;
+pub(crate) mod removed_segments;
 
 /// Largest number of jobs that wait for the backend thread or for the background thread. The raft loop has at most one
 /// of each kind in progress.
@@ -39,6 +41,8 @@ pub(crate) enum BackendCommand {
 pub(crate) enum BackgroundJob {
     Save(SnapshotToSave),
     Prepare(PrepareJob),
+    /// Frees the space of removed segments.
+    Free(Vec<Box<dyn quorate_disk::File>>),
     Stop,
 }
 
@@ -150,14 +154,15 @@ fn run_backend(
     compacted: &SyncSender<()>,
 ) {
     let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
-    let mut next_step = Instant::now();
+    let (mut next_step, mut caches) = (Instant::now(), cache_trimmer::CacheTrimmer::new());
     loop {
-        let command = if compaction.is_some() {
-            commands.recv_timeout(next_step.saturating_duration_since(Instant::now()))
+        caches.trim_when_due(handles);
+        let due = if compaction.is_some() {
+            next_step
         } else {
-            commands.recv().map_err(|_| RecvTimeoutError::Disconnected)
+            caches.due
         };
-        match command {
+        match commands.recv_timeout(due.saturating_duration_since(Instant::now())) {
             Ok(BackendCommand::Flush(job)) => {
                 let started = metrics.now();
                 match job.run() {
@@ -203,7 +208,7 @@ fn run_backend(
     }
 }
 
-/// Saves snapshot files and prepares log segments until it is stopped. A segment is prepared in steps, so that a
+/// Saves snapshot files, and prepares and frees log segments, until it is stopped. A segment is prepared in steps, so that a
 /// snapshot does not wait for it.
 fn run_background_jobs(
     snapshotter: Snapshotter,
@@ -213,9 +218,15 @@ fn run_background_jobs(
     keep_snapshots: usize,
 ) {
     let mut preparing: Option<PrepareJob> = None;
+    let mut removed = removed_segments::RemovedSegments::default();
     loop {
-        let received = match preparing {
-            Some(_) => jobs.recv_timeout(PREPARE_PAUSE),
+        removed.step_when_due();
+        let received = match preparing
+            .as_ref()
+            .map(|_| PREPARE_PAUSE)
+            .or(removed.pause())
+        {
+            Some(pause) => jobs.recv_timeout(pause),
             None => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
         match received {
@@ -225,6 +236,7 @@ fn run_background_jobs(
                 }
             }
             Ok(BackgroundJob::Prepare(job)) => preparing = Some(job),
+            Ok(BackgroundJob::Free(files)) => removed.add(files),
             // The next start removes an unfinished segment.
             Ok(BackgroundJob::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_background::record_write_latency;
+use quorate_disk::OpenMode;
 use quorate_insight::Insight;
 use quorate_wal::{Batch, PreparedSegment, Synced, Wal};
 
-use crate::disk_threads::BackgroundJob;
+use crate::disk_threads::{BackgroundJob, removed_segments};
 use crate::error::Failure;
 use crate::queue::{Event, Queue};
 
@@ -26,6 +27,8 @@ const MAX_INLINE_APPEND_BYTES: usize = 64 << 10;
 /// Longest duration of the last append for which the raft loop does the next one itself. The loop must not wait for a
 /// slow disk.
 const MAX_INLINE_APPEND_TIME: Duration = Duration::from_millis(2);
+/// Bytes of entries in a second below which the log gets small segments.
+const SLOW_BYTES_PER_S: f64 = 500e3;
 
 /// Command for the WAL thread.
 #[derive(Debug)]
@@ -41,6 +44,9 @@ pub(crate) struct WalWriter {
     wal: Wal,
     background_jobs: SyncSender<BackgroundJob>,
     last_append_time: Duration,
+    /// Time of the last job for a segment, and the bytes of entries since.
+    prepared_at: Instant,
+    appended_bytes: usize,
     insight: Arc<Insight>,
 }
 
@@ -55,6 +61,8 @@ impl WalWriter {
             wal,
             background_jobs,
             last_append_time: Duration::ZERO,
+            prepared_at: Instant::now(),
+            appended_bytes: 0,
         }
     }
 
@@ -65,13 +73,33 @@ impl WalWriter {
         let result = self.wal.append(batches);
         self.last_append_time = started.elapsed();
         self.insight.stalls.end_sync(started, self.last_append_time);
+        self.appended_bytes += bytes_of(batches);
         record_write_latency(self.last_append_time);
         result.map_err(Failure::WriteLog)
     }
 
+    /// Removes old segments, and leaves it to another thread to free their space.
+    fn release_to(&mut self, index: u64) -> Result<(), quorate_wal::Error> {
+        let mut files = Vec::new();
+        self.wal.release_to_with(index, &mut |disk, path| {
+            if files.len() < removed_segments::FILES_MAX {
+                files.extend(disk.open(path, OpenMode::ReadWrite));
+            }
+        })?;
+        // If the queue is full, the files are closed here.
+        let _ = self.background_jobs.try_send(BackgroundJob::Free(files));
+        Ok(())
+    }
+
     /// Queues preallocation of the next segment if needed.
     fn schedule_preallocation(&mut self) {
-        if let Some(job) = self.wal.take_prepare_job() {
+        let slow_bytes = self.prepared_at.elapsed().as_secs_f64() * SLOW_BYTES_PER_S;
+        let job = match (self.appended_bytes as f64) < slow_bytes {
+            true => self.wal.take_small_prepare_job(),
+            false => self.wal.take_prepare_job(),
+        };
+        if let Some(job) = job {
+            (self.prepared_at, self.appended_bytes) = (Instant::now(), 0);
             // If the queue is full, the next segment is created when it is needed.
             let _ = self.background_jobs.try_send(BackgroundJob::Prepare(job));
         }
@@ -215,7 +243,7 @@ pub(crate) fn run_wal_thread(
             return;
         }
         if let Some(index) = release
-            && let Err(e) = writer_guard.wal.release_to(index)
+            && let Err(e) = writer_guard.release_to(index)
         {
             return queue.push(Event::Fatal(Failure::ReleaseLog(e)));
         }

@@ -19,10 +19,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-/// The next segment is preallocated when one part in this number of the active segment is used.
-const PREPARE_AT_PART: u64 = 4;
-/// Maximum size of a preallocated segment in bytes.
-const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+mod preallocation;
+
 /// Divisor of the disk's free space. The quotient is the largest size of a new segment, unless it is below
 /// [`TIGHT_SEGMENT_BYTES`].
 const FREE_SPACE_DIVISOR: u64 = 8;
@@ -273,6 +271,20 @@ impl Wal {
     /// # Durability
     /// Each removal is durable before the next, so that a crash leaves no gap.
     pub fn release_to(&mut self, index: u64) -> Result<(), Error> {
+        self.release_to_with(index, &mut |_, _| {})
+    }
+
+    /// Does the same, and calls `before_removal` with each file that it removes. If that keeps the file open, the system does not
+    /// free its blocks yet, which can take as long as a hundred appends.
+    ///
+    /// # Errors
+    /// Same as [`Wal::release_to`].
+    #[doc(hidden)]
+    pub fn release_to_with(
+        &mut self,
+        index: u64,
+        before_removal: &mut dyn FnMut(&dyn Disk, &Path),
+    ) -> Result<(), Error> {
         if self.poisoned {
             return Err(Error::Poisoned);
         }
@@ -285,6 +297,7 @@ impl Wal {
             let result = if keep {
                 self.disk.rename(&oldest.path, &recycled_path)
             } else {
+                before_removal(&*self.disk, &oldest.path);
                 self.disk.remove_file(&oldest.path)
             };
             let is_kept = match result {
@@ -305,37 +318,6 @@ impl Wal {
             self.closed.pop_front();
         }
         Ok(())
-    }
-
-    /// Returns a job that preallocates the next segment, or `None` if none is needed now. There is one job per active segment,
-    /// available once a quarter of it is used, and once the job before has delivered or was dropped.
-    ///
-    /// The job may run on another thread while the log is written. If it fails or is dropped, the log creates a segment during an
-    /// append. That segment has at most 8 MiB, so that the append does not wait long.
-    pub fn take_prepare_job(&mut self) -> Option<PrepareJob> {
-        let is_early = self.active.position < self.active.capacity / PREPARE_AT_PART;
-        let is_running = (self.job.as_ref()).is_some_and(|(_, job)| job.strong_count() > 0);
-        let has_next = self.is_job_pending || is_running || self.prepared.is_some();
-        if self.poisoned || has_next || is_early {
-            return None;
-        }
-        self.is_job_pending = true;
-        let largest = self.options.segment_bytes.min(SEGMENT_BYTES_MAX);
-        let wanted = self.active.capacity.max(inline_len(&self.options));
-        let len = segment_len(self.fit_to_disk(wanted.saturating_mul(2).min(largest)), 0);
-        let abandoned = self.job.take().map(|(path, _)| path);
-        let spare = abandoned.or_else(|| self.recycled.take());
-        let sequence = self.active.sequence + 1;
-        let job = PrepareJob::plan_preallocation(&self.disk, &self.dir, sequence, spare, len);
-        self.job = Some(job.path_and_liveness());
-        Some(job.only_reserving(self.active.has_large_appends()))
-    }
-
-    /// Stores a preallocated segment. The log uses it when the active segment is full.
-    pub fn accept_prepared(&mut self, prepared: PreparedSegment) {
-        self.prepared = Some(prepared);
-        self.job = None;
-        self.is_job_pending = false;
     }
 
     /// Returns true if a write or sync has failed. The log then rejects all appends.

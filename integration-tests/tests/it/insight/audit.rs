@@ -116,11 +116,9 @@ fn removed_audit_log_is_created_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let (setup, _server) = start(&[&format!("--audit-log={}", path.display())]);
-    std::fs::remove_file(&path).unwrap();
+    fs::remove_file(&path).unwrap();
     run(&setup.endpoint(), &["put later 1"]);
-    wait_for("later", || {
-        std::fs::read_to_string(&path).unwrap_or_default()
-    });
+    wait_for("later", || fs::read_to_string(&path).unwrap_or_default());
 }
 
 #[test]

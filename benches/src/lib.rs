@@ -7,6 +7,7 @@ mod report;
 pub mod requests;
 mod server;
 mod transport;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -22,6 +23,7 @@ pub use load::{Load, Pace, RunningLoad};
 pub use report::{Report, median};
 pub use server::{Server, ServerOptions};
 pub use transport::{Connector, Transport, runtime};
+pub use usage::Usage;
 
 /// Result of a step of a comparison.
 pub type Outcome<T> = Result<T, Box<dyn Error>>;

@@ -1,4 +1,4 @@
-//! A single server under test, with the figures that the system has about it.
+//! A server under test, with the figures that the system has about it.
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -12,8 +12,8 @@ use quorate_integration_tests::{TlsFiles, free_port};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::Outcome;
 use crate::machine::{self, Pinned, Reserve};
+use crate::{Outcome, Usage};
 
 /// Time limit of a start, and of a stop.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -64,6 +64,8 @@ pub struct Server {
     peer_port: u16,
     /// Port of a listener without TLS that answers health checks.
     health_port: u16,
+    /// Peer ports of all members, if there are several. They use the certificates of the clients.
+    cluster_ports: Vec<u16>,
     process: Arc<Mutex<Process>>,
     dir: TempDir,
 }
@@ -83,12 +85,35 @@ impl Server {
     /// # Errors
     /// Returns an error if the server ends or does not become healthy.
     pub fn start(options: ServerOptions) -> Outcome<Self> {
+        let server = Self::new(options)?;
+        server.start_again()?;
+        Ok(server)
+    }
+
+    /// Starts the members of a new cluster, and waits until they are healthy.
+    ///
+    /// # Errors
+    /// Returns an error if one ends or does not become healthy.
+    pub fn start_cluster(options: &ServerOptions, count: usize) -> Outcome<Vec<Self>> {
+        let members = (0..count).map(|_| Self::new(options.clone()));
+        let mut members = members.collect::<Outcome<Vec<_>>>()?;
+        let ports = Vec::from_iter(members.iter().map(|member| member.peer_port));
+        for member in &mut members {
+            member.cluster_ports.clone_from(&ports);
+            member.spawn()?;
+        }
+        members.iter().try_for_each(Self::wait_until_healthy)?;
+        Ok(members)
+    }
+
+    fn new(options: ServerOptions) -> Outcome<Self> {
         let server = Self {
             dir: TempDir::with_prefix_in("quorate-bench-", &options.parent)?,
             options,
             client_port: free_port(),
             peer_port: free_port(),
             health_port: free_port(),
+            cluster_ports: Vec::new(),
             process: Arc::default(),
         };
         let (process, options) = (Arc::downgrade(&server.process), server.options.clone());
@@ -98,7 +123,6 @@ impl Server {
                 thread::sleep(MONITOR_INTERVAL);
             }
         });
-        server.start_again()?;
         Ok(server)
     }
 
@@ -107,11 +131,21 @@ impl Server {
     /// # Errors
     /// Returns an error if the server ends or does not become healthy.
     pub fn start_again(&self) -> Outcome<Duration> {
-        let mut command = self.command()?;
         let begun = Instant::now();
-        let pinned = self.options.processor.map(Pinned::to).transpose()?;
+        self.spawn()?;
+        self.wait_until_healthy()?;
+        Ok(begun.elapsed())
+    }
+
+    fn spawn(&self) -> Outcome<()> {
+        let mut command = self.command()?;
+        let _pinned = self.options.processor.map(Pinned::to).transpose()?;
         lock(&self.process).child = Some(command.spawn()?);
-        drop(pinned);
+        Ok(())
+    }
+
+    fn wait_until_healthy(&self) -> Outcome<()> {
+        let begun = Instant::now();
         while !self.is_healthy().unwrap_or(false) {
             if begun.elapsed() > START_TIMEOUT {
                 return Err(format!("the server is not healthy after {START_TIMEOUT:?}").into());
@@ -119,8 +153,7 @@ impl Server {
             self.run_for(POLL_INTERVAL)?;
         }
         self.wait_for_client_port()?;
-        self.check()?;
-        Ok(begun.elapsed())
+        self.check()
     }
 
     /// Sends SIGTERM, and waits until the process has ended.
@@ -201,6 +234,16 @@ impl Server {
         Ok(user + system)
     }
 
+    /// Returns the resources that the process has used so far.
+    ///
+    /// # Errors
+    /// Returns an error if the process has ended.
+    pub fn usage(&self) -> Outcome<Usage> {
+        self.check()?;
+        let pid = lock(&self.process).pid()?;
+        Usage::of(pid)
+    }
+
     /// Returns the most resident memory so far, with the mapped files.
     ///
     /// # Errors
@@ -255,10 +298,26 @@ impl Server {
     fn command(&self) -> Outcome<Command> {
         let scheme = self.tls().map_or("http", |_| "https");
         let client_url = format!("{scheme}://{}", self.endpoint());
-        let peer_url = format!("http://127.0.0.1:{}", self.peer_port);
+        let peer_tls = self.tls().filter(|_| !self.cluster_ports.is_empty());
+        let url_of = |port| {
+            format!(
+                "{}://127.0.0.1:{port}",
+                peer_tls.map_or("http", |_| "https")
+            )
+        };
+        let peer_url = url_of(self.peer_port);
+        let others = self
+            .cluster_ports
+            .iter()
+            .filter(|port| **port != self.peer_port);
+        let members = others
+            .chain([&self.peer_port])
+            .map(|port| format!("m{port}={}", url_of(*port)));
         let mut command = Command::new(&self.options.binary);
         command
             .args(self.tls().iter().flat_map(|files| files.args("")))
+            .args(peer_tls.iter().flat_map(|files| files.args("peer-")))
+            .arg(format!("--name=m{}", self.peer_port))
             .arg(format!(
                 "--listen-metrics-urls=http://127.0.0.1:{}",
                 self.health_port
@@ -268,7 +327,10 @@ impl Server {
             .arg(format!("--advertise-client-urls={client_url}"))
             .arg(format!("--listen-peer-urls={peer_url}"))
             .arg(format!("--initial-advertise-peer-urls={peer_url}"))
-            .arg(format!("--initial-cluster=default={peer_url}"))
+            .arg(format!(
+                "--initial-cluster={}",
+                Vec::from_iter(members).join(",")
+            ))
             .arg(format!(
                 "--quota-backend-bytes={}",
                 self.options.quota_bytes

@@ -187,3 +187,15 @@ fn table_has_the_figures_of_one_server_and_the_failure_of_the_other() -> Outcome
     assert_eq!(data.path().read_dir()?.count(), 0);
     Ok(())
 }
+
+#[test]
+fn control_plane_gets_its_events_and_no_call_fails() -> Outcome<()> {
+    let output = Command::new(env!("CARGO_BIN_EXE_compare_kubernetes"))
+        .args("--server quorate --only small --scale 0.1 --seconds 2 --quorate".split(' '))
+        .arg(Binary::quorate()?.path())
+        .output()?;
+    let table = String::from_utf8(output.stdout)?;
+    assert!(table.contains("| p99 of events, ms |"), "{table}");
+    assert!(table.contains("| failed calls, count | 0.00 |"), "{table}");
+    Ok(())
+}

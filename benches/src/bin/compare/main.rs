@@ -47,6 +47,8 @@ struct Figures {
     p50_ms: f64,
     p99_ms: f64,
     cpu_us: f64,
+    /// The part of `cpu_us` on the thread of the raft loop, which only Quorate has.
+    raft_loop_us: f64,
     generator_cpu_us: f64,
     rss_mb: f64,
     disk_mb: f64,
@@ -150,12 +152,13 @@ fn with_costs(
     operations: u64,
     load: impl FnOnce() -> Outcome<Figures>,
 ) -> Outcome<Figures> {
-    let before_us = (server.cpu_us()?, machine::own_cpu_us()?);
+    let (before, own_us) = (server.usage()?, machine::own_cpu_us()?);
     let figures = load()?;
-    let files = server.files()?;
+    let (usage, files) = (server.usage()?.since(before), server.files()?);
     Ok(Figures {
-        cpu_us: (server.cpu_us()? - before_us.0) / operations as f64,
-        generator_cpu_us: (machine::own_cpu_us()? - before_us.1) / operations as f64,
+        cpu_us: usage.cpu_us / operations as f64,
+        raft_loop_us: usage.engine_us / operations as f64,
+        generator_cpu_us: (machine::own_cpu_us()? - own_us) / operations as f64,
         rss_mb: server.peak_resident_bytes()? as f64 / 1024.0 / 1024.0,
         disk_mb: files.iter().map(|(_, file)| file.len() as f64 / 1e6).sum(),
         ..figures
@@ -231,9 +234,9 @@ fn median(figures: &[Figures], of: impl Fn(&Figures) -> f64) -> f64 {
 
 fn print_table(table: &Table) {
     println!(
-        "| case | server | rate /s | p50 ms | p99 ms | server CPU µs/op | generator CPU µs/op | peak RSS MB | disk MB | restart s |"
+        "| case | server | rate /s | p50 ms | p99 ms | server CPU µs/op | raft loop µs/op | generator CPU µs/op | peak RSS MB | disk MB | restart s |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|---|---|");
     for (((number, ending), server), figures) in table {
         let of = |pick: fn(&Figures) -> f64| median(figures, pick);
         let (name, restart) = (CASES[*number].name, of(|f| f.restart_s));
@@ -243,11 +246,12 @@ fn print_table(table: &Table) {
             "–".to_owned()
         };
         println!(
-            "| {name}{ending} | {server} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} | {restart} |",
+            "| {name}{ending} | {server} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} | {restart} |",
             of(|f| f.rate),
             of(|f| f.p50_ms),
             of(|f| f.p99_ms),
             of(|f| f.cpu_us),
+            of(|f| f.raft_loop_us),
             of(|f| f.generator_cpu_us),
             of(|f| f.rss_mb),
             of(|f| f.disk_mb),

@@ -1,0 +1,339 @@
+//! Five API servers, with the calls and watches that they have in Kubernetes.
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{try_join, try_join_all};
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use quorate_benches::{Outcome, Server};
+use quorate_integration_tests::{Client, Failure};
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::prost::Message;
+use tokio::task::{JoinSet, spawn_local};
+
+use crate::Size;
+use crate::objects::{Objects, RESOURCES, key, object_key, range_of, sent_us};
+
+const API_SERVERS: usize = 5;
+const LEASE_BYTES: usize = 500;
+const EVENT_BYTES: usize = 700;
+/// Seconds after which events get a new lease, and its time to live.
+const EVENT_LEASE_S: (u64, i64) = (60, 3_600);
+const PAGE_KEYS: i64 = 500;
+/// Puts in a transaction of the fill of a large cluster; a small one gets single puts, as from Kubernetes. The largest objects then stay below the limit of a request.
+const FILL_PUTS: u64 = 64;
+/// Seconds of history that a compaction removes.
+pub(crate) const COMPACTION_S: u64 = 300;
+
+/// Latencies in milliseconds, and the number of calls that failed.
+#[derive(Default)]
+pub(crate) struct Samples {
+    pub(crate) writes_ms: Vec<f64>,
+    pub(crate) events_ms: Vec<f64>,
+    pub(crate) failed: u64,
+}
+
+/// Kind of a call that comes at a steady rate.
+#[derive(Clone, Copy)]
+enum Kind {
+    Update,
+    Renewal,
+    Event,
+    Get,
+    Page,
+}
+
+pub(crate) struct ControlPlane {
+    size: Size,
+    objects: Objects,
+    clients: Vec<Client>,
+    begun: Instant,
+    /// Revisions of the keys, as the API servers know them.
+    revisions: RefCell<BTreeMap<Vec<u8>, i64>>,
+    event_lease: Cell<i64>,
+    /// Key at which the next page of a list begins.
+    next_page: RefCell<Option<Vec<u8>>>,
+    pub(crate) samples: RefCell<Samples>,
+}
+
+fn put(key: Vec<u8>, value: Vec<u8>, lease: i64) -> pb::RequestOp {
+    let put = pb::PutRequest {
+        key: key.into(),
+        value: value.into(),
+        lease,
+        ..Default::default()
+    };
+    pb::RequestOp {
+        request: Some(Request::RequestPut(put)),
+    }
+}
+
+fn get(key: &[u8]) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: key.to_vec().into(),
+        ..Default::default()
+    }
+}
+
+impl ControlPlane {
+    pub(crate) async fn connect(members: &[Server], size: Size) -> Outcome<Rc<Self>> {
+        let mut clients = Vec::new();
+        for member in members.iter().cycle().take(API_SERVERS) {
+            clients.push(
+                Client::connect_tls(&member.endpoint(), member.tls().ok_or("no TLS")?).await?,
+            );
+        }
+        Ok(Rc::new(Self {
+            size,
+            objects: Objects::new(size.are_mostly_small),
+            clients,
+            begun: Instant::now(),
+            revisions: RefCell::default(),
+            event_lease: Cell::new(0),
+            next_page: RefCell::default(),
+            samples: RefCell::default(),
+        }))
+    }
+
+    async fn call<Q: Message + 'static, A: Message + Default + 'static>(
+        &self,
+        number: u64,
+        method: &str,
+        request: Q,
+    ) -> Outcome<A> {
+        let client = &self.clients[usize::try_from(number)? % API_SERVERS];
+        Ok(client.call(method, request).await.map_err(Failure::from)?)
+    }
+
+    fn now_us(&self) -> u64 {
+        u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(0)
+    }
+
+    /// Creates all objects, and then the history of one interval of compactions. Returns the revision.
+    pub(crate) async fn fill(&self) -> Outcome<i64> {
+        let history = (self.size.updates_per_s * COMPACTION_S).min(self.size.objects);
+        let puts = if self.size.are_mostly_small {
+            1
+        } else {
+            FILL_PUTS
+        };
+        for count in [self.size.objects, history] {
+            let batches = (0..count.div_ceil(puts)).map(|at| at * puts..count.min((at + 1) * puts));
+            let calls = stream::iter(batches).map(|numbers| self.create(numbers));
+            calls.buffer_unordered(4).try_collect::<()>().await?;
+        }
+        Ok(self.revisions.borrow().values().copied().max().unwrap_or(1))
+    }
+
+    /// Puts some objects in one transaction, and repeats that if a busy server fails it.
+    async fn create(&self, numbers: std::ops::Range<u64>) -> Outcome<()> {
+        let value = |number| self.objects.value(number, self.objects.size(number), 0);
+        let success = numbers
+            .clone()
+            .map(|number| put(object_key(number), value(number), 0))
+            .collect();
+        let txn = pb::TxnRequest {
+            success,
+            ..Default::default()
+        };
+        let mut result: Outcome<pb::TxnResponse> = Err("not sent".into());
+        for _ in 0..20 {
+            result = self.call(numbers.start, "KV/Txn", txn.clone()).await;
+            if result.is_ok() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        let revision = result?.header.unwrap_or_default().revision;
+        self.revisions
+            .borrow_mut()
+            .extend(numbers.map(|number| (object_key(number), revision)));
+        Ok(())
+    }
+
+    /// Runs the watches and the calls until one of the watches fails.
+    pub(crate) async fn run(self: &Rc<Self>) -> Outcome<()> {
+        let Size {
+            updates_per_s,
+            renewals_per_s,
+            events_per_s,
+            gets_per_s,
+            page_interval_s,
+            ..
+        } = self.size;
+        let every = |rate: u64| Duration::from_secs(1).div_f64(rate as f64);
+        let mut pacers = JoinSet::new();
+        for (kind, interval) in [
+            (Kind::Update, every(updates_per_s)),
+            (Kind::Renewal, every(renewals_per_s)),
+            (Kind::Event, every(events_per_s)),
+            (Kind::Get, every(gets_per_s)),
+            (Kind::Page, Duration::from_secs(page_interval_s)),
+        ] {
+            pacers.spawn_local(self.clone().pace(kind, interval));
+        }
+        let watches = self
+            .clients
+            .iter()
+            .flat_map(|client| RESOURCES.map(|resource| self.watch(client, resource)));
+        try_join(try_join_all(watches), self.grant_leases())
+            .await
+            .map(drop)
+    }
+
+    /// Begins calls at random times within their intervals, whatever happens to the earlier ones.
+    async fn pace(self: Rc<Self>, kind: Kind, interval: Duration) {
+        let mut random = quorate_integration_tests::Random::new(kind as u64);
+        let begun = tokio::time::Instant::now();
+        for number in 0u64.. {
+            let share = (random.number() % 1_000) as f64 / 1e3;
+            tokio::time::sleep_until(begun + interval.mul_f64(number as f64 + share)).await;
+            let this = self.clone();
+            spawn_local(async move {
+                if this.send(kind, number).await.is_err() {
+                    this.samples.borrow_mut().failed += 1;
+                }
+            });
+        }
+    }
+
+    async fn send(&self, kind: Kind, number: u64) -> Outcome<()> {
+        let object = number * 7_919 % self.size.objects;
+        match kind {
+            Kind::Update => {
+                self.update(number, object_key(object), self.objects.size(object), 0)
+                    .await
+            }
+            // Each node renews its lease every ten seconds.
+            Kind::Renewal => {
+                self.update(
+                    number,
+                    key("leases", number % (10 * self.size.renewals_per_s)),
+                    LEASE_BYTES,
+                    0,
+                )
+                .await
+            }
+            Kind::Event => {
+                self.update(
+                    number,
+                    key("events", number),
+                    EVENT_BYTES,
+                    self.event_lease.get(),
+                )
+                .await
+            }
+            Kind::Get => {
+                let request = get(&object_key(object * 31 % self.size.objects));
+                self.call(number, "KV/Range", request)
+                    .await
+                    .map(drop::<pb::RangeResponse>)
+            }
+            Kind::Page => self.list_page(number).await,
+        }
+    }
+
+    /// Puts a value if the key has the known revision, and reads it otherwise.
+    async fn update(&self, number: u64, key: Vec<u8>, bytes: usize, lease: i64) -> Outcome<()> {
+        let (known, sent_us) = (self.revisions.borrow().get(&key).copied(), self.now_us());
+        let txn = pb::TxnRequest {
+            compare: vec![pb::Compare {
+                key: key.clone().into(),
+                target: CompareTarget::Mod.into(),
+                target_union: Some(TargetUnion::ModRevision(known.unwrap_or(0))),
+                ..Default::default()
+            }],
+            success: vec![put(
+                key.clone(),
+                self.objects.value(number, bytes, sent_us),
+                lease,
+            )],
+            failure: vec![pb::RequestOp {
+                request: Some(Request::RequestRange(get(&key))),
+            }],
+        };
+        let response: pb::TxnResponse = self.call(number, "KV/Txn", txn).await?;
+        if !response.succeeded {
+            return Err("the key has changed".into());
+        }
+        self.revisions
+            .borrow_mut()
+            .insert(key, response.header.unwrap_or_default().revision);
+        self.samples
+            .borrow_mut()
+            .writes_ms
+            .push((self.now_us() - sent_us) as f64 / 1e3);
+        Ok(())
+    }
+
+    /// Reads the next page of the pods. After the last one the list begins again.
+    async fn list_page(&self, number: u64) -> Outcome<()> {
+        let (first, end) = range_of("pods");
+        let from = self.next_page.take().unwrap_or(first);
+        let request = pb::RangeRequest {
+            range_end: end.into(),
+            limit: PAGE_KEYS,
+            ..get(&from)
+        };
+        let page: pb::RangeResponse = self.call(number, "KV/Range", request).await?;
+        let last = page.kvs.last().filter(|_| page.more);
+        self.next_page
+            .replace(last.map(|kv| [&kv.key[..], &[0]].concat()));
+        Ok(())
+    }
+
+    async fn grant_leases(&self) -> Outcome<()> {
+        let (interval_s, ttl) = EVENT_LEASE_S;
+        loop {
+            let granted = self
+                .call(0, "Lease/LeaseGrant", pb::LeaseGrantRequest { ttl, id: 0 })
+                .await;
+            self.event_lease
+                .set(granted.map_or(0, |lease: pb::LeaseGrantResponse| lease.id));
+            tokio::time::sleep(Duration::from_secs(interval_s)).await;
+        }
+    }
+
+    async fn watch(&self, client: &Client, resource: &str) -> Outcome<()> {
+        let (key, end) = range_of(resource);
+        let create = pb::WatchCreateRequest {
+            key: key.into(),
+            range_end: end.into(),
+            prev_kv: true,
+            progress_notify: true,
+            ..Default::default()
+        };
+        let request = pb::WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(create)),
+        };
+        let opened = client
+            .stream::<_, pb::WatchResponse>("Watch/Watch", request)
+            .await;
+        let (_requests, mut responses) = opened.map_err(Failure::from)?;
+        while let Some(response) = responses.message().await.map_err(Failure::from)? {
+            let times = response
+                .events
+                .iter()
+                .filter_map(|event| sent_us(&event.kv.as_ref()?.value));
+            let latencies = times
+                .filter(|us| *us > 0)
+                .map(|us| self.now_us().saturating_sub(us) as f64 / 1e3);
+            self.samples.borrow_mut().events_ms.extend(latencies);
+        }
+        Err("a watch has ended".into())
+    }
+
+    pub(crate) async fn compact(&self, revision: i64) -> Outcome<()> {
+        let request = pb::CompactionRequest {
+            revision,
+            physical: false,
+        };
+        self.call(0, "KV/Compact", request)
+            .await
+            .map(drop::<pb::CompactionResponse>)
+    }
+}

@@ -1,0 +1,67 @@
+//! The resources that a process has used, from `/proc`.
+use std::fs;
+
+use crate::Outcome;
+use crate::machine::{cpu_times_us, proc_bytes};
+
+/// Counters and sizes of a process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// User and system time in microseconds.
+    pub cpu_us: f64,
+    /// Time that its thread `engine` has run, in microseconds.
+    pub engine_us: f64,
+    /// Number of times that its present threads have gone to sleep.
+    pub wake_ups: f64,
+    /// Bytes that it has sent to a disk, or has left for the system to send.
+    pub written_bytes: f64,
+    /// Resident memory, with the mapped files.
+    pub resident_bytes: f64,
+    /// Resident memory without them.
+    pub anonymous_bytes: f64,
+}
+
+impl Usage {
+    pub(crate) fn of(pid: u32) -> Outcome<Self> {
+        let ([user, system, ..], status) = (cpu_times_us(pid)?, format!("/proc/{pid}/status"));
+        let mut usage = Self {
+            cpu_us: user + system,
+            written_bytes: number_after(
+                &fs::read_to_string(format!("/proc/{pid}/io"))?,
+                "write_bytes:",
+            ),
+            resident_bytes: proc_bytes(&status, "VmRSS")? as f64,
+            anonymous_bytes: proc_bytes(&status, "RssAnon")? as f64,
+            ..Self::default()
+        };
+        for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+            let dir = thread?.path();
+            // The thread may have ended.
+            let read = |name| fs::read_to_string(dir.join(name)).unwrap_or_default();
+            usage.wake_ups += number_after(&read("status"), "voluntary_ctxt_switches:");
+            if read("comm").trim() == "engine" {
+                usage.engine_us += number_after(&read("schedstat"), "") / 1e3;
+            }
+        }
+        Ok(usage)
+    }
+
+    /// Returns the growth of the counters since `before`, and the present sizes.
+    #[must_use]
+    pub fn since(self, before: Self) -> Self {
+        Self {
+            cpu_us: self.cpu_us - before.cpu_us,
+            engine_us: self.engine_us - before.engine_us,
+            wake_ups: self.wake_ups - before.wake_ups,
+            written_bytes: self.written_bytes - before.written_bytes,
+            ..self
+        }
+    }
+}
+
+/// Returns the first number of the first line that begins with `name`, or 0.
+fn number_after(text: &str, name: &str) -> f64 {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name));
+    let word = rest.and_then(|rest| rest.split_whitespace().next());
+    word.and_then(|word| word.parse().ok()).unwrap_or(0.0)
+}

@@ -11,6 +11,7 @@ mod fuzz;
 mod layers;
 mod mutants;
 mod optional;
+mod pgo;
 mod reference;
 mod sim;
 mod tidy;
@@ -53,6 +54,11 @@ const COMMANDS: &[Command] = &[
         run: dependencies::run,
     },
     Command {
+        name: "pgo",
+        usage: "pgo PATH/llvm-profdata   programs for `dist --binaries`, optimized with a profile of the benchmarks",
+        run: pgo::run,
+    },
+    Command {
         name: "dist",
         usage: "dist [--binaries DIR] [--out DIR] | check --base DIR [--etcd-deb FILE]   tar archive, Debian package and image",
         run: dist,
@@ -91,6 +97,11 @@ const COMMANDS: &[Command] = &[
         name: "bench-cluster",
         usage: "bench-cluster --etcd PATH [--tool PATH] [--rounds N] [--only NAME] [--scale X] [--apart DIR]   clusters of three, the same",
         run: |args| bench("compare_cluster", args),
+    },
+    Command {
+        name: "bench-kubernetes",
+        usage: "bench-kubernetes --etcd PATH [--only idle|small|large|beyond] [--seconds N] [--scale X] [--data DIR] [--picture FILE]   the load of a control plane, the same",
+        run: |args| bench("compare_kubernetes", args),
     },
     Command {
         name: "bench-scale",

@@ -1,0 +1,92 @@
+//! Builds the programs with profile-guided optimization: a server that counts its branches runs the benchmarks first.
+use std::ffi::OsStr;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::Outcome;
+use crate::workspace::{cargo, root, run_command};
+
+/// Target of this machine.
+const HOST: &str = if cfg!(target_arch = "aarch64") {
+    "aarch64-unknown-linux-gnu"
+} else {
+    "x86_64-unknown-linux-gnu"
+};
+/// Benchmarks that need no etcd, with arguments that keep them short.
+const TRAINING: [(&str, &str); 4] = [
+    ("compare_kubernetes", "--only small --seconds 30"),
+    (
+        "compare_kubernetes",
+        "--only large --seconds 10 --scale 0.01",
+    ),
+    ("compare_scale", "--scale 0.01"),
+    ("compare", "--only gateway --rounds 1 --scale 0.2"),
+];
+
+/// Builds into `target/pgo`. The argument is `llvm-profdata` of the LLVM that `rustc -vV` names.
+pub(crate) fn run(args: &[String]) -> Outcome {
+    let [profdata] = args else {
+        return Err("usage: pgo PATH/llvm-profdata".into());
+    };
+    run_command(Command::new(profdata).args(["merge", "--version"]))?;
+    let target = root().join("target/pgo");
+    let (counts, merged, programs) = (
+        target.join("counts"),
+        target.join("merged.profdata"),
+        target.join(HOST).join("lto"),
+    );
+    // With relocated counters, the file of counts is current even if the server is killed.
+    let counting = [
+        "-Cprofile-generate",
+        "-Cllvm-args=-runtime-counter-relocation",
+    ];
+    build(&target, &counting, &["--bin=quorate"])?;
+    if counts.exists() {
+        fs::remove_dir_all(&counts)?;
+    }
+    for (program, args) in TRAINING {
+        let mut command = cargo();
+        command.env("LLVM_PROFILE_FILE", counts.join("%p%c.profraw"));
+        command.args([
+            "run",
+            "--release",
+            "--package=quorate-benches",
+            "--bin",
+            program,
+            "--",
+            "--server",
+            "quorate",
+            "--quorate",
+        ]);
+        run_command(command.arg(programs.join("quorate")).args(args.split(' ')))?;
+    }
+    run_command(Command::new(profdata).args([
+        OsStr::new("merge"),
+        "-o".as_ref(),
+        merged.as_ref(),
+        counts.as_ref(),
+    ]))?;
+    build(
+        &target,
+        &[&format!("-Cprofile-use={}", merged.display())],
+        &[],
+    )?;
+    println!("next: cargo xtask dist --binaries {}", programs.display());
+    Ok(())
+}
+
+fn build(target: &Path, flags: &[&str], args: &[&str]) -> Outcome {
+    let mut command = cargo();
+    command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    // With a named target, build scripts and macros do not get the flags.
+    command.args([
+        "build",
+        "--profile=lto",
+        "--locked",
+        "--target",
+        HOST,
+        "--target-dir",
+    ]);
+    run_command(command.arg(target).args(args))
+}

@@ -461,3 +461,13 @@ fn seed_3000000063112_applicant_asks_a_second_cluster() {
     let report = run_seed(3_000_000_063_112, &ShrinkOptions::default(), Trace::Off);
     assert_eq!(report.ended, RunResult::Clean);
 }
+
+/// A member whose first start on an empty disk fails must not be repaired: it has forgotten its votes.
+#[test]
+fn seed_1006060_new_log_gets_no_repair() {
+    let options = ShrinkOptions::default();
+    assert_eq!(
+        run_seed(1_006_060, &options, Trace::Off).ended,
+        RunResult::Clean
+    );
+}

@@ -27,6 +27,8 @@ const IO_KINDS_OF_THE_HOST: [io::ErrorKind; 5] = [
     io::ErrorKind::StorageFull,
 ];
 const READ_BYTES: usize = 256 << 10;
+/// Term of the entries with which a member founds its cluster.
+const INITIAL_TERM: u64 = 1;
 
 /// A data directory whose log is intact, and whose database may be replaced.
 pub struct Repair {
@@ -168,7 +170,13 @@ impl Repair {
         let own_term = entry
             .map(|entry| entry.term)
             .or((index == start.index).then_some(start.term));
-        if !members.voters.contains(&own) && !members.learners.contains(&own) {
+        if self.log.hard_state.term <= INITIAL_TERM {
+            // The state would hide that from the checks of a start.
+            Err(
+                "this member's log has never had a leader, so an earlier one may be lost"
+                    .to_owned(),
+            )
+        } else if !members.voters.contains(&own) && !members.learners.contains(&own) {
             Err("it does not have this member".to_owned())
         } else if index < start.index {
             Err(format!(

@@ -13,15 +13,16 @@ const HOST: &str = if cfg!(target_arch = "aarch64") {
 } else {
     "x86_64-unknown-linux-gnu"
 };
+/// Leaves out profiles of values, which only an orderly exit would write.
+const NO_VALUES: &str = "-Cllvm-args=-disable-vp";
 /// Benchmarks that need no etcd, with arguments that keep them short.
-const TRAINING: [(&str, &str); 4] = [
+const TRAINING: [(&str, &str); 3] = [
     ("compare_kubernetes", "--only small --seconds 30"),
     (
         "compare_kubernetes",
         "--only large --seconds 10 --scale 0.01",
     ),
     ("compare_scale", "--scale 0.01"),
-    ("compare", "--only gateway --rounds 1 --scale 0.2"),
 ];
 
 /// Builds into `target/pgo`. The argument is `llvm-profdata` of the LLVM that `rustc -vV` names.
@@ -78,7 +79,10 @@ pub(crate) fn run(args: &[String]) -> Outcome {
 
 fn build(target: &Path, flags: &[&str], args: &[&str]) -> Outcome {
     let mut command = cargo();
-    command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    command.env(
+        "CARGO_ENCODED_RUSTFLAGS",
+        [flags, &[NO_VALUES]].concat().join("\x1f"),
+    );
     // With a named target, build scripts and macros do not get the flags.
     command.args([
         "build",

@@ -55,6 +55,8 @@ mod file_lease;
 mod mapped;
 mod no_sync;
 mod real;
+#[doc(hidden)]
+pub mod removed_file;
 mod renamed;
 mod sim;
 mod traits;

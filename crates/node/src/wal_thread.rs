@@ -86,8 +86,10 @@ impl WalWriter {
                 files.extend(disk.open(path, OpenMode::ReadWrite));
             }
         })?;
-        // If the queue is full, the files are closed here.
-        let _ = self.background_jobs.try_send(BackgroundJob::Free(files));
+        if !files.is_empty() {
+            // If the queue is full, the files are closed here.
+            let _ = self.background_jobs.try_send(BackgroundJob::Free(files));
+        }
         Ok(())
     }
 

@@ -181,8 +181,8 @@ impl DefragmentJob {
         self.copy.is_some()
     }
 
-    /// Returns true if the copy has replaced the file, and readers still use the old one. A step that runs now ends the job,
-    /// and the last reader then frees all space of the old file at once.
+    /// Returns true if the copy has replaced the file, and readers still use the old one. Steps then do nothing. After 300 of
+    /// them the job ends, and the last reader frees all space of the old file at once.
     #[must_use]
     pub fn old_file_has_readers(&self) -> bool {
         self.replaced
@@ -207,7 +207,7 @@ impl DefragmentJob {
     pub fn pause_min(&self) -> std::time::Duration {
         self.replaced
             .as_ref()
-            .map(|_| super::replaced_file::STEP_PAUSE)
+            .map(|_| quorate_disk::removed_file::STEP_PAUSE)
             .unwrap_or_default()
     }
 

@@ -27,9 +27,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Time before the next attempt after a failure. It doubles with each further failure, up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
-/// Pause while readers use the replaced file, and the largest number of such pauses.
-const READER_PAUSE: Duration = Duration::from_millis(10);
-const READER_PAUSES_MAX: u32 = 500;
 
 /// Defragments the database whenever that is due. Checks after each compaction, which `compacted` reports, and every
 /// `CHECK_INTERVAL`. Returns when the sender of `compacted` is dropped.
@@ -53,15 +50,11 @@ pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted:
             _ => {}
         }
         let mut throttle = Throttle::new(handles.view.clone());
-        let mut reader_pauses = 0..READER_PAUSES_MAX;
         let between_steps = |job: &mut DefragmentJob, worked| {
             job.set_step_bytes(match throttle.check_member_idle() {
                 true => IDLE_STEP_BYTES,
                 false => DefragmentOptions::default().step_bytes,
             });
-            while job.old_file_has_readers() && reader_pauses.next().is_some() {
-                pause(compacted, READER_PAUSE)?;
-            }
             pause(compacted, throttle.delay_after(worked).max(job.pause_min()))
         };
         match defragmenter.run_if_due(&handles.live.backend(), between_steps) {

@@ -3,9 +3,8 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use quorate_disk::File;
+use quorate_disk::removed_file::{STEP_PAUSE, may_shorten, shorten};
 
-const STEP_BYTES: u64 = 4 << 20;
-const STEP_PAUSE: Duration = Duration::from_millis(15);
 /// Most files that wait. Further ones are freed at once.
 pub(crate) const FILES_MAX: usize = 8;
 
@@ -19,9 +18,7 @@ pub(super) struct RemovedSegments {
 impl RemovedSegments {
     /// Adds files, except for those that still have a name or a reader, such as a backup job.
     pub(super) fn add(&mut self, files: Vec<Box<dyn File>>) {
-        let unused = files.into_iter().filter(|file| {
-            file.is_removed().unwrap_or(false) && !file.has_other_handles().unwrap_or(true)
-        });
+        let unused = files.into_iter().filter(|file| may_shorten(&**file));
         self.files.extend(unused);
         self.files.truncate(FILES_MAX);
     }
@@ -35,9 +32,7 @@ impl RemovedSegments {
     /// Cuts off a part of the oldest file. Closes it if little is left, or that fails.
     pub(super) fn step_when_due(&mut self) {
         if self.pause() == Some(Duration::ZERO) {
-            let cut =
-                |file: &dyn File| file.set_len(file.len().ok()?.checked_sub(STEP_BYTES)?).ok();
-            self.files.pop_front_if(|file| cut(&**file).is_none());
+            self.files.pop_front_if(|file| !shorten(&**file));
             self.stepped = Some(Instant::now());
         }
     }
@@ -45,6 +40,7 @@ impl RemovedSegments {
 
 #[cfg(test)]
 mod tests {
+    use quorate_disk::removed_file::STEP_BYTES;
     use quorate_disk::{Disk as _, OpenMode, RealDisk};
 
     use super::*;

@@ -18,8 +18,6 @@ use super::context::Context;
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 /// Longest time that the response waits while the space of the old file is freed.
 const FREEING_WAIT: Duration = Duration::from_secs(1);
-/// Most pauses while readers use the old file.
-const READER_PAUSES_MAX: u32 = 300;
 
 /// Progress of a defragmentation, for the log.
 #[derive(Clone, Debug)]
@@ -114,25 +112,16 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
 /// Runs the last steps of a job, with their pauses.
 async fn free_old_file(context: Rc<Context>, job: DefragmentJob) -> Result<(), Status> {
     let mut throttle = Throttle::new(context.handles.view.clone());
-    let (mut rest, mut reader_pauses) = (Some(job), 0..READER_PAUSES_MAX);
+    let mut rest = Some(job);
     let step = |rest: &mut Option<DefragmentJob>| {
         if let Some(Ok(DefragmentStep::More(more))) = rest.take().map(DefragmentJob::step) {
             *rest = Some(more);
         }
     };
-    while let Some(job) = rest.take() {
+    while let Some(job) = &rest {
         tokio::time::sleep(job.pause_min()).await;
-        rest = match job.old_file_has_readers() && reader_pauses.next().is_some() {
-            true => Some(job),
-            false => {
-                context
-                    .resources
-                    .background
-                    .run_step(&mut throttle, Some(job), step)
-                    .await?
-                    .0
-            }
-        };
+        let background = &context.resources.background;
+        rest = background.run_step(&mut throttle, rest, step).await?.0;
     }
     Ok(())
 }

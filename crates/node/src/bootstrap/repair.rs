@@ -27,8 +27,6 @@ const IO_KINDS_OF_THE_HOST: [io::ErrorKind; 5] = [
     io::ErrorKind::StorageFull,
 ];
 const READ_BYTES: usize = 256 << 10;
-/// Term of the entries with which a member founds its cluster.
-const INITIAL_TERM: u64 = 1;
 
 /// A data directory whose log is intact, and whose database may be replaced.
 pub struct Repair {
@@ -111,6 +109,16 @@ impl Repair {
         self.log.identity
     }
 
+    /// Fails if the log may have replaced a lost one. A state would hide that from the checks of a start.
+    pub(crate) fn check_log(&self) -> Result<(), String> {
+        match self.log.hard_state.term > super::INITIAL_TERM {
+            true => Ok(()),
+            false => {
+                Err("its log has never had a leader, so an earlier one may be lost".to_owned())
+            }
+        }
+    }
+
     /// Loads a state in the row format, and prepares the directory so that the next start uses it. Returns its index.
     ///
     /// # Errors
@@ -119,6 +127,7 @@ impl Repair {
     /// # Durability
     /// All of it is durable when this returns.
     pub fn install(mut self, rows: &mut dyn Read) -> Result<u64, InstallError> {
+        self.check_log().map_err(InstallError::Unfit)?;
         let (path, applied) = self.load(rows)?;
         if let Err(why) = self.check(&path, applied) {
             // The next start removes a file that is left.
@@ -170,13 +179,7 @@ impl Repair {
         let own_term = entry
             .map(|entry| entry.term)
             .or((index == start.index).then_some(start.term));
-        if self.log.hard_state.term <= INITIAL_TERM {
-            // The state would hide that from the checks of a start.
-            Err(
-                "this member's log has never had a leader, so an earlier one may be lost"
-                    .to_owned(),
-            )
-        } else if !members.voters.contains(&own) && !members.learners.contains(&own) {
+        if !members.voters.contains(&own) && !members.learners.contains(&own) {
             Err("it does not have this member".to_owned())
         } else if index < start.index {
             Err(format!(

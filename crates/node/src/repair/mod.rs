@@ -52,6 +52,9 @@ pub enum RepairError {
     /// No other voter has sent its state; the text has the last reason.
     #[error("no other member has sent the state of a majority: {0}")]
     NoSource(String),
+    /// The log has never had a leader.
+    #[error("{0}")]
+    NewLog(String),
     /// The log is damaged too, or the directory cannot be changed.
     #[error("{0}")]
     Directory(#[from] bootstrap::Error),
@@ -141,6 +144,7 @@ fn fetch_and_install(config: &Config, tls: &ClientTls) -> Result<(u64, String), 
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let options = bootstrap_options(config, &Resources::detect(config).budgets, Start::Restart);
     let mut repair = Repair::begin(&disk, &options)?;
+    repair.check_log().map_err(RepairError::NewLog)?;
     let fetcher = Fetcher::new(config, tls, repair.identity());
     let fetcher = fetcher.map_err(|error| RepairError::NoSource(error.to_string()))?;
     let (mut sources, deadline) = (sources(config), Instant::now() + PATIENCE);

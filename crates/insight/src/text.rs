@@ -80,14 +80,21 @@ pub fn common_prefix<'a>(key: &'a [u8], end: &[u8]) -> &'a [u8] {
 /// Describes the range of a request in at most about twice `bytes_max`: `KEY`, `PREFIX*` or `FROM .. TO`.
 #[must_use]
 pub fn range_text(key: &[u8], end: &[u8], bytes_max: usize) -> String {
-    let (prefix, text) = (common_prefix(key, end), |key| escape_start(key, bytes_max));
+    let text = |key| escape_start(key, bytes_max);
     match (key, end) {
         (_, []) => text(key),
         ([] | [0], [0]) => "*".to_owned(),
         (_, [0]) => format!("{} ..", text(key)),
-        _ if prefix == key && prefix_end(key) == end => format!("{}*", text(key)),
+        _ if is_prefix(key, end) => format!("{}*", text(key)),
         _ => format!("{} .. {}", text(key), text(end)),
     }
+}
+
+/// Returns true if a range has exactly the keys that begin with its common prefix.
+#[must_use]
+pub fn is_prefix(key: &[u8], end: &[u8]) -> bool {
+    matches!((key, end), ([] | [0], [0]))
+        || common_prefix(key, end) == key && prefix_end(key) == end
 }
 
 /// Returns a key as one word of a shell.

@@ -6,7 +6,7 @@ use hyper::Response;
 use hyper::http::request::Parts;
 use quorate_frontend::{Call, Method};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, Level, Line};
-use quorate_insight::text::{common_prefix, escape_start, prefix_end, range_text, shell_word};
+use quorate_insight::text::{common_prefix, escape_start, is_prefix, range_text, shell_word};
 use quorate_insight::traffic::{Client, Counts, address_text};
 use quorate_proto::etcdserverpb as pb;
 
@@ -159,9 +159,8 @@ pub(super) fn log_deletion(
 /// Returns the command that restores a range. If that would reach other keys too, it only lists its changes.
 fn undo_command(key: &[u8], end: &[u8], revision: i64) -> String {
     let prefix = common_prefix(key, end);
+    let is_exact = is_prefix(key, end) && prefix.len() <= KEY_BYTES_MAX;
     let prefix = &prefix[..prefix.len().min(KEY_BYTES_MAX)];
-    let is_all = matches!((key, end), ([] | [0], [0]));
-    let is_exact = is_all || prefix == key && prefix_end(key) == end;
     let caution = if is_exact { "" } else { " --dry-run" };
     format!(
         "quoratectl rollback {} --to-revision {revision}{caution}",

@@ -34,13 +34,13 @@ impl CoarseClock {
     pub(crate) fn get(&self) -> u64 {
         self.reads.set(self.reads.get().saturating_add(1));
         if self.is_exact.get() {
-            self.now_ms.set(self.clock.now_ms());
+            self.advance();
             self.was_read.notify_one();
         }
         self.now_ms.get()
     }
 
-    /// Sets the clock to the current time for a tick, and returns that.
+    /// Sets the clock to the current time, and returns that.
     pub(crate) fn advance(&self) -> u64 {
         self.now_ms.set(self.clock.now_ms());
         self.now_ms.get()

@@ -126,6 +126,9 @@ impl Waiters {
         self.register_without_deadline(deadline.id, waiter);
         // A caller that has already waited for something else has an earlier deadline than new ones.
         let earlier = |other: &Deadline| other.ends_ms <= deadline.ends_ms;
+        if self.deadlines.back().is_none_or(earlier) {
+            return self.deadlines.push_back(deadline);
+        }
         let at = self.deadlines.partition_point(earlier);
         self.deadlines.insert(at, deadline);
     }

@@ -211,6 +211,10 @@ impl Machine {
             .map_err(|e| format!("cannot start raft: {e}"))?;
         let has_new_history = has_new_history(&self.disk, Path::new(DATA_DIR));
         member.expect_member_lists();
+        // Every second member flushes little data as rarely as the server does.
+        if self.number.is_multiple_of(2) {
+            member.set_small_flush_interval(5_000);
+        }
         if has_new_history.map_err(|e| e.to_string())? {
             member.set_new_history();
         }

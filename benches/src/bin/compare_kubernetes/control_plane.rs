@@ -24,8 +24,8 @@ const EVENT_BYTES: usize = 700;
 /// Seconds after which events get a new lease, and its time to live.
 const EVENT_LEASE_S: (u64, i64) = (60, 3_600);
 const PAGE_KEYS: i64 = 500;
-/// Puts in a transaction of the fill of a large cluster; a small one gets single puts, as from Kubernetes. The largest objects then stay below the limit of a request.
-const FILL_PUTS: u64 = 64;
+/// Puts in a transaction of the fill. etcd keeps thousands of entries in memory and in its log, however large they are.
+const FILL_PUTS: u64 = 2;
 /// Seconds of history that a compaction removes.
 pub(crate) const COMPACTION_S: u64 = 300;
 
@@ -116,15 +116,14 @@ impl ControlPlane {
     /// Creates all objects, and then the history of one interval of compactions. Returns the revision.
     pub(crate) async fn fill(&self) -> Outcome<i64> {
         let history = (self.size.updates_per_s * COMPACTION_S).min(self.size.objects);
-        let puts = if self.size.are_mostly_small {
-            1
-        } else {
-            FILL_PUTS
+        let (puts, at_once) = match self.size.are_mostly_small {
+            true => (1, 4),
+            false => (FILL_PUTS, 128),
         };
         for count in [self.size.objects, history] {
             let batches = (0..count.div_ceil(puts)).map(|at| at * puts..count.min((at + 1) * puts));
             let calls = stream::iter(batches).map(|numbers| self.create(numbers));
-            calls.buffer_unordered(4).try_collect::<()>().await?;
+            calls.buffer_unordered(at_once).try_collect::<()>().await?;
         }
         Ok(self.revisions.borrow().values().copied().max().unwrap_or(1))
     }
@@ -327,13 +326,12 @@ impl ControlPlane {
         Err("a watch has ended".into())
     }
 
-    pub(crate) async fn compact(&self, revision: i64) -> Outcome<()> {
+    pub(crate) async fn compact(&self, revision: i64) {
         let request = pb::CompactionRequest {
             revision,
             physical: false,
         };
-        self.call(0, "KV/Compact", request)
-            .await
-            .map(drop::<pb::CompactionResponse>)
+        let response: Outcome<pb::CompactionResponse> = self.call(0, "KV/Compact", request).await;
+        self.samples.borrow_mut().failed += u64::from(response.is_err());
     }
 }

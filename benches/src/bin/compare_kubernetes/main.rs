@@ -127,7 +127,7 @@ async fn measure(members: &[Server], size: Option<Size>, period: Duration) -> Ou
     let (usages, mut samples) = match size {
         Some(size) => under_load(members, size, period).await?,
         None => (
-            usages_during(members, period, async { Ok(()) }).await?,
+            usages_during(members, period, async {}).await?,
             Samples::default(),
         ),
     };
@@ -158,7 +158,7 @@ async fn under_load(
     let compaction = async {
         plane.samples.take();
         sleep(period / 4).await;
-        plane.compact(revision).await
+        plane.compact(revision).await;
     };
     tokio::select! {
         ended = plane.run() => ended.and(Err("the load has ended".into())),
@@ -170,7 +170,7 @@ async fn under_load(
 async fn usages_during(
     members: &[Server],
     period: Duration,
-    work: impl Future<Output = Outcome<()>>,
+    work: impl Future<Output = ()>,
 ) -> Outcome<Vec<Usage>> {
     let usages = || {
         members
@@ -180,7 +180,7 @@ async fn usages_during(
     };
     sleep((period / 4).min(Duration::from_secs(15))).await;
     let before = usages()?;
-    tokio::join!(work, sleep(period)).0?;
+    tokio::join!(work, sleep(period));
     Ok(usages()?
         .into_iter()
         .zip(before)

@@ -74,8 +74,8 @@ pub struct CompactionSummary {
     pub revision: i64,
     /// Number of deleted rows.
     pub deleted_rows: u64,
-    /// Hash of the history before this compaction, as etcd logs it. `None` if the previous compaction had not finished in time, or
-    /// if a value could not be read.
+    /// Hash of the history before this compaction, as etcd logs it. `None` if the previous compaction had not finished in time, if
+    /// a value could not be read, or if it was given up.
     pub hash: Option<u32>,
 }
 
@@ -129,6 +129,12 @@ impl CompactionJob {
     /// Returns the new compact revision.
     pub fn revision(&self) -> i64 {
         self.revision
+    }
+
+    /// Gives up the hash, so that the job reads no large value.
+    #[doc(hidden)]
+    pub fn skip_hash(&mut self) {
+        self.keeps_hash = false;
     }
 
     /// Does a limited part of the compaction, and returns whether the job has more to do, must wait or has finished.

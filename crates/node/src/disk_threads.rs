@@ -29,6 +29,8 @@ const MAX_JOBS: usize = 16;
 const PREPARE_PAUSE: Duration = Duration::from_millis(2);
 /// Pause of a compaction that waits for a flush or for a reader.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
+/// Largest database whose compactions get a hash although nobody compares it. The hash needs all values from the disk.
+const HASHED_BYTES_MAX: u64 = 256 << 20;
 
 /// Command for the backend thread.
 pub(crate) enum BackendCommand {
@@ -62,6 +64,8 @@ pub(crate) struct DiskThreadOptions {
     pub(crate) insight: std::sync::Arc<quorate_insight::Insight>,
     /// Fixed pause between two steps of a compaction, if the operator has set one.
     pub(crate) compaction_pause: Option<Duration>,
+    /// True if members compare the hashes of their compactions.
+    pub(crate) compares_hashes: bool,
     /// Number of snapshot files to keep.
     pub(crate) keep_snapshots: usize,
     /// Path of the database.
@@ -97,7 +101,7 @@ impl DiskThreads {
         threads.spawn("wal", move || {
             run_wal_thread(&writer, &wal_commands, &events)
         })?;
-        let (events, pause, meters) = (queue.clone(), options.compaction_pause, metrics.clone());
+        let (events, settings, meters) = (queue.clone(), options.clone(), metrics.clone());
         let member = handles.clone();
         let (compacted, compactions) = sync_channel(1);
         threads.spawn("backend", move || {
@@ -105,7 +109,7 @@ impl DiskThreads {
                 &backend_commands,
                 &member,
                 &events,
-                pause,
+                &settings,
                 &meters,
                 &compacted,
             )
@@ -149,7 +153,7 @@ fn run_backend(
     commands: &Receiver<BackendCommand>,
     handles: &Handles,
     queue: &Queue,
-    fixed_pause: Option<Duration>,
+    options: &DiskThreadOptions,
     metrics: &Metrics,
     compacted: &SyncSender<()>,
 ) {
@@ -173,7 +177,11 @@ fn run_backend(
                 }
                 metrics.observe_backend_commit(started);
             }
-            Ok(BackendCommand::Compact(job)) => {
+            Ok(BackendCommand::Compact(mut job)) => {
+                let is_large = handles.live.backend().sizes().in_use_bytes > HASHED_BYTES_MAX;
+                if is_large && !options.compares_hashes {
+                    job.skip_hash();
+                }
                 let throttle = Throttle::new(handles.view.clone());
                 compaction = Some((job, metrics.start_compaction(), throttle));
                 next_step = Instant::now();
@@ -196,7 +204,7 @@ fn run_backend(
                 let _ = compacted.try_send(());
             }
             Ok(progress) => {
-                let pause = fixed_pause.unwrap_or_else(|| match progress {
+                let pause = options.compaction_pause.unwrap_or_else(|| match progress {
                     CompactionProgress::Blocked => BLOCKED_PAUSE,
                     _ => throttle.delay_after(started.elapsed()),
                 });

@@ -296,6 +296,7 @@ fn handles_of(member: &Member, queue: &Queue) -> Handles {
 fn disk_thread_options(config: &Config, insight: &Arc<Insight>) -> DiskThreadOptions {
     DiskThreadOptions {
         insight: insight.clone(),
+        compares_hashes: config.feature_gates.is_enabled(Gate::CompactHashCheck),
         // With the default, a compaction pauses only while it makes writes slower.
         compaction_pause: Some(config.compaction_sleep_interval)
             .filter(|pause| *pause != COMPACTION_SLEEP_INTERVAL),

@@ -192,6 +192,29 @@ fn hashes_of_ten_newest_compactions_are_stored() {
 }
 
 #[test]
+fn compaction_without_its_hash_deletes_the_same_rows() {
+    let (mut hashed, mut skipped) = (busy_store(), busy_store());
+    hashed.compact_fully(14);
+    let mut job = skipped.compact(14).unwrap();
+    skipped.flush();
+    job.skip_hash();
+    assert!(matches!(
+        job.run().unwrap(),
+        CompactionProgress::Done(CompactionSummary {
+            hash: None,
+            deleted_rows: 1..,
+            ..
+        })
+    ));
+    let hash = |reader: quorate_mvcc::Reader| reader.hash_kv(0).unwrap();
+    assert_eq!(
+        hash(skipped.reader().clone()),
+        hash(hashed.reader().clone())
+    );
+    assert_eq!(skipped.reader().hash_kv(14).unwrap().compact_revision, 14);
+}
+
+#[test]
 fn overlapping_compactions_both_store_their_hash() {
     let mut db = busy_store();
     let mut first = db.compact(5).unwrap();

@@ -1,14 +1,16 @@
 //! Encoders of responses. Key-value pairs and events are stored in encoded form, and are sent without decoding them.
 //!
 //! The output is the same as prost's, byte for byte: fields in the order of their numbers, defaults left out.
+mod header;
 mod streamed;
 
 use bytes::Bytes;
 use quorate_frontend::Message;
 use quorate_frontend::message::MessageBuilder;
 use quorate_mvcc::{OpResult, RangeResult, TxnResult, WatchResponse};
-use quorate_proto::etcdserverpb::ResponseHeader;
 
+pub(crate) use self::header::{Header, response};
+use self::header::{header_len, write_header};
 pub(crate) use self::streamed::{MeasuredRange, Outline, range_outline, range_piece, txn_outline};
 use crate::watch_merge::group_responses;
 
@@ -25,6 +27,7 @@ mod tag {
     pub(super) const HEADER_MEMBER: u8 = varint(2);
     pub(super) const HEADER_REVISION: u8 = varint(3);
     pub(super) const HEADER_TERM: u8 = varint(4);
+    pub(super) const HEADER_LEADER: u8 = varint(5);
     /// Field `header` of every response.
     pub(super) const HEADER: u8 = bytes(1);
     pub(super) const RANGE_KVS: u8 = bytes(2);
@@ -90,27 +93,12 @@ fn write_shared_field(out: &mut MessageBuilder, tag: u8, bytes: &Bytes) {
     out.append_shared_field(tag, bytes);
 }
 
-fn header_len(header: &ResponseHeader) -> usize {
-    number_len(header.cluster_id)
-        + number_len(header.member_id)
-        + number_len(unsigned(header.revision))
-        + number_len(header.raft_term)
-}
-
-fn write_header(out: &mut MessageBuilder, header: &ResponseHeader) {
-    write_len(out, tag::HEADER, header_len(header));
-    write_number(out, tag::HEADER_CLUSTER, header.cluster_id);
-    write_number(out, tag::HEADER_MEMBER, header.member_id);
-    write_number(out, tag::HEADER_REVISION, unsigned(header.revision));
-    write_number(out, tag::HEADER_TERM, header.raft_term);
-}
-
 /// Capacity for all fields of a message other than key-value pairs and events, in bytes.
-const FIXED_BYTES: usize = 96;
+const FIXED_BYTES: usize = 112;
 
 /// Fields of a range response, which may have no header.
 struct RangeParts<'a> {
-    header: Option<&'a ResponseHeader>,
+    header: Option<&'a Header>,
     kvs: &'a [Bytes],
     more: bool,
     count: i64,
@@ -146,7 +134,7 @@ impl RangeParts<'_> {
 }
 
 /// Encodes a `RangeResponse`.
-pub(crate) fn range(header: &ResponseHeader, result: &RangeResult) -> Message {
+pub(crate) fn range(header: &Header, result: &RangeResult) -> Message {
     let parts = RangeParts {
         header: Some(header),
         kvs: &result.kvs,
@@ -159,7 +147,7 @@ pub(crate) fn range(header: &ResponseHeader, result: &RangeResult) -> Message {
 }
 
 /// Encodes a `RangeStreamResponse`. `last` has the header, `more` and the count, which only the last chunk carries.
-pub(crate) fn range_chunk(last: Option<(&ResponseHeader, bool, i64)>, kvs: &[Bytes]) -> Message {
+pub(crate) fn range_chunk(last: Option<(&Header, bool, i64)>, kvs: &[Bytes]) -> Message {
     let (header, more, count) =
         last.map_or((None, false, 0), |(h, more, count)| (Some(h), more, count));
     let parts = RangeParts {
@@ -175,11 +163,11 @@ pub(crate) fn range_chunk(last: Option<(&ResponseHeader, bool, i64)>, kvs: &[Byt
     out.finish()
 }
 
-fn put_body_len(header: &ResponseHeader, prev: Option<&Bytes>) -> usize {
+fn put_body_len(header: &Header, prev: Option<&Bytes>) -> usize {
     field_len(header_len(header)) + prev.map_or(0, |kv| field_len(kv.len()))
 }
 
-fn write_put_body(out: &mut MessageBuilder, header: &ResponseHeader, prev: Option<&Bytes>) {
+fn write_put_body(out: &mut MessageBuilder, header: &Header, prev: Option<&Bytes>) {
     write_header(out, header);
     if let Some(kv) = prev {
         write_shared_field(out, tag::PUT_PREV_KV, kv);
@@ -187,7 +175,7 @@ fn write_put_body(out: &mut MessageBuilder, header: &ResponseHeader, prev: Optio
 }
 
 /// Encodes a `PutResponse`.
-pub(crate) fn put(header: &ResponseHeader, prev: Option<&Bytes>) -> Message {
+pub(crate) fn put(header: &Header, prev: Option<&Bytes>) -> Message {
     let mut out = MessageBuilder::with_capacity(
         FIXED_BYTES + prev.map_or(0, |kv| MessageBuilder::copied_len(kv.len())),
     );
@@ -196,18 +184,13 @@ pub(crate) fn put(header: &ResponseHeader, prev: Option<&Bytes>) -> Message {
     out.finish()
 }
 
-fn delete_body_len(header: &ResponseHeader, deleted: i64, prevs: &[Bytes]) -> usize {
+fn delete_body_len(header: &Header, deleted: i64, prevs: &[Bytes]) -> usize {
     field_len(header_len(header))
         + number_len(unsigned(deleted))
         + prevs.iter().map(|kv| field_len(kv.len())).sum::<usize>()
 }
 
-fn write_delete_body(
-    out: &mut MessageBuilder,
-    header: &ResponseHeader,
-    deleted: i64,
-    prevs: &[Bytes],
-) {
+fn write_delete_body(out: &mut MessageBuilder, header: &Header, deleted: i64, prevs: &[Bytes]) {
     write_header(out, header);
     write_number(out, tag::DELETE_DELETED, unsigned(deleted));
     for kv in prevs {
@@ -216,7 +199,7 @@ fn write_delete_body(
 }
 
 /// Encodes a `DeleteRangeResponse`.
-pub(crate) fn delete_range(header: &ResponseHeader, deleted: i64, prevs: &[Bytes]) -> Message {
+pub(crate) fn delete_range(header: &Header, deleted: i64, prevs: &[Bytes]) -> Message {
     let len = delete_body_len(header, deleted, prevs);
     let mut out = MessageBuilder::with_shared(len, FIXED_BYTES, prevs.iter().map(Bytes::len));
     out.begin(len);
@@ -225,11 +208,8 @@ pub(crate) fn delete_range(header: &ResponseHeader, deleted: i64, prevs: &[Bytes
 }
 
 /// Returns the header of a response inside a transaction. It has only a revision.
-fn nested_header(revision: i64) -> ResponseHeader {
-    ResponseHeader {
-        revision,
-        ..ResponseHeader::default()
-    }
+fn nested_header(revision: i64) -> Header {
+    Header::default().at(revision)
 }
 
 /// Lengths of the nested messages of a transaction, in the order in which they are written. Each is computed once,
@@ -249,7 +229,7 @@ impl Lengths {
 
     /// Returns the length of a `TxnResponse` and stores those of its nested messages, in the order of
     /// [`write_txn_body`].
-    fn txn(&mut self, header: &ResponseHeader, succeeded: bool, responses: &[OpResult]) -> usize {
+    fn txn(&mut self, header: &Header, succeeded: bool, responses: &[OpResult]) -> usize {
         let ops: usize = responses.iter().map(|op| field_len(self.op(op))).sum();
         field_len(header_len(header)) + number_len(u64::from(succeeded)) + ops
     }
@@ -272,14 +252,14 @@ impl Lengths {
             OpResult::Txn {
                 succeeded,
                 responses,
-            } => self.txn(&ResponseHeader::default(), *succeeded, responses),
+            } => self.txn(&Header::default(), *succeeded, responses),
         };
         self.lengths[at] = body;
         field_len(body)
     }
 }
 
-fn range_parts<'a>(header: &'a ResponseHeader, range: &'a RangeResult) -> RangeParts<'a> {
+fn range_parts<'a>(header: &'a Header, range: &'a RangeResult) -> RangeParts<'a> {
     RangeParts {
         header: Some(header),
         kvs: &range.kvs,
@@ -292,7 +272,7 @@ fn range_parts<'a>(header: &'a ResponseHeader, range: &'a RangeResult) -> RangeP
 fn write_txn_body(
     out: &mut MessageBuilder,
     lengths: &mut Lengths,
-    header: &ResponseHeader,
+    header: &Header,
     succeeded: bool,
     responses: &[OpResult],
 ) {
@@ -329,13 +309,7 @@ fn write_txn_body(
                 responses,
             } => {
                 write_len(out, tag::OP_TXN, body);
-                write_txn_body(
-                    out,
-                    lengths,
-                    &ResponseHeader::default(),
-                    *succeeded,
-                    responses,
-                );
+                write_txn_body(out, lengths, &Header::default(), *succeeded, responses);
             }
         }
     }
@@ -356,7 +330,7 @@ fn add_kv_lengths(responses: &[OpResult], lengths: &mut Vec<usize>) {
 
 /// Encodes a `TxnResponse`. The responses in it have a header with only a revision; nested transactions have an empty
 /// one.
-pub(crate) fn txn(header: &ResponseHeader, result: &TxnResult) -> Message {
+pub(crate) fn txn(header: &Header, result: &TxnResult) -> Message {
     let mut lengths = Lengths::default();
     let len = lengths.txn(header, result.succeeded, &result.responses);
     let mut kv_lengths = Vec::new();
@@ -382,11 +356,11 @@ struct EncodedHeader {
 }
 
 impl EncodedHeader {
-    fn new(header: &ResponseHeader) -> Self {
+    fn new(header: &Header) -> Self {
         let mut out = MessageBuilder::with_capacity(FIXED_BYTES);
         write_header(&mut out, header);
         Self {
-            revision: header.revision,
+            revision: header.public.revision,
             field: out.into_unframed(),
         }
     }
@@ -419,9 +393,18 @@ fn write_watch_fields(out: &mut MessageBuilder, response: &WatchResponse) {
     write_number(out, tag::WATCH_FRAGMENT, u64::from(response.fragment));
 }
 
+/// Begins a response of a watcher whose events follow in further parts.
+pub(crate) fn watch_begin(header: Header, watch_id: i64, events_bytes: usize) -> MessageBuilder {
+    let mut out = MessageBuilder::with_capacity(FIXED_BYTES);
+    out.begin(field_len(header_len(&header)) + number_len(unsigned(watch_id)) + events_bytes);
+    write_header(&mut out, &header);
+    write_number(&mut out, tag::WATCH_ID, unsigned(watch_id));
+    out
+}
+
 /// Encodes the responses of a watch stream, one message after the other. Events of one watcher are merged into one
 /// message where possible. All messages get `header`, each with its own revision.
-pub(crate) fn watch(header: ResponseHeader, responses: &[WatchResponse]) -> Message {
+pub(crate) fn watch(header: Header, responses: &[WatchResponse]) -> Message {
     let copied: usize = responses
         .iter()
         .map(|r| {
@@ -435,10 +418,7 @@ pub(crate) fn watch(header: ResponseHeader, responses: &[WatchResponse]) -> Mess
         let first = &responses[group.first];
         let last = &responses[group.later.last().copied().unwrap_or(group.first)];
         if head.revision != last.revision {
-            head = EncodedHeader::new(&ResponseHeader {
-                revision: last.revision,
-                ..header
-            });
+            head = EncodedHeader::new(&header.at(last.revision));
         }
         // Encoded events include their tags and lengths.
         let later = || group.later.iter().map(|at| responses[*at].events.bytes());

@@ -15,11 +15,10 @@ use quorate_frontend::{Message, Status};
 use quorate_mvcc::{
     Error, LeaseChanges, OpResult, PinnedRead, RangeCursor, RangeResult, ReadLimit, TxnResult,
 };
-use quorate_proto::etcdserverpb::ResponseHeader;
 
 use self::body::PinnedRemainder;
 use crate::blocking::{BlockingPool, LARGE_READ};
-use crate::encode::{self, MeasuredRange, Outline};
+use crate::encode::{self, Header, MeasuredRange, Outline};
 
 /// Size of a piece, in bytes of memory. It may be larger by one key-value.
 const PIECE_BYTES: usize = 512 * 1024;
@@ -112,7 +111,7 @@ impl LargeRead {
     }
 
     /// Encodes the response to a range request.
-    pub(crate) fn into_range_response(mut self, header: &ResponseHeader) -> Message {
+    pub(crate) fn into_range_response(mut self, header: &Header) -> Message {
         if self.kept.is_none() {
             let outline = encode::range_outline(header, &self.ranges[0]);
             return self.into_pieces(outline);
@@ -122,7 +121,7 @@ impl LargeRead {
 
     /// Encodes the response to a transaction. Also returns its result, which lacks the key-values if they did not fit
     /// into memory.
-    pub(crate) fn into_txn_response(mut self, header: &ResponseHeader) -> (Message, TxnResult) {
+    pub(crate) fn into_txn_response(mut self, header: &Header) -> (Message, TxnResult) {
         let is_kept = self.kept.is_some();
         let result = TxnResult {
             revision: self.revision(),

@@ -3,11 +3,10 @@ use bytes::Bytes;
 use quorate_frontend::Message;
 use quorate_frontend::message::MessageBuilder;
 use quorate_frontend::message_reader::PREFIX_BYTES;
-use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::{
-    FIXED_BYTES, field_len, header_len, nested_header, number_len, tag, unsigned, write_header,
-    write_len, write_number, write_shared_field,
+    FIXED_BYTES, Header, field_len, header_len, nested_header, number_len, tag, unsigned,
+    write_header, write_len, write_number, write_shared_field,
 };
 
 /// Result of a range without its key-values.
@@ -26,7 +25,7 @@ impl MeasuredRange {
     }
 
     /// Returns the length of the `RangeResponse`.
-    fn len(&self, header: &ResponseHeader) -> usize {
+    fn len(&self, header: &Header) -> usize {
         field_len(header_len(header))
             + self.kvs_len
             + number_len(u64::from(self.more))
@@ -66,7 +65,7 @@ impl Outline {
 }
 
 /// Encodes all of a `RangeResponse` except its key-values, which are sent later.
-pub(crate) fn range_outline(header: &ResponseHeader, range: &MeasuredRange) -> Outline {
+pub(crate) fn range_outline(header: &Header, range: &MeasuredRange) -> Outline {
     let len = range.len(header);
     let mut head = MessageBuilder::with_capacity(FIXED_BYTES);
     head.begin(len);
@@ -75,12 +74,8 @@ pub(crate) fn range_outline(header: &ResponseHeader, range: &MeasuredRange) -> O
 }
 
 /// Encodes all of the `TxnResponse` to a read-only transaction except its key-values, which are sent later.
-pub(crate) fn txn_outline(
-    header: &ResponseHeader,
-    succeeded: bool,
-    ranges: &[MeasuredRange],
-) -> Outline {
-    let nested = nested_header(header.revision);
+pub(crate) fn txn_outline(header: &Header, succeeded: bool, ranges: &[MeasuredRange]) -> Outline {
+    let nested = nested_header(header.public.revision);
     let op_len = |range: &MeasuredRange| field_len(field_len(range.len(&nested)));
     let len = field_len(header_len(header))
         + number_len(u64::from(succeeded))

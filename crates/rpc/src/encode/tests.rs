@@ -3,8 +3,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message as _;
 use quorate_mvcc::{LeaseChanges, OpResult, RangeResult, TxnResult, WatchResponse};
-use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{self as pb, ResponseHeader};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::*;
@@ -37,6 +37,26 @@ fn header() -> impl Strategy<Value = ResponseHeader> {
             raft_term,
         },
     )
+}
+
+fn plain(public: ResponseHeader) -> Header {
+    Header {
+        public,
+        leader_id: 0,
+    }
+}
+
+/// A response with only the field that etcd 3.8 has added to the header.
+#[derive(Clone, PartialEq, prost::Message)]
+struct WithLeader {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Leader>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Leader {
+    #[prost(uint64, tag = "5")]
+    leader_id: u64,
 }
 
 fn range_result() -> impl Strategy<Value = (RangeResult, pb::RangeResponse)> {
@@ -151,19 +171,31 @@ proptest! {
     #[test]
     fn ranges_are_encoded_as_prost_does(header in header(), (ours, theirs) in range_result()) {
         let theirs = pb::RangeResponse { header: Some(header), ..theirs };
-        check(range(&header, &ours), &theirs);
+        check(range(&plain(header), &ours), &theirs);
         let chunk = pb::RangeStreamResponse { range_response: Some(theirs.clone()) };
-        check(range_chunk(Some((&header, ours.more, ours.count)), &ours.kvs), &chunk);
+        check(range_chunk(Some((&plain(header), ours.more, ours.count)), &ours.kvs), &chunk);
         let inner = pb::RangeResponse { kvs: theirs.kvs, ..Default::default() };
         check(range_chunk(None, &ours.kvs), &pb::RangeStreamResponse { range_response: Some(inner) });
     }
 
     #[test]
+    fn headers_name_the_leader(public in header(), leader_id in any::<u64>(), kv in key_value()) {
+        let theirs = pb::PutResponse { header: Some(public), prev_kv: Some(kv.clone()) };
+        let wire = response(&theirs, leader_id).to_wire();
+        let direct = put(&Header { public, leader_id }, Some(&kv.encode_to_vec().into()));
+        prop_assert_eq!(&direct.to_wire(), &wire);
+        prop_assert_eq!(pb::PutResponse::decode(&wire[5..]).unwrap(), theirs);
+        prop_assert_eq!(WithLeader::decode(&wire[5..]).unwrap().header, Some(Leader { leader_id }));
+        let headless = pb::PutResponse { header: None, prev_kv: Some(kv) };
+        check(response(&headless, leader_id), &headless);
+    }
+
+    #[test]
     fn writes_are_encoded_as_prost_does(header in header(), kvs in vec(key_value(), 0..4), deleted in any::<i64>()) {
         let encoded: Vec<Bytes> = kvs.iter().map(|kv| kv.encode_to_vec().into()).collect();
-        check(put(&header, encoded.first()), &pb::PutResponse { header: Some(header), prev_kv: kvs.first().cloned() });
+        check(put(&plain(header), encoded.first()), &pb::PutResponse { header: Some(header), prev_kv: kvs.first().cloned() });
         let theirs = pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: kvs };
-        check(delete_range(&header, deleted, &encoded), &theirs);
+        check(delete_range(&plain(header), deleted, &encoded), &theirs);
     }
 
     #[test]
@@ -171,7 +203,7 @@ proptest! {
         let (responses, theirs) = ops.into_iter().unzip();
         let changes = LeaseChanges { revision: 1, attached: Vec::new(), deleted: Vec::new() };
         let ours = TxnResult { revision: 1, succeeded, responses, changes };
-        check(txn(&header, &ours), &pb::TxnResponse { header: Some(header), succeeded, responses: theirs });
+        check(txn(&plain(header), &ours), &pb::TxnResponse { header: Some(header), succeeded, responses: theirs });
     }
 
     #[test]
@@ -206,7 +238,7 @@ proptest! {
             })
             .unzip();
         let expected: Vec<u8> = theirs.iter().flat_map(|t| Message::encode(t).to_wire()).collect();
-        let message = watch(header, &ours);
+        let message = watch(plain(header), &ours);
         prop_assert_eq!(message.count(), theirs.len());
         prop_assert_eq!(message.to_wire(), expected);
     }

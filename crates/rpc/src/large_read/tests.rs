@@ -81,12 +81,12 @@ fn all(limit: i64) -> pb::RangeRequest {
     }
 }
 
-fn header() -> ResponseHeader {
-    ResponseHeader {
-        cluster_id: 7,
-        revision: 41,
+fn header() -> Header {
+    let header = Header {
+        leader_id: 7,
         ..Default::default()
-    }
+    };
+    header.at(41)
 }
 
 async fn collect(mut pieces: Pieces) -> Result<Vec<u8>, Status> {

@@ -7,7 +7,6 @@ use quorate_auth::{Access, Identity, TOKEN_LETTERS, password, token_fingerprint}
 use quorate_core::{ApplyResult, AuthResponse, Request};
 use quorate_frontend::{Call, Code, Message, Method, Status, UnaryResponse};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::context::{Context, decode, decode_ref};
 use super::kv::panic_on_unexpected_result;
@@ -86,7 +85,7 @@ pub(super) fn authenticate(
                     token
                 };
                 let header = Some(context.header(revision));
-                return Ok(Message::encode(&pb::AuthenticateResponse { header, token }));
+                return Ok(context.encode(&pb::AuthenticateResponse { header, token }));
             }
         }
     }))
@@ -142,7 +141,7 @@ pub(super) fn handle_replicated_request(
             .await?
         {
             ApplyResult::Auth { revision, answer } => {
-                Ok(response(method, context.header(revision), answer))
+                Ok(response(&context, method, revision, answer))
             }
             other => panic_on_unexpected_result(&other),
         }
@@ -250,32 +249,32 @@ fn check_name(name: &str) -> Result<(), Status> {
 }
 
 /// Encodes a response. All responses that report only success have the same format: a header in field 1.
-fn response(method: Method, header: ResponseHeader, answer: AuthResponse) -> Message {
-    let header = Some(header);
+fn response(context: &Context, method: Method, revision: i64, answer: AuthResponse) -> Message {
+    let header = Some(context.header(revision));
     match answer {
-        AuthResponse::Done => Message::encode(&pb::AuthEnableResponse { header }),
-        AuthResponse::Status { enabled, revision } => Message::encode(&pb::AuthStatusResponse {
+        AuthResponse::Done => context.encode(&pb::AuthEnableResponse { header }),
+        AuthResponse::Status { enabled, revision } => context.encode(&pb::AuthStatusResponse {
             header,
             enabled,
             auth_revision: revision,
         }),
-        AuthResponse::Token(token) => Message::encode(&pb::AuthenticateResponse { header, token }),
+        AuthResponse::Token(token) => context.encode(&pb::AuthenticateResponse { header, token }),
         AuthResponse::Names(names) => match method {
-            Method::AuthUserGet => Message::encode(&pb::AuthUserGetResponse {
+            Method::AuthUserGet => context.encode(&pb::AuthUserGetResponse {
                 header,
                 roles: names,
             }),
-            Method::AuthUserList => Message::encode(&pb::AuthUserListResponse {
+            Method::AuthUserList => context.encode(&pb::AuthUserListResponse {
                 header,
                 users: names,
             }),
-            _ => Message::encode(&pb::AuthRoleListResponse {
+            _ => context.encode(&pb::AuthRoleListResponse {
                 header,
                 roles: names,
             }),
         },
         AuthResponse::Permissions(perm) => {
-            Message::encode(&pb::AuthRoleGetResponse { header, perm })
+            context.encode(&pb::AuthRoleGetResponse { header, perm })
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_auth::{Operation, Stage};
 use quorate_core::{Error, MemberChange, Submission, SubmitResult};
-use quorate_frontend::{Call, Message, Status, UnaryResponse};
+use quorate_frontend::{Call, Status, UnaryResponse};
 use quorate_go_std::Url;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -33,7 +33,7 @@ pub(super) fn member_list(
         context.authorize(&identity, &Operation::MemberList)?;
         let members = context.handles.view.members().to_vec();
         // As in etcd, responses of this service have no revision.
-        Ok(Message::encode(&pb::MemberListResponse {
+        Ok(context.encode(&pb::MemberListResponse {
             header: Some(context.header(0)),
             members,
         }))
@@ -63,7 +63,7 @@ pub(super) fn member_add(
             is_learner,
             ..pb::Member::default()
         };
-        Ok(Message::encode(&pb::MemberAddResponse {
+        Ok(context.encode(&pb::MemberAddResponse {
             header: Some(context.header(0)),
             member: Some(member),
             members,
@@ -83,7 +83,7 @@ pub(super) fn member_remove(
             id: MemberId(request.id),
         };
         let (_, members) = change_members(&context, &call, change).await?;
-        Ok(Message::encode(&pb::MemberRemoveResponse {
+        Ok(context.encode(&pb::MemberRemoveResponse {
             header: Some(context.header(0)),
             members,
         }))
@@ -106,7 +106,7 @@ pub(super) fn member_update(
             peer_urls,
         };
         let (_, members) = change_members(&context, &call, change).await?;
-        Ok(Message::encode(&pb::MemberUpdateResponse {
+        Ok(context.encode(&pb::MemberUpdateResponse {
             header: Some(context.header(0)),
             members,
         }))
@@ -176,7 +176,7 @@ pub(super) fn member_promote(
             .await
             .inspect_err(|error| context.handles.view.promotions().record_failure(error))?;
         let members = promote(&context, &call, MemberId(request.id)).await?;
-        Ok(Message::encode(&pb::MemberPromoteResponse {
+        Ok(context.encode(&pb::MemberPromoteResponse {
             header: Some(context.header(0)),
             members,
         }))

@@ -8,12 +8,11 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use quorate_auth::{Access, AuthReader, Identity, Operation, Stage};
 use quorate_core::{
-    AdmissionLimits, Handles, MemberStatus, StoreHandles, Submission, SubmitResult,
-    request_timeout_ms,
+    AdmissionLimits, Handles, StoreHandles, Submission, SubmitResult, request_timeout_ms,
 };
 use quorate_frontend::call::ClientCertificate;
 use quorate_frontend::metrics::ThreadGauges;
-use quorate_frontend::{Call, Clock, Registry, Status, ThreadMetrics};
+use quorate_frontend::{Call, Clock, Message, Registry, Status, ThreadMetrics};
 use quorate_mvcc::validate::Limits;
 use quorate_mvcc::{Reader, WatchOptions};
 use quorate_proto::etcdserverpb::ResponseHeader;
@@ -26,6 +25,7 @@ use super::insight::{Observer, TimedWait};
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::blocking::{BlockingPool, drop_on_pool};
+use crate::encode::{self, Header};
 use crate::leader_client::LeaderLink;
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
 use crate::shared_resources::SharedResources;
@@ -111,16 +111,6 @@ pub(crate) struct Context {
     wait_for_stop: tokio::sync::Notify,
 }
 
-/// Creates a complete response header from the member's status.
-pub(crate) fn header(view: &MemberStatus, revision: i64) -> ResponseHeader {
-    ResponseHeader {
-        cluster_id: view.cluster_id().0,
-        member_id: view.member_id().0,
-        revision,
-        raft_term: view.term(),
-    }
-}
-
 impl Context {
     pub(crate) fn new(
         thread: usize,
@@ -200,9 +190,19 @@ impl Context {
         }
     }
 
-    /// Creates a complete response header.
+    /// Creates a header for our own encoders.
+    pub(crate) fn whole_header(&self, revision: i64) -> Header {
+        Header::new(&self.handles.view, revision)
+    }
+
+    /// Creates a header for a response that [`Self::encode`] gets.
     pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
-        header(&self.handles.view, revision)
+        self.whole_header(revision).public
+    }
+
+    /// Encodes a response, and names the leader in its header.
+    pub(crate) fn encode(&self, response: &impl prost::Message) -> Message {
+        encode::response(response, self.handles.view.leader().0)
     }
 
     /// Creates a complete response header with the store's current revision.

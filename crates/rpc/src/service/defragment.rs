@@ -99,7 +99,9 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
         Ok(what) => {
             let took = begun.elapsed();
             log.notify(&DefragmentEvent::Finished { what, took });
-            Ok(Message::encode(&pb::DefragmentResponse { header: None }))
+            let is_3_7 = context.options.server_version.starts_with("3.7.");
+            let header = (!is_3_7).then(|| context.header_now());
+            Ok(context.encode(&pb::DefragmentResponse { header }))
         }
         Err(error) => {
             let text = error.to_string();

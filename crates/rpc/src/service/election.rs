@@ -35,7 +35,7 @@ pub(super) async fn campaign(mut caller: Caller, body: Bytes) -> Result<Message,
         let header = caller.wait_until_first(&queue, &entry).await?;
         header.ok_or(Status::NOT_ELECTED)?;
     }
-    Ok(Message::encode(&CampaignResponse {
+    Ok(caller.context.encode(&CampaignResponse {
         header: Some(added.header),
         leader: Some(LeaderKey {
             name: request.name,
@@ -52,7 +52,7 @@ pub(super) async fn proclaim(caller: Caller, body: Bytes) -> Result<Message, Sta
     let leader = request.leader.ok_or(Status::MISSING_LEADER_KEY)?;
     let lease = caller.lease(leader.lease).await?;
     let header = change_value(&caller, &entry_of(leader), lease, request.value).await?;
-    Ok(Message::encode(&ProclaimResponse { header }))
+    Ok(caller.context.encode(&ProclaimResponse { header }))
 }
 
 fn entry_of(leader: LeaderKey) -> QueuedKey {
@@ -83,7 +83,7 @@ pub(super) async fn resign(caller: Caller, body: Bytes) -> Result<Message, Statu
     let request: ResignRequest = decode(body)?;
     let leader = request.leader.ok_or(Status::MISSING_LEADER_KEY)?;
     let resigned = caller.txn(&entry_of(leader).delete()).await?;
-    Ok(Message::encode(&ResignResponse {
+    Ok(caller.context.encode(&ResignResponse {
         header: resigned.header,
     }))
 }
@@ -94,7 +94,7 @@ pub(super) async fn leader(caller: Caller, body: Bytes) -> Result<Message, Statu
     let oldest = KeyQueue::new(&request.name).oldest();
     let oldest = caller.range(&oldest).await?;
     let leader = oldest.kvs.into_iter().next();
-    Ok(Message::encode(&LeaderResponse {
+    Ok(caller.context.encode(&LeaderResponse {
         header: oldest.header,
         kv: Some(leader.ok_or(Status::NO_ELECTED_LEADER)?),
     }))
@@ -134,7 +134,7 @@ async fn send_leaders(
     let caller = &*caller;
     let send = async |header, leader| {
         caller.authorize(&range).await?;
-        send_leader(outbound, header, leader).await
+        send_leader(caller, outbound, header, leader).await
     };
     loop {
         let mut header = oldest.header.unwrap_or_default();
@@ -154,6 +154,7 @@ async fn send_leaders(
 }
 
 async fn send_leader(
+    caller: &Caller,
     outbound: &ResponseSink,
     header: pb::ResponseHeader,
     leader: KeyValue,
@@ -162,7 +163,7 @@ async fn send_leader(
         header: Some(header),
         kv: Some(leader),
     };
-    outbound.send(Message::encode(&response)).await
+    outbound.send(caller.context.encode(&response)).await
 }
 
 /// Waits for the first put after `revision` in an election without candidates, and returns its key-value. Returns

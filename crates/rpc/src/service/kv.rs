@@ -277,7 +277,7 @@ fn replicate_put(
         Some(body),
         |context, applied| match applied {
             ApplyResult::Put(result) => {
-                encode::put(&context.header(result.revision), result.prev.as_ref())
+                encode::put(&context.whole_header(result.revision), result.prev.as_ref())
             }
             other => panic_on_unexpected_result(&other),
         },
@@ -296,7 +296,7 @@ pub(super) fn delete_range(
         ApplyResult::DeleteRange(result) => {
             context.raft_client.notes.borrow_mut().deleted += result.deleted.unsigned_abs();
             encode::delete_range(
-                &context.header(result.revision),
+                &context.whole_header(result.revision),
                 result.deleted,
                 &result.prevs,
             )
@@ -375,7 +375,7 @@ fn replicate_txn(
                 context.raft_client.notes.borrow_mut(),
             );
             (notes.read, notes.deleted) = (notes.read + read, notes.deleted + deleted);
-            encode::txn(&context.header(result.revision), &result)
+            encode::txn(&context.whole_header(result.revision), &result)
         }
         other => panic_on_unexpected_result(&other),
     };
@@ -443,7 +443,7 @@ pub(super) fn compact(
             identity,
         );
         match wait.await? {
-            ApplyResult::Compaction { .. } => Ok(Message::encode(&pb::CompactionResponse {
+            ApplyResult::Compaction { .. } => Ok(context.encode(&pb::CompactionResponse {
                 header: Some(context.header_now()),
             })),
             other => panic_on_unexpected_result(&other),

@@ -40,7 +40,7 @@ pub(super) fn grant(
             .propose(call.origin(), request, Some(body), identity)
             .await?
         {
-            ApplyResult::LeaseGrant { id, ttl_s } => Ok(Message::encode(&pb::LeaseGrantResponse {
+            ApplyResult::LeaseGrant { id, ttl_s } => Ok(context.encode(&pb::LeaseGrantResponse {
                 header: Some(context.header_now()),
                 id: id.0,
                 ttl: ttl_s,
@@ -68,11 +68,9 @@ pub(super) fn revoke(
             identity,
         );
         match wait.await? {
-            ApplyResult::LeaseRevoke { revision } => {
-                Ok(Message::encode(&pb::LeaseRevokeResponse {
-                    header: Some(context.header(revision)),
-                }))
-            }
+            ApplyResult::LeaseRevoke { revision } => Ok(context.encode(&pb::LeaseRevokeResponse {
+                header: Some(context.header(revision)),
+            })),
             other => panic_on_unexpected_result(&other),
         }
     }))
@@ -136,7 +134,7 @@ async fn answer_keep_alive(
         // The box keeps the future of each renewal small.
         Box::pin(authorize_renewal(context, call, id)).await?;
     }
-    Ok(Message::encode(&pb::LeaseKeepAliveResponse {
+    Ok(context.encode(&pb::LeaseKeepAliveResponse {
         header: Some(header),
         id: id.0,
         ttl: renew(context, id).await?,
@@ -225,7 +223,7 @@ pub(super) fn time_to_live(
                 .authorize(&identity, Stage::Door, &operation, keys_of_lease)?;
             context.auth().recheck(&identity)?;
         }
-        Ok(Message::encode(&pb::LeaseTimeToLiveResponse {
+        Ok(context.encode(&pb::LeaseTimeToLiveResponse {
             header: Some(context.header_now()),
             id: id.0,
             ttl: lease.remaining_s,
@@ -253,7 +251,7 @@ pub(super) fn leases(context: &Rc<Context>, call: Call) -> UnaryResponse {
             SubmitResult::LeaseLeases(ids) => {
                 context.auth().recheck(&identity)?;
                 let leases = ids.iter().map(|id| pb::LeaseStatus { id: id.0 }).collect();
-                Ok(Message::encode(&pb::LeaseLeasesResponse {
+                Ok(context.encode(&pb::LeaseLeasesResponse {
                     header: Some(context.header_now()),
                     leases,
                 }))

@@ -20,7 +20,7 @@ pub(super) async fn lock(mut caller: Caller, body: Bytes) -> Result<Message, Sta
         let header = caller.wait_until_first(&queue, &added.key).await?;
         header.ok_or(Status::SESSION_EXPIRED)?
     };
-    Ok(Message::encode(&LockResponse {
+    Ok(caller.context.encode(&LockResponse {
         header: Some(header),
         key: added.key.key,
     }))
@@ -30,7 +30,7 @@ pub(super) async fn lock(mut caller: Caller, body: Bytes) -> Result<Message, Sta
 pub(super) async fn unlock(caller: Caller, body: Bytes) -> Result<Message, Status> {
     let request: UnlockRequest = decode(body)?;
     let deleted = caller.delete(request.key).await?;
-    Ok(Message::encode(&UnlockResponse {
+    Ok(caller.context.encode(&UnlockResponse {
         header: deleted.header,
     }))
 }

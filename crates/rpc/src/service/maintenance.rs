@@ -41,7 +41,7 @@ pub(super) fn alarm(
             .propose(call.origin(), Request::Alarm(request), Some(body), identity)
             .await?
         {
-            ApplyResult::Alarm(alarms) => Ok(Message::encode(&pb::AlarmResponse {
+            ApplyResult::Alarm(alarms) => Ok(context.encode(&pb::AlarmResponse {
                 header: Some(context.header_now()),
                 alarms,
             })),
@@ -57,7 +57,7 @@ pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRe
         let identity = context.identity(&call).await?;
         let Some(begins) = scrub.begins else {
             context.authorize(&identity, &Operation::Status)?;
-            return Ok(Message::encode(&status_of(&context)));
+            return Ok(context.encode(&status_of(&context)));
         };
         context.authorize(&identity, &Operation::Maintenance)?;
         let mut status = context.handles.view.scrub();
@@ -126,7 +126,7 @@ pub(super) fn hash(context: &Rc<Context>, call: &Call) -> UnaryResponse {
         let started = Instant::now();
         let (hash, revision) = pool.hash_store(move || reader.hash()).await??;
         context.registry.maintenance().record_hash(started);
-        Ok(Message::encode(&pb::HashResponse {
+        Ok(context.encode(&pb::HashResponse {
             header: Some(context.header(revision)),
             hash,
         }))
@@ -150,7 +150,7 @@ pub(super) fn hash_kv(
             .hash_store(move || reader.hash_kv(request.revision))
             .await??;
         context.registry.maintenance().record_hash_kv(started);
-        Ok(Message::encode(&pb::HashKvResponse {
+        Ok(context.encode(&pb::HashKvResponse {
             header: Some(context.header(hash.revision)),
             hash: hash.hash,
             compact_revision: hash.compact_revision,
@@ -190,7 +190,7 @@ pub(super) fn move_leader(
             .await
         {
             SubmitResult::LeaderMoved => {
-                Ok(Message::encode(&pb::MoveLeaderResponse { header: None }))
+                Ok(context.encode(&pb::MoveLeaderResponse { header: None }))
             }
             other => Err(unexpected_result_status(other)),
         }
@@ -221,7 +221,7 @@ pub(super) fn downgrade(
             version: request.version,
         };
         match context.raft_client.submit(submit).await {
-            SubmitResult::Done => Ok(Message::encode(&pb::DowngradeResponse {
+            SubmitResult::Done => Ok(context.encode(&pb::DowngradeResponse {
                 header: Some(context.header_now()),
                 version: major_minor(&before),
             })),

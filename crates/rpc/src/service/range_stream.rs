@@ -10,9 +10,9 @@ use quorate_insight::traffic::Counts;
 use quorate_mvcc::{Error, RangeStream, RangeStreamOptions, validate};
 use quorate_proto::etcdserverpb as pb;
 
-use super::context::{Context, decode, header};
+use super::context::{Context, decode};
 use super::insight::{ObservedCall, amount, count_traffic};
-use crate::encode;
+use crate::encode::{self, Header};
 
 /// Handles `RangeStream`: sends a range in chunks, as fast as the client reads them. Fails after the last chunk if the
 /// auth store has changed meanwhile.
@@ -88,7 +88,7 @@ fn read_next_chunk(
     let Some(chunk) = stream.next_chunk()? else {
         return Ok(None);
     };
-    let header = chunk.end.map(|end| header(view, end.revision));
+    let header = chunk.end.map(|end| Header::new(view, end.revision));
     let last = chunk
         .end
         .as_ref()

@@ -154,7 +154,7 @@ impl Stream {
             ResponsePart::Messages(responses)
         };
         let started = Instant::now();
-        let (message, counts) = encode_part(self.context.header(0), &part);
+        let (message, counts) = encode_part(self.context.whole_header(0), &part);
         count_events(
             &self.context,
             &self.call,
@@ -243,7 +243,7 @@ impl Stream {
 }
 
 /// Encodes whole responses or a part of one, and counts its messages and events.
-fn encode_part(header: pb::ResponseHeader, part: &ResponsePart) -> (Message, WatchSendCounts) {
+fn encode_part(header: encode::Header, part: &ResponsePart) -> (Message, WatchSendCounts) {
     let mut counts = WatchSendCounts::default();
     let builder = match part {
         ResponsePart::Messages(responses) => {
@@ -254,17 +254,11 @@ fn encode_part(header: pb::ResponseHeader, part: &ResponsePart) -> (Message, Wat
             events_bytes,
         } => {
             counts.responses = 1;
-            let revision = response.revision;
-            let fields = pb::WatchResponse {
-                header: Some(pb::ResponseHeader { revision, ..header }),
-                watch_id: response.watch_id,
-                ..pb::WatchResponse::default()
-            };
-            let fields = fields.encode_to_vec();
-            let mut builder = MessageBuilder::with_capacity(fields.len());
-            builder.begin(fields.len() + events_bytes);
-            builder.put_slice(&fields);
-            builder
+            encode::watch_begin(
+                header.at(response.revision),
+                response.watch_id,
+                *events_bytes,
+            )
         }
         ResponsePart::Events(events) => {
             counts.events = events.len() as u64;

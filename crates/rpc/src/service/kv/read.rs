@@ -10,9 +10,9 @@ use quorate_mvcc::{Error, OpResult, PinnedRead, ReadLimit, Reader, TxnResult};
 use quorate_proto::etcdserverpb as pb;
 
 use crate::blocking::{BlockingPool, SMALL_READ};
-use crate::encode;
+use crate::encode::{self, Header};
 use crate::large_read::LargeRead;
-use crate::service::context::{Context, header};
+use crate::service::context::Context;
 use crate::service::insight::keys_in;
 use crate::service::read_metrics;
 
@@ -32,11 +32,7 @@ pub(super) trait ReadRequest: Send + Sync + 'static {
     fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error>;
 
     /// Encodes the response of a large read.
-    fn encode_large(
-        &self,
-        read: LargeRead,
-        header: &pb::ResponseHeader,
-    ) -> (Message, Self::Summary);
+    fn encode_large(&self, read: LargeRead, header: &Header) -> (Message, Self::Summary);
 
     /// Records the metrics of a read and returns its response.
     fn record(
@@ -59,7 +55,7 @@ impl ReadRequest for pb::RangeRequest {
             SMALL_READ
         };
         let result = reader.range_within(self, limit)?;
-        let answer = encode::range(&header(view, result.revision), &result);
+        let answer = encode::range(&Header::new(view, result.revision), &result);
         Ok((answer, result.kvs.len()))
     }
 
@@ -67,7 +63,7 @@ impl ReadRequest for pb::RangeRequest {
         reader.pin_range(self, limit)
     }
 
-    fn encode_large(&self, read: LargeRead, header: &pb::ResponseHeader) -> (Message, usize) {
+    fn encode_large(&self, read: LargeRead, header: &Header) -> (Message, usize) {
         let kv_count = read.kv_count();
         (read.into_range_response(header), kv_count)
     }
@@ -104,7 +100,7 @@ impl ReadRequest for pb::TxnRequest {
         view: &MemberStatus,
     ) -> Result<(Message, Self::Summary), Error> {
         let result = reader.txn_read_only_within(self, SMALL_READ)?;
-        let answer = encode::txn(&header(view, result.revision), &result);
+        let answer = encode::txn(&Header::new(view, result.revision), &result);
         Ok((answer, txn_summary(self, &result)))
     }
 
@@ -112,11 +108,7 @@ impl ReadRequest for pb::TxnRequest {
         reader.pin_txn(self, limit)
     }
 
-    fn encode_large(
-        &self,
-        read: LargeRead,
-        header: &pb::ResponseHeader,
-    ) -> (Message, Self::Summary) {
+    fn encode_large(&self, read: LargeRead, header: &Header) -> (Message, Self::Summary) {
         let (answer, result) = read.into_txn_response(header);
         (answer, txn_summary(self, &result))
     }
@@ -196,7 +188,7 @@ async fn read_large<R: ReadRequest>(
 ) -> Result<(Message, R::Summary), Status> {
     let (reader, pinned) = (context.reader().clone(), request.clone());
     let read = LargeRead::measure(pool, move |limit| pinned.pin(&reader, limit)).await?;
-    let header = context.header(read.revision());
+    let header = context.whole_header(read.revision());
     pool.step(move || Ok(request.encode_large(read, &header)))
         .await
 }

@@ -234,7 +234,6 @@ pub(super) fn endpoint_status(
         line!(out, "\"Leader\" : {}", answer.leader);
         line!(out, "\"IsLearner\" : {}", answer.is_learner);
         line!(out, "\"RaftIndex\" : {}", answer.raft_index);
-        line!(out, "\"RaftTerm\" : {}", answer.raft_term);
         line!(out, "\"RaftAppliedIndex\" : {}", answer.raft_applied_index);
         line!(
             out,

@@ -241,7 +241,11 @@ fn parse_compare(line: &Line) -> Outcome<Compare> {
             CompareTarget::Value,
             TargetUnion::Value(Bytes::from(value.clone())),
         ),
-        "lease" => (CompareTarget::Lease, TargetUnion::Lease(number()?)),
+        // Differs from etcd 3.8: an id that is too long for a hexadecimal number is read as a decimal one.
+        "lease" => {
+            let id = parse_int(&value, 16).or_else(|_| number())?;
+            (CompareTarget::Lease, TargetUnion::Lease(id))
+        }
         _ => {
             let text = format!("malformed comparison: {shown} (unknown target {target})");
             return Err(Failure::invalid_input(text));
@@ -396,7 +400,10 @@ mod tests {
             Some(TargetUnion::Value(Bytes::from_static(b"q\"r")))
         );
         let compare = parse_compare(br#"lease("k") = "12""#).unwrap();
-        assert_eq!(compare.target_union, Some(TargetUnion::Lease(12)));
+        assert_eq!(compare.target_union, Some(TargetUnion::Lease(0x12)));
+        let compare = parse_compare(br#"lease("k") = "7587848943239472907""#).unwrap();
+        let decimal = TargetUnion::Lease(7_587_848_943_239_472_907);
+        assert_eq!(compare.target_union, Some(decimal));
     }
 
     #[test]

@@ -81,6 +81,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: crate::migration::FLAGS,
     },
     Section {
+        title: "Platforms",
+        flags: crate::platform::FLAGS,
+    },
+    Section {
         title: "This program",
         flags: PROGRAM,
     },

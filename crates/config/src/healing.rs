@@ -1,6 +1,6 @@
 //! Options with which members look after themselves. etcd has no such flags.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
@@ -13,6 +13,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Peer URLs of running members. Without data, this one adds itself as a learner, in place of --initial-cluster."),
     flag("rejoin", Kind::Bool, "false", FlagSupport::Supported,
         "A member that has lost its disk or its log has its old id removed, and joins under a new one. Set it on all members."),
+    flag("follow-initial-cluster", Kind::Bool, "false", FlagSupport::Supported,
+        "With --rejoin, a member that --initial-cluster names adds itself to the running cluster of the others, also after its removal."),
     flag("auto-promote", Kind::Bool, "false", FlagSupport::Supported,
         "A learner asks for its promotion once it has caught up. --join and --rejoin make it the default, unless --read-replica is set."),
     flag("read-replica", Kind::Bool, "false", FlagSupport::Supported,
@@ -31,6 +33,7 @@ pub(crate) const FLAGS: &[Flag] = &[
 pub struct HealingOptions {
     pub join: Vec<Url>,
     pub rejoins: bool,
+    pub follows_initial_cluster: bool,
     /// No flag: true if an earlier start in this process has shown that the member must rejoin.
     pub has_lost_data: bool,
     pub promotes_itself: bool,
@@ -53,6 +56,7 @@ impl HealingOptions {
             rejoins,
             has_lost_data: false,
             join,
+            follows_initial_cluster: rejoins && flags.bool("follow-initial-cluster"),
             is_read_replica,
             leader_priority: flags.int("leader-priority"),
             repairs: flags.bool("repair"),
@@ -72,6 +76,21 @@ impl Config {
     #[doc(hidden)]
     pub fn set_lost_data(&mut self, has_lost_data: bool) {
         self.observability.healing.has_lost_data = has_lost_data;
+    }
+
+    /// Returns true if the member adds itself to a cluster that does not list it, because its initial cluster does.
+    #[doc(hidden)]
+    pub fn is_wanted(&self) -> bool {
+        self.healing().follows_initial_cluster && self.parse_initial_cluster(Instant::now()).is_ok()
+    }
+
+    /// Makes the next start join the other members of the initial cluster.
+    #[doc(hidden)]
+    pub fn join_initial_cluster(&mut self) {
+        if let Ok(mut initial) = self.parse_initial_cluster(Instant::now()) {
+            initial.members.remove(&self.name);
+            self.observability.healing.join = initial.members.into_values().flatten().collect();
+        }
     }
 
     /// Turns repairs and rejoins off, for a member that nothing starts again.

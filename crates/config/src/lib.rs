@@ -37,6 +37,7 @@ mod migration;
 mod observability;
 mod old_flags;
 mod peer_connections;
+mod platform;
 mod redact;
 mod renamed;
 mod resource_limits;
@@ -70,6 +71,8 @@ pub use memory_budgets::MemoryBudgets;
 pub use migration::MigrationOptions;
 pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;
+#[doc(hidden)]
+pub use platform::{Password, PlatformOptions};
 pub use redact::redact_args;
 pub use renamed::*;
 pub use resource_limits::parse_byte_count;

@@ -8,6 +8,7 @@ use crate::flag_set::FlagSet;
 use crate::healing::HealingOptions;
 use crate::insight::InsightOptions;
 use crate::log_options;
+use crate::platform::PlatformOptions;
 use crate::resource_limits::ResourceLimits;
 
 /// Options for traces, profiles and the outputs of the log.
@@ -26,6 +27,7 @@ pub struct Observability {
     pub(crate) backup: Option<BackupOptions>,
     pub(crate) healing: HealingOptions,
     pub(crate) insight: InsightOptions,
+    pub(crate) platform: PlatformOptions,
 }
 
 /// Options of the traces.
@@ -62,6 +64,7 @@ impl Observability {
             resource_limits: ResourceLimits::from_flags(flags),
             backup: BackupOptions::from_flags(flags)?,
             healing: HealingOptions::from_flags(flags),
+            platform: PlatformOptions::from_flags(flags),
             insight: InsightOptions::from_flags(flags)?,
         })
     }

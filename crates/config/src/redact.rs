@@ -3,14 +3,18 @@
 use quorate_log::{HIDDEN, without_credentials};
 
 /// Flags whose whole value is secret.
-const SECRET_FLAGS: &[&str] = &["discovery", "discovery-password", "discovery-token"];
+const SECRET_FLAGS: &[&str] = &[
+    "discovery",
+    "discovery-password",
+    "discovery-token",
+    "root-password",
+];
 /// Flags with a URL, whose credentials are hidden even if it lacks its scheme.
 const URL_FLAGS: &[&str] = &["backup-endpoint", "backup-proxy", "backup-url"];
 /// Flag with a user name, or with a user name and a password.
 const USER_FLAG: &str = "discovery-user";
 
-/// Returns the value of a flag with `***` in place of the discovery password, the discovery token and credentials in
-/// URLs.
+/// Returns the value of a flag with `***` in place of passwords, the discovery token and credentials in URLs.
 pub(crate) fn redact(flag: &str, text: &str) -> String {
     if let Some((_, address)) = text.rsplit_once('@').filter(|_| URL_FLAGS.contains(&flag)) {
         return format!("{HIDDEN}@{address}");

@@ -85,6 +85,7 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
         + resource_limits::FLAGS.len()
         + backup::FLAGS.len()
         + healing::FLAGS.len()
+        + platform::FLAGS.len()
         + insight::FLAGS.len();
     assert_eq!(known, rows.len() + own, "and no other");
 }
@@ -437,6 +438,7 @@ fn secrets_do_not_appear_in_output() {
     }
     for args in [
         "--discovery-password=hunter2",
+        "--root-password=hunter2",
         "--listen-client-urls=http://root:hunter2@127.0.0.1:1",
         "--discovery-user root:hunter2",
     ] {

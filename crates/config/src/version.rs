@@ -23,6 +23,29 @@ pub const GIT_SHA: &str = match option_env!("QUORATE_GIT_SHA") {
 /// The first two numbers of [`ETCD_VERSION`].
 pub const MAJOR_MINOR: (u32, u32) = (3, 7);
 
+/// Version of etcd that a member reports to clients and to other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Reported {
+    pub server: &'static str,
+    /// Highest cluster version in which the member runs.
+    pub cluster: &'static str,
+    pub major_minor: (u32, u32),
+}
+
+impl Reported {
+    pub const DEFAULT: Self = Self {
+        server: ETCD_VERSION,
+        cluster: CLUSTER_VERSION,
+        major_minor: MAJOR_MINOR,
+    };
+    pub const NEXT: Self = Self {
+        server: "3.8.0",
+        cluster: "3.8.0",
+        major_minor: (3, 8),
+    };
+}
+
 /// Parses the first two numbers of `X.Y.Z`; returns `None` for any other text.
 pub fn major_minor(text: &str) -> Option<(u32, u32)> {
     let version = Version::parse(text)?;

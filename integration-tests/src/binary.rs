@@ -55,6 +55,14 @@ impl Binary {
         Binary::named_by("QUORATE_REFERENCE_ETCD_3_6")
     }
 
+    /// Returns the real etcd 3.8 in `QUORATE_REFERENCE_ETCD_3_8`.
+    ///
+    /// # Errors
+    /// The variable does not name a file.
+    pub fn etcd_3_8() -> Outcome<Binary> {
+        Binary::named_by("QUORATE_REFERENCE_ETCD_3_8")
+    }
+
     /// Returns the real etcd 3.5 in `QUORATE_REFERENCE_ETCD_3_5`.
     ///
     /// # Errors

@@ -5,8 +5,9 @@ use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 /// Servers in the folder, and the variable in which the tests look for each.
-const SERVERS: [(&str, &str); 3] = [
+const SERVERS: [(&str, &str); 4] = [
     ("etcd", "QUORATE_REFERENCE_ETCD"),
+    ("3.8/etcd", "QUORATE_REFERENCE_ETCD_3_8"),
     ("3.6/etcd", "QUORATE_REFERENCE_ETCD_3_6"),
     ("3.5/etcd", "QUORATE_REFERENCE_ETCD_3_5"),
 ];
@@ -46,7 +47,7 @@ mod tests {
     #[test]
     fn folder_without_all_programs_is_refused_with_their_names() {
         let error = Reference::in_dir(&crate::workspace::root()).unwrap_err();
-        let missing = "lacks etcd, 3.6/etcd, 3.5/etcd, etcdctl, etcdutl";
+        let missing = "lacks etcd, 3.8/etcd, 3.6/etcd, 3.5/etcd, etcdctl, etcdutl";
         assert!(error.to_string().ends_with(missing), "{error}");
     }
 }

@@ -20,7 +20,7 @@ use crate::membership::Membership;
 use crate::space;
 
 /// Newest version of etcd whose data Quorate knows.
-const VERSION_MAX: Version = Version { major: 3, minor: 7 };
+const VERSION_MAX: Version = Version { major: 3, minor: 8 };
 /// Source of the keys: etcd v3.7.1 server/storage/schema/bucket.go.
 const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
@@ -128,7 +128,7 @@ fn unreadable_row(table: Table) -> ImageError {
     }
 }
 
-/// Fails if `version` is newer than etcd 3.7. A text that is not a version passes. `path` is only for the error.
+/// Fails if `version` is newer than etcd 3.8. A text that is not a version passes. `path` is only for the error.
 pub(crate) fn check_version(path: &Path, version: &str) -> Result<(), Error> {
     if Version::parse(version) > Some(VERSION_MAX) {
         return Err(Error::NewerVersion {
@@ -154,7 +154,7 @@ pub(crate) struct Database {
 
 impl Database {
     /// Opens a database and reads its summary. A missing or empty file counts as an empty database. Fails if its storage or
-    /// cluster version is newer than 3.7.
+    /// cluster version is newer than 3.8.
     pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, Error> {
         let has_content = exists(disk, &path)? && file_bytes(disk, &path)? > 0;
         let image = has_content.then(|| ImageReader::open(disk, &path));

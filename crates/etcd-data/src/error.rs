@@ -43,7 +43,7 @@ pub enum Error {
     Refused(String),
     /// A newer etcd wrote the directory.
     #[error(
-        "{path} has version {version}, which is newer than 3.7; downgrade the cluster with etcd first"
+        "{path} has version {version}, which is newer than the one that this member reports; for 3.8 set --reported-version=3.8, otherwise downgrade the cluster with etcd first"
     )]
     NewerVersion {
         /// File with the version.

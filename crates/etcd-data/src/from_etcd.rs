@@ -34,6 +34,8 @@ pub struct Options {
     pub now_ns: Option<i64>,
     /// Cluster to create if there is a database with data but no log.
     pub new_cluster: Option<NewCluster>,
+    /// Highest version of a cluster that is taken over, up to 3.8. `None` stands for 3.7.
+    pub version_max: Option<quorate_proto::Version>,
 }
 
 /// A new cluster of one member for a database that was copied into an empty directory.

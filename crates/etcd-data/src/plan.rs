@@ -7,8 +7,8 @@ mod v2_keys;
 use quorate_backend::Applied;
 use quorate_core::{ClusterMember, cluster_id, image_file, unknown_digest_until};
 use quorate_disk::Disk;
-use quorate_proto::MemberId;
 use quorate_proto::raftpb::ConfChangeType;
+use quorate_proto::{MemberId, Version};
 use quorate_wal::{Entry, HardState, Identity, SnapshotMark};
 
 use self::replay::{Replayed, log_from_older_snapshot, replay};
@@ -32,6 +32,7 @@ const CATCHUP_BYTES_MAX: usize = 16 << 20;
 const UNSAVED_ENTRIES_MAX: u64 = (1 << 20) / 16;
 /// Term of the entries that create a cluster.
 const INITIAL_TERM: u64 = 1;
+const DEFAULT_VERSION_MAX: Version = Version { major: 3, minor: 7 };
 
 /// Content of the new files.
 #[derive(Debug)]
@@ -236,14 +237,21 @@ impl Plan {
         Ok(())
     }
 
-    /// Fails if keys of the v2 store would be lost without `drop_v2_keys`, or if the new files do not fit on the disk. Returns
-    /// their estimated size.
+    /// Fails if the cluster is too new, if keys of the v2 store would be lost without `drop_v2_keys`, or if the new files do not
+    /// fit on the disk. Returns their estimated size.
     pub(crate) fn check(
         &self,
         disk: &dyn Disk,
         dirs: &Directories,
         options: &Options,
     ) -> Result<Needed, Error> {
+        let version_max = options.version_max.unwrap_or(DEFAULT_VERSION_MAX);
+        if let Some(version) = self.state.etcd_version_min.filter(|v| *v > version_max) {
+            return Err(Error::NewerVersion {
+                path: self.database.path.clone(),
+                version: version.to_string(),
+            });
+        }
         let count = self.v2_keys.count();
         if count > 0 && !options.drop_v2_keys {
             return Err(Error::V2Keys { count });

@@ -3,7 +3,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::bootstrap::{self, Opened, Start};
 use crate::config::{AuthToken, AutoCompaction, Config, Gate, MemoryBudgets};
-use crate::{recovery, version};
+use crate::recovery;
 
 /// Unflushed bytes that start a flush at once. They are fewer than the backend's cache holds: a full cache writes pages
 /// that the same flush then has to read again.
@@ -131,7 +131,7 @@ pub(crate) fn member_config(
         batch_bytes: BATCH_BYTES,
         strict_reconfig_check: config.strict_reconfig_check,
         downgrade_check_ms: ms(config.downgrade_check_time),
-        cluster_version: version::CLUSTER_VERSION.to_owned(),
+        cluster_version: config.platform().version.cluster.to_owned(),
         bounds: bounds(config, budgets),
     }
 }

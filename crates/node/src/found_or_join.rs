@@ -18,7 +18,6 @@ use crate::config::{self, Config, InitialClusterConfig, Url};
 use crate::crate_options::ms;
 use crate::error::StartError;
 use crate::startup_log::url_texts;
-use crate::version;
 
 pub use error::JoinError;
 pub use first_start::{FirstStart, Question, Response, Settings, Step};
@@ -48,7 +47,10 @@ pub(crate) fn bootstrap_without_wal(
         .build()
         .map_err(StartError::Runtime)?;
     for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
-        runtime.spawn(serve_while_starting(listener, version::ETCD_VERSION));
+        runtime.spawn(serve_while_starting(
+            listener,
+            config.platform().version.server,
+        ));
     }
     let initial = &match initial {
         Some(initial) => initial,
@@ -60,10 +62,11 @@ pub(crate) fn bootstrap_without_wal(
         max_learners: config.max_learners,
         request_timeout_ms: quorate_core::request_timeout_ms(ms(config.election_timeout())),
     };
-    let first_start = match initial.joins {
+    let mut first_start = match initial.joins {
         true => FirstStart::join(settings),
         false => FirstStart::found(settings, new_cluster(&config.name, initial), 0),
     };
+    first_start.version = config.platform().version.major_minor;
     let start = runtime.block_on(drive(first_start, config, tls));
     // Resolving a host name may take long, and nothing waits for the result.
     runtime.shutdown_background();

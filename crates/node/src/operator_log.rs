@@ -39,6 +39,7 @@ pub(crate) struct OperatorLog {
     pub(crate) auto_compaction: AutoCompaction,
     /// Quota as it was set.
     pub(crate) quota_bytes: i64,
+    pub(crate) version: version::Reported,
 }
 
 impl OperatorLog {
@@ -421,11 +422,11 @@ impl OperatorLog {
                     .text("new-storage-version", format!("{}.{}.0", from.0, from.1)),
             );
         }
-        if to < version::MAJOR_MINOR {
+        if to < self.version.major_minor {
             self.logger.write(
                 &Record::new(Level::Info, "The server is ready to downgrade")
                     .text("target-version", version)
-                    .text("server-version", version::ETCD_VERSION),
+                    .text("server-version", self.version.server),
             );
         }
     }
@@ -524,6 +525,7 @@ mod tests {
             request_timeout: Duration::from_secs(7),
             auto_compaction: AutoCompaction::Periodic(Duration::from_secs(3_600)),
             quota_bytes: 20_480,
+            version: version::Reported::DEFAULT,
         };
         events.iter().for_each(|notice| operator_log.log(notice));
         assert!(operator_log.logger.flush());

@@ -10,7 +10,6 @@ use quorate_rpc::{DefragmentEvent, DefragmentLog, HttpOptions, ServiceOptions};
 
 use crate::config::{Config, Gate, MemoryBudgets};
 use crate::connection_limits::ConnectionLimits;
-use crate::version;
 
 /// Milliseconds for which a shutdown waits for running calls. Streams do not end by themselves.
 const DRAIN_MS: u64 = 1_000;
@@ -74,7 +73,7 @@ pub(crate) fn service_options(config: &Config) -> ServiceOptions {
         max_request_bytes: config.max_request_bytes,
         election_timeout_ms: ms(config.election_timeout()),
         quota_bytes: config.quota_backend_bytes,
-        server_version: version::ETCD_VERSION.to_owned(),
+        server_version: config.platform().version.server.to_owned(),
         watch_progress_interval_ms: ms(config.watch_progress_notify_interval),
         unhealthy_while_defragmenting: config
             .feature_gates

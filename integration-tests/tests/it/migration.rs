@@ -3,6 +3,7 @@
 //! The recorded directories of etcd 3.4 to 3.7 need no etcd. The other tests use `QUORATE_REFERENCE_ETCD`, and the older
 //! releases in `QUORATE_REFERENCE_ETCD_3_6` and `QUORATE_REFERENCE_ETCD_3_5`.
 
+mod next_version;
 mod peer_certificates;
 
 use std::os::unix::fs::symlink;

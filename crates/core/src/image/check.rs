@@ -12,7 +12,7 @@ use crate::{CONF_STATE_KEY, ClusterMember};
 
 pub(super) const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
 /// Newest storage version that this version can read.
-const STORAGE_VERSION_MAX: Version = Version { major: 3, minor: 7 };
+const STORAGE_VERSION_MAX: Version = Version { major: 3, minor: 8 };
 
 /// Summary of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

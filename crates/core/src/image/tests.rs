@@ -153,7 +153,7 @@ fn image_of_empty_backend_has_all_buckets() {
 #[test]
 fn images_with_invalid_rows_are_rejected() {
     let cases: [(Table, &[u8], &[u8]); 8] = [
-        (Table::Meta, b"storageVersion", b"3.8.0"),
+        (Table::Meta, b"storageVersion", b"3.9.0"),
         (Table::Meta, b"storageVersion", b"new"),
         (Table::Meta, b"confState", b"{"),
         (Table::Lease, b"1234567", b""),
@@ -173,7 +173,7 @@ fn images_with_invalid_rows_are_rejected() {
         let error = check_image(&reader).unwrap_err();
         let newer = matches!(error, ImageError::NewerStorage(_));
         assert!(newer || matches!(error, ImageError::Row { .. }), "{error}");
-        assert_eq!(newer, value == b"3.8.0");
+        assert_eq!(newer, value == b"3.9.0");
     }
 }
 

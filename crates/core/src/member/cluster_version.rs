@@ -302,7 +302,7 @@ impl Member {
             return self.fail_member(
                 FailureKind::Version,
                 format!(
-                    "storage version {} is newer than what server version {} can read",
+                    "storage version {} is newer than what server version {} can read; see --reported-version",
                     self.stores.cluster.storage_version(),
                     self.config.cluster_version,
                 ),
@@ -311,7 +311,7 @@ impl Member {
         let cluster = self.stores.cluster.parsed_version();
         if cluster.is_some() && own < cluster {
             self.fail_member(FailureKind::Version, format!(
-                "invalid downgrade; server version {} is lower than determined cluster version {}",
+                "invalid downgrade; server version {} is lower than determined cluster version {}; see --reported-version",
                 self.config.cluster_version,
                 self.stores.cluster.version()
             ));

@@ -10,7 +10,7 @@ use quorate_etcd_data::{
     Directories, Format, MemberState, NewCluster, Progress, TakeOver, drop_etcd_files, kept_files,
     take_over_if,
 };
-use quorate_proto::{ClusterId, MemberId};
+use quorate_proto::{ClusterId, MemberId, Version};
 
 use super::{Error, Options, Start};
 use crate::config::{Config, GoDuration};
@@ -30,6 +30,7 @@ pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error>
     conversion.wal = options.wal.clone();
     conversion.drop_v2_keys = config.migration.drops_v2_keys;
     conversion.v2_prefix.clone_from(&config.v2_prefix);
+    conversion.version_max = Version::parse(config.platform().version.cluster);
     conversion.now_ns = Some(unix_time_ns());
     conversion.new_cluster = new_cluster(options);
     let data_dir = options.data_dir.display();

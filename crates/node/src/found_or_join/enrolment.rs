@@ -8,10 +8,10 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_tls::ClientTls;
 use quorate_transport::PeerClient;
 
+use crate::StartError;
 use crate::config::{Config, InitialClusterConfig, Url};
 use crate::peers::JOIN_TOPIC;
 use crate::startup_log::url_texts;
-use crate::{StartError, version};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ async fn attempt(config: &Config, client: &PeerClient) -> Attempt {
         });
     }
     let sender = quorate_transport::Config {
-        server_version: version::ETCD_VERSION.to_owned(),
+        server_version: config.platform().version.server.to_owned(),
         ..quorate_transport::Config::new(MemberId(0), cluster_id)
     };
     let body = Bytes::from(serde_json::to_vec(&url_texts(own)).unwrap_or_default());

@@ -85,6 +85,8 @@ pub struct FirstStart {
     questions: VecDeque<Question>,
     /// Number of questions that were sent and have no response yet.
     open_questions: usize,
+    /// First two numbers of the version that this member reports.
+    pub(super) version: (u32, u32),
 }
 
 #[derive(Debug)]
@@ -132,6 +134,7 @@ impl FirstStart {
         Self {
             settings,
             phase,
+            version: version::MAJOR_MINOR,
             questions: urls.into_iter().map(Question::Members).collect(),
             open_questions: 0,
         }
@@ -163,7 +166,7 @@ impl FirstStart {
                 Step::Done(Err(error.clone().unwrap_or(JoinError::Unreachable)))
             }
             Phase::CheckingVersions(candidate) => {
-                Step::Done(candidate.start(self.settings.max_learners))
+                Step::Done(candidate.start(self.settings.max_learners, self.version))
             }
         }
     }
@@ -250,8 +253,8 @@ impl FirstStart {
 }
 
 impl Candidate {
-    fn start(&self, limit: usize) -> Result<Start, JoinError> {
-        if !are_versions_compatible(&self.cluster_versions, self.downgrades) {
+    fn start(&self, limit: usize, own: (u32, u32)) -> Result<Start, JoinError> {
+        if !are_versions_compatible(own, &self.cluster_versions, self.downgrades) {
             return Err(JoinError::Incompatible);
         }
         let members = self.cluster.members.clone();
@@ -269,8 +272,8 @@ impl Candidate {
 
 /// Returns true if at least one of the reported cluster versions is valid, and this member can join all valid ones.
 /// During a downgrade (`downgrades`) they must be one minor version above its own.
-fn are_versions_compatible(cluster_versions: &[String], downgrades: bool) -> bool {
-    let (major, minor) = version::MAJOR_MINOR;
+fn are_versions_compatible(own: (u32, u32), cluster_versions: &[String], downgrades: bool) -> bool {
+    let (major, minor) = own;
     let (min, max) = if downgrades {
         ((major, minor + 1), (major, minor + 1))
     } else {
@@ -414,12 +417,25 @@ mod tests {
         let of = |versions: &[&str]| -> Vec<String> {
             versions.iter().map(|v| (*v).to_owned()).collect()
         };
-        assert!(are_versions_compatible(&of(&["3.7.0", "3.6.0"]), false));
-        assert!(!are_versions_compatible(&of(&[]), false));
-        assert!(!are_versions_compatible(&of(&["not_decided"]), false));
-        assert!(!are_versions_compatible(&of(&["3.7.0", "3.8.0"]), false));
-        assert!(!are_versions_compatible(&of(&["2.3.0"]), false));
-        assert!(are_versions_compatible(&of(&["3.8.0"]), true));
-        assert!(!are_versions_compatible(&of(&["3.7.0"]), true));
+        assert!(are_versions_compatible(
+            (3, 7),
+            &of(&["3.7.0", "3.6.0"]),
+            false
+        ));
+        assert!(!are_versions_compatible((3, 7), &of(&[]), false));
+        assert!(!are_versions_compatible(
+            (3, 7),
+            &of(&["not_decided"]),
+            false
+        ));
+        assert!(!are_versions_compatible(
+            (3, 7),
+            &of(&["3.7.0", "3.8.0"]),
+            false
+        ));
+        assert!(!are_versions_compatible((3, 7), &of(&["2.3.0"]), false));
+        assert!(are_versions_compatible((3, 7), &of(&["3.8.0"]), true));
+        assert!(are_versions_compatible((3, 8), &of(&["3.8.0"]), false));
+        assert!(!are_versions_compatible((3, 7), &of(&["3.7.0"]), true));
     }
 }

@@ -17,7 +17,6 @@ use super::{Monitor, capabilities, comparison, digests, quotas, states};
 use crate::local_client::LocalClient;
 use crate::rejoin::voter::{ABSENT_TOPIC, REJOIN_TOPIC};
 use crate::repair::source::REPAIR_TOPIC;
-use crate::version;
 
 /// Longest time that a request waits until all committed entries are applied. Source: etcd v3.7.1
 /// server/etcdserver/api/etcdhttp/peer.go, applyTimeout.
@@ -203,7 +202,8 @@ impl Service for PeerService {
     fn versions(&self) -> Versions {
         let known = |text: Arc<str>| (!text.is_empty()).then(|| text.to_string());
         Versions {
-            server: version::ETCD_VERSION.to_owned(),
+            // The transport fills it in.
+            server: String::new(),
             cluster: known(self.view.cluster_version()),
             storage: known(self.view.storage_version()),
         }

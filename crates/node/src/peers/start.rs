@@ -22,7 +22,6 @@ use crate::error::StartError;
 use crate::local_client::LocalClient;
 use crate::queue::Queue;
 use crate::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
-use crate::version;
 use crate::workers::Workers;
 
 /// Parts of the node that the peer connections need.
@@ -180,7 +179,7 @@ fn transport_config(args: &StartArgs<'_>) -> quorate_transport::Config {
     let view = &args.handles.view;
     let urls = &args.config.initial_advertise_peer_urls;
     quorate_transport::Config {
-        server_version: version::ETCD_VERSION.to_owned(),
+        server_version: args.config.platform().version.server.to_owned(),
         peer_urls: urls
             .iter()
             .map(|url: &Url| url.as_str().to_owned())

@@ -42,7 +42,7 @@ use crate::crate_options::{bootstrap_options, ms, unix_time_ms};
 use crate::found_or_join::{JoinError, RunningCluster, new_cluster};
 use crate::repair::{Fault, History, notes};
 use crate::startup_log::url_texts;
-use crate::{Failure, StartError, version};
+use crate::{Failure, StartError};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time for a voter's response, in timeouts of requests: it reads, asks the others, and makes two changes.
@@ -133,7 +133,7 @@ pub(crate) fn start_if_lost(
     for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
         runtime.spawn(serve_as_newcomer(
             listener,
-            version::ETCD_VERSION,
+            config.platform().version.server,
             newcomer.clone(),
         ));
     }
@@ -306,7 +306,7 @@ impl Rejoin<'_> {
         request: &Request,
     ) -> Result<Option<Start>, quorate_transport::Error> {
         let sender = quorate_transport::Config {
-            server_version: version::ETCD_VERSION.to_owned(),
+            server_version: self.config.platform().version.server.to_owned(),
             ..quorate_transport::Config::new(MemberId(0), voter.cluster_id)
         };
         let timeout_ms =

@@ -10,7 +10,6 @@ use tokio::runtime::Runtime;
 
 use super::source::{CHUNK_TIMEOUT, OPEN_TIMEOUT, REPAIR_TOPIC, Request};
 use crate::config::Config;
-use crate::version;
 
 pub(super) struct Fetcher {
     runtime: Runtime,
@@ -41,7 +40,7 @@ impl Fetcher {
                 Some(tls.clone()),
             ),
             sender: quorate_transport::Config {
-                server_version: version::ETCD_VERSION.to_owned(),
+                server_version: config.platform().version.server.to_owned(),
                 ..sender
             },
         })

@@ -10,7 +10,6 @@ use quorate_rpc::{MetricsOptions, Registry, TextEncoder};
 use super::slow_call_log::report_record;
 use crate::config::{self, Config, MetricsLevel as MetricsFlag};
 use crate::log::{Level, Logger};
-use crate::version;
 
 /// Creates the registry of all metrics. `threads` is the number of threads that serve requests.
 pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: usize) -> Registry {
@@ -37,7 +36,7 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
                 .sample(&[], log.dropped());
         }
     });
-    let version = version::ETCD_VERSION.to_owned();
+    let version = config.platform().version.server.to_owned();
     registry.add_source(quorate_rpc::member_source(handles.clone(), version));
     let process = ProcessSource::new(SystemTime::now());
     registry.add_source(move |text| process.render(text));

@@ -96,7 +96,8 @@ impl RunningMember {
             peer_tls: credentials.peer_client.clone(),
             peer_connections_max: ConnectionLimits::of_process(threads).peers,
             waits_for_data_dir: host == Host::Own,
-            hurries: host == Host::Other,
+            // Data that is not synced is that of a test.
+            hurries: host == Host::Other || config.unsafe_no_fsync,
             restore: recovery::restore_with_index,
             replies: mailboxes.clone(),
             on_event: Arc::new(move |event| drop(events.send(MainEvent::Node(event)))),

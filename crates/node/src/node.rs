@@ -87,6 +87,7 @@ pub struct Node {
     transport: Transport,
     capabilities: PeerCapabilities,
     transfers: repair::source::Transfers,
+    local_client: LocalClient,
     feeds: Feeds,
     backup: Option<Backup>,
     /// URL and store of the continuous backup.
@@ -173,6 +174,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         transport: peers.transport.clone(),
         capabilities: peers.monitor.capabilities.clone(),
         transfers: peers.monitor.transfers.clone(),
+        local_client: peers.monitor.local_client.clone(),
         feeds,
         backup: None,
         archive: None,
@@ -325,6 +327,14 @@ fn spawn_engine<R: ReplySink + Send + 'static>(
 }
 
 impl Node {
+    /// Turns authentication on if that is due, and waits for it. Returns false if it has to be tried again.
+    #[must_use]
+    pub fn set_up_root(&self, root: &crate::RootUser) -> bool {
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        runtime
+            .is_ok_and(|runtime| runtime.block_on(root.set_up(&self.handles, &self.local_client)))
+    }
+
     /// Returns the handles with which other threads submit requests and read the stores.
     #[must_use]
     pub fn handles(&self) -> &Handles {

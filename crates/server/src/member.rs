@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use quorate_background::{SAMPLE_INTERVAL, Scheduling};
-use quorate_node::{ExitReason, Node, NodeEvent};
+use quorate_node::{ExitReason, Node, NodeEvent, RootUser};
 use quorate_rpc::Mailboxes;
 use quorate_trace::Exporter;
 
@@ -27,6 +27,9 @@ use crate::{bound_urls, discovery, observability, recovery, startup_log, v2_opti
 
 /// Largest `--max-request-bytes`. The log accepts larger entries than that.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
+
+/// Time between two attempts to turn authentication on.
+const ROOT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Event for the thread that has started a member.
 #[derive(Debug)]
@@ -53,6 +56,7 @@ pub(crate) struct RunningMember {
     pub(crate) client_urls: Vec<String>,
     logger: Logger,
     host: Host,
+    root: Option<RootUser>,
     /// The API server until the member is ready, and from then on.
     bound_server: Option<BoundServer>,
     server: Option<RunningServer>,
@@ -78,6 +82,7 @@ impl RunningMember {
     ) -> Result<Self, StartError> {
         let _span = tracing::info_span!("start", name = config.name).entered();
         check_request_limit(&config)?;
+        let root = RootUser::of(&config).map_err(StartError::Setup)?;
         let exporter = observability::start_exporter(&config)?;
         let resources = Resources::detect(&config);
         resources.log();
@@ -131,6 +136,7 @@ impl RunningMember {
             client_urls,
             logger: logger.clone(),
             host,
+            root,
             server: None,
             metrics_server,
             parts,
@@ -155,14 +161,30 @@ impl RunningMember {
             Host::Own => (Some(Scheduling::of_process()), SAMPLE_INTERVAL),
             Host::Other => (None, Duration::MAX),
         };
+        let mut waits_for_root = false;
         loop {
-            match events.recv_timeout(interval) {
+            let event =
+                match events.recv_timeout(if waits_for_root { ROOT_PAUSE } else { interval }) {
+                    Err(RecvTimeoutError::Timeout) if waits_for_root => {
+                        Ok(MainEvent::Node(NodeEvent::Ready))
+                    }
+                    event => event,
+                };
+            match event {
                 Err(RecvTimeoutError::Timeout) => {
                     if let Some(scheduling) = &mut scheduling {
                         interval = self.adapt_to_load(scheduling);
                     }
                 }
                 Ok(MainEvent::Node(NodeEvent::Ready)) => {
+                    waits_for_root = self
+                        .root
+                        .as_ref()
+                        .is_some_and(|root| !self.node.set_up_root(root));
+                    if waits_for_root {
+                        tracing::warn!("cannot turn authentication on yet; clients have to wait");
+                        continue;
+                    }
                     tracing::info!("ready to serve client requests");
                     quorate_node::rejoin::finish(&self.config);
                     let serve =

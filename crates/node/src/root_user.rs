@@ -1,0 +1,99 @@
+//! `--root-password`: turns authentication on before a member serves clients.
+use quorate_auth::{Identity, password};
+use quorate_core::{Handles, Proposal, Request, Submission};
+use quorate_proto::etcdserverpb as pb;
+
+use crate::config::{Config, Password};
+use crate::local_client::LocalClient;
+
+const ROOT: &str = "root";
+
+/// The user `root`, as the flags describe it.
+pub struct RootUser {
+    /// It has the hash in place of the password.
+    add: pb::AuthUserAddRequest,
+    is_required: bool,
+}
+
+impl RootUser {
+    /// Returns the user if the flags name a password.
+    ///
+    /// # Errors
+    /// `--require-auth` lacks a password, or it or a new member gets one that cannot be read or used.
+    pub fn of(config: &Config) -> Result<Option<Self>, String> {
+        let has_data = quorate_core::backend_path(&config.data_dir).exists()
+            || config.data_dir.join("member/snap/db").exists();
+        match Self::read(config) {
+            // etcd starts with such a variable.
+            Err(error) if has_data && !config.platform().requires_auth => {
+                tracing::error!(error, "ignoring the root password");
+                Ok(None)
+            }
+            user => user,
+        }
+    }
+
+    fn read(config: &Config) -> Result<Option<Self>, String> {
+        let is_required = config.platform().requires_auth;
+        let text = match &config.platform().root_password {
+            None if is_required => return Err("--require-auth needs a root password".to_owned()),
+            None => return Ok(None),
+            Some(Password::Text(text)) => text.clone(),
+            Some(Password::File(path)) => std::fs::read_to_string(path)
+                .map_err(|error| format!("--root-password-file {}: {error}", path.display()))?
+                .trim_end_matches(['\r', '\n'])
+                .to_owned(),
+        };
+        if text.is_empty() {
+            return Err("--root-password-file is empty".to_owned());
+        }
+        let mut add = pb::AuthUserAddRequest {
+            name: ROOT.to_owned(),
+            password: text,
+            options: Some(Default::default()),
+            ..Default::default()
+        };
+        let mut salt = [0; password::SALT_BYTES];
+        getrandom::fill(&mut salt).map_err(|error| format!("cannot draw a salt: {error}"))?;
+        password::prepare_user_add(&mut add, config.bcrypt_cost, salt)
+            .map_err(|error| format!("the root password cannot be used: {error}"))?;
+        Ok(Some(Self { add, is_required }))
+    }
+
+    /// Turns authentication on if that is due. Returns false if it has to be tried again before clients are served.
+    pub(crate) async fn set_up(&self, handles: &Handles, client: &LocalClient) -> bool {
+        if handles.auth.is_enabled() {
+            return true;
+        }
+        // etcd ignores the variable. So this cluster may have clients that a password would lock out.
+        if !self.is_required && handles.live.reader().current_revision() > 1 {
+            tracing::error!(
+                "a root password is set, but authentication is off and every client has all rights; set --require-auth to turn it on"
+            );
+            return true;
+        }
+        tracing::warn!(
+            "turning authentication on, because a root password is set; a user root that exists keeps its own"
+        );
+        let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
+        let steps = [
+            Request::AuthUserAdd(self.add.clone()),
+            Request::AuthRoleAdd(pb::AuthRoleAddRequest { name: role.clone() }),
+            Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest { user, role }),
+            Request::AuthEnable(pb::AuthEnableRequest {}),
+        ];
+        // Other members may take the same steps meanwhile, so only the end counts.
+        for request in steps {
+            let propose = |token| {
+                Submission::Propose(Proposal {
+                    token,
+                    request,
+                    raw: None,
+                    identity: Identity::default(),
+                })
+            };
+            client.request(propose).await;
+        }
+        handles.auth.is_enabled()
+    }
+}

@@ -45,6 +45,7 @@ mod member;
 mod memory_lock;
 mod metrics;
 mod observability;
+mod platform_check;
 mod proxies;
 pub mod recovery;
 mod remedy;

@@ -15,15 +15,16 @@ use crate::log::{Level, Logger, Record};
 use crate::member::{Host, MainEvent, RunningMember};
 use crate::remedy::Remedy;
 use crate::sd_notify::{self, StartProgress};
-use crate::{memory_lock, observability, signals, startup_log};
+use crate::{memory_lock, observability, platform_check, signals, startup_log};
 
 /// Runs a member until it is stopped or cannot continue.
 ///
 /// Returns the exit code of the process: 0 after the member's removal, 1 if it did not start or has failed. After a stop by
 /// a signal it ends the process by that signal, or returns 0 if the process has PID 1.
 pub fn run(config: &Config, logger: &Logger) -> ExitCode {
-    let started = quorate_node::inspect_data_dir(&config.data_dir, logger)
-        .map_err(StartError::from)
+    let started = platform_check::check(config)
+        .map_err(StartError::Setup)
+        .and_then(|()| Ok(quorate_node::inspect_data_dir(&config.data_dir, logger)?))
         .and_then(|()| start_on_large_stack(config, logger));
     let code = match started {
         Ok(code) => {

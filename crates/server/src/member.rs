@@ -216,7 +216,7 @@ impl RunningMember {
                 Remedy::of_failure(&self.config, self.node.handles(), failure)
             }
             ExitReason::Removed if self.bound_server.is_some() => {
-                Remedy::of_early_removal(&self.config)
+                Remedy::of_early_removal(&self.config, self.node.handles())
             }
             ExitReason::Removed | ExitReason::Stopped => None,
         }

@@ -3,6 +3,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use quorate_core::Handles;
+use quorate_node::rejoin::RejoinError;
 use quorate_node::repair::{self, Cause, RepairError};
 use quorate_node::{Failure, StartError, is_of_full_disk, rejoin, wait_for_room};
 use quorate_tls::ClientTls;
@@ -18,6 +19,8 @@ const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 pub(crate) enum Remedy {
     Repair(Cause),
     Rejoin,
+    /// The initial cluster has grown by this member.
+    Join,
     WaitForRoom,
 }
 
@@ -26,6 +29,9 @@ impl Remedy {
     pub(crate) fn of_start(config: &Config, error: &StartError, has_run: bool) -> Option<Self> {
         if is_of_full_disk(error) {
             return has_run.then_some(Self::WaitForRoom);
+        }
+        if matches!(error, StartError::Rejoin(RejoinError::NotAdded)) {
+            return Some(Self::Join);
         }
         let is_of_database = matches!(error, StartError::Open(error) if error.is_of_database());
         let repair = Cause::of_start(config, error).map(Self::Repair);
@@ -54,7 +60,10 @@ impl Remedy {
     }
 
     /// Returns the remedy for a member that is told of its removal before it has served. Its files may be those of an earlier id.
-    pub(crate) fn of_early_removal(config: &Config) -> Option<Self> {
+    pub(crate) fn of_early_removal(config: &Config, handles: &Handles) -> Option<Self> {
+        if config.is_wanted() {
+            rejoin::note_removal(config, handles.view.cluster_id(), handles.view.member_id());
+        }
         Self::rejoin_if(config, true, &REMOVED_MESSAGE)
     }
 
@@ -83,6 +92,12 @@ impl Remedy {
                 return cause.is_bearable;
             }
             Self::Rejoin => config.set_lost_data(true),
+            Self::Join => {
+                tracing::info!(
+                    "joining the cluster, because the initial cluster names this member"
+                );
+                config.join_initial_cluster();
+            }
             Self::WaitForRoom => {
                 wait_for_room(config);
                 std::thread::sleep(FULL_DISK_PAUSE.saturating_sub(started.elapsed()));

@@ -61,6 +61,12 @@ impl Applicant {
         urls.iter().any(|url| self.peer_urls.contains(url))
     }
 
+    /// Returns true if its flags would found a cluster, and no list in the replies has it.
+    pub(super) fn is_unlisted_founder(&self, replies: &[Reply]) -> bool {
+        let has_it = |reply: &Reply| matches!(reply, Reply::Members(list) if list.members.iter().any(|m| self.is_at(&m.peer_ur_ls)));
+        self.founder_id.is_some() && !replies.iter().any(has_it)
+    }
+
     /// Returns its request to a voter. `token` is what it shows at its peer URLs.
     #[must_use]
     pub fn request(&self, token: u64, note: Option<&Note>) -> Request {

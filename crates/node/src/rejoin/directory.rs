@@ -26,6 +26,9 @@ pub struct Note {
     pub voters: Vec<Vec<String>>,
     /// True while the old files are moved away. What is left of them must not be opened.
     pub is_replaced: bool,
+    /// True if somebody else has removed the old id, and no data was lost.
+    #[serde(default)]
+    pub(super) was_removed: bool,
 }
 
 fn note_path(data_dir: &Path) -> PathBuf {
@@ -41,6 +44,7 @@ impl Note {
             old_id: old_id.map(|id| id.0),
             voters: voters.iter().map(|voter| voter.peer_urls.clone()).collect(),
             is_replaced: false,
+            was_removed: false,
         }
     }
 

@@ -65,6 +65,9 @@ pub enum RejoinError {
         "its cluster has no member with its peer URLs; compare with `member list`, or empty its directories and use --join"
     )]
     NotListed,
+    /// It is new, and may add itself to the cluster, because its initial cluster names all voters.
+    #[error("its cluster has to add it first")]
+    NotAdded,
     /// The limit of a day is reached.
     #[error(
         "it has lost its log too often within a day; check its disk, and remove member/{}",
@@ -99,6 +102,15 @@ pub fn is_loss_at_start(config: &Config, error: &StartError) -> bool {
 #[must_use]
 pub fn is_loss(failure: &Failure) -> bool {
     matches!(failure, Failure::Member(FailureKind::DataLost, _))
+}
+
+/// Lets the rejoin of a member that its cluster has removed succeed, as if it had asked for that removal itself.
+pub fn note_removal(config: &Config, cluster_id: ClusterId, id: MemberId) {
+    let mut note = Note::new(cluster_id, Some(id), &[]);
+    note.was_removed = true;
+    if let Err(error) = note.write(&RealDisk, &config.data_dir) {
+        tracing::warn!(%error, "cannot note the removal of this member");
+    }
 }
 
 /// Removes the note of a member that has its place in the cluster.
@@ -226,7 +238,14 @@ impl Rejoin<'_> {
                 Step::StartAsUsual => Round::Done(None),
                 Step::GiveUp => return Err(RejoinError::NoPeers),
                 Step::Wait(reason) => Round::Wait(reason.to_owned()),
-                Step::Ask(voters) => self.ask(&voters).await?,
+                Step::Ask(voters) => match self.ask(&voters).await {
+                    // The usual start would found a second cluster.
+                    Err(RejoinError::Unsupported) if self.applicant.is_unlisted_founder(&replies) => Round::Wait(
+                        "an initial member runs in a cluster that does not list this one, and has no voter with Quorate".to_owned(),
+                    ),
+                    Err(RejoinError::NotListed) if self.may_add_itself(&voters) => return Err(RejoinError::NotAdded),
+                    round => round?,
+                },
             };
             match round {
                 Round::Done(start) => return Ok(start),
@@ -241,6 +260,12 @@ impl Rejoin<'_> {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    fn may_add_itself(&self, voters: &[Voter]) -> bool {
+        let is_named = |voter: &Voter| self.known_urls.contains(&voter.peer_urls);
+        let is_new = !self.applicant.has_run && self.config.healing().join.is_empty();
+        is_new && self.config.is_wanted() && voters.iter().all(is_named)
     }
 
     async fn read_lists(&self) -> Vec<Reply> {
@@ -338,8 +363,14 @@ impl Rejoin<'_> {
         };
         let (config, disk): (_, Arc<dyn Disk>) = (self.config, Arc::new(RealDisk));
         let options = bootstrap_options(config, &Resources::detect(config).budgets, Start::Restart);
-        let old_id = note.old_id;
+        let (old_id, was_removed) = (note.old_id, note.was_removed);
         set_aside(&disk, &options, note)?;
+        if was_removed {
+            tracing::info!(
+                "joining the cluster under a new id, because the initial cluster names this member"
+            );
+            return Ok(start);
+        }
         let mut history: History = notes::read(&config.data_dir, notes::REPAIRS);
         history.add_rejoin(old_id, unix_time_ms());
         // Without the note, the limit only comes later.

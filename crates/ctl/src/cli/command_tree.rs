@@ -63,6 +63,7 @@ pub(crate) enum Action {
     Rollback,
     Doctor,
     Scrub,
+    MemberPrune,
     MemberReplace,
     SnapshotRestore,
     SnapshotSave,
@@ -105,8 +106,9 @@ pub(crate) struct Command {
 }
 
 /// Commands without an abbreviation, so that those of etcdctl's commands stay unambiguous.
-const UNABBREVIATED: [Action; 4] = [
+const UNABBREVIATED: [Action; 5] = [
     Action::Doctor,
+    Action::MemberPrune,
     Action::MemberReplace,
     Action::Rollback,
     Action::Scrub,

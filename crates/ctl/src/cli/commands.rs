@@ -562,6 +562,7 @@ const MEMBER: &[Command] = &[
         &[],
         Action::MemberPromote,
     ),
+    super::healing::MEMBER_PRUNE,
     subcommand(
         "remove <memberID>",
         "Removes a member",

@@ -1,4 +1,4 @@
-//! The commands `doctor`, `scrub` and `member replace`, which etcdctl does not have.
+//! The commands `doctor`, `scrub`, `member prune` and `member replace`, which etcdctl does not have.
 
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, PEER_URLS, subcommand, top_level_command};
@@ -21,6 +21,19 @@ pub(super) const SCRUB: Command = top_level_command(
         "scrub all members, not only the given endpoints",
     )],
     Action::Scrub,
+);
+
+pub(super) const MEMBER_PRUNE: Command = subcommand(
+    "prune [options]",
+    "Removes the members at these peer URLs, if there are any; can be repeated",
+    &[
+        Flag::int(
+            "max-voters",
+            "remove nobody, and fail, if more voters would remain",
+        ),
+        Flag::text("peer-urls", "comma separated peer URLs of the members"),
+    ],
+    Action::MemberPrune,
 );
 
 pub(super) const MEMBER_REPLACE: Command = subcommand(

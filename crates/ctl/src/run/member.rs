@@ -1,4 +1,4 @@
-//! Commands `member list`, `add`, `remove`, `update`, `promote`, and `downgrade`.
+//! Commands `member list`, `add`, `remove`, `prune`, `update`, `promote`, and `downgrade`.
 
 use prost::Message;
 use quorate_client::RetryPolicy;
@@ -162,7 +162,33 @@ where
 
 pub(super) async fn remove(invocation: Invocation) -> Outcome {
     let id = member_id(&invocation)?;
+    remove_id(&invocation.connect().await?, id).await
+}
+
+/// Removes each member that has one of the given peer URLs.
+pub(super) async fn prune(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
+        return Err(Failure::bad_args("too many arguments, use --peer-urls"));
+    }
+    let urls = peer_urls(&invocation)?;
     let s = invocation.connect().await?;
+    let members = member_list(&s, true).await?.members.into_iter();
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        members.partition(|member| member.peer_ur_ls.iter().any(|url| urls.contains(url)));
+    let voters = staying.iter().filter(|member| !member.is_learner).count() as u64;
+    let voters_max = s.flags.int("max-voters").unsigned_abs();
+    if (1..voters).contains(&voters_max) {
+        return Err(Failure::error(format!(
+            "{voters} voters would remain, more than {voters_max}; compare the URLs with `member list`"
+        )));
+    }
+    for member in leaving {
+        remove_id(&s, member.id).await?;
+    }
+    Ok(())
+}
+
+async fn remove_id(s: &Connected, id: u64) -> Outcome {
     let request = MemberRemoveRequest { id };
     let answer: MemberRemoveResponse = s
         .call(
@@ -177,7 +203,7 @@ pub(super) async fn remove(invocation: Invocation) -> Outcome {
         "Member {id:16x} removed from cluster {:16x}\n",
         cluster_id(header)
     );
-    print_member_change(&s, header, &answer, line)
+    print_member_change(s, header, &answer, line)
 }
 
 pub(super) async fn update(invocation: Invocation) -> Outcome {

@@ -265,6 +265,7 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::Console => insight::console(s).await,
         Action::Doctor => doctor::doctor(s).await,
         Action::Scrub => scrub::scrub(s).await,
+        Action::MemberPrune => member::prune(s).await,
         Action::MemberReplace => replace::replace(s).await,
         Action::Rollback => rollback::rollback(s).await,
         Action::BackupDelete

@@ -48,6 +48,7 @@ mod database;
 mod defragment;
 mod directories;
 mod error;
+mod export_log;
 mod from_etcd;
 #[doc(hidden)]
 pub mod fuzz;
@@ -76,6 +77,8 @@ pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
 pub use defragment::defragment_etcd;
 pub use directories::{Directories, Format};
 pub use error::Error;
+#[doc(hidden)]
+pub use export_log::export_log;
 pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over, take_over_if};
 pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};

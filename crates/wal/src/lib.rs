@@ -124,6 +124,8 @@ pub use quorate_disk;
 pub use error::{Corruption, Error};
 pub use options::Options;
 #[doc(hidden)]
+#[doc(hidden)]
+pub use reader::StoredRecord;
 pub use reader::{LastCommitted, LogReader};
 pub use renamed::*;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};

@@ -21,7 +21,10 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+mod records;
 mod segment_file;
+
+pub use records::StoredRecord;
 
 /// Index and term of an entry that is committed, and that the writer has made durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,6 +22,7 @@ pub(crate) enum Action {
     Compaction,
     Completion,
     DataDropEtcd,
+    DataExportLog,
     DataInspect,
     DataSalvage,
     DataToEtcd,

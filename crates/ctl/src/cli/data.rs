@@ -22,6 +22,15 @@ pub(super) const DATA: Command = command_group(
             Action::DataDropEtcd,
         ),
         subcommand(
+            "export-log <data-dir>",
+            "Copies the log in the format of etcd, for tools that read it",
+            &[
+                Flag::text("to", "the directory that gets member/wal"),
+                WAL_DIR,
+            ],
+            Action::DataExportLog,
+        ),
+        subcommand(
             "inspect <data-dir>",
             "Describes a data directory of etcd or Quorate, its damage, and the action of a start",
             FLAGS,

@@ -1,4 +1,4 @@
-//! Commands `data inspect`, `data salvage`, `data to-etcd` and `data drop-etcd`, which work on the data directory of a member.
+//! The commands of `data`, which work on the data directory of a member.
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -130,6 +130,19 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
         );
     }
     print(text.as_bytes());
+    Ok(())
+}
+
+/// Runs `data export-log`: copies the log of a member in etcd's format.
+pub(super) fn export_log(invocation: &Invocation) -> Outcome {
+    let (_, dirs) = directories(invocation)?;
+    let target = invocation.flags.bytes("to");
+    if target.is_empty() {
+        return Err(Failure::bad_args("--to is required"));
+    }
+    let target = Path::new(OsStr::from_bytes(&target));
+    let entries = quorate_etcd_data::export_log(&disk(), &dirs, target).map_err(failure)?;
+    print(format!("Exported {entries} entries to {}\n", target.display()).as_bytes());
     Ok(())
 }
 

@@ -145,6 +145,7 @@ fn usage_failure(program: &str, text: &str) -> Failure {
 fn run_action(action: Action, invocation: Invocation) -> Outcome {
     match action {
         Action::DataDropEtcd => data::drop_etcd(&invocation),
+        Action::DataExportLog => data::export_log(&invocation),
         Action::DataInspect => data::inspect(&invocation),
         Action::DataSalvage => data::salvage(&invocation),
         Action::DataToEtcd => data::to_etcd(&invocation),
@@ -275,6 +276,7 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         | Action::BackupVerify => backup::run(s, action).await,
         Action::Completion
         | Action::DataDropEtcd
+        | Action::DataExportLog
         | Action::DataInspect
         | Action::DataSalvage
         | Action::DataToEtcd

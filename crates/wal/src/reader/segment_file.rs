@@ -86,6 +86,10 @@ impl SegmentFile {
         })
     }
 
+    pub(super) fn identity(&self) -> crate::Identity {
+        self.header.identity
+    }
+
     pub(super) fn path(&self) -> &Path {
         &self.path
     }

@@ -27,6 +27,7 @@ mod overload;
 mod pauses;
 mod peer_metrics;
 mod permissions;
+mod platforms;
 mod process;
 mod profiles;
 mod proxy;

@@ -1,0 +1,149 @@
+//! Tests of what platforms and charts need from the server: a root password, a cluster that follows its list, and its log.
+
+use std::fs;
+
+use quorate_integration_tests::{Binary, ServerSetup};
+
+use crate::healing::{assert_has, ctl, wait_for};
+use crate::machine::share_machine;
+
+fn setup() -> ServerSetup {
+    ServerSetup::new(&Binary::quorate().unwrap()).unwrap()
+}
+
+fn with_password(setup: &ServerSetup, password: &str) -> ServerSetup {
+    let variable = ("ETCD_ROOT_PASSWORD".to_owned(), password.to_owned());
+    setup.with_same_data().unwrap().with_variables(&[variable])
+}
+
+#[test]
+fn root_password_closes_a_new_cluster_and_is_not_changed_later() {
+    let base = setup();
+    for password in ["first-secret", "second-secret"] {
+        let setup = with_password(&base, password);
+        let _server = setup.start().unwrap();
+        assert_has(&ctl(&setup.endpoint(), "get k"), &["user name is empty"]);
+        assert_has(
+            &ctl(&setup.endpoint(), "--user=root:first-secret put k v"),
+            &["exit 0"],
+        );
+        assert!(!setup.log().contains(password));
+    }
+}
+
+#[test]
+fn root_password_closes_a_cluster_with_writes_only_on_request() {
+    let base = setup();
+    let server = base.start().unwrap();
+    assert_has(&ctl(&base.endpoint(), "put k kept"), &["exit 0"]);
+    drop(server);
+    let open = with_password(&base, "secret");
+    let server = open.start().unwrap();
+    assert_has(&ctl(&open.endpoint(), "get k"), &["kept"]);
+    wait_for("authentication is off", || open.log());
+    drop(server);
+
+    let dir = tempfile::tempdir().unwrap();
+    let file = format!("--root-password-file={}/password", dir.path().display());
+    let closed = base
+        .with_same_data()
+        .unwrap()
+        .with_args(&["--require-auth", &file]);
+    assert_has(
+        &closed.start_refused().unwrap().1,
+        &["--root-password-file"],
+    );
+    fs::write(dir.path().join("password"), "secret\r\n").unwrap();
+    let _server = closed.start().unwrap();
+    assert_has(&ctl(&closed.endpoint(), "get k"), &["user name is empty"]);
+    assert_has(
+        &ctl(&closed.endpoint(), "--user=root:secret get k"),
+        &["kept"],
+    );
+}
+
+#[test]
+fn directory_of_rke2_needs_its_flag_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let setup = || setup().with_data_dir(&dir.path().join("rke2/server/db/etcd"));
+    assert_has(&setup().start_refused().unwrap().1, &["--allow-rke2"]);
+    drop(setup().with_args(&["--allow-rke2"]).start().unwrap());
+    setup().start().unwrap();
+}
+
+#[test]
+fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal() {
+    let _turn = share_machine();
+    let (first, second) = (setup(), setup());
+    let [first_url, second_url] =
+        [&first, &second].map(|one| format!("http://{}", one.peer_endpoint()));
+    let flags = [
+        "--rejoin",
+        "--follow-initial-cluster",
+        "--election-timeout=500",
+    ];
+    let alone = format!("--initial-cluster=a={first_url}");
+    let first = first.with_args(&[&flags[..], &["--name=a", &alone]].concat());
+    let _first = first.start().unwrap();
+    let (both, mut ids) = (format!("{alone},b={second_url}"), Vec::new());
+    let second = second.with_args(&[&flags[..], &["--name=b", &both]].concat());
+    for _ in 0..2 {
+        let mut server = second.spawn().unwrap();
+        wait_for("2 of 2 voters", || ctl(&first.endpoint(), "doctor"));
+        let prune = format!("member prune --peer-urls=http://127.0.0.1:1,{second_url}");
+        let mistyped = "member prune --peer-urls=http://127.0.0.1:1 --max-voters=1";
+        assert_has(
+            &ctl(&first.endpoint(), mistyped),
+            &["2 voters would remain", "exit 1"],
+        );
+        ids.push(ctl(&first.endpoint(), "member list"));
+        wait_for("exit 0", || ctl(&first.endpoint(), &prune));
+        wait_for("Some", || format!("{:?}", server.poll().unwrap()));
+        assert!(!ctl(&first.endpoint(), "member list").contains(&second_url));
+        assert_has(&ctl(&first.endpoint(), &prune), &["exit 0"]);
+    }
+    assert_ne!(ids[0], ids[1]);
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn initial_member_founds_no_second_cluster_while_etcd_runs_without_it() {
+    let (etcd, second) = (ServerSetup::new(&Binary::etcd().unwrap()).unwrap(), setup());
+    let _etcd = etcd.start().unwrap();
+    let both = format!(
+        "--initial-cluster=a=http://{},b=http://{}",
+        etcd.peer_endpoint(),
+        second.peer_endpoint()
+    );
+    let second = second.with_args(&["--rejoin", "--name=b", &both]);
+    let _second = second.spawn().unwrap();
+    wait_for("does not list this one", || second.log());
+    assert!(!second.data_dir().join("member/wal").exists());
+}
+
+#[test]
+fn exported_log_of_a_running_member_has_the_entries_before_its_snapshots() {
+    let setup = setup().with_args(&["--snapshot-count=1"]);
+    let _server = setup.start().unwrap();
+    for line in ["put k FIRST", "put k SECOND"] {
+        assert_has(&ctl(&setup.endpoint(), line), &["exit 0"]);
+    }
+    wait_for("saved snapshot", || setup.log());
+    let dir = tempfile::tempdir().unwrap();
+    let export = format!(
+        "data export-log {} --to {}",
+        setup.data_dir().display(),
+        dir.path().display()
+    );
+    assert_has(&ctl(&setup.endpoint(), &export), &["Exported", "exit 0"]);
+    let segment = fs::read(
+        dir.path()
+            .join("member/wal/0000000000000000-0000000000000000.wal"),
+    )
+    .unwrap();
+    assert_has(&String::from_utf8_lossy(&segment), &["FIRST", "SECOND"]);
+    assert_has(
+        &ctl(&setup.endpoint(), &export),
+        &["has a log already", "exit 1"],
+    );
+}

@@ -21,6 +21,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    quorate_dns::use_builtin_lookups();
     let mut args: Vec<Vec<u8>> = std::env::args_os().map(OsString::into_vec).collect();
     let program = if args.is_empty() {
         Vec::new()

@@ -18,7 +18,10 @@ mod mock;
 mod resolv_conf;
 mod resolver;
 mod srv;
+mod static_libc;
 
 pub use mock::MockServer;
 pub use resolver::{Resolver, lookup_addr};
 pub use srv::Srv;
+#[doc(hidden)]
+pub use static_libc::use_builtin_lookups;

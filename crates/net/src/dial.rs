@@ -43,7 +43,12 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
         ]);
     }
     let host = if host.is_empty() { "localhost" } else { host };
-    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+    match tokio::net::lookup_host((host, port)).await {
+        Ok(found) => Ok(found.collect()),
+        // An empty root has no hosts file. This is the address on which a member listens for that name.
+        Err(_) if host == "localhost" => Ok(vec![(std::net::Ipv4Addr::LOCALHOST, port).into()]),
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns the index of the interface with this name or number, or 0 if there is none. The resolver of the system takes a name

@@ -18,6 +18,7 @@ fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
     allocator::disable_huge_pages();
     allocator::configure(u64::MAX);
+    quorate_dns::use_builtin_lookups();
     let args = std::env::args_os().skip(1);
     let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
     if let Some(code) = quorate_server::run_proxy(&args, abort_on_panic) {

@@ -28,6 +28,7 @@ if [ $$ != 1 ]; then
 fi
 
 dist=$(realpath "$1") base=$(realpath "$2") etcd_deb=${3:-}
+processor=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
 readonly SECONDS_MAX=120
 ip link set lo up
 
@@ -61,7 +62,7 @@ new_debian() {
     rm -f "$root/etc/hosts" "$root/etc/resolv.conf"
     echo "127.0.0.1 localhost" >"$root/etc/hosts"
     mount_kernel_files
-    cp "$dist"/quorate_*.deb "$root/quorate.deb"
+    cp "$dist"/quorate_*_"$processor".deb "$root/quorate.deb"
 }
 
 # Starts a service with the user, variables and command of its installed unit and drop-ins, and waits for its READY=1.
@@ -106,7 +107,7 @@ expect_value() { expect "value" "$1" "$(ctl get greeting --print-value-only)"; }
 check_tar() {
     step "tar archive: install, serve with the sample configuration, man pages, completion"
     new_debian tar
-    tar -xf "$dist"/quorate-*-linux-*.tar.gz -C "$root/usr/local" --strip-components 1 --keep-directory-symlink --no-overwrite-dir
+    tar -xf "$dist"/quorate-*-linux-"$processor".tar.gz -C "$root/usr/local" --strip-components 1 --keep-directory-symlink --no-overwrite-dir
     inside systemd-sysusers >/dev/null 2>&1
     echo ETCD_CONFIG_FILE=/usr/local/share/doc/quorate/examples/quorate.yml >"$root/etc/default/quorate"
     start_unit quorate
@@ -184,7 +185,7 @@ check_change_from_etcd() {
 
 check_image() {
     step "image: read with skopeo, unpack with umoci, serve, health check"
-    local archive=("$dist"/quorate-*.oci.tar) config user folder command health
+    local archive=("$dist"/quorate-*-linux-"$processor".oci.tar) config user folder command health
     skopeo --insecure-policy copy --quiet "oci-archive:$archive" "oci:$work/layout:image"
     skopeo --insecure-policy copy --quiet "docker-archive:$archive" "dir:$work/docker"
     umoci unpack --image "$work/layout:image" "$work/bundle"

@@ -7,11 +7,14 @@
 
 mod ci;
 mod dependencies;
+mod evidence;
 mod fuzz;
 mod layers;
 mod mutants;
 mod optional;
 mod pgo;
+mod processor;
+mod record;
 mod reference;
 mod sim;
 mod tidy;
@@ -60,8 +63,13 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "dist",
-        usage: "dist [--binaries DIR] [--out DIR] | check --base DIR [--etcd-deb FILE]   tar archive, Debian package and image",
+        usage: "dist [--binaries DIR] [--cross-binaries DIR] [--out DIR] | check [--base DIR] [--etcd-deb FILE] [--tools DIR] [--only NAME]   archives, Debian packages, images and chart",
         run: dist,
+    },
+    Command {
+        name: "record",
+        usage: "record KIND COMMAND..   run a check, and note its result for the page of evidence that `dist` writes",
+        run: record::run,
     },
     Command {
         name: "crash",

@@ -5,14 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::Outcome;
+use crate::processor::Processor;
 use crate::workspace::{cargo, root, run_command};
 
-/// Target of this machine.
-const HOST: &str = if cfg!(target_arch = "aarch64") {
-    "aarch64-unknown-linux-gnu"
-} else {
-    "x86_64-unknown-linux-gnu"
-};
 /// Leaves out profiles of values, which only an orderly exit would write.
 const NO_VALUES: &str = "-Cllvm-args=-disable-vp";
 /// Benchmarks that need no etcd, with arguments that keep them short.
@@ -31,18 +26,19 @@ pub(crate) fn run(args: &[String]) -> Outcome {
         return Err("usage: pgo PATH/llvm-profdata".into());
     };
     run_command(Command::new(profdata).args(["merge", "--version"]))?;
+    let [host, _] = Processor::both()?;
     let target = root().join("target/pgo");
     let (counts, merged, programs) = (
         target.join("counts"),
         target.join("merged.profdata"),
-        target.join(HOST).join("lto"),
+        target.join(host.target()).join("lto"),
     );
     // With relocated counters, the file of counts is current even if the server is killed.
     let counting = [
         "-Cprofile-generate",
         "-Cllvm-args=-runtime-counter-relocation",
     ];
-    build(&target, &counting, &["--bin=quorate"])?;
+    build(host, &target, &counting, &["--bin=quorate"])?;
     if counts.exists() {
         fs::remove_dir_all(&counts)?;
     }
@@ -69,6 +65,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
         counts.as_ref(),
     ]))?;
     build(
+        host,
         &target,
         &[&format!("-Cprofile-use={}", merged.display())],
         &[],
@@ -77,20 +74,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     Ok(())
 }
 
-fn build(target: &Path, flags: &[&str], args: &[&str]) -> Outcome {
-    let mut command = cargo();
-    command.env(
-        "CARGO_ENCODED_RUSTFLAGS",
-        [flags, &[NO_VALUES]].concat().join("\x1f"),
-    );
-    // With a named target, build scripts and macros do not get the flags.
-    command.args([
-        "build",
-        "--profile=lto",
-        "--locked",
-        "--target",
-        HOST,
-        "--target-dir",
-    ]);
-    run_command(command.arg(target).args(args))
+fn build(host: Processor, target: &Path, flags: &[&str], args: &[&str]) -> Outcome {
+    let mut command = host.build(&[flags, &[NO_VALUES]].concat());
+    run_command(command.arg("--target-dir").arg(target).args(args))
 }

@@ -202,7 +202,7 @@ fn library_component(library: &Library) -> Result<Json> {
     let mut component = json!({
         "type": "file",
         "name": library.path,
-        "description": "Only in the image",
+        "description": if library.is_shared() { "Only in the image" } else { "Linked into the programs" },
         "hashes": [{ "alg": "SHA-256", "content": checksum }],
     });
     if let Some(package) = &library.package {

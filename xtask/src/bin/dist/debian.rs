@@ -84,7 +84,7 @@ fn control_files(release: &Release, data: &Tree) -> Result<Tree> {
         .replace("@MAINTAINER@", &maintainer())
         .replace("@ARCHITECTURE@", release.architecture)
         .replace("@SIZE@", &size_kib.to_string())
-        .replace("@LIBRARIES@", &library_packages(release)?);
+        .replace("@LIBRARIES@, ", &library_packages(release)?);
     let mut tree = Tree::default();
     tree.add_file("./control", control);
     tree.add_file("./conffiles", format!("{CONFFILE}\n"));
@@ -96,13 +96,16 @@ fn control_files(release: &Release, data: &Tree) -> Result<Tree> {
     Ok(tree)
 }
 
-/// Returns the packages with the libraries of the programs, for the field `Depends`.
+/// Returns the packages with the libraries of the programs, each followed by a comma, for the field `Depends`.
 fn library_packages(release: &Release) -> Result<String> {
-    let mut packages = format!("libc6 (>= {})", release.glibc_version);
+    let Some(version) = &release.glibc_version else {
+        return Ok(String::new());
+    };
+    let mut packages = format!("libc6 (>= {version}), ");
     for library in &release.libraries {
         let name = library.path.rsplit('/').next().unwrap_or_default();
         if name == "libgcc_s.so.1" {
-            packages += ", libgcc-s1";
+            packages += "libgcc-s1, ";
         } else if !GLIBC_NAMES.iter().any(|start| name.starts_with(start)) {
             return Err(format!("the Debian package with {name} is not known").into());
         }

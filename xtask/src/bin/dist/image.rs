@@ -1,13 +1,15 @@
-//! The container image: one layer with the programs and their libraries.
+//! The two container images: `quorate`, and the one that is laid out as etcd's.
 //!
-//! Source: OCI Image Format Specification 1.1, `image-layout.md`, `manifest.md`, `config.md`.
+//! Neither has an entry point, so a command line begins with the program. No `ETCD_*` variable is set, since the server refuses a
+//! setting that is both a variable and a flag.
 
 use serde_json::{Value as Json, json};
 
+use crate::Result;
 use crate::archive::Tree;
 use crate::layout::{ETCD_NAMES, add_notices, source_file};
-use crate::release::{Release, VERSION};
-use crate::{Result, tools};
+use crate::oci::Layout;
+use crate::release::{ETCD_VERSION, Release, VERSION};
 
 /// Id of the user and of the group. Distroless images use the same.
 const USER_ID: u32 = 65532;
@@ -17,39 +19,41 @@ const VOLUME: &str = "/var/lib/quorate";
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
-/// Returns an image layout as a tar archive. It also has the `manifest.json` that `docker load` needs.
+/// File with the public authorities.
+const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+
+/// Returns the image `quorate`.
 pub(crate) fn archive(release: &Release) -> Result<Vec<u8>> {
-    let mut tree = Tree::default();
-    let files = root_files(release)?.to_tar(release.seconds)?;
-    let config = config(release, &tools::checksum("sha256sum", &files)?)?.to_string();
-    let (layer, layer_path) = add_blob(&mut tree, "layer.v1.tar+gzip", tools::gzip(&files)?)?;
-    let (config, config_path) = add_blob(&mut tree, "config.v1+json", config.into())?;
-    let manifest = json!({
-        "schemaVersion": 2,
-        "mediaType": media_type("manifest.v1+json"),
-        "config": config,
-        "layers": [layer],
-    });
-    let (mut manifest, _) = add_blob(&mut tree, "manifest.v1+json", manifest.to_string().into())?;
-    let name = format!("localhost/quorate:{VERSION}");
-    manifest["platform"] = json!({ "architecture": release.architecture, "os": "linux" });
-    manifest["annotations"] = json!({
-        "io.containerd.image.name": name,
-        "org.opencontainers.image.ref.name": VERSION,
-    });
-    let index = json!({
-        "schemaVersion": 2,
-        "mediaType": media_type("index.v1+json"),
-        "manifests": [manifest],
-    });
-    let docker = json!([{ "Config": config_path, "RepoTags": [name], "Layers": [layer_path] }]);
-    tree.add_file("oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#);
-    tree.add_file("index.json", index.to_string());
-    tree.add_file("manifest.json", docker.to_string());
-    tree.to_tar(release.seconds)
+    let mut files = common_files(release)?;
+    // A new volume gets the owner of the folder that it covers. Any user can see that the usual folder of etcd is empty.
+    files.add_folder(&VOLUME[1..], 0o700, USER_ID);
+    files.add_folder("var/lib/etcd", 0o755, USER_ID);
+    let mut layout = Layout::default();
+    layout.add(release, &files, &config())?;
+    layout.archive("localhost/quorate", &[VERSION.to_owned()], release.seconds)
 }
 
-fn root_files(release: &Release) -> Result<Tree> {
+/// Returns the image that is laid out as etcd's, for all processors. `authorities` are certificates in PEM.
+pub(crate) fn etcd_archive(releases: &[Release], authorities: &[u8]) -> Result<Vec<u8>> {
+    let (mut layout, mut seconds) = (Layout::default(), 0);
+    for release in releases {
+        let mut files = common_files(release)?;
+        files.add_folder("var/etcd", 0o755, 0);
+        files.add_folder("var/lib/etcd", 0o755, 0);
+        files.add_file(&AUTHORITIES[1..], authorities);
+        layout.add(release, &files, &etcd_config())?;
+        seconds = release.seconds;
+    }
+    layout.archive("localhost/quorate/etcd", &etcd_tags(), seconds)
+}
+
+/// Returns the tags in the styles of etcd and of kubeadm.
+pub(crate) fn etcd_tags() -> [String; 2] {
+    ["v", ""].map(|prefix| format!("{prefix}{ETCD_VERSION}-quorate.{VERSION}"))
+}
+
+/// Returns the files that both images have.
+fn common_files(release: &Release) -> Result<Tree> {
     let mut tree = Tree::default();
     tree.add_program("usr/local/bin/quorate", &release.server[..]);
     tree.add_program("usr/local/bin/quoratectl", &release.ctl[..]);
@@ -57,7 +61,9 @@ fn root_files(release: &Release) -> Result<Tree> {
         tree.add_link(&format!("usr/local/bin/{name}"), program);
     }
     for library in &release.libraries {
-        tree.add_program(library.path.trim_start_matches('/'), &library.bytes[..]);
+        if library.is_shared() {
+            tree.add_program(library.path.trim_start_matches('/'), &library.bytes[..]);
+        }
         if let Some(package) = &library.package
             && let Some(copyright) = &package.copyright
         {
@@ -78,58 +84,45 @@ fn root_files(release: &Release) -> Result<Tree> {
     tree.add_folder("dev", 0o755, 0);
     tree.add_folder("proc", 0o555, 0);
     tree.add_folder("tmp", 0o1777, 0);
-    // A new volume gets the owner of the folder that it covers. The second one is the usual folder of etcd.
-    tree.add_folder(&VOLUME[1..], 0o700, USER_ID);
-    tree.add_folder("var/lib/etcd", 0o700, USER_ID);
     Ok(tree)
 }
 
-/// Returns the configuration. As in etcd's image, there is no entry point, so a command line begins with the program.
-/// No `ETCD_*` variable is set, since the server refuses a setting that is both a variable and a flag.
-fn config(release: &Release, layer_checksum: &str) -> Result<Json> {
-    let created = tools::date(release.seconds, "%FT%TZ")?;
-    Ok(json!({
-        "created": created,
-        "architecture": release.architecture,
-        "os": "linux",
-        "config": {
-            "User": format!("{USER_ID}:{USER_ID}"),
-            "Env": ["PATH=/usr/local/bin"],
-            "Cmd": ["/usr/local/bin/quorate"],
-            "WorkingDir": VOLUME,
-            "Volumes": { VOLUME: {} },
-            "ExposedPorts": { "2379/tcp": {}, "2380/tcp": {} },
-            "StopSignal": "SIGTERM",
-            "Healthcheck": {
-                "Test": ["CMD", "/usr/local/bin/quoratectl", "endpoint", "health"],
-                "Interval": 10 * NANOSECONDS_PER_SECOND,
-                "Timeout": 10 * NANOSECONDS_PER_SECOND,
-                "StartPeriod": 60 * NANOSECONDS_PER_SECOND,
-                "Retries": 3,
-            },
-            "Labels": {
-                "org.opencontainers.image.title": "Quorate",
-                "org.opencontainers.image.version": VERSION,
-            },
+fn config() -> Json {
+    json!({
+        "User": format!("{USER_ID}:{USER_ID}"),
+        "Env": ["PATH=/usr/local/bin"],
+        "Cmd": ["/usr/local/bin/quorate"],
+        "WorkingDir": VOLUME,
+        "Volumes": { VOLUME: {} },
+        "ExposedPorts": { "2379/tcp": {}, "2380/tcp": {} },
+        "StopSignal": "SIGTERM",
+        "Healthcheck": {
+            "Test": ["CMD", "/usr/local/bin/quoratectl", "endpoint", "health"],
+            "Interval": 10 * NANOSECONDS_PER_SECOND,
+            "Timeout": 10 * NANOSECONDS_PER_SECOND,
+            "StartPeriod": 60 * NANOSECONDS_PER_SECOND,
+            "Retries": 3,
         },
-        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{layer_checksum}")] },
-        "history": [{ "created": created, "created_by": "cargo xtask dist" }],
-    }))
+        "Labels": {
+            "org.opencontainers.image.title": "Quorate",
+            "org.opencontainers.image.version": VERSION,
+        },
+    })
 }
 
-/// Adds a blob, and returns its descriptor and its path.
-fn add_blob(tree: &mut Tree, kind: &str, bytes: Vec<u8>) -> Result<(Json, String)> {
-    let checksum = tools::checksum("sha256sum", &bytes)?;
-    let descriptor = json!({
-        "mediaType": media_type(kind),
-        "digest": format!("sha256:{checksum}"),
-        "size": bytes.len(),
-    });
-    let path = format!("blobs/sha256/{checksum}");
-    tree.add_file(&path, bytes);
-    Ok((descriptor, path))
-}
-
-fn media_type(kind: &str) -> String {
-    format!("application/vnd.oci.image.{kind}")
+/// Source: etcd v3.7.1 `Dockerfile`.
+fn etcd_config() -> Json {
+    json!({
+        "Env": [
+            "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+            format!("SSL_CERT_FILE={AUTHORITIES}"),
+        ],
+        "Cmd": ["/usr/local/bin/etcd"],
+        "WorkingDir": "/var/lib/etcd/",
+        "ExposedPorts": { "2379/tcp": {}, "2380/tcp": {} },
+        "Labels": {
+            "org.opencontainers.image.title": "Quorate",
+            "org.opencontainers.image.version": VERSION,
+        },
+    })
 }

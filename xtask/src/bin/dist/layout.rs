@@ -16,11 +16,12 @@ pub(crate) const ETCD_NAMES: [(&str, &str); 3] = [
 
 /// Files of the repository, with their paths below the prefix.
 #[rustfmt::skip]
-const COPIED: [(&str, &str); 12] = [
+const COPIED: [(&str, &str); 13] = [
     ("packaging/quorate.service", "lib/systemd/system/quorate.service"),
     ("packaging/quorate.sysusers", "lib/sysusers.d/quorate.conf"),
     ("packaging/etcd-override.conf", "share/quorate/etcd-override.conf"),
     ("packaging/alerts.yml", "share/doc/quorate/examples/alerts.yml"),
+    ("packaging/compose.yaml", "share/doc/quorate/examples/compose.yaml"),
     ("packaging/grafana.json", "share/doc/quorate/examples/grafana.json"),
     ("packaging/quorate.default", "share/doc/quorate/examples/quorate.default"),
     ("packaging/quorate.yml", "share/doc/quorate/examples/quorate.yml"),

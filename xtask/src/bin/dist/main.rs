@@ -1,4 +1,4 @@
-//! Makes the files of a release: tar archive, Debian package, OCI image, bill of materials and checksums.
+//! Makes the files of a release: tar archives, Debian packages, OCI images, chart, bills of materials, evidence and checksums.
 //!
 //! The same programs and the same `SOURCE_DATE_EPOCH` give the same bytes. Nothing is downloaded.
 #![expect(
@@ -8,11 +8,18 @@
 )]
 
 mod archive;
+mod chart;
 mod components;
 mod debian;
+#[path = "../../evidence.rs"]
+mod evidence;
+mod evidence_page;
 mod image;
 mod layout;
 mod manual;
+mod oci;
+#[path = "../../processor.rs"]
+mod processor;
 mod programs;
 mod release;
 mod tools;
@@ -23,15 +30,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use release::Release;
-use workspace::{cargo, root, run_command};
+use processor::Processor;
+use release::{Release, VERSION};
+use workspace::{root, run_command};
 
 /// Result with an error that is a text for the terminal.
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Outcome = Result<()>;
 
-const USAGE: &str = "usage: cargo xtask dist [--binaries DIR] [--out DIR]
-       cargo xtask dist check --base DIR [--etcd-deb FILE] [--out DIR]";
+const USAGE: &str = "usage: cargo xtask dist [--binaries DIR] [--cross-binaries DIR] [--out DIR]
+       cargo xtask dist check --base DIR [--etcd-deb FILE] [--tools DIR] [--out DIR]
+       cargo xtask dist check --tools DIR --only NAME,.. [--out DIR]";
+
+const MOZILLA_AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 
 /// Name of the file with the checksums of all other results.
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -52,31 +63,74 @@ fn main() -> ExitCode {
 }
 
 fn make(args: &[String]) -> Outcome {
-    let [binaries, out] = parse_options(args, ["--binaries", "--out"])?;
-    let metadata = components::metadata()?;
-    let binaries = match binaries {
-        Some(folder) => folder,
-        None => {
-            run_command(cargo().args(["build", "--profile=lto", "--locked", "--offline"]))?;
-            let target = metadata["target_directory"].as_str();
-            Path::new(target.ok_or("cargo metadata has no target directory")?).join("lto")
-        }
+    let [binaries, cross, out] = parse_options(args, ["--binaries", "--cross-binaries", "--out"])?;
+    let (metadata, [host, other]) = (components::metadata()?, Processor::both()?);
+    let build = |processor: Processor| -> Result<PathBuf> {
+        run_command(&mut processor.build(&[]))?;
+        let target = metadata["target_directory"].as_str();
+        let target = Path::new(target.ok_or("cargo metadata has no target directory")?);
+        Ok(target.join(processor.target()).join("lto"))
     };
-    let release = Release::read(&binaries, &metadata)?;
-    let out = out.unwrap_or_else(default_out);
-    write_results(&out, &results(&release)?)
+    // With only `--binaries`, nothing is built.
+    let cross = match (cross, &binaries) {
+        (None, None) => Some(build(other).map_err(|error| {
+            format!(
+                "{error}\nthis needs {} and `rustup target add {}`",
+                other.tool("gcc"),
+                other.target()
+            )
+        })?),
+        (cross, _) => cross,
+    };
+    let binaries = binaries.map_or_else(|| build(host), Ok)?;
+    let mut releases = vec![Release::read(host, &binaries, &binaries, &metadata)?];
+    if let Some(cross) = cross {
+        releases.push(Release::read(other, &cross, &binaries, &metadata)?);
+    }
+    let results = results(&releases, &public_authorities()?, evidence_page::of_tree())?;
+    write_results(&out.unwrap_or_else(default_out), &results)
+}
+
+/// Returns Mozilla's authorities. The bundle of this machine may have private ones too.
+fn public_authorities() -> Result<Vec<u8>> {
+    let entries = fs::read_dir(MOZILLA_AUTHORITIES).map_err(|error| {
+        format!("{MOZILLA_AUTHORITIES} of the package ca-certificates: {error}")
+    })?;
+    let mut paths = entries
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
+    paths.sort();
+    let files: Result<Vec<_>> = paths.iter().map(|path| tools::read(path)).collect();
+    Ok(files?.join(&b'\n'))
 }
 
 /// Returns the names and contents of all results.
-fn results(release: &Release) -> Result<Vec<(String, Vec<u8>)>> {
-    let name = release.name();
-    let debian_name = debian::file_name(release);
-    let mut results = vec![
-        (format!("{name}.tar.gz"), layout::tar_archive(release)?),
-        (debian_name, debian::package(release)?),
-        (format!("{name}.oci.tar"), image::archive(release)?),
-        (format!("{name}.cdx.json"), release.bill.clone().into()),
-    ];
+fn results(
+    releases: &[Release],
+    authorities: &[u8],
+    evidence: String,
+) -> Result<Vec<(String, Vec<u8>)>> {
+    let mut results = Vec::new();
+    for release in releases {
+        let name = release.name();
+        results.extend([
+            (format!("{name}.tar.gz"), layout::tar_archive(release)?),
+            (debian::file_name(release), debian::package(release)?),
+            (format!("{name}.oci.tar"), image::archive(release)?),
+            (format!("{name}.cdx.json"), release.bill.clone().into()),
+        ]);
+    }
+    results.extend([
+        (
+            format!("quorate-etcd-{VERSION}.oci.tar"),
+            image::etcd_archive(releases, authorities)?,
+        ),
+        (
+            format!("quorate-{VERSION}.tgz"),
+            chart::archive(releases[0].seconds)?,
+        ),
+        (format!("quorate-{VERSION}-evidence.md"), evidence.into()),
+    ]);
     let mut sums = String::new();
     for (name, bytes) in &results {
         sums += &format!("{}  {name}\n", tools::checksum("sha256sum", bytes)?);
@@ -103,18 +157,32 @@ fn write_results(out: &Path, results: &[(String, Vec<u8>)]) -> Outcome {
 }
 
 fn check(args: &[String]) -> Outcome {
-    let [base, etcd_deb, out] = parse_options(args, ["--base", "--etcd-deb", "--out"])?;
-    let base = base.filter(|base| base.join("usr/bin/systemd-analyze").exists());
-    let base = base.ok_or(
-        "--base must be the root of a minimal Debian with systemd. Make one with:\n  \
-         debootstrap --variant=minbase --include=systemd bookworm DIR",
-    )?;
-    let mut script = Command::new("bash");
-    script.arg(root().join("packaging/check.sh"));
-    script.args([out.unwrap_or_else(default_out), base]);
-    match script.args(etcd_deb).status()? {
-        status if status.success() => Ok(()),
-        status => Err(format!("the check ended with {status}").into()),
+    let [base, etcd_deb, tools, only, out] =
+        parse_options(args, ["--base", "--etcd-deb", "--tools", "--only", "--out"])?;
+    let out = out.unwrap_or_else(default_out);
+    if only.is_none() {
+        let base = base.filter(|base| base.join("usr/bin/systemd-analyze").exists());
+        let base = base.ok_or(
+            "--base must be the root of a minimal Debian with systemd. Make one with:\n  \
+             debootstrap --variant=minbase --include=systemd bookworm DIR",
+        )?;
+        let mut script = Command::new("bash");
+        script.arg(root().join("packaging/check.sh"));
+        run_command(script.args([&out, &base]).args(etcd_deb))?;
+    }
+    match tools {
+        Some(tools) => {
+            let mut script = Command::new("python3");
+            script
+                .arg("-B")
+                .arg(root().join("packaging/platforms/check.py"));
+            run_command(script.args([out, tools]).args(only))
+        }
+        None if only.is_some() => Err("--only needs --tools".into()),
+        None => {
+            println!("check: SKIPPED the platforms and the chart: --tools is not given");
+            Ok(())
+        }
     }
 }
 

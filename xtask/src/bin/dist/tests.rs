@@ -7,7 +7,6 @@ use serde_json::Value as Json;
 use super::*;
 use crate::archive::Tree;
 use crate::programs::Library;
-use crate::release::VERSION;
 
 fn library(path: &str) -> Library {
     Library {
@@ -25,7 +24,7 @@ fn release() -> Release {
         server: b"server".to_vec(),
         ctl: b"ctl".to_vec(),
         libraries: vec![library("/lib/libc.so.6"), library("/lib/libgcc_s.so.1")],
-        glibc_version: "2.34".to_owned(),
+        glibc_version: Some("2.34".to_owned()),
         help_files: help_files.map(|path| (path.into(), "help".into())).into(),
         notices: BTreeMap::from([("THIRD-PARTY-NOTICES".into(), b"notices".to_vec())]),
         bill: "{}".to_owned(),
@@ -193,9 +192,81 @@ fn image_has_matching_digests_and_a_user_who_owns_the_volume() {
 }
 
 #[test]
+fn image_in_the_layout_of_etcd_has_one_index_for_both_processors() {
+    let arm = Release {
+        architecture: "arm64",
+        libraries: vec![library("/lib/libc.a")],
+        glibc_version: None,
+        ..release()
+    };
+    let control = ar_members(&debian::package(&arm).unwrap())[1].1.to_vec();
+    assert!(text(&control, "./control").contains("\nDepends: init-system-helpers"));
+    let archive = image::etcd_archive(&[release(), arm], b"authorities").unwrap();
+    let json = |bytes: Vec<u8>| serde_json::from_slice::<Json>(&bytes).unwrap();
+    let blob = |of: &Json| {
+        file(
+            &archive,
+            &format!("blobs/{}", of["digest"].as_str().unwrap().replace(':', "/")),
+        )
+    };
+    let tagged = &json(file(&archive, "index.json"))["manifests"];
+    let name = format!("localhost/quorate/etcd:3.7.1-quorate.{VERSION}");
+    assert_eq!(tagged[1]["annotations"]["io.containerd.image.name"], name);
+    assert_eq!(tagged[0]["digest"], tagged[1]["digest"]);
+    let image = &json(blob(&tagged[0]))["manifests"][1];
+    assert_eq!(image["platform"]["architecture"], "arm64");
+    let manifest = json(blob(image));
+    let config = &json(blob(&manifest["config"]))["config"];
+    assert!(
+        ["User", "Volumes", "Entrypoint"]
+            .iter()
+            .all(|key| config[key].is_null())
+    );
+    assert_eq!(config["WorkingDir"], "/var/lib/etcd/");
+    let layer = blob(&manifest["layers"][0]);
+    assert_eq!(
+        text(&layer, "etc/ssl/certs/ca-certificates.crt"),
+        "authorities"
+    );
+    assert!(!entries(&layer).iter().any(|entry| entry.contains("libc.a")));
+}
+
+#[test]
+fn chart_and_compose_file_name_this_release() {
+    let ([tag, _], chart) = (image::etcd_tags(), chart::archive(0).unwrap());
+    let versions = format!("\nversion: {VERSION}\nappVersion: {tag}\n");
+    assert!(text(&chart, "quorate/Chart.yaml").contains(&versions));
+    assert!(text(&chart, "quorate/alerts.yml").contains("groups:"));
+    assert!(
+        layout::source_file("packaging/compose.yaml")
+            .unwrap()
+            .contains(&tag)
+    );
+}
+
+#[test]
+fn evidence_shows_failed_and_missing_runs() {
+    let records = r#"{"kind":"seeds","command":"sim a|b","passed":true,"count":"5 seeds"}
+{"kind":"chaos","command":"chaos","passed":false,"count":""}"#;
+    let page = evidence_page::page("commit 1", records);
+    assert!(
+        page.contains("| passed | 5 seeds | `sim a\\|b` |\n"),
+        "{page}"
+    );
+    assert_eq!(
+        (
+            page.matches("**failed**").count(),
+            page.matches("not run").count()
+        ),
+        (1, 7)
+    );
+}
+
+#[test]
 fn results_are_reproducible_and_replace_the_previous_ones() {
-    let made = results(&release()).unwrap();
-    assert!(made == results(&release()).unwrap());
+    let make = || results(&[release()], b"authorities", "evidence".to_owned()).unwrap();
+    let made = make();
+    assert!(made == make());
     let out = std::env::temp_dir().join(format!("quorate-dist-test-{}", std::process::id()));
     let previous = [
         ("quorate-old.deb", ""),
@@ -215,7 +286,7 @@ fn results_are_reproducible_and_replace_the_previous_ones() {
     );
     let kept = ["quorate-old.deb", "other"].map(|name| out.join(name).exists());
     fs::remove_dir_all(&out).unwrap();
-    assert_eq!(checked.unwrap().matches(": OK\n").count(), 4);
+    assert_eq!(checked.unwrap().matches(": OK\n").count(), 7);
     assert_eq!(kept, [false, true]);
 }
 

@@ -266,6 +266,7 @@ fn test(scope: &Scope) -> Outcome {
         FEATURES,
         "--bins",
         "--tests",
+        "--no-fail-fast",
         "--",
     ]);
     let skip = |name| ["--skip", name];

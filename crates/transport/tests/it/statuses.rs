@@ -550,6 +550,7 @@ fn peer_that_returns_as_etcd_needs_no_checksum() {
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
+    wait_for_quorate(&runtime, &one, 2);
     let version = one.transport.server_version_of(MemberId(2));
     assert_eq!(version.unwrap().to_string(), "3.7.0");
     two.transport.remove_peer(MemberId(1));

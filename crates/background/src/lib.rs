@@ -4,6 +4,7 @@
 mod priority;
 mod renamed;
 mod scheduling;
+mod system;
 mod throttle;
 mod write_latency;
 

@@ -22,6 +22,8 @@
 use std::fs;
 use std::time::Duration;
 
+use crate::system::{has_default_policy, set_policy};
+
 /// Time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The same after a sample with fewer than [`FEW_WAITING`] callers, under the normal policy.
@@ -83,12 +85,7 @@ impl Scheduling {
     /// `is_alone` is true for a sole voter.
     pub fn update_policy(&mut self, most_waiting: usize, is_alone: bool) {
         if self.may_set_policy && self.switch_if_due(most_waiting, is_alone) {
-            let policy = if self.is_batch {
-                libc::SCHED_BATCH
-            } else {
-                libc::SCHED_OTHER
-            };
-            set_policy_of_all_threads(policy);
+            set_policy_of_all_threads(self.is_batch);
         }
     }
 
@@ -155,25 +152,10 @@ fn thread_ids() -> impl Iterator<Item = i32> {
 
 /// Sets the policy of all threads. Threads that they start later inherit it. If the system rejects this, nothing
 /// changes.
-fn set_policy_of_all_threads(policy: i32) {
+fn set_policy_of_all_threads(is_batch: bool) {
     for id in thread_ids() {
-        set_policy(id, policy);
+        set_policy(id, is_batch);
     }
-}
-
-#[expect(unsafe_code, reason = "the system's call has no safe form")]
-fn set_policy(thread: i32, policy: i32) {
-    let usual = libc::sched_param { sched_priority: 0 };
-    // SAFETY: the call reads `usual`, which lives until the call returns, and accesses no other memory of the process.
-    // If the thread has ended, its id is unknown, or belongs to a new thread of this process, which needs the policy
-    // too.
-    let _ = unsafe { libc::sched_setscheduler(thread, policy, &raw const usual) };
-}
-
-#[expect(unsafe_code, reason = "the system's call has no safe form")]
-fn has_default_policy() -> bool {
-    // SAFETY: the call accesses no memory of the process.
-    unsafe { libc::sched_getscheduler(0) == libc::SCHED_OTHER }
 }
 
 #[cfg(test)]
@@ -263,7 +245,7 @@ mod tests {
         });
         let id = is_ready.recv().unwrap().into_string().unwrap();
         for policy in [libc::SCHED_BATCH, libc::SCHED_OTHER] {
-            set_policy_of_all_threads(policy);
+            set_policy_of_all_threads(policy == libc::SCHED_BATCH);
             assert_eq!(policy_of(&id), policy);
         }
         drop(end);

@@ -2,9 +2,8 @@
 
 use crate::error_hints::explain_write;
 use crate::real::RealFile;
-use crate::{File, Mapped};
+use crate::{File, Mapped, system};
 use parking_lot::Mutex;
-use rustix::fs::OFlags;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -207,14 +206,10 @@ impl DirectFile {
     /// Turns direct I/O off for this file, so that a transfer that was rejected for its alignment can be repeated. Fails if it
     /// is off already.
     fn disable_direct_io(&self) -> io::Result<()> {
-        let flags = rustix::fs::fcntl_getfl(&self.file.0)?;
-        if !flags.contains(OFlags::DIRECT) {
-            return Err(io::ErrorKind::InvalidInput.into());
+        match system::set_direct_io(&self.file.0, false)? {
+            true => Ok(()),
+            false => Err(io::ErrorKind::InvalidInput.into()),
         }
-        Ok(rustix::fs::fcntl_setfl(
-            &self.file.0,
-            flags - OFlags::DIRECT,
-        )?)
     }
 }
 

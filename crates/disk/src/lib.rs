@@ -51,7 +51,6 @@ mod copy_on_write;
 mod direct;
 mod directory;
 mod error_hints;
-mod file_lease;
 mod mapped;
 mod no_sync;
 mod real;
@@ -59,6 +58,7 @@ mod real;
 pub mod removed_file;
 mod renamed;
 mod sim;
+mod system;
 mod traits;
 
 pub use atomic::replace_atomic;

@@ -2,11 +2,8 @@
 
 use crate::direct::DirectFile;
 use crate::error_hints::{explain, explain_lock, explain_write};
-use crate::{Disk, File, FreeSpace, Mapped, OpenMode};
-use rustix::fs::{
-    Access, AtFlags, CWD, FallocateFlags, OFlags, accessat, fallocate, fcntl_getfl, fcntl_setfl,
-    fsync, statvfs,
-};
+use crate::{Disk, File, FreeSpace, Mapped, OpenMode, system};
+use rustix::fs::{Access, AtFlags, CWD, accessat, statvfs};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use std::ffi::OsString;
@@ -61,12 +58,6 @@ impl RealFile {
             Err(_) => Ok(()),
         }
     }
-
-    /// Enables direct I/O, if the file system supports it.
-    fn enable_direct_io(&self) -> rustix::io::Result<()> {
-        let flags = fcntl_getfl(&self.0)?;
-        fcntl_setfl(&self.0, flags | OFlags::DIRECT)
-    }
 }
 
 impl RealDisk {
@@ -78,10 +69,12 @@ impl RealDisk {
     /// Any I/O error. Do not retry.
     pub fn sync_dir_if_supported(&self, path: &Path) -> io::Result<bool> {
         let dir = std::fs::File::open(path).map_err(|error| explain(path, error))?;
-        match fsync(&dir) {
-            Ok(()) => Ok(true),
-            Err(Errno::INVAL | Errno::BADF | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
-            Err(error) => Err(error.into()),
+        let Err(error) = dir.sync_all() else {
+            return Ok(true);
+        };
+        match Errno::from_io_error(&error) {
+            Some(Errno::INVAL | Errno::BADF | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
+            _ => Err(error),
         }
     }
 
@@ -112,8 +105,8 @@ impl Disk for RealDisk {
     fn open_direct(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         let file = RealFile::open(path, mode)?;
         // The flag is not passed to `open`: if the file system rejects it there, `open` may still have created the file.
-        match file.enable_direct_io() {
-            Ok(()) => Ok(Box::new(DirectFile::new(file))),
+        match system::set_direct_io(&file.0, true) {
+            Ok(_) => Ok(Box::new(DirectFile::new(file))),
             Err(_) => Ok(Box::new(file)),
         }
     }
@@ -199,7 +192,7 @@ impl File for RealFile {
     }
 
     fn has_other_handles(&self) -> io::Result<bool> {
-        crate::file_lease::is_only_handle(&self.0).map(|is_only| !is_only)
+        system::is_only_handle(&self.0).map(|is_only| !is_only)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -238,7 +231,7 @@ impl File for RealFile {
         if len == 0 {
             return Ok(());
         }
-        let reserved = fallocate(&self.0, FallocateFlags::empty(), 0, len);
+        let reserved = system::reserve(&self.0, len);
         self.extend_if_not_reserved(len, reserved)
     }
 

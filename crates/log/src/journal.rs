@@ -6,20 +6,19 @@
 //!
 //! Source: systemd's JOURNAL_NATIVE_PROTOCOL.md; etcd v3.7.1 client/pkg/logutil/zap_journal.go `journalWriter`.
 
-use std::fs::File;
 use std::io::{self, IoSlice, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{
-    SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, sendmsg_addr, sendto,
+    SendAncillaryBuffer, SendAncillaryMessage, SocketAddrUnix, sendmsg_addr, sendto,
 };
 
 use crate::Level;
+use crate::system::{NO_SIGNAL, sealed_file};
 
 /// Socket on which the journal of systemd takes entries.
 pub const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
@@ -62,14 +61,7 @@ impl Journal {
             priority(level),
             self.identifier
         );
-        let send = || {
-            sendto(
-                &self.socket,
-                entry.as_bytes(),
-                SendFlags::NOSIGNAL,
-                &self.address,
-            )
-        };
+        let send = || sendto(&self.socket, entry.as_bytes(), NO_SIGNAL, &self.address);
         match retry_on_intr(send) {
             Ok(_) => Ok(()),
             Err(Errno::MSGSIZE | Errno::NOBUFS) => self.send_as_file(&entry),
@@ -79,24 +71,14 @@ impl Journal {
 
     /// Sends an entry that is too large for a datagram, as the descriptor of a sealed file in memory.
     fn send_as_file(&self, entry: &str) -> io::Result<()> {
-        let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-        let mut file = File::from(memfd_create("journal-entry", flags)?);
-        file.write_all(entry.as_bytes())?;
-        let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
-        fcntl_add_seals(&file, seals)?;
+        let file = sealed_file(entry.as_bytes())?;
         let descriptors = [file.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
         let empty = [IoSlice::new(&[])];
         retry_on_intr(|| {
-            sendmsg_addr(
-                &self.socket,
-                &self.address,
-                &empty,
-                &mut control,
-                SendFlags::NOSIGNAL,
-            )
+            sendmsg_addr(&self.socket, &self.address, &empty, &mut control, NO_SIGNAL)
         })?;
         Ok(())
     }
@@ -150,6 +132,7 @@ fn priority(level: Level) -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
     use std::io::{IoSliceMut, Read as _, Seek as _};
 
     use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};

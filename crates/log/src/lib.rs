@@ -30,6 +30,7 @@ mod rotated_files;
 mod rotation;
 mod sampler;
 mod subscriber;
+mod system;
 
 pub use journal::JOURNAL_SOCKET;
 pub use level::Level;

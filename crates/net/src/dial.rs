@@ -3,9 +3,10 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, SocketType, netdevice};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
+
+use crate::system::interface_index;
 
 /// Time after which the next address of a host name is dialed in parallel. Source: RFC 8305, section 5.
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -56,9 +57,9 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 ///
 /// Source: Go 1.26 net/interface.go `ipv6ZoneCache.index`.
 fn zone_index(zone: &str) -> u32 {
-    let socket = rustix::net::socket(AddressFamily::INET6, SocketType::DGRAM, None);
-    let index = socket.and_then(|socket| netdevice::name_to_index(socket, zone));
-    index.ok().or_else(|| zone.parse().ok()).unwrap_or(0)
+    interface_index(zone)
+        .or_else(|| zone.parse().ok())
+        .unwrap_or(0)
 }
 
 /// Orders addresses so that IPv6 and IPv4 take turns, beginning with the first address. Source: RFC 8305, section 4.

@@ -26,6 +26,7 @@ mod listener;
 mod read_ahead;
 mod socket;
 mod stream;
+mod system;
 mod tls_acceptor;
 
 // Public signatures contain types of this crate.

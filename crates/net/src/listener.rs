@@ -6,9 +6,10 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::{self, AddressFamily, sockopt};
 
 use crate::incoming::{Incoming, Security};
+use crate::system::stream_socket;
 use crate::tls_acceptor::TlsAcceptor;
 
 /// Largest number of connections that wait to be accepted. The system has a limit of its own.
@@ -162,7 +163,7 @@ fn bind(address: SocketAddr, options: SocketOptions) -> io::Result<OwnedFd> {
         SocketAddr::V4(_) => AddressFamily::INET,
         SocketAddr::V6(_) => AddressFamily::INET6,
     };
-    let socket = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let socket = stream_socket(family)?;
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, false)?;
     }

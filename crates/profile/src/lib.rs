@@ -20,20 +20,23 @@
 //! let _held = std::hint::black_box(vec![1_u8; 32 << 20]);
 //! assert!(heap_profile().to_text().contains("33554432"));
 //! ```
+#![cfg_attr(
+    not(target_os = "linux"),
+    expect(dead_code, reason = "only Linux has a CPU profile")
+)]
 
 mod allocator;
-mod cpu;
 mod heap;
-mod modules;
+mod module;
 mod pprof;
 mod profile;
-mod signal;
 mod symbols;
+#[cfg_attr(not(target_os = "linux"), path = "system/fallback.rs")]
+mod system;
 mod threads;
-mod unwind;
 
 pub use allocator::SamplingAllocator;
-pub use cpu::cpu_profile;
 pub use heap::{enable_heap_sampling, heap_profile};
 pub use profile::Profile;
+pub use system::cpu_profile;
 pub use threads::thread_profile;

@@ -11,9 +11,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-use crate::modules::loaded_modules;
 use crate::profile::{self, Profile};
 use crate::symbols::{Frame, Symbols};
+use crate::system::loaded_modules;
 
 /// Encodes a profile as pprof's Protobuf message, compressed with gzip.
 pub(crate) fn encode(profile: &Profile, symbols: &Symbols) -> Vec<u8> {

@@ -5,7 +5,10 @@ use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::symbols::Symbols;
-use crate::{cpu, heap, pprof};
+use crate::{heap, pprof};
+
+/// CPU time of a thread between its samples, in nanoseconds. Source: Go 1.26 runtime/pprof/pprof.go `StartCPUProfile`.
+pub(crate) const PERIOD_NS: i32 = 10_000_000;
 
 /// Values that were measured, summed by stack. The names of the functions are read when it is encoded, from the
 /// program's file.
@@ -64,7 +67,7 @@ impl Kind {
     /// Returns the distance between samples, and its type.
     pub(crate) fn period(self) -> (i64, ValueType) {
         match self {
-            Self::Cpu => (cpu::PERIOD_NS.into(), ("cpu", "nanoseconds")),
+            Self::Cpu => (PERIOD_NS.into(), ("cpu", "nanoseconds")),
             Self::Heap | Self::Allocations => (heap::SAMPLE_BYTES.into(), ("space", "bytes")),
             Self::Threads => (1, ("threads", "count")),
         }

@@ -54,6 +54,7 @@ mod run;
 mod sd_notify;
 mod signals;
 mod startup_log;
+mod system;
 mod tls;
 mod v2_options;
 

@@ -18,6 +18,7 @@ use quorate_core::backend_path;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
+use crate::system::LOCK_ON_FAULT;
 
 /// Time between two checks whether the database file has grown or was replaced.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ pub(crate) fn lock_process(config: &Config) -> Result<(), String> {
         },
     );
     let limit = getrlimit(Resource::Memlock).current;
-    let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
+    let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | LOCK_ON_FAULT;
     // SAFETY: the call takes only flags, and does not change the contents of any memory.
     let locked = check(unsafe { libc::mlockall(flags) });
     let Err(error) = locked.and_then(|()| limit.map_or(Ok(()), check_limit_is_ignored)) else {

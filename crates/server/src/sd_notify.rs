@@ -3,12 +3,13 @@
 //!
 //! Source: sd_notify(3) of systemd; etcd v3.7.1 server/etcdmain/etcd.go `notifySystemd`.
 use std::ffi::OsStr;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 use std::{env, fs, io, thread};
+
+use crate::system::abstract_address;
 
 /// Environment variable with the socket of the service manager.
 const SOCKET: &str = "NOTIFY_SOCKET";
@@ -99,7 +100,7 @@ pub(crate) fn notify_systemd() {
 /// Sends a message to the socket at a path, or at an abstract name if it begins with `@`.
 fn send(socket: &OsStr, message: &str) -> io::Result<()> {
     let address = match socket.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        [b'@', name @ ..] => abstract_address(name)?,
         _ => SocketAddr::from_pathname(socket)?,
     };
     let sent = UnixDatagram::unbound()?;
@@ -154,7 +155,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let name = format!("quorate-readiness-{}", std::process::id());
-        let abstract_address = SocketAddr::from_abstract_name(&name).unwrap();
+        let abstract_address = abstract_address(name.as_bytes()).unwrap();
         let at_path = (UnixDatagram::bind(&path).unwrap(), path.into_os_string());
         let at_name = (
             UnixDatagram::bind_addr(&abstract_address).unwrap(),

@@ -27,6 +27,7 @@ mod role;
 mod rollback;
 mod scrub;
 mod snapshot;
+mod system;
 mod top;
 mod txn;
 mod user;

@@ -3,14 +3,15 @@
 //! They stay in the process group of this program, so that a terminal and its Ctrl-C still reach them. To stop them, they are
 //! looked up in `/proc`.
 
-use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};
 use std::time::Duration;
 use std::{fs, io};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::Instant;
+
+use super::system;
 
 /// Time between two checks whether the processes have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -19,19 +20,7 @@ const SEARCHES_MAX: usize = 16;
 
 /// Starts a command that gets SIGTERM when the calling thread ends, and so if this program is killed.
 pub(super) fn spawn(mut command: Command) -> io::Result<Child> {
-    let follow_parent = || {
-        // If the system refuses, the command is still of use.
-        let _ = set_parent_process_death_signal(Some(Signal::TERM));
-        Ok(())
-    };
-    #[expect(
-        unsafe_code,
-        reason = "the standard library cannot set this attribute of a child"
-    )]
-    // SAFETY: The closure makes one system call, and neither allocates nor locks.
-    unsafe {
-        command.pre_exec(follow_parent);
-    }
+    system::end_with_parent(&mut command);
     command.spawn()
 }
 

@@ -8,7 +8,8 @@ use gimli::{
     UnwindContext, UnwindSection as _,
 };
 
-use crate::modules::{Module, UnwindTables, loaded_modules};
+use super::modules::loaded_modules;
+use crate::module::{Module, UnwindTables};
 
 /// Largest number of frames of a stack.
 const FRAMES_MAX: usize = 128;

@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 
 use quorate_random::SplitMix64;
 
-use crate::profile::{Kind, Profile, Stack};
-use crate::signal::{SampleReader, ThreadTimer};
+use super::signal::{SampleReader, ThreadTimer};
+use super::unwind::Unwinder;
+use crate::profile::{Kind, PERIOD_NS, Profile, Stack};
 use crate::threads::{thread_ids, thread_name};
-use crate::unwind::Unwinder;
 
-/// CPU time of a thread between its samples, in nanoseconds. Source: Go 1.26 runtime/pprof/pprof.go `StartCPUProfile`.
-pub(crate) const PERIOD_NS: i32 = 10_000_000;
 /// Time between two reads of the samples.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Reads of the samples between two searches for new threads.
@@ -30,7 +28,7 @@ static RECORDING: Mutex<()> = Mutex::new(());
 ///
 /// # Errors
 ///
-/// `ResourceBusy` if another profile is being recorded, `Unsupported` on other processors than x86-64 and AArch64, or
+/// `ResourceBusy` if another profile is being recorded, `Unsupported` except on Linux for x86-64 and AArch64, or
 /// the error of a system call.
 pub fn cpu_profile(duration: Duration, is_canceled: impl Fn() -> bool) -> io::Result<Profile> {
     let Ok(_recording) = RECORDING.try_lock() else {

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI32, AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
 use std::{io, mem, ptr};
 
-use crate::unwind::{Registers, StackCopy};
+use super::unwind::{Registers, StackCopy};
 
 /// Bytes of a stack that are copied. Frames beyond them are missing in the profile.
 const STACK_BYTES: usize = 64 << 10;

@@ -1,0 +1,79 @@
+//! Calls that only Linux has, and their fallbacks for other systems.
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) use fallback::*;
+#[cfg(target_os = "linux")]
+pub(crate) use linux::*;
+
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "these calls have no safe form")]
+mod linux {
+    /// Scheduling attributes with only the size set.
+    const SCHED_ATTR: libc::sched_attr = libc::sched_attr {
+        size: 48,
+        sched_policy: 0,
+        sched_flags: 0,
+        sched_nice: 0,
+        sched_priority: 0,
+        sched_runtime: 0,
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+
+    /// Sets the nice value and the time slice of the calling thread.
+    pub(crate) fn set_thread_priority(nice: i32, time_slice_nanos: u64) {
+        let attributes = libc::sched_attr {
+            // An operator may have set another scheduling policy, which stays.
+            sched_flags: u64::from(libc::SCHED_FLAG_KEEP_POLICY.cast_unsigned()),
+            sched_nice: nice,
+            sched_runtime: time_slice_nanos,
+            ..SCHED_ATTR
+        };
+        // SAFETY: the call reads `attributes`, which outlives it, and accesses no other memory of the process.
+        let _ = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+    }
+
+    /// Returns the time slice of the calling thread in nanoseconds, or 0 if the system has none per thread.
+    #[cfg(test)]
+    pub(crate) fn time_slice_nanos() -> u64 {
+        let mut found = SCHED_ATTR;
+        // SAFETY: the call writes at most the given `size` bytes, which `found` has.
+        let got = unsafe {
+            let found = &raw mut found;
+            libc::syscall(libc::SYS_sched_getattr, 0, found, SCHED_ATTR.size, 0)
+        };
+        assert_eq!(got, 0);
+        found.sched_runtime
+    }
+
+    /// Gives a thread the batch policy, or the normal one.
+    pub(crate) fn set_policy(thread: i32, is_batch: bool) {
+        let policy = if is_batch {
+            libc::SCHED_BATCH
+        } else {
+            libc::SCHED_OTHER
+        };
+        let usual = libc::sched_param { sched_priority: 0 };
+        // SAFETY: the call reads `usual`, which lives until the call returns, and accesses no other memory of the process.
+        // If the thread has ended, its id is unknown, or belongs to a new thread of this process, which needs the policy
+        // too.
+        let _ = unsafe { libc::sched_setscheduler(thread, policy, &raw const usual) };
+    }
+
+    pub(crate) fn has_default_policy() -> bool {
+        // SAFETY: the call accesses no memory of the process.
+        unsafe { libc::sched_getscheduler(0) == libc::SCHED_OTHER }
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod fallback {
+    pub(crate) fn set_thread_priority(_: i32, _: u64) {}
+
+    pub(crate) fn set_policy(_: i32, _: bool) {}
+
+    /// Returns false, so that no policy is ever set.
+    pub(crate) fn has_default_policy() -> bool {
+        false
+    }
+}

@@ -1,0 +1,36 @@
+//! Calls that only Linux has, and their fallbacks for other systems.
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) use fallback::*;
+#[cfg(target_os = "linux")]
+pub(crate) use linux::*;
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::os::unix::process::CommandExt as _;
+    use std::process::Command;
+
+    use rustix::process::{Signal, set_parent_process_death_signal};
+
+    /// Lets the command get SIGTERM when the thread that starts it ends.
+    pub(crate) fn end_with_parent(command: &mut Command) {
+        let follow_parent = || {
+            // If the system refuses, the command is still of use.
+            let _ = set_parent_process_death_signal(Some(Signal::TERM));
+            Ok(())
+        };
+        #[expect(
+            unsafe_code,
+            reason = "the standard library cannot set this attribute of a child"
+        )]
+        // SAFETY: The closure makes one system call, and neither allocates nor locks.
+        unsafe {
+            command.pre_exec(follow_parent);
+        }
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod fallback {
+    pub(crate) fn end_with_parent(_: &mut std::process::Command) {}
+}

@@ -1,0 +1,73 @@
+//! Calls that only Linux has, and their fallbacks for other systems.
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) use fallback::*;
+#[cfg(target_os = "linux")]
+pub(crate) use linux::*;
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::fs::File;
+    use std::io;
+    use std::os::fd::AsRawFd as _;
+
+    use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
+
+    /// Source: Linux `include/uapi/asm-generic/fcntl.h`.
+    const F_SETSIG: libc::c_int = 10;
+
+    /// Returns true if no other handle of this or another process has the file open. Linux grants a write lease only then.
+    ///
+    /// # Errors
+    /// The file system has no leases, or the file belongs to another user.
+    #[expect(unsafe_code, reason = "only `fcntl` takes a lease")]
+    pub(crate) fn is_only_handle(file: &File) -> io::Result<bool> {
+        let fcntl = |command: libc::c_int, argument: libc::c_int| {
+            // SAFETY: the descriptor is open, and these commands take a number and touch no memory.
+            match unsafe { libc::fcntl(file.as_raw_fd(), command, argument) } {
+                -1 => Err(io::Error::last_os_error()),
+                _ => Ok(()),
+            }
+        };
+        // Whoever opens the file during the lease causes a signal. The usual one would end the process; this one is ignored.
+        fcntl(F_SETSIG, libc::SIGURG)?;
+        match fcntl(libc::F_SETLEASE, libc::F_WRLCK) {
+            Ok(()) => fcntl(libc::F_SETLEASE, libc::F_UNLCK).map(|()| true),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Turns direct I/O on or off. Returns true if it was on.
+    pub(crate) fn set_direct_io(file: &File, is_on: bool) -> io::Result<bool> {
+        let before = fcntl_getfl(file)?;
+        let mut flags = before;
+        flags.set(OFlags::DIRECT, is_on);
+        fcntl_setfl(file, flags)?;
+        Ok(before.contains(OFlags::DIRECT))
+    }
+
+    /// Reserves the blocks for the first `len` bytes, and extends the file to these.
+    pub(crate) fn reserve(file: &File, len: u64) -> rustix::io::Result<()> {
+        fallocate(file, FallocateFlags::empty(), 0, len)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod fallback {
+    use std::fs::File;
+    use std::io;
+
+    pub(crate) fn is_only_handle(_: &File) -> io::Result<bool> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn set_direct_io(_: &File, _: bool) -> io::Result<bool> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Fails. On macOS, the `fallocate` of rustix would also shorten the file.
+    pub(crate) fn reserve(_: &File, _: u64) -> rustix::io::Result<()> {
+        Err(rustix::io::Errno::OPNOTSUPP)
+    }
+}

@@ -60,13 +60,13 @@ pub(crate) fn bootstrap_without_wal(
         name: config.name.clone(),
         initial: initial.clone(),
         max_learners: config.max_learners,
+        version: config.platform().version.major_minor,
         request_timeout_ms: quorate_core::request_timeout_ms(ms(config.election_timeout())),
     };
-    let mut first_start = match initial.joins {
+    let first_start = match initial.joins {
         true => FirstStart::join(settings),
         false => FirstStart::found(settings, new_cluster(&config.name, initial), 0),
     };
-    first_start.version = config.platform().version.major_minor;
     let start = runtime.block_on(drive(first_start, config, tls));
     // Resolving a host name may take long, and nothing waits for the result.
     runtime.shutdown_background();

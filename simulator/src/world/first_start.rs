@@ -46,6 +46,7 @@ impl World {
                 joins,
             },
             max_learners: present.iter().filter(|m| m.is_learner).count(),
+            version: quorate_config::version::MAJOR_MINOR,
             request_timeout_ms: request_timeout_ms(machine.limits.election_ms()),
         };
         let first_start = match joins {

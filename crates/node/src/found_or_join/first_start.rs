@@ -38,6 +38,8 @@ pub struct Settings {
     pub initial: InitialClusterConfig,
     /// Largest number of learners in a cluster that it joins.
     pub max_learners: usize,
+    /// First two numbers of the version that it reports.
+    pub version: (u32, u32),
     /// Longest time for a response about versions, in milliseconds.
     pub request_timeout_ms: u64,
 }
@@ -85,8 +87,6 @@ pub struct FirstStart {
     questions: VecDeque<Question>,
     /// Number of questions that were sent and have no response yet.
     open_questions: usize,
-    /// First two numbers of the version that this member reports.
-    pub(super) version: (u32, u32),
 }
 
 #[derive(Debug)]
@@ -134,7 +134,6 @@ impl FirstStart {
         Self {
             settings,
             phase,
-            version: version::MAJOR_MINOR,
             questions: urls.into_iter().map(Question::Members).collect(),
             open_questions: 0,
         }
@@ -166,7 +165,7 @@ impl FirstStart {
                 Step::Done(Err(error.clone().unwrap_or(JoinError::Unreachable)))
             }
             Phase::CheckingVersions(candidate) => {
-                Step::Done(candidate.start(self.settings.max_learners, self.version))
+                Step::Done(candidate.start(self.settings.max_learners, self.settings.version))
             }
         }
     }
@@ -304,6 +303,7 @@ mod tests {
     fn settings(names: &str) -> Settings {
         let member = |name: char| (name.into(), vec![Url::parse(&url(name)).unwrap()]);
         Settings {
+            version: version::MAJOR_MINOR,
             name: "a".to_owned(),
             initial: InitialClusterConfig {
                 members: names.chars().map(member).collect(),

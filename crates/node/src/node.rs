@@ -135,8 +135,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
     mut options: Options<'_, R>,
 ) -> Result<(Node, Monitor), StartError> {
     let (config, logger, metrics) = (options.config, options.logger, Metrics::new());
-    let data_dir = open_data_dir(&options, &metrics)
-        .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))?;
+    let data_dir = open_data_dir(&options, &metrics).inspect_err(open::log_failure)?;
     let opened = data_dir.opened;
     startup_log::log_data_dir(config, logger, &opened);
     startup_log::log_serving(config, logger, &opened);

@@ -21,6 +21,13 @@ pub(super) struct DataDir {
     pub(super) remotes: Vec<pb::Member>,
 }
 
+/// Logs why the directory was not opened, unless the next start joins as planned.
+pub(super) fn log_failure(error: &StartError) {
+    if !matches!(error, StartError::Rejoin(rejoin::RejoinError::NotAdded)) {
+        tracing::error!(%error, "bootstrap failed");
+    }
+}
+
 /// Opens the data directory, founding or joining a cluster if it has no log, and defragments the database as configured.
 pub(super) fn open_data_dir<R>(
     options: &Options<'_, R>,

@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use quorate_disk::{Disk as _, RealDisk, is_volume_metadata};
+use quorate_etcd_data::{Directories, Format};
 
 use crate::disk_threads::free_space::release_reserve_if_needed;
 use crate::error::StartError;
@@ -18,6 +19,16 @@ const PRIVATE_MODE: u32 = 0o700;
 const PERMISSION_BITS: u32 = 0o777;
 /// Largest number of names that are logged.
 const NAMES_MAX: usize = 20;
+
+/// Returns true if the data directory has a database of Quorate or of etcd.
+#[must_use]
+pub fn has_database(dir: &Path) -> bool {
+    has_database_of(dir, Format::Quorate) || has_database_of(dir, Format::Etcd)
+}
+
+pub(crate) fn has_database_of(dir: &Path, format: Format) -> bool {
+    Directories::new(dir, None).database(format).exists()
+}
 
 /// Checks the names in the data directory, and logs its kind, unknown files and loose permissions. Releases the
 /// reserve if the disk is full.

@@ -57,7 +57,7 @@ pub(crate) use quorate_config::version;
 pub(crate) use quorate_log as log;
 
 pub use crate_options::{ms, unix_time_ns};
-pub use data_dir::inspect as inspect_data_dir;
+pub use data_dir::{has_database, inspect as inspect_data_dir};
 pub use defragment::{
     log_finished as log_defragment_finished, log_started as log_defragment_started,
 };

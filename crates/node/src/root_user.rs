@@ -4,14 +4,16 @@ use quorate_core::{Handles, Proposal, Request, Submission};
 use quorate_proto::etcdserverpb as pb;
 
 use crate::config::{Config, Password};
+use crate::data_dir::has_database;
 use crate::local_client::LocalClient;
 
 const ROOT: &str = "root";
 
 /// The user `root`, as the flags describe it.
 pub struct RootUser {
-    /// It has the hash in place of the password.
-    add: pb::AuthUserAddRequest,
+    password: String,
+    bcrypt_cost: u32,
+    salt: [u8; password::SALT_BYTES],
     is_required: bool,
 }
 
@@ -21,11 +23,9 @@ impl RootUser {
     /// # Errors
     /// `--require-auth` lacks a password, or it or a new member gets one that cannot be read or used.
     pub fn of(config: &Config) -> Result<Option<Self>, String> {
-        let has_data = quorate_core::backend_path(&config.data_dir).exists()
-            || config.data_dir.join("member/snap/db").exists();
         match Self::read(config) {
             // etcd starts with such a variable.
-            Err(error) if has_data && !config.platform().requires_auth => {
+            Err(error) if has_database(&config.data_dir) && !config.platform().requires_auth => {
                 tracing::error!(error, "ignoring the root password");
                 Ok(None)
             }
@@ -47,17 +47,20 @@ impl RootUser {
         if text.is_empty() {
             return Err("--root-password-file is empty".to_owned());
         }
-        let mut add = pb::AuthUserAddRequest {
-            name: ROOT.to_owned(),
-            password: text,
-            options: Some(Default::default()),
-            ..Default::default()
-        };
+        if text.len() > password::PASSWORD_BYTES_MAX {
+            return Err(format!(
+                "the root password cannot be used: {}",
+                quorate_auth::Error::PasswordTooLong
+            ));
+        }
         let mut salt = [0; password::SALT_BYTES];
         getrandom::fill(&mut salt).map_err(|error| format!("cannot draw a salt: {error}"))?;
-        password::prepare_user_add(&mut add, config.bcrypt_cost, salt)
-            .map_err(|error| format!("the root password cannot be used: {error}"))?;
-        Ok(Some(Self { add, is_required }))
+        Ok(Some(Self {
+            password: text,
+            bcrypt_cost: config.bcrypt_cost,
+            salt,
+            is_required,
+        }))
     }
 
     /// Turns authentication on if that is due. Returns false if it has to be tried again before clients are served.
@@ -75,9 +78,18 @@ impl RootUser {
         tracing::warn!(
             "turning authentication on, because a root password is set; a user root that exists keeps its own"
         );
+        let mut add = pb::AuthUserAddRequest {
+            name: ROOT.to_owned(),
+            password: self.password.clone(),
+            options: Some(Default::default()),
+            ..Default::default()
+        };
+        if password::prepare_user_add(&mut add, self.bcrypt_cost, self.salt).is_err() {
+            return false;
+        }
         let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
         let steps = [
-            Request::AuthUserAdd(self.add.clone()),
+            Request::AuthUserAdd(add),
             Request::AuthRoleAdd(pb::AuthRoleAddRequest { name: role.clone() }),
             Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest { user, role }),
             Request::AuthEnable(pb::AuthEnableRequest {}),

@@ -44,7 +44,7 @@ fn check_no_other_data(dir: &Path, etcd_work_dir: &Path) -> Result<(), String> {
     };
     if dir.is_absolute()
         || dir.join("member/wal").exists()
-        || dir.join("member/snap/db").exists()
+        || quorate_node::has_database(dir)
         || !may_have_data
     {
         return Ok(());

@@ -20,6 +20,7 @@ use quorate_disk::{Disk, NoSyncDisk, RealDisk, create_dir_durable};
 
 use super::OpenArchive;
 use crate::config::{Config, LOOKUP_TIMEOUT};
+use crate::data_dir::has_database;
 use crate::error::StartError;
 use crate::startup_log::url_texts;
 
@@ -30,9 +31,10 @@ const REVISION_BUMP: u64 = 1_000_000_000;
 
 /// Restores the member, if it is told to, has no data, and is alone. Leaves it empty if the archive is empty.
 pub(crate) fn restore_if_empty(config: &Config, archive: &OpenArchive) -> Result<(), StartError> {
-    let has_database =
-        backend_path(&config.data_dir).exists() || config.data_dir.join("member/snap/db").exists();
-    if !archive.options.restores || has_database || !config.healing().join.is_empty() {
+    if !archive.options.restores
+        || has_database(&config.data_dir)
+        || !config.healing().join.is_empty()
+    {
         return Ok(());
     }
     let temp = config.data_dir.join(TEMP_DIR);

@@ -1,4 +1,6 @@
 //! Conclusions of a member without usable data from the lists of the others.
+use std::collections::BTreeSet;
+
 use quorate_core::HasStarted as _;
 use quorate_proto::{ClusterId, MemberId};
 
@@ -61,10 +63,21 @@ impl Applicant {
         urls.iter().any(|url| self.peer_urls.contains(url))
     }
 
-    /// Returns true if its flags would found a cluster, and no list in the replies has it.
-    pub(super) fn is_unlisted_founder(&self, replies: &[Reply]) -> bool {
-        let has_it = |reply: &Reply| matches!(reply, Reply::Members(list) if list.members.iter().any(|m| self.is_at(&m.peer_ur_ls)));
-        self.founder_id.is_some() && !replies.iter().any(has_it)
+    fn has_place(&self, list: &RunningCluster) -> bool {
+        list.members.iter().any(|m| self.is_at(&m.peer_ur_ls))
+    }
+
+    /// Returns why it must wait if no voter can judge it: its usual start would found a second cluster.
+    pub(super) fn reason_not_to_found(&self, replies: &[Reply]) -> Option<&'static str> {
+        let has_place =
+            |reply: &Reply| matches!(reply, Reply::Members(list) if self.has_place(list));
+        let would_found = self.founder_id.is_some() && !replies.iter().any(has_place);
+        would_found.then_some("an initial member runs in a cluster that does not list this one, and has no voter with Quorate")
+    }
+
+    /// Returns true if it may add itself to the cluster of these voters, when its initial cluster has the `named` peer URLs.
+    pub(super) fn may_add_itself(&self, voters: &[Voter], named: &BTreeSet<Vec<String>>) -> bool {
+        !self.has_run && voters.iter().all(|voter| named.contains(&voter.peer_urls))
     }
 
     /// Returns its request to a voter. `token` is what it shows at its peer URLs.
@@ -89,9 +102,7 @@ impl Applicant {
         let places = running.iter().flat_map(|list| &list.members);
         let places = Vec::from_iter(places.filter(|m| self.is_at(&m.peer_ur_ls)));
         // An address may lead to another cluster by now.
-        let has_place =
-            |list: &&RunningCluster| list.members.iter().any(|m| self.is_at(&m.peer_ur_ls));
-        running.retain(|list| places.is_empty() || has_place(list));
+        running.retain(|list| places.is_empty() || self.has_place(list));
 
         let is_lost = self.has_run || places.iter().any(|m| m.has_started());
         let have_all_replied = !replies.iter().any(|reply| matches!(reply, Reply::Silent));
@@ -160,14 +171,18 @@ pub(super) mod tests {
         (1..).zip(names.chars()).map(member).collect()
     }
 
-    /// Describes the step of member `a`. A reply is `-` for none, `?` for a member that has not started, or a list.
-    fn step(founder_id: Option<u64>, has_run: bool, replies: &str, waited_ms: u64) -> String {
-        let applicant = Applicant {
+    /// Returns member `a`.
+    fn applicant(founder_id: Option<u64>, has_run: bool) -> Applicant {
+        Applicant {
             peer_urls: vec!["a".to_owned()],
             founder_id: founder_id.map(MemberId),
             has_run,
             election_ms: 1,
-        };
+        }
+    }
+
+    /// Parses replies. Each is `-` for none, `?` for a member that has not started, or a list.
+    fn replies(text: &str) -> Vec<Reply> {
         let reply = |text| match text {
             "-" => Reply::Silent,
             "?" => Reply::NotStarted,
@@ -176,8 +191,12 @@ pub(super) mod tests {
                 members: members(names),
             }),
         };
-        let replies = Vec::from_iter(replies.split_whitespace().map(reply));
-        match applicant.next_step(&replies, waited_ms) {
+        text.split_whitespace().map(reply).collect()
+    }
+
+    /// Describes the step of member `a`.
+    fn step(founder_id: Option<u64>, has_run: bool, lists: &str, waited_ms: u64) -> String {
+        match applicant(founder_id, has_run).next_step(&replies(lists), waited_ms) {
             Step::Ask(voters) => {
                 let urls = String::from_iter(voters.into_iter().flat_map(|voter| voter.peer_urls));
                 format!("ask {urls}")
@@ -207,6 +226,33 @@ pub(super) mod tests {
                 "{replies}"
             );
         }
+    }
+
+    #[test]
+    fn founder_that_no_voter_can_judge_starts_only_if_it_is_listed() {
+        let waits = |id, lists| {
+            applicant(id, false)
+                .reason_not_to_found(&replies(lists))
+                .is_some()
+        };
+        assert!(waits(Some(1), "BC ?"));
+        assert!(!waits(Some(1), "BC aBC"));
+        assert!(!waits(None, "BC"));
+    }
+
+    #[test]
+    fn only_a_new_member_that_names_all_voters_adds_itself() {
+        let urls = |name: char| vec![name.to_string()];
+        let voters = ['b', 'c'].map(|name| Voter {
+            cluster_id: ClusterId(9),
+            peer_urls: urls(name),
+        });
+        let adds = |has_run, named: &str| {
+            applicant(Some(1), has_run).may_add_itself(&voters, &named.chars().map(urls).collect())
+        };
+        assert!(adds(false, "abcd"));
+        assert!(!adds(false, "abd"));
+        assert!(!adds(true, "abcd"));
     }
 
     #[test]

@@ -25,6 +25,7 @@ use prost::Message as _;
 use quorate_backend::Error::ForeignIdentity;
 use quorate_core::FailureKind;
 use quorate_disk::{Disk, RealDisk};
+use quorate_etcd_data::Format;
 use quorate_net::Listener;
 use quorate_proto::etcdserverpb::MemberListResponse;
 use quorate_proto::{ClusterId, MemberId};
@@ -39,6 +40,7 @@ use self::voter::REJOIN_TOPIC;
 use crate::bootstrap::{self, Start};
 use crate::config::{Config, InitialClusterConfig, Resources};
 use crate::crate_options::{bootstrap_options, ms, unix_time_ms};
+use crate::data_dir::has_database_of;
 use crate::found_or_join::{JoinError, RunningCluster, new_cluster};
 use crate::repair::{Fault, History, notes};
 use crate::startup_log::url_texts;
@@ -129,7 +131,7 @@ pub(crate) fn start_if_lost(
     let note = Note::read(&RealDisk, &config.data_dir);
     let is_lost = config.healing().has_lost_data || note.as_ref().is_some_and(|n| n.is_replaced);
     // The conversion of a directory of etcd decides about that.
-    let is_of_etcd = config.data_dir.join("member/snap/db").exists();
+    let is_of_etcd = has_database_of(&config.data_dir, Format::Etcd);
     if !is_lost && (has_log || is_of_etcd) {
         return Ok(None);
     }
@@ -140,7 +142,7 @@ pub(crate) fn start_if_lost(
     let token = RandomState::new().hash_one(unix_time_ms());
     let has_run = is_lost || note.is_some();
     // The others must not found the cluster again while only its log is missing here.
-    let has_database = quorate_core::backend_path(&config.data_dir).exists();
+    let has_database = has_database_of(&config.data_dir, Format::Quorate);
     let newcomer = Arc::new(Newcomer::new(token, !has_run && !has_database));
     for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
         runtime.spawn(serve_as_newcomer(
@@ -239,11 +241,13 @@ impl Rejoin<'_> {
                 Step::GiveUp => return Err(RejoinError::NoPeers),
                 Step::Wait(reason) => Round::Wait(reason.to_owned()),
                 Step::Ask(voters) => match self.ask(&voters).await {
-                    // The usual start would found a second cluster.
-                    Err(RejoinError::Unsupported) if self.applicant.is_unlisted_founder(&replies) => Round::Wait(
-                        "an initial member runs in a cluster that does not list this one, and has no voter with Quorate".to_owned(),
-                    ),
-                    Err(RejoinError::NotListed) if self.may_add_itself(&voters) => return Err(RejoinError::NotAdded),
+                    Err(error @ RejoinError::Unsupported) => {
+                        let reason = self.applicant.reason_not_to_found(&replies);
+                        Round::Wait(reason.ok_or(error)?.to_owned())
+                    }
+                    Err(RejoinError::NotListed) if self.may_add_itself(&voters) => {
+                        return Err(RejoinError::NotAdded);
+                    }
                     round => round?,
                 },
             };
@@ -263,9 +267,8 @@ impl Rejoin<'_> {
     }
 
     fn may_add_itself(&self, voters: &[Voter]) -> bool {
-        let is_named = |voter: &Voter| self.known_urls.contains(&voter.peer_urls);
-        let is_new = !self.applicant.has_run && self.config.healing().join.is_empty();
-        is_new && self.config.is_wanted() && voters.iter().all(is_named)
+        let follows = self.config.healing().join.is_empty() && self.config.is_wanted();
+        follows && self.applicant.may_add_itself(voters, &self.known_urls)
     }
 
     async fn read_lists(&self) -> Vec<Reply> {

@@ -23,6 +23,8 @@ const LEASE_BYTES: usize = 500;
 const EVENT_BYTES: usize = 700;
 /// Seconds after which events get a new lease, and its time to live.
 const EVENT_LEASE_S: (u64, i64) = (60, 3_600);
+/// Source: the default of `--request-timeout` of the API server.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE_KEYS: i64 = 500;
 /// Puts in a transaction of the fill. etcd keeps thousands of entries in memory and in its log, however large they are.
 const FILL_PUTS: u64 = 2;
@@ -106,7 +108,8 @@ impl ControlPlane {
         request: Q,
     ) -> Outcome<A> {
         let client = &self.clients[usize::try_from(number)? % API_SERVERS];
-        Ok(client.call(method, request).await.map_err(Failure::from)?)
+        let response = tokio::time::timeout(CALL_TIMEOUT, client.call(method, request));
+        Ok(response.await?.map_err(Failure::from)?)
     }
 
     fn now_us(&self) -> u64 {

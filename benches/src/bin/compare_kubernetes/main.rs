@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! compare_kubernetes --quorate PATH --etcd PATH [--server quorate|etcd] [--only idle|small|large|beyond] [--seconds 300]
-//!                    [--scale 1.0] [--data DIR] [--picture FILE]
+//!                    [--scale 1.0] [--rate 1.0] [--data DIR] [--picture FILE]
 //! ```
 //!
-//! `--scale` multiplies the number of objects. The period of `--seconds` has one compaction.
+//! `--scale` multiplies the number of objects, and `--rate` that of the calls. The period of `--seconds` has one compaction.
 #![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 mod control_plane;
 mod objects;
@@ -30,6 +30,25 @@ struct Size {
     events_per_s: u64,
     gets_per_s: u64,
     page_interval_s: u64,
+}
+
+impl Size {
+    /// Returns the size with its calls multiplied by a factor.
+    fn at_rate(self, factor: f64) -> Self {
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "it saturates"
+        )]
+        let times = |per_s: u64| ((per_s as f64 * factor).round() as u64).max(1);
+        Self {
+            updates_per_s: times(self.updates_per_s),
+            renewals_per_s: times(self.renewals_per_s),
+            events_per_s: times(self.events_per_s),
+            gets_per_s: times(self.gets_per_s),
+            ..self
+        }
+    }
 }
 
 const SMALL: Size = Size {
@@ -78,19 +97,20 @@ const FIGURES: [(&str, &str); 9] = [
 type Figures = [f64; FIGURES.len()];
 
 fn main() -> Outcome<()> {
-    let settings = Settings::parse(&["--server", "--data", "--seconds", "--picture"])?;
+    let settings = Settings::parse(&["--server", "--data", "--seconds", "--rate", "--picture"])?;
     let period = Duration::from_secs(
         settings
             .text("--seconds")
             .map_or(Ok(COMPACTION_S), str::parse)?,
     );
+    let rate = settings.text("--rate").map_or(Ok(1.0), str::parse)?;
     let dir = tempfile::tempdir()?;
     let tls = Authority::create(dir.path())?.issue_with("member", "member", |_| {})?;
     machine::catch_interrupts()?;
     for (case, size) in CASES.into_iter().filter(|(case, _)| settings.wants(case)) {
         let size = size.map(|size| Size {
             objects: settings.scaled(size.objects),
-            ..size
+            ..size.at_rate(rate)
         });
         let mut columns = Vec::new();
         for (name, binary) in &settings.servers {

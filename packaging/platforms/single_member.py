@@ -134,7 +134,7 @@ def platforms(machine: Machine) -> list[Platform]:
     talos = platform(
         machine, "talos", etcd, 60, "/var/lib/etcd", "/system/secrets/etcd", restores_itself=True,
         flags="--auto-tls=false --peer-auto-tls=false --tls-min-version=TLS1.3 --listen-client-http-urls=https://0.0.0.0:2383 "
-        "--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true --watch-progress-notify-interval=5s",
+        "--feature-gates=InitialCorruptCheck=true --feature-gates=CompactHashCheck=true --watch-progress-notify-interval=5s",
     )
     # Source: kubernetes-sigs/etcd-manager pkg/etcd/etcdprocess.go.
     kops = platform(machine, "kops", "/opt/etcd-v3.7.1/etcd", 0, "/rootfs/mnt/data", "/rootfs/mnt/pki")
@@ -167,13 +167,16 @@ def platforms(machine: Machine) -> list[Platform]:
 
 
 def check_rke2(machine: Machine) -> None:
-    """Source: rancher/rke2 pkg/executor/staticpod/staticpod.go."""
+    """Source: rancher/rke2 pkg/executor/staticpod/staticpod.go; k3s-io/k3s pkg/daemons/executor/executor.go."""
     data_dir, pki = "/var/lib/rancher/rke2/server/db/etcd", "/var/lib/rancher/rke2/server/tls/etcd"
     rke2 = platform(machine, "rke2", "etcd", 0, data_dir, pki, probes=["http://127.0.0.1:2381/health?serializable=true"])
     security = {"cert-file": f"{pki}/tls.crt", "key-file": f"{pki}/tls.key", "trusted-ca-file": f"{pki}/ca.crt", "client-cert-auth": True}
     config = settings(data_dir, None) | {"listen-metrics-urls": "http://127.0.0.1:2381"}
     config = {name: value.replace("http:", "https:") if "metrics" not in name else value for name, value in config.items()}
     config |= {"client-transport-security": security, "peer-transport-security": security}
+    config |= {"listen-client-http-urls": "https://127.0.0.1:2382", "socket-options": {"reuse-address": True, "reuse-port": True}}
+    config |= {"snapshot-count": 10000, "heartbeat-interval": 500, "election-timeout": 5000, "logger": "zap", "log-outputs": ["stderr"]}
+    config |= {"experimental-initial-corrupt-check": True, "experimental-watch-progress-notify-interval": 5_000_000_000}
     file = machine.folder("rke2") / "config"
     file.write_text(json.dumps(config))
     rke2.container.command[1:], rke2.container.mounts["/config"] = ["--config-file=/config"], file

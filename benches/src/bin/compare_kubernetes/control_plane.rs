@@ -11,6 +11,7 @@ use quorate_integration_tests::{Client, Failure};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::prost::Message;
 use tokio::task::{JoinSet, spawn_local};
@@ -259,12 +260,16 @@ impl ControlPlane {
             }],
         };
         let response: pb::TxnResponse = self.call(number, "KV/Txn", txn).await?;
-        if !response.succeeded {
-            return Err("the key has changed".into());
-        }
-        self.revisions
-            .borrow_mut()
-            .insert(key, response.header.unwrap_or_default().revision);
+        // A write that timed out can have taken effect. Then the next one reads its revision.
+        let revision = match response
+            .responses
+            .first()
+            .and_then(|op| op.response.as_ref())
+        {
+            Some(Response::ResponseRange(read)) => read.kvs.first().map_or(0, |kv| kv.mod_revision),
+            _ => response.header.unwrap_or_default().revision,
+        };
+        self.revisions.borrow_mut().insert(key, revision);
         self.samples
             .borrow_mut()
             .writes_ms

@@ -38,6 +38,8 @@ def check_empty_root(machine: Machine) -> None:
     (root / "etc/nsswitch.conf").write_text("hosts: mdns4_minimal [NOTFOUND=return]\n")
     for host in ("localhost", "member"):
         assert machine.run(Container(image, ["/etcdctl", f"--endpoints={host}:2379", "put", "k", "v"])) == "OK\n"
+    # The hash of a password needs random bytes, and there is no /dev.
+    machine.run(Container(image, ["/etcdctl", "user", "add", "root:secret"]))
     machine.stop_all()
 
 

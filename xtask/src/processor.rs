@@ -4,6 +4,9 @@ use std::process::Command;
 
 use crate::workspace::cargo;
 
+/// Makes the crate `getrandom` use the system call. It would look for it with `dlsym`, and then need `/dev/urandom`.
+const GETRANDOM: &str = r#"--cfg=getrandom_backend="linux_getrandom""#;
+
 /// A processor by its names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Processor {
@@ -56,7 +59,7 @@ impl Processor {
     /// scripts and macros do not get the flags.
     pub(crate) fn build(self, flags: &[&str]) -> Command {
         let linker = format!("-Clinker={}", self.tool("gcc"));
-        let flags = [&["-Ctarget-feature=+crt-static", &linker], flags].concat();
+        let flags = [&["-Ctarget-feature=+crt-static", GETRANDOM, &linker], flags].concat();
         let mut command = cargo();
         command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
         command.args([

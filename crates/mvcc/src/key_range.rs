@@ -96,6 +96,14 @@ impl KeyRange {
         }
     }
 
+    /// Returns the half-open interval from `start` to `end`.
+    pub(crate) fn between(start: Bytes, end: Bytes) -> KeyRange {
+        KeyRange {
+            start,
+            end: End::Before(end),
+        }
+    }
+
     /// Returns the part of the range after the key.
     pub(crate) fn after(&self, key: &[u8]) -> KeyRange {
         let mut start = Vec::with_capacity(key.len() + 1);

@@ -319,6 +319,20 @@ impl View<'_> {
         if let Some(count) = self.lock(main)?.count(range, main) {
             return Ok(count);
         }
+        // The index has later revisions, so the keys at this one no longer change.
+        let enclosing = self.lock(main)?.past_counts.lock().enclosing(range, main);
+        let count = match enclosing {
+            Some((count, before)) => count - self.count_by_walk(&before, main)?,
+            None => self.count_by_walk(range, main)?,
+        };
+        self.lock(main)?
+            .past_counts
+            .lock()
+            .insert(range, main, count);
+        Ok(count)
+    }
+
+    fn count_by_walk(&self, range: &KeyRange, main: i64) -> Result<usize, ReadError> {
         let mut count = 0;
         let visitor = |_: KeyParts<'_>, _| {
             count += 1;

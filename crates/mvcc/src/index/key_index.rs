@@ -8,6 +8,7 @@ use quorate_backend::Revision;
 
 use super::oldest_keys::OldestKeys;
 use super::packed_keys::KeyParts;
+use super::past_counts::PastCounts;
 use super::recent_changes::RecentKeyChanges;
 use super::tree::{Bounds, Tree, Upsert};
 use super::versions::{CompactResult, Versions};
@@ -24,6 +25,7 @@ pub(crate) struct KeyIndex {
     /// Newest main revision in the index.
     newest_main: i64,
     pub(crate) oldest_keys: Mutex<OldestKeys>,
+    pub(crate) past_counts: Mutex<PastCounts>,
 }
 
 /// Most recent changes that a search for the youngest key of a range examines, while it holds the lock.
@@ -72,6 +74,7 @@ impl KeyIndex {
             recent_changes: RecentKeyChanges::new(current, recent_births_max),
             newest_main: current,
             oldest_keys: Mutex::default(),
+            past_counts: Mutex::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 mod key_index;
 mod oldest_keys;
 mod packed_keys;
+mod past_counts;
 mod recent_changes;
 mod tree;
 mod versions;

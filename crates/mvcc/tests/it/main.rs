@@ -14,6 +14,7 @@ mod harness;
 mod hooked_disk;
 mod limits;
 mod model;
+mod paging;
 mod pinned;
 mod put_guard;
 mod quirks;

@@ -150,6 +150,25 @@ async fn stream_has_the_ids_progress_and_errors_of_a_member() {
 }
 
 #[tokio::test]
+async fn cancellation_has_no_revision_of_another_watcher() {
+    let server = Embedded::start(&[]);
+    let proxy = Proxy::grpc(&server.endpoint(), "");
+    let client = proxy.client().await;
+    let mut watch = Watch::on_key(&client).await;
+    let other = watch
+        .ask(RequestUnion::CreateRequest(create("other")))
+        .await;
+    let revision = put(&client, "key", "value").await;
+    watch.expect(&[revision]).await;
+    // The proxy cannot know whether an event of this revision is on its way to the other watcher.
+    let watch_id = other.watch_id;
+    let canceled = watch.ask(RequestUnion::CancelRequest(pb::WatchCancelRequest {
+        watch_id,
+    }));
+    assert_eq!(canceled.await.header.unwrap().revision, revision - 1);
+}
+
+#[tokio::test]
 async fn many_clients_share_one_watcher_but_never_a_permission() {
     let server = Embedded::start(&[]);
     let proxy = Proxy::grpc(&server.endpoint(), "");

@@ -115,10 +115,15 @@ impl Stream {
             Some(RequestUnion::CreateRequest(create)) => return self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => {
                 if let Some(&id) = self.by_watch_id.get(&cancel.watch_id) {
+                    // The latest header may be that of another watcher, and ahead of the events of this one.
+                    let revision = self.header.revision.min(self.watchers[&id].next - 1);
                     return self.cancel(
                         id,
                         WatchResponse {
-                            header: Some(self.header),
+                            header: Some(ResponseHeader {
+                                revision,
+                                ..self.header
+                            }),
                             canceled: true,
                             ..Default::default()
                         },

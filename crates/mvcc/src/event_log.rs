@@ -22,7 +22,13 @@ pub struct EventLog {
     last: AtomicI64,
     bytes_max: usize,
     revisions_max: usize,
+    /// Each [`LogHold`] is a clone of this.
+    holds: Arc<()>,
 }
+
+/// Sign that a watcher waits for events. While it exists, the log drops events only to stay within its limits.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct LogHold(Arc<()>);
 
 #[derive(Debug)]
 struct Inner {
@@ -74,6 +80,7 @@ impl EventLog {
             last: AtomicI64::new(current_revision),
             bytes_max,
             revisions_max,
+            holds: Arc::default(),
         }
     }
 
@@ -116,20 +123,32 @@ impl EventLog {
     }
 
     /// Removes the oldest revisions before `revision`, as long as the log has more than `bytes_min`. The newest one always stays.
+    /// Removes nothing while a watcher waits for events: after a compaction, only the log has them.
     #[doc(hidden)]
     pub fn forget_before(&self, revision: i64, bytes_min: usize) {
         let revision = revision.min(self.last_revision());
         // Each is freed without the lock, for which the store may wait.
         let take_oldest = || {
             let mut inner = self.inner.lock();
-            let is_large = inner.bytes > bytes_min;
+            let may_shrink = inner.bytes > bytes_min && Arc::strong_count(&self.holds) == 1;
             let oldest = inner
                 .revisions
-                .pop_front_if(|oldest| is_large && oldest.revision.main < revision)?;
+                .pop_front_if(|oldest| may_shrink && oldest.revision.main < revision)?;
             inner.bytes -= oldest.bytes;
             Some(oldest)
         };
         while take_oldest().is_some() {}
+    }
+
+    /// Keeps [`forget_before`](EventLog::forget_before) from removing events until the result is dropped.
+    pub(crate) fn hold(&self) -> LogHold {
+        LogHold(Arc::clone(&self.holds))
+    }
+
+    /// Returns the limit for the memory of the log, in bytes.
+    #[doc(hidden)]
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
     }
 
     /// Returns the newest appended revision. Without any, returns the revision that was passed to [`EventLog::new`].

@@ -51,13 +51,13 @@ impl BatchEncoder {
             .map(|&at| BatchBuilder::event_bytes_max(event_at(at)))
             .sum();
         if self.budget.defers(source, bytes, span.start) {
-            return Ok(defer(range, filter, span));
+            return Ok(defer(source, range, filter, span));
         }
         let mut builder = BatchBuilder::with_capacity(bytes);
         for &at in wanted {
             if self.budget.defers(source, builder.len_bytes(), span.start) {
                 self.budget.spend(builder.len_bytes());
-                return Ok(defer(range, filter, span));
+                return Ok(defer(source, range, filter, span));
             }
             let prev = if filter.prev_kv {
                 self.prev_kvs.cached_or_read(source, at, event_at(at))?
@@ -99,7 +99,7 @@ impl IndexedEncoder {
         };
         let (revision, bytes) = (span.end.main, events.bytes_max(selection));
         let batch = if self.encoder.budget.defers(source, bytes, span.start) {
-            defer(range, filter, span)
+            defer(source, range, filter, span)
         } else {
             *work += selection.len();
             let (wanted, event_at) = (events.positions(selection), |at| events.event(at));
@@ -117,6 +117,7 @@ const SELECTION_WORK: usize = 8;
 
 /// Returns a batch that only names the events in `revisions` that are in the range and pass the filter.
 pub(super) fn defer(
+    source: &impl History,
     range: &PackedRange,
     filter: WatchFilter,
     revisions: Range<Revision>,
@@ -125,5 +126,6 @@ pub(super) fn defer(
         range: range.clone(),
         filter,
         revisions,
+        _log_hold: source.event_log().hold(),
     })
 }

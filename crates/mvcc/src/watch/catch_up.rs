@@ -1,27 +1,29 @@
 //! Delivery of past events to unsynced watchers, from the event log or the backend.
+//!
+//! Revisions share a response only where they would in etcd: if they are older than their watcher, or if its stream is more than
+//! `BACKLOG_RESPONSES_MAX` responses behind.
+//!
+//! Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `syncWatchers`. Differs from etcd: there the header has the store's
+//! revision even if more events follow, and a client that resumes after it misses them. Here it has a revision up to which the
+//! watcher has all events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::batch_encoder::defer;
-use super::deferred::{EncodeBudget, revision_after};
-use super::encode::{BatchBuilder, EventBatch};
-use super::history::{EventRange, History, PrevKvCache};
+use super::deferred::EncodeBudget;
+use super::delivery::STEP_RESPONSES_MAX;
+use super::encode::EventBatch;
+use super::history::{EventRange, History};
+use super::history_encoder::{HistoryEncoder, Need};
 use super::hub::WatchHub;
-use super::indexed_events::IndexedEvents;
 use super::interval_tree::Ranges as _;
 use super::large_revision::HistoryRead;
 use super::message::WatchResponse;
-use super::options::WatchOptions;
-use super::packed_range::PackedRange;
+use super::options::BACKLOG_RESPONSES_MAX;
 use super::stream::SendResult;
 use super::watcher::Watcher;
-use super::watcher_group::WatchFilter;
+use crate::Error;
 use crate::event_log::LogRead;
-use crate::{Error, EventRecord};
-
-/// Most ranges that are compared with each key one by one. For more ranges, the events are sorted by key.
-const RANGES_COMPARED_MAX: usize = 4;
 
 /// Revisions at which the next catch-up steps begin, for events from the log and from the backend. Each step continues after the
 /// last one and finally starts again from the oldest watcher. So watchers that are far apart take turns, and watchers that are
@@ -107,7 +109,7 @@ impl<H: History> WatchHub<H> {
     /// victim instead.
     fn cancel_unsynced(&mut self, overtaken: Vec<(i64, u32)>, compact_revision: i64) {
         for (next, watcher) in overtaken {
-            if self.streams.at(self.watchers[watcher].stream).has_room() {
+            if self.streams.has_room(self.watchers[watcher].stream) {
                 self.cancel_as_compacted(watcher, compact_revision);
             } else {
                 self.make_victim(watcher, next);
@@ -163,16 +165,32 @@ impl<H: History> WatchHub<H> {
         chosen.sort_unstable();
         let budget = EncodeBudget::new(self.response_bytes_max);
         let mut encoder = HistoryEncoder::new(event_range, budget);
-        let mut full_streams = BTreeSet::new();
+        let (mut full_streams, mut backlogs) = (BTreeSet::new(), BTreeMap::new());
+        let responses_max = self.streams.responses_queued + STEP_RESPONSES_MAX as u64;
         for &(next, ref alike) in &chosen {
             if encoder.work >= self.options.step_work_max() {
                 return Ok(false);
             }
+            let watcher_backlog = encoder.backlog(self.need_of(alike[0], next));
             for &watcher in alike {
-                let stream = self.watchers[watcher].stream;
+                if self.streams.responses_queued >= responses_max {
+                    return Ok(false);
+                }
+                let Watcher {
+                    stream,
+                    live_revision,
+                    ..
+                } = self.watchers[watcher];
+                // The backlog of a stream is that of its watchers so far in this step.
+                let backlog = backlogs.entry(stream).or_insert(0);
+                *backlog += watcher_backlog;
+                let merged_max = match *backlog > BACKLOG_RESPONSES_MAX {
+                    true => i64::MAX,
+                    false => live_revision,
+                };
                 if full_streams.contains(&stream) {
                     self.make_victim(watcher, next);
-                } else if !self.send_history(watcher, next, &mut encoder)? {
+                } else if !self.send_history(watcher, next, merged_max, &mut encoder)? {
                     full_streams.insert(stream);
                 }
             }
@@ -181,35 +199,47 @@ impl<H: History> WatchHub<H> {
         Ok(count < self.options.watchers_per_step)
     }
 
+    fn need_of(&self, watcher: u32, next: i64) -> Need<'_> {
+        let Watcher { group, filter, .. } = self.watchers[watcher];
+        Need {
+            group,
+            range: self.groups.range(group),
+            filter,
+            next,
+        }
+    }
+
     /// Sends an unsynced watcher its events of the encoder's range, from revision `next` on, and moves its cursor past the
-    /// range. If its stream gets full, the watcher becomes a victim instead, and the result is false.
+    /// range. Revisions up to `merged_max` may share a response. If the stream gets full, the watcher becomes a victim instead,
+    /// and the result is false.
     fn send_history(
         &mut self,
         watcher: u32,
         mut next: i64,
+        merged_max: i64,
         encoder: &mut HistoryEncoder<'_>,
     ) -> Result<bool, Error> {
-        let Watcher { group, filter, .. } = self.watchers[watcher];
         while next < encoder.range.to {
-            let watched = (group, self.groups.range(group));
-            let (events, next_cursor) =
-                encoder.next_batch(&self.source, &self.options, watched, filter, next)?;
-            if !self.send_or_make_victim(watcher, next, &events) {
+            let need = self.need_of(watcher, next);
+            let batch = encoder.next_batch(&self.source, &self.options, need, merged_max)?;
+            if !self.send_or_make_victim(watcher, next, batch.revision, &batch.events) {
                 return Ok(false);
             }
-            next = next_cursor;
+            // The cursor moves with each response, since the next one may fail.
+            next = batch.next;
+            self.leave_state(watcher);
+            self.enter_state(watcher, next);
         }
-        self.leave_state(watcher);
-        self.enter_state(watcher, next);
         Ok(true)
     }
 
-    /// Queues events, if there are any, for an unsynced watcher that needs revision `next`. If its stream is full,
-    /// makes the watcher a victim and returns false.
+    /// Queues events, if there are any, for an unsynced watcher that needs revision `next`. They must be all its events up to
+    /// `revision`. If its stream is full, makes the watcher a victim and returns false.
     pub(super) fn send_or_make_victim(
         &mut self,
         watcher: u32,
         next: i64,
+        revision: i64,
         events: &EventBatch,
     ) -> bool {
         if events.is_empty() {
@@ -223,7 +253,7 @@ impl<H: History> WatchHub<H> {
         } = self.watchers[watcher];
         let sent = self
             .streams
-            .send(stream, watch_id, fragment, self.synced_revision, events);
+            .send(stream, watch_id, fragment, revision, events);
         match sent {
             SendResult::Queued => self.watchers[watcher].quiet = false,
             SendResult::Full => self.make_victim(watcher, next),
@@ -251,121 +281,5 @@ impl<H: History> WatchHub<H> {
         let found = &self.watchers[watcher];
         let response = WatchResponse::compacted(found.watch_id, compact_revision);
         self.streams.push(found.stream, response);
-    }
-}
-
-/// Encodes batches of events from an event range. Each batch is encoded only once.
-struct HistoryEncoder<'a> {
-    range: &'a EventRange,
-    /// All events of the range, in order.
-    events: Vec<&'a EventRecord>,
-    /// The same events by key, once many groups have asked for theirs.
-    index: Option<IndexedEvents>,
-    /// Number of events that were matched or encoded.
-    work: usize,
-    /// For each group, the positions in `events` of the events it watches, ascending.
-    matches: BTreeMap<u32, Vec<u32>>,
-    prev_kvs: PrevKvCache,
-    budget: EncodeBudget,
-    /// Encoded batches with the cursor after them, by group, filter and the position of their first match.
-    batches: BTreeMap<(u32, WatchFilter, usize), (EventBatch, i64)>,
-}
-
-impl<'a> HistoryEncoder<'a> {
-    fn new(range: &'a EventRange, budget: EncodeBudget) -> HistoryEncoder<'a> {
-        HistoryEncoder {
-            range,
-            events: range
-                .revisions
-                .iter()
-                .flat_map(|revision| &revision.events)
-                .collect(),
-            index: None,
-            work: 0,
-            matches: BTreeMap::new(),
-            prev_kvs: PrevKvCache::default(),
-            budget,
-            batches: BTreeMap::new(),
-        }
-    }
-
-    /// Adds the positions of the events that a group watches to `matches`, unless it has them.
-    fn match_group(&mut self, group: u32, range: &PackedRange) {
-        if self.matches.contains_key(&group) {
-            return;
-        }
-        let positions: Vec<u32> = if self.matches.len() < RANGES_COMPARED_MAX {
-            let events = (0..).zip(&self.events);
-            let watched = events.filter(|(_, event)| range.contains(&event.key));
-            watched.map(|(at, _)| at).collect()
-        } else {
-            let new_index = || IndexedEvents::new(self.range.revisions.clone());
-            let index = self.index.get_or_insert_with(new_index);
-            index.positions(index.select(range, WatchFilter::default()))
-        };
-        self.work += positions.len();
-        self.matches.insert(group, positions);
-    }
-
-    /// Encodes one batch of a watcher's events, from revision `next` on, or defers it if it exceeds the budget. Returns it with
-    /// the revision to continue at.
-    fn next_batch(
-        &mut self,
-        source: &impl History,
-        options: &WatchOptions,
-        (group, range): (u32, &PackedRange),
-        filter: WatchFilter,
-        next: i64,
-    ) -> Result<(EventBatch, i64), Error> {
-        self.match_group(group, range);
-        let matches = &self.matches[&group];
-        let first = matches.partition_point(|&at| self.events[at as usize].revision.main < next);
-        if let Some(batch) = self.batches.get(&(group, filter, first)) {
-            return Ok(batch.clone());
-        }
-        let mut builder = BatchBuilder::default();
-        let (mut revisions, mut current, mut next_cursor) = (0, 0, self.range.to);
-        let (mut span, mut is_deferred) = (None, false);
-        for &at in &matches[first..] {
-            let event = self.events[at as usize];
-            self.work += 1;
-            if !filter.wants(event.kind) {
-                continue;
-            }
-            if event.revision.main != current {
-                if is_deferred
-                    || revisions == options.batch_revisions_max.max(1)
-                    || (revisions > 0 && builder.len_bytes() >= options.batch_bytes)
-                {
-                    next_cursor = event.revision.main;
-                    break;
-                }
-                revisions += 1;
-                current = event.revision.main;
-            }
-            let span = span.get_or_insert(event.revision..event.revision);
-            span.end = revision_after(event);
-            is_deferred = is_deferred
-                || self
-                    .budget
-                    .defers(source, builder.len_bytes() + event.record.len(), span.start);
-            if is_deferred {
-                continue;
-            }
-            let prev = if filter.prev_kv {
-                self.prev_kvs.cached_or_read(source, at, event)?
-            } else {
-                None
-            };
-            builder.push(event, prev.as_ref());
-        }
-        self.budget.spend(builder.len_bytes());
-        let events = match span.filter(|_| is_deferred) {
-            Some(revisions) => defer(range, filter, revisions),
-            None => builder.finish(),
-        };
-        let batch = (events, next_cursor);
-        self.batches.insert((group, filter, first), batch.clone());
-        Ok(batch)
     }
 }

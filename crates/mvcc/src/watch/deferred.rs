@@ -9,7 +9,8 @@ use super::message::{StreamId, WatchResponse};
 use super::options::WatchOptions;
 use super::packed_range::PackedRange;
 use super::watcher_group::WatchFilter;
-use crate::{Error, EventRecord, Revision};
+use crate::event_log::{LogHold, LogRead};
+use crate::{Error, EventLog, EventRecord, Revision};
 
 /// Number of responses of the largest size whose bytes are encoded for the same events. Further responses are deferred.
 const STEP_RESPONSES_MAX: usize = 4;
@@ -67,6 +68,8 @@ pub(super) struct DeferredEvents {
     pub(super) range: PackedRange,
     pub(super) filter: WatchFilter,
     pub(super) revisions: Range<Revision>,
+    /// After a compaction only the log has the events.
+    pub(super) _log_hold: LogHold,
 }
 
 /// Limit for the bytes that a hub encodes from one batch of revisions.
@@ -106,6 +109,25 @@ pub(super) fn revision_after(event: &EventRecord) -> Revision {
     }
 }
 
+/// Returns the first events in a range of revisions from the log, or `None` if it no longer has them.
+fn read_log(
+    log: &EventLog,
+    revisions: Range<Revision>,
+    options: &WatchOptions,
+) -> Option<Vec<EventRecord>> {
+    // No event may be left in the first revision, so the next one is read too.
+    let (mut read, from) = (Vec::new(), revisions.start.main);
+    if log.read(from, revisions.end.main + 1, 2, usize::MAX, &mut read) == LogRead::Forgotten {
+        return None;
+    }
+    let events = read.iter().flat_map(|revision| {
+        let events = &revision.events;
+        &events[events.partition_point(|event| event.revision < revisions.start)..]
+    });
+    let events = events.take_while(|event| event.revision < revisions.end);
+    Some(events.take(options.stretch_rows.max(1)).cloned().collect())
+}
+
 impl DeferredResponse {
     /// Creates the reader, or returns `None` if the events of the response are not deferred.
     ///
@@ -135,15 +157,18 @@ impl DeferredResponse {
             range,
             filter,
             revisions,
+            ..
         } = &*self.events;
-        let events = source.events(
+        let mut events = source.events(
             self.next..revisions.end,
             options.stretch_rows,
             options.stretch_bytes,
         )?;
         // The compact revision moves before rows are removed.
         if self.next.main < source.compact_revision() {
-            return Err(Error::Compacted);
+            // The log has no previous key-values.
+            let logged = read_log(source.event_log(), self.next..revisions.end, options);
+            events = logged.filter(|_| !filter.prev_kv).ok_or(Error::Compacted)?;
         }
         let bytes_max = self
             .builder
@@ -272,8 +297,8 @@ impl<H: History> WatchHub<H> {
     /// measured first and then returned in parts.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if a compaction has overtaken the response, or one of its values is damaged: call
-    /// [`cancel_deferred`](WatchHub::cancel_deferred).
+    /// [`Error::Compacted`] if a compaction has overtaken the response and the event log cannot serve it, or if one of its
+    /// values is damaged: call [`cancel_deferred`](WatchHub::cancel_deferred).
     /// After an error of the backend, the stream must be closed, since its client would miss events.
     pub fn read_deferred(
         &mut self,

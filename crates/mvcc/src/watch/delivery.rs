@@ -29,7 +29,7 @@ use crate::{Error, EventRecord, RevisionEvents};
 const STEP_BYTES_MAX: usize = 4 << 20;
 
 /// Most responses queued in one step. Once it is reached, the step sends no more revisions.
-const STEP_RESPONSES_MAX: usize = 16 << 10;
+pub(super) const STEP_RESPONSES_MAX: usize = 16 << 10;
 
 /// Events of several revisions for the synced watchers of one filter group.
 #[derive(Debug)]
@@ -54,12 +54,13 @@ impl<H: History> WatchHub<H> {
             self.step_progress();
         }
         self.step_close();
-        Ok(
-            self.synced_revision < self.source.event_log().last_revision()
-                || !self.unsynced.is_empty()
-                || !self.progress_rounds.is_empty()
-                || !self.closing_streams.is_empty(),
-        )
+        let log = self.source.event_log();
+        let is_behind = self.synced_revision < log.last_revision();
+        self.log_hold = (is_behind || self.slow_count > 0).then(|| log.hold());
+        Ok(is_behind
+            || !self.unsynced.is_empty()
+            || !self.progress_rounds.is_empty()
+            || !self.closing_streams.is_empty())
     }
 
     /// Returns the streams that have new responses, or responses left after [`take`](WatchHub::take), since the last call.
@@ -127,8 +128,7 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Returns the number of revisions to merge into one response per watcher. One response for several revisions costs the
-    /// client and this member much less than one for each.
+    /// Returns the number of revisions to merge into one response per watcher: one, unless `live_batch_bytes` allows more.
     fn batch_len(&self, revisions: &[Arc<RevisionEvents>]) -> usize {
         // A watcher that waits for a revision joins its group only when the cursor is just before that revision.
         let end = self

@@ -17,6 +17,7 @@ use super::slab::Slab;
 use super::stream::Streams;
 use super::watcher::{State, Watcher};
 use super::watcher_group::{WatchFilter, WatcherGroups};
+use crate::event_log::LogHold;
 use crate::{KeyRange, Reader};
 
 /// Manages the watchers of all streams on one thread. It accepts their requests and returns their responses.
@@ -81,6 +82,8 @@ pub struct WatchHub<H = Reader> {
     pub(super) unsynced: BTreeSet<(i64, u32)>,
     /// Number of unsynced and victim watchers.
     pub(super) slow_count: usize,
+    /// Hold on the event log, while a watcher lacks published events.
+    pub(super) log_hold: Option<LogHold>,
     pub(super) catch_up_cursors: CatchUpCursors,
     pub(super) event_ranges: EventRangeCache,
     pub(super) large_revisions: LargeRevisions,
@@ -135,6 +138,7 @@ impl<H: History> WatchHub<H> {
             future_watchers: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             slow_count: 0,
+            log_hold: None,
             catch_up_cursors: CatchUpCursors::default(),
             event_ranges: EventRangeCache::default(),
             large_revisions: LargeRevisions::default(),
@@ -145,6 +149,15 @@ impl<H: History> WatchHub<H> {
             source,
             options,
         }
+    }
+
+    /// Lets a stream queue as many responses as in etcd, whatever its own limit is, while the queues of all streams together
+    /// have at most `bytes_max` bytes. The watchers of a client that pauses then stay synced for as long as in etcd.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_backlog_bytes(mut self, bytes_max: usize) -> WatchHub<H> {
+        self.streams.backlog_bytes_max = bytes_max;
+        self
     }
 
     /// Opens a stream. Its first progress notifications are due one interval from now.
@@ -208,6 +221,11 @@ impl<H: History> WatchHub<H> {
         } else {
             start_revision
         };
+        let live_revision = if start_revision == 0 {
+            0
+        } else {
+            start_revision.max(current)
+        };
         if self.watchers.len() == 0 {
             // The first watcher does not need the events before it was created.
             self.synced_revision = current;
@@ -217,7 +235,7 @@ impl<H: History> WatchHub<H> {
             stream: at,
             group: self.groups.acquire(&range),
             filter,
-            start_revision,
+            live_revision,
             fragment: request.fragment,
             notify: request.progress_notify,
             quiet: true,
@@ -235,8 +253,8 @@ impl<H: History> WatchHub<H> {
             ..WatchResponse::default()
         };
         self.streams.push(at, response);
-        if start_revision > self.synced_revision {
-            self.streams.at_mut(at).add_future_start(start_revision);
+        if live_revision > self.synced_revision {
+            self.streams.at_mut(at).add_future_start(live_revision);
         }
         self.enter_state(watcher, next);
         let compact_revision = self.source.compact_revision();
@@ -253,7 +271,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Removes a watcher and queues the response. Before that, synced watchers are sent the published events, within a limit of
-    /// work. An unknown watch id is ignored.
+    /// work. The response has the revision up to which the watcher was sent all events. An unknown watch id is ignored.
     pub fn cancel(&mut self, stream: StreamId, watch_id: i64) {
         let Some(at) = self.streams.resolve(stream) else {
             return;
@@ -262,8 +280,8 @@ impl<H: History> WatchHub<H> {
             return;
         };
         self.deliver_published();
-        self.remove_watcher(watcher);
-        let revision = self.source.event_log().last_revision();
+        let next = self.remove_watcher(watcher);
+        let revision = self.source.event_log().last_revision().min(next - 1);
         let response = WatchResponse {
             watch_id,
             revision,
@@ -323,7 +341,7 @@ impl<H: History> WatchHub<H> {
     pub fn has_room(&self, stream: StreamId) -> bool {
         self.streams
             .resolve(stream)
-            .is_some_and(|at| self.streams.at(at).has_room())
+            .is_some_and(|at| self.streams.has_room(at))
     }
 
     /// Replaces the store after a snapshot was installed. Watchers keep their cursors. They get newer events of the new store as
@@ -393,7 +411,7 @@ impl<H: History> WatchHub<H> {
                 return;
             };
             match self.streams.at(at).watchers.first_key_value() {
-                Some((_, &watcher)) => self.remove_watcher(watcher),
+                Some((_, &watcher)) => _ = self.remove_watcher(watcher),
                 None => {
                     self.streams.remove(at);
                     self.closing_streams.pop_front();
@@ -402,8 +420,9 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    fn remove_watcher(&mut self, watcher: u32) {
-        self.leave_state(watcher);
+    /// Removes a watcher, and returns the next revision that it needed.
+    fn remove_watcher(&mut self, watcher: u32) -> i64 {
+        let next = self.leave_state(watcher);
         let watcher = self.watchers.remove(watcher);
         if self.watchers.len() == 0 {
             self.large_delivery = None;
@@ -413,6 +432,7 @@ impl<H: History> WatchHub<H> {
             .remove_watcher(watcher.stream, watcher.watch_id);
         self.streams
             .at_mut(watcher.stream)
-            .remove_future_start(watcher.start_revision, self.synced_revision);
+            .remove_future_start(watcher.live_revision, self.synced_revision);
+        next
     }
 }

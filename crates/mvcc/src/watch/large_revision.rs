@@ -59,7 +59,11 @@ impl<H: History> WatchHub<H> {
         let main = events.last().map_or(to, |last| last.revision.main);
         let complete = events.partition_point(|event| event.revision.main < main);
         if complete > 0 {
-            events.truncate(complete);
+            // The last revision may be incomplete. It is read again with the next events, unless nothing follows it.
+            let rest = revision_after(&events[events.len() - 1])..start_of(to);
+            if main + 1 < to || !self.source.events(rest, 1, 0)?.is_empty() {
+                events.truncate(complete);
+            }
         } else {
             let mut bytes = 0;
             while let Some(last) = events.last() {
@@ -126,7 +130,7 @@ impl<H: History> WatchHub<H> {
         for (next, watcher) in chosen {
             let Watcher { group, filter, .. } = self.watchers[watcher];
             let whole = start_of(main)..start_of(main + 1);
-            let events = defer(self.groups.range(group), filter, whole);
+            let events = defer(&self.source, self.groups.range(group), filter, whole);
             self.send_revision(watcher, next, main, &events);
         }
         main + 1
@@ -166,7 +170,7 @@ impl<H: History> WatchHub<H> {
             if (search.from..=main).contains(&next)
                 && let Some(span) = search.spans.span(range, filter)
             {
-                let events = span.map(|span| defer(range, filter, span));
+                let events = span.map(|span| defer(&self.source, range, filter, span));
                 self.send_revision(watcher, next, main, &events.unwrap_or_default());
             }
         }
@@ -184,7 +188,7 @@ impl<H: History> WatchHub<H> {
     /// Queues the events that an unsynced watcher has in the revisions `next..=main`, and moves its cursor past them. If its
     /// stream is full, the watcher becomes a victim instead.
     fn send_revision(&mut self, watcher: u32, next: i64, main: i64, events: &EventBatch) {
-        if self.send_or_make_victim(watcher, next, events) {
+        if self.send_or_make_victim(watcher, next, main, events) {
             self.leave_state(watcher);
             self.enter_state(watcher, main + 1);
         }

@@ -19,7 +19,9 @@
 //! the backend as fast as the client reads.
 //!
 //! All responses follow from these cursors. An event is sent when a cursor passes it, so no event is lost, sent twice or out of
-//! order. Progress reports the cursor itself, so it cannot overtake an event.
+//! order. Progress reports the cursor itself, so it cannot overtake an event. Nor can the header of a response with events, so a
+//! client may resume after its revision. As in etcd, the response to a creation has the store's revision, and all fragments of a
+//! response have the same.
 
 mod batch_encoder;
 mod catch_up;
@@ -27,6 +29,7 @@ mod deferred;
 mod delivery;
 mod encode;
 mod history;
+mod history_encoder;
 mod hub;
 mod indexed_events;
 mod interval_tree;

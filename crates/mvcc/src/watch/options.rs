@@ -1,5 +1,10 @@
 //! Options of a watch hub, and their defaults.
 
+/// Number of responses that etcd queues for a stream before it merges revisions.
+///
+/// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `chanBufLen`.
+pub(super) const BACKLOG_RESPONSES_MAX: usize = 128;
+
 /// Limits and intervals of a [`WatchHub`](crate::WatchHub). The defaults are for production. Tests use small limits, so that edge
 /// cases are common.
 #[derive(Clone, Debug)]
@@ -20,7 +25,8 @@ pub struct WatchOptions {
     pub outbox_bytes_max: usize,
     /// Most revisions read from the event log for synced watchers in one step.
     pub live_revisions_per_step: usize,
-    /// Approximate limit in bytes up to which several revisions are merged into one response for synced watchers.
+    /// Approximate limit in bytes up to which several revisions are merged into one response for synced watchers. The default is
+    /// 0: each revision has its own response, as in etcd. Some clients read only the first event of a response.
     pub live_batch_bytes: usize,
     /// Most rows in an event range for unsynced watchers. A revision with more rows is not split, and may take
     /// several steps, also for synced watchers.
@@ -61,7 +67,7 @@ impl Default for WatchOptions {
             outbox_bytes_per_watcher: 48 << 10,
             outbox_bytes_max: 4 << 20,
             live_revisions_per_step: 256,
-            live_batch_bytes: 12 << 10,
+            live_batch_bytes: 0,
             stretch_rows: 1000,
             stretch_bytes: 256 << 10,
             stretches_kept: 8,

@@ -42,8 +42,8 @@ impl<H: History> WatchHub<H> {
             left -= 1;
             let watcher = &mut self.watchers[watcher];
             let is_synced = matches!(watcher.state, State::Synced { .. })
-                && watcher.start_revision <= self.synced_revision;
-            if watcher.quiet && is_synced && self.streams.at(stream).has_room() {
+                && watcher.live_revision <= self.synced_revision;
+            if watcher.quiet && is_synced && self.streams.has_room(stream) {
                 let response = WatchResponse {
                     watch_id,
                     revision: self.synced_revision,
@@ -65,7 +65,7 @@ impl<H: History> WatchHub<H> {
         let all_synced = stream.slow_count == 0
             && stream.compacted == 0
             && stream.remove_reached_starts(revision);
-        if !stream.watchers.is_empty() && all_synced && stream.has_room() {
+        if !stream.watchers.is_empty() && all_synced && self.streams.has_room(at) {
             let watch_id = WatchResponse::NO_WATCH_ID;
             self.streams.push(
                 at,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::encode::EventBatch;
 use super::message::{StreamId, WatchResponse};
-use super::options::WatchOptions;
+use super::options::{BACKLOG_RESPONSES_MAX, WatchOptions};
 use super::slab::Slab;
 
 /// The streams of a hub and their queued responses.
@@ -12,6 +12,8 @@ use super::slab::Slab;
 pub(super) struct Streams {
     streams: Slab<Stream>,
     limits: OutboxLimits,
+    /// Size of all queues up to which each stream may queue `BACKLOG_RESPONSES_MAX` responses, in bytes.
+    pub(super) backlog_bytes_max: usize,
     generation: u32,
     /// Streams with new responses since the last [`take_ready`](Streams::take_ready).
     ready: Vec<u32>,
@@ -38,8 +40,8 @@ struct OutboxLimits {
 
 /// A client's watch stream: its watchers by watch id, and a queue of responses.
 ///
-/// **Invariant:** `outbox_bytes <= limit_bytes`. Exceptions are a single response with events, and responses to requests: the
-/// caller accepts no requests while the stream is full.
+/// **Invariant:** `outbox_bytes <= limit_bytes`. Exceptions are a single response with events, a backlog within
+/// `backlog_bytes_max`, and responses to requests: the caller accepts no requests while the stream is full.
 #[derive(Debug)]
 pub(super) struct Stream {
     generation: u32,
@@ -89,6 +91,7 @@ impl Streams {
                 bytes_per_watcher: options.outbox_bytes_per_watcher,
                 bytes_max: options.outbox_bytes_max,
             },
+            backlog_bytes_max: 0,
             generation: 0,
             ready: Vec::new(),
             became_half_full: false,
@@ -180,6 +183,20 @@ impl Streams {
         stream.limit_bytes = self.limits.for_watchers(stream.watchers.len());
     }
 
+    /// Returns true if the queue of a stream has room for another response without events.
+    pub(super) fn has_room(&self, at: u32) -> bool {
+        self.fits(at, size_of::<WatchResponse>())
+    }
+
+    /// Returns true if the queue of a stream has room for a response of `bytes` bytes.
+    fn fits(&self, at: u32, bytes: usize) -> bool {
+        let stream = &self.streams[at];
+        stream.outbox.is_empty()
+            || stream.outbox_bytes + bytes <= stream.limit_bytes
+            || (stream.outbox.len() < BACKLOG_RESPONSES_MAX
+                && self.pending_bytes + bytes <= self.backlog_bytes_max)
+    }
+
     /// Queues a response, even if the stream is full. Drops it if the stream is closed.
     pub(super) fn push(&mut self, at: u32, response: WatchResponse) {
         let stream = &mut self.streams[at];
@@ -211,8 +228,7 @@ impl Streams {
         revision: i64,
         events: &EventBatch,
     ) -> SendResult {
-        let stream = &self.streams[at];
-        if !stream.open {
+        if !self.streams[at].open {
             return SendResult::Queued;
         }
         let response = WatchResponse {
@@ -220,8 +236,7 @@ impl Streams {
             revision,
             ..WatchResponse::default()
         };
-        let bytes = response.queued_bytes() + events.queued_bytes();
-        if !stream.outbox.is_empty() && stream.outbox_bytes + bytes > stream.limit_bytes {
+        if !self.fits(at, response.queued_bytes() + events.queued_bytes()) {
             return SendResult::Full;
         }
         if fragment && !events.is_deferred() && events.is_larger_than(self.limits.fragment_bytes) {
@@ -342,11 +357,6 @@ impl OutboxLimits {
 }
 
 impl Stream {
-    /// Returns true if the queue has room for another response.
-    pub(super) fn has_room(&self) -> bool {
-        self.outbox.is_empty() || self.outbox_bytes + size_of::<WatchResponse>() <= self.limit_bytes
-    }
-
     /// Returns true if the queue is at most half full, so that victims may resume.
     pub(super) fn has_drained(&self) -> bool {
         !self.is_half_full

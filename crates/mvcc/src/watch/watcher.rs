@@ -10,8 +10,9 @@ pub(super) struct Watcher {
     /// Group of the watchers with the same range.
     pub(super) group: u32,
     pub(super) filter: WatchFilter,
-    /// First revision that the client requested; 0 for events from now on.
-    pub(super) start_revision: i64,
+    /// The requested start revision, or the store's revision at the creation if that is later; 0 for events from now on. Revisions
+    /// up to it may share a response. No progress is reported before it.
+    pub(super) live_revision: i64,
     /// True if large responses may be split.
     pub(super) fragment: bool,
     /// True if the client wants periodic progress notifications.

@@ -21,6 +21,7 @@ mod quirks;
 mod random;
 mod renamed;
 mod watch_faults;
+mod watch_grouping;
 mod watch_growth;
 mod watch_model;
 mod watch_real;

@@ -396,7 +396,11 @@ fn overtaken_response_does_not_cancel_a_new_watcher_with_the_same_id() {
     let mut db = Db::new(Options::default());
     let mut hub = WatchHub::new(db.reader(), WatchOptions::default()).with_deferred_events(100);
     let stream = hub.open_stream(0);
-    hub.create(stream, watch_key("a", 7));
+    let create = WatchCreate {
+        prev_kv: true,
+        ..watch_key("a", 7)
+    };
+    hub.create(stream, create);
     db.put("a", &"v".repeat(200));
     while hub.advance().unwrap() {}
     let last = hub.take(stream, usize::MAX).pop().unwrap();
@@ -414,6 +418,46 @@ fn overtaken_response_does_not_cancel_a_new_watcher_with_the_same_id() {
         take_counts(&mut hub, stream),
         [(7, 0), (7, 0), (7, 1), (7, 1)]
     );
+}
+
+#[test]
+fn deferred_response_is_read_from_the_log_after_a_compaction() {
+    for reads in [0, 3, 40] {
+        let mut db = Db::new(Options::default());
+        let options = WatchOptions {
+            stretch_rows: 10,
+            stretch_bytes: 500,
+            ..WatchOptions::default()
+        };
+        let mut hub = WatchHub::new(db.reader(), options).with_deferred_events(100);
+        let stream = hub.open_stream(0);
+        let keys = (0..DELETED_KEYS).map(|number| format!("k{number:03}"));
+        let put = |key: String| op(Request::RequestPut(crate::harness::put(&key, "")));
+        db.txn(&txn(keys.clone().map(put).collect())).unwrap();
+        let create = WatchCreate {
+            range_end: "l".into(),
+            ..watch_key("k", 0)
+        };
+        hub.create(stream, create);
+        db.delete("k", "l");
+        let revision = put_and_advance(&mut db, &mut hub, "other");
+        let last = hub.take(stream, usize::MAX).pop().unwrap();
+        let mut deferred = DeferredResponse::new(last, true).unwrap();
+        let read = |_| hub.read_deferred(&mut deferred).unwrap();
+        let mut parts: Vec<ResponsePart> = (0..reads).map(read).collect();
+        db.compact_fully(revision);
+        db.reader().event_log().forget_before(revision, 0);
+        parts.extend(read_all(&mut hub, &mut deferred).unwrap());
+        let mut body = Vec::new();
+        for part in parts {
+            if let ResponsePart::Events(events) = part {
+                body.extend_from_slice(events.bytes());
+            }
+        }
+        let events = pb::WatchResponse::decode(&body[..]).unwrap().events;
+        let deleted: Vec<Bytes> = events.into_iter().map(|one| one.kv.unwrap().key).collect();
+        assert_eq!(deleted, keys.collect::<Vec<_>>());
+    }
 }
 
 #[test]

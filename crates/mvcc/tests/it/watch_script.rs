@@ -26,8 +26,6 @@ impl Script {
         let mut limits = WatchOptions {
             progress_interval_ms: 1000,
             seed: 1,
-            // Each revision gets its own response, so that a script shows their order.
-            live_batch_bytes: 0,
             ..WatchOptions::default()
         };
         let mut log_bytes = LOG_BYTES;
@@ -332,7 +330,7 @@ fn full_stream_continues_after_client_has_read() {
 }
 
 #[test]
-fn revisions_published_together_are_sent_together() {
+fn revisions_published_together_are_merged_if_an_option_allows_it() {
     check("together.txt");
 }
 

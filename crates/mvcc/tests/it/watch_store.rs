@@ -412,9 +412,14 @@ impl Client {
         }
         if response.canceled {
             if response.compact_revision == 0 {
-                self.watchers
+                let seen = self
+                    .watchers
                     .remove(&response.watch_id)
                     .expect("a cancelled watcher was there");
+                assert!(
+                    seen.compacted || seen.is_complete_to(&happened, response.revision),
+                    "{seen:?} lacks events up to {response:?}"
+                );
                 self.cancelled.push(response.watch_id);
                 return;
             }
@@ -514,6 +519,10 @@ impl Client {
             seen.partial || is_whole,
             "revision {} is torn",
             seen.last_revision
+        );
+        assert!(
+            seen.partial || seen.is_complete_to(happened, response.revision),
+            "{seen:?} lacks events up to the header of {response:?}"
         );
         seen.complete_to = seen
             .complete_to

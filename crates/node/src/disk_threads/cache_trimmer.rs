@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use quorate_core::Handles;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Size of the newest events that stay however old they are, in bytes. A watcher reads earlier ones from the database.
+/// Size of the newest events that stay however old they are, in bytes. All stay while a watcher waits for events.
 const EVENT_BYTES_MIN: usize = 1 << 20;
 
 pub(super) struct CacheTrimmer {

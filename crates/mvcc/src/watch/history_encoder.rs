@@ -1,0 +1,188 @@
+//! Encoding of past events for unsynced watchers.
+
+use std::collections::BTreeMap;
+
+use super::batch_encoder::defer;
+use super::deferred::{EncodeBudget, revision_after};
+use super::encode::{BatchBuilder, EventBatch};
+use super::history::{EventRange, History, PrevKvCache};
+use super::indexed_events::IndexedEvents;
+use super::options::{BACKLOG_RESPONSES_MAX, WatchOptions};
+use super::packed_range::PackedRange;
+use super::watcher_group::WatchFilter;
+use crate::{Error, EventRecord};
+
+/// Most ranges that are compared with each key one by one. For more ranges, the events are sorted by key.
+const RANGES_COMPARED_MAX: usize = 4;
+
+/// Events that a watcher needs next.
+#[derive(Clone, Copy)]
+pub(super) struct Need<'a> {
+    pub(super) group: u32,
+    pub(super) range: &'a PackedRange,
+    pub(super) filter: WatchFilter,
+    /// First revision that the watcher lacks.
+    pub(super) next: i64,
+}
+
+/// Events of one response to an unsynced watcher.
+#[derive(Clone)]
+pub(super) struct HistoryBatch {
+    pub(super) events: EventBatch,
+    /// Revision for the header. **Invariant:** at least that of the last event, and below `next`.
+    pub(super) revision: i64,
+    /// Revision at which the watcher continues.
+    pub(super) next: i64,
+}
+
+/// Encodes batches of events from an event range. Each batch is encoded only once.
+pub(super) struct HistoryEncoder<'a> {
+    pub(super) range: &'a EventRange,
+    /// All events of the range, in order.
+    events: Vec<&'a EventRecord>,
+    /// The same events by key, once many groups have asked for theirs.
+    index: Option<IndexedEvents>,
+    /// Number of events that were matched or encoded.
+    pub(super) work: usize,
+    /// For each group, the positions in `events` of the events it watches, ascending.
+    matches: BTreeMap<u32, Vec<u32>>,
+    prev_kvs: PrevKvCache,
+    budget: EncodeBudget,
+    /// Encoded batches by group, filter, the position of their first match, and the end of the matches that may be merged.
+    batches: BTreeMap<(u32, WatchFilter, usize, usize), HistoryBatch>,
+}
+
+impl<'a> HistoryEncoder<'a> {
+    pub(super) fn new(range: &'a EventRange, budget: EncodeBudget) -> HistoryEncoder<'a> {
+        HistoryEncoder {
+            range,
+            events: range
+                .revisions
+                .iter()
+                .flat_map(|revision| &revision.events)
+                .collect(),
+            index: None,
+            work: 0,
+            matches: BTreeMap::new(),
+            prev_kvs: PrevKvCache::default(),
+            budget,
+            batches: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the positions of the events that a group watches to `matches`, unless it has them.
+    fn match_group(&mut self, group: u32, range: &PackedRange) {
+        if self.matches.contains_key(&group) {
+            return;
+        }
+        let positions: Vec<u32> = if self.matches.len() < RANGES_COMPARED_MAX {
+            let events = (0..).zip(&self.events);
+            let watched = events.filter(|(_, event)| range.contains(&event.key));
+            watched.map(|(at, _)| at).collect()
+        } else {
+            let new_index = || IndexedEvents::new(self.range.revisions.clone());
+            let index = self.index.get_or_insert_with(new_index);
+            index.positions(index.select(range, WatchFilter::default()))
+        };
+        self.work += positions.len();
+        self.matches.insert(group, positions);
+    }
+
+    /// Counts the revisions of the range in which a watcher lacks events, up to one more than `BACKLOG_RESPONSES_MAX`.
+    pub(super) fn backlog(&mut self, need: Need<'_>) -> usize {
+        self.match_group(need.group, need.range);
+        let first = self.matches_before(need.group, need.next);
+        let mut last = 0;
+        let events = self.matches[&need.group][first..].iter();
+        events
+            .map(|&at| self.events[at as usize])
+            .filter(|event| need.filter.wants(event.kind))
+            .filter(|event| {
+                std::mem::replace(&mut last, event.revision.main) != event.revision.main
+            })
+            .take(BACKLOG_RESPONSES_MAX + 1)
+            .count()
+    }
+
+    /// Returns the number of a group's matches before a revision.
+    fn matches_before(&self, group: u32, revision: i64) -> usize {
+        self.matches[&group]
+            .partition_point(|&at| self.events[at as usize].revision.main < revision)
+    }
+
+    /// Encodes the next response of a watcher, or defers it if it exceeds the budget. Only revisions up to `merged_max` share a
+    /// response. A later one gets the response that a synced watcher would have got.
+    pub(super) fn next_batch(
+        &mut self,
+        source: &impl History,
+        options: &WatchOptions,
+        need: Need<'_>,
+        merged_max: i64,
+    ) -> Result<HistoryBatch, Error> {
+        let Need {
+            group,
+            range,
+            filter,
+            next,
+        } = need;
+        self.match_group(group, range);
+        let first = self.matches_before(group, next);
+        let merged_end = self.matches_before(group, merged_max.saturating_add(1));
+        let key = (group, filter, first, merged_end.max(first));
+        if let Some(batch) = self.batches.get(&key) {
+            return Ok(batch.clone());
+        }
+        let mut builder = BatchBuilder::default();
+        let (mut revisions, mut current, mut next_cursor) = (0, 0, self.range.to);
+        let (mut span, mut is_deferred) = (None, false);
+        for &at in &self.matches[&group][first..] {
+            let event = self.events[at as usize];
+            self.work += 1;
+            if !filter.wants(event.kind) {
+                continue;
+            }
+            if event.revision.main != current {
+                let is_full = is_deferred
+                    || revisions >= options.batch_revisions_max
+                    || builder.len_bytes() >= options.batch_bytes;
+                if revisions > 0 && (is_full || event.revision.main > merged_max) {
+                    next_cursor = event.revision.main;
+                    break;
+                }
+                revisions += 1;
+                current = event.revision.main;
+            }
+            let span = span.get_or_insert(event.revision..event.revision);
+            span.end = revision_after(event);
+            is_deferred = is_deferred
+                || self
+                    .budget
+                    .defers(source, builder.len_bytes() + event.record.len(), span.start);
+            if is_deferred {
+                continue;
+            }
+            let prev = if filter.prev_kv {
+                self.prev_kvs.cached_or_read(source, at, event)?
+            } else {
+                None
+            };
+            builder.push(event, prev.as_ref());
+        }
+        self.budget.spend(builder.len_bytes());
+        let events = match span.filter(|_| is_deferred) {
+            Some(revisions) => defer(source, range, filter, revisions),
+            None => builder.finish(),
+        };
+        let batch = HistoryBatch {
+            events,
+            revision: if current > merged_max {
+                current
+            } else {
+                next_cursor - 1
+            },
+            next: next_cursor,
+        };
+        self.batches.insert(key, batch.clone());
+        Ok(batch)
+    }
+}

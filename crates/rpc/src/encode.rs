@@ -12,7 +12,6 @@ use quorate_mvcc::{OpResult, RangeResult, TxnResult, WatchResponse};
 pub(crate) use self::header::{Header, response};
 use self::header::{header_len, write_header};
 pub(crate) use self::streamed::{MeasuredRange, Outline, range_outline, range_piece, txn_outline};
-use crate::watch_merge::group_responses;
 
 /// Tags: field number and wire type 0 (varint) or 2 (length-delimited).
 mod tag {
@@ -402,8 +401,7 @@ pub(crate) fn watch_begin(header: Header, watch_id: i64, events_bytes: usize) ->
     out
 }
 
-/// Encodes the responses of a watch stream, one message after the other. Events of one watcher are merged into one
-/// message where possible. All messages get `header`, each with its own revision.
+/// Encodes the responses of a watch stream, one message after the other. All get `header`, each with its own revision.
 pub(crate) fn watch(header: Header, responses: &[WatchResponse]) -> Message {
     let copied: usize = responses
         .iter()
@@ -414,20 +412,16 @@ pub(crate) fn watch(header: Header, responses: &[WatchResponse]) -> Message {
     let mut out = MessageBuilder::with_capacity(copied);
     // Responses that are sent together mostly have the same revision.
     let mut head = EncodedHeader::new(&header);
-    for group in group_responses(responses) {
-        let first = &responses[group.first];
-        let last = &responses[group.later.last().copied().unwrap_or(group.first)];
-        if head.revision != last.revision {
-            head = EncodedHeader::new(&header.at(last.revision));
+    for response in responses {
+        if head.revision != response.revision {
+            head = EncodedHeader::new(&header.at(response.revision));
         }
         // Encoded events include their tags and lengths.
-        let later = || group.later.iter().map(|at| responses[*at].events.bytes());
-        let events_len = first.events.bytes().len() + later().map(Bytes::len).sum::<usize>();
-        out.begin(head.field.len() + watch_fields_len(first) + events_len);
+        let events = response.events.bytes();
+        out.begin(head.field.len() + watch_fields_len(response) + events.len());
         out.put_slice(&head.field);
-        write_watch_fields(&mut out, first);
-        out.append_shared(first.events.bytes());
-        later().for_each(|events| out.append_shared(events));
+        write_watch_fields(&mut out, response);
+        out.append_shared(events);
     }
     out.finish()
 }

@@ -102,7 +102,6 @@ mod raft_client;
 mod renamed;
 mod service;
 mod shared_resources;
-mod watch_merge;
 
 // Public signatures use types of these crates.
 pub use {bytes, quorate_core, quorate_net, quorate_proto};

@@ -24,9 +24,9 @@ use tokio::time::{Sleep, sleep};
 use crate::blocking::drop_on_pool;
 use crate::raft_client::RaftClient;
 
-/// Approximate time that a client needs to read one watch response. After sending many responses, the driver pauses for
-/// that time, so that a client with many watchers gets fewer and larger responses. After a quiet moment, events are
-/// sent at once.
+/// Approximate time that a client needs to read one watch response. If the hub has nothing left to do after many
+/// responses, the driver pauses for that time, so that the next responses of a stream share a write to the socket. After a
+/// quiet moment, events are sent at once.
 const PAUSE_PER_RESPONSE: Duration = Duration::from_micros(2);
 
 /// Shortest pause: the timers of the runtime are not more precise. Shorter ones are skipped.
@@ -41,6 +41,9 @@ const WATCH_STEPS_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// Size from which on the events of a response are read only as fast as the client reads them, in bytes.
 const QUEUED_RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+/// The backlogs of a thread's streams may have the budget of the event log, divided by this number.
+const BACKLOG_DIVISOR: usize = 4;
 
 /// The thread's watch hub, and the streams that wait for it.
 pub(crate) struct WatchDriver {
@@ -67,9 +70,11 @@ impl WatchDriver {
         queue: Arc<dyn RequestQueue>,
         current_stores: CurrentStores,
     ) -> Self {
-        let hub = WatchHub::new(reader.clone(), options);
+        let hub = WatchHub::new(reader.clone(), options)
+            .with_backlog_bytes(reader.event_log().bytes_max() / BACKLOG_DIVISOR)
+            .with_deferred_events(QUEUED_RESPONSE_BYTES_MAX);
         Self {
-            hub: RefCell::new(hub.with_deferred_events(QUEUED_RESPONSE_BYTES_MAX)),
+            hub: RefCell::new(hub),
             has_v2_watchers: Cell::new(false),
             v2_published: Notify::new(),
             wakers: RefCell::default(),
@@ -207,6 +212,8 @@ impl WatchDriver {
 
     /// Advances the hub by a limited number of steps and wakes the streams that have output. Returns true if there is
     /// more to do at once.
+    ///
+    /// A step with output is the last one. Further steps could fill a stream before it had a turn to send.
     fn advance(&self) -> bool {
         self.refresh_store();
         let mut hub = self.hub.borrow_mut();
@@ -219,7 +226,10 @@ impl WatchDriver {
                 self.fail(&error);
                 false
             });
-            if !more || started.get_or_insert_with(Instant::now).elapsed() >= WATCH_STEPS_TIME_MAX {
+            if !more
+                || hub.responses_queued() > queued_before
+                || started.get_or_insert_with(Instant::now).elapsed() >= WATCH_STEPS_TIME_MAX
+            {
                 break;
             }
         }
@@ -233,7 +243,7 @@ impl WatchDriver {
         }
         let queued = hub.responses_queued() - queued_before;
         let pause = PAUSE_PER_RESPONSE.saturating_mul(u32::try_from(queued).unwrap_or(u32::MAX));
-        if pause >= PAUSE_MIN {
+        if !more && pause >= PAUSE_MIN {
             *self.throttle.borrow_mut() = Some(Box::pin(sleep(pause.min(PAUSE_MAX))));
         }
         more

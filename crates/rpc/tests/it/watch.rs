@@ -195,7 +195,7 @@ fn all_watchers_on_many_streams_get_every_event() {
 }
 
 #[test]
-fn slow_watch_client_gets_all_events_in_fewer_messages() {
+fn watch_client_that_is_far_behind_gets_all_events_in_fewer_messages() {
     const PUTS: usize = 3_000;
     let member = TestMember::start();
     run(async {
@@ -208,7 +208,7 @@ fn slow_watch_client_gets_all_events_in_fewer_messages() {
             .map(|_| {
                 let writer = writer.clone();
                 tokio::task::spawn_local(
-                    async move { writer.put("w", &"v".repeat(100)).await.unwrap() },
+                    async move { writer.put("w", &"v".repeat(300)).await.unwrap() },
                 )
             })
             .collect();
@@ -227,7 +227,7 @@ fn slow_watch_client_gets_all_events_in_fewer_messages() {
                 .as_ref()
                 .unwrap()
                 .mod_revision;
-            assert!(response.header.unwrap().revision >= last);
+            assert_eq!(response.header.unwrap().revision, last);
             revisions.extend(
                 response
                     .events

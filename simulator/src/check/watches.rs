@@ -1,5 +1,5 @@
 //! Checks watchers. Events must be ordered, unique and complete, whole revisions must stay together, and progress notifications
-//! must be true. All this also holds after a watcher resumes on another member.
+//! and the headers of events must be true. All this also holds after a watcher resumes on another member.
 //!
 //! A compaction at a revision removes all but the last change of each key within that revision. The member may still deliver the
 //! removed events or not, and they may look like events that must be delivered. So the checker follows all possible positions
@@ -236,6 +236,16 @@ impl ClientWatcher {
         }
         if !response.fragment {
             self.end_revision(model)?;
+            // Some clients resume after the revision of the header.
+            if let Some(due) = self
+                .next_expected(model)
+                .filter(|due| *due <= response.revision)
+            {
+                return Err(format!(
+                    "is told revision {} when {due} is due",
+                    response.revision
+                ));
+            }
         }
         Ok(WatchResponseKind::Events(response.events.len()))
     }

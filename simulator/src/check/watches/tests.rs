@@ -223,6 +223,15 @@ fn lost_repeated_and_swapped_watch_responses_are_detected() {
 }
 
 #[test]
+fn header_ahead_of_the_events_is_detected() {
+    let case = simple_history();
+    let request = watch_all(2);
+    let mut responses = case.responses(&request);
+    responses[1].revision += 1;
+    assert!(case.check_responses(&request, &responses).is_err());
+}
+
+#[test]
 fn split_revision_is_detected_unless_fragments_were_requested() {
     let case = simple_history();
     let request = WatchCreate {

@@ -45,3 +45,4 @@ mod unusual_clusters;
 mod upgrade;
 mod v2;
 mod wall_clock;
+mod watch_responses;

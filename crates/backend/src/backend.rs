@@ -263,7 +263,7 @@ impl Backend {
         self.shared.poisoned.load(Ordering::Acquire)
     }
 
-    /// Returns true if a read of the file has failed, except at a damaged large value. Nothing can be read after that
+    /// Returns true if a read of the file has failed, and the backend cannot get around it. Nothing can be read after that
     /// until the file is opened again.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {

@@ -11,6 +11,8 @@ use std::{fmt, io};
 
 /// Most damaged values that are remembered. Further ones are found again by each read.
 const VALUES_MAX: usize = 256;
+/// Most revisions that are remembered as unreadable. Further ones are found again by each read.
+const ROWS_MAX: usize = 4_096;
 /// Most bytes of a key that a message shows.
 const SHOWN_KEY_BYTES_MAX: usize = 256;
 
@@ -48,7 +50,7 @@ pub(crate) struct Damage {
     is_found: AtomicBool,
     /// True if the file does not record all damage yet.
     is_unsaved: AtomicBool,
-    /// True after a failed read of anything but a large value.
+    /// True if the file cannot be opened again after a failed read.
     is_fatal: AtomicBool,
     findings: Mutex<Findings>,
 }
@@ -56,6 +58,11 @@ pub(crate) struct Damage {
 #[derive(Default)]
 struct Findings {
     values: BTreeMap<Revision, DamagedValue>,
+    /// Text of the first failed read that no damaged value explains.
+    page: Option<String>,
+    /// Revisions whose rows could not be read, each with the position of its page and the cause. Each further attempt would make
+    /// the backend open the file again.
+    rows: BTreeMap<Revision, (Option<u64>, String)>,
     /// Texts for the operator that nobody has taken yet, at most [`VALUES_MAX`].
     reports: Vec<String>,
     /// Text of the error that set `is_fatal`.
@@ -93,6 +100,41 @@ impl Damage {
             findings.values.insert(value.revision, value.clone());
             self.is_unsaved.store(true, Ordering::Release);
             findings.report(&value.to_error(path));
+        }
+    }
+
+    /// Records the failed read of a page with rows, and reports it if it is new. `wanted` is the revision that was looked for.
+    pub(crate) fn add_page(&self, error: &Error, wanted: Option<Revision>) {
+        let mut findings = self.findings.lock();
+        if findings.page.is_none() {
+            findings.page = Some(error.to_string());
+            findings.report(error);
+        }
+        if let Some(revision) = wanted.filter(|_| findings.rows.len() < ROWS_MAX) {
+            let cause = match error {
+                Error::Corrupt { offset, what, .. } => (*offset, what.clone()),
+                other => (None, other.to_string()),
+            };
+            findings.rows.insert(revision, cause);
+        }
+    }
+
+    pub(crate) fn page(&self) -> Option<String> {
+        self.findings.lock().page.clone()
+    }
+
+    /// Fails if the row of a revision could not be read from the file at `path` before.
+    pub(crate) fn check_row(&self, path: &Path, revision: Revision) -> Result<(), Error> {
+        if !self.is_found() {
+            return Ok(());
+        }
+        match self.findings.lock().rows.get(&revision).cloned() {
+            None => Ok(()),
+            Some((offset, what)) => Err(Error::Corrupt {
+                path: path.to_owned(),
+                offset,
+                what,
+            }),
         }
     }
 

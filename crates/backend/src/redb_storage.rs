@@ -6,6 +6,7 @@
 use crate::damage::{DamagedValue, PageDamage, cause};
 use crate::error::Error;
 use crate::paged_file::{PagedFile, corrupt, io_error};
+use crate::revision::Revision;
 use redb::StorageBackend;
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
@@ -52,15 +53,24 @@ impl RedbStorage {
         }
     }
 
-    /// Converts the error of a reader. If its own read has failed outside a large value, the file counts as unreadable.
+    /// Converts the error of a reader, and records the damage if its own read has failed outside a large value.
     pub(crate) fn convert_read_error(&self, error: impl Into<redb::Error>) -> Error {
+        self.convert_row_error(error, None)
+    }
+
+    /// Does the same for a reader that has looked for the revision `wanted`.
+    pub(crate) fn convert_row_error(
+        &self,
+        error: impl Into<redb::Error>,
+        wanted: Option<Revision>,
+    ) -> Error {
         let error = error.into();
-        let is_fatal = matches!(error, redb::Error::Io(_))
+        let is_of_page = matches!(error, redb::Error::Io(_))
             && cause::<DamagedValue>(&error).is_none()
             && cause::<EarlierFailure>(&error).is_none();
         let error = self.convert_error(error);
-        if is_fatal {
-            self.pages.damage().set_fatal(&error);
+        if is_of_page {
+            self.pages.damage().add_page(&error, wanted);
         }
         error
     }

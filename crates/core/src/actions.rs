@@ -440,7 +440,7 @@ pub enum LogEvent {
         /// Id of the next leader.
         to: u64,
     },
-    /// This leader transfers its leadership, because its disk is full or a value is damaged.
+    /// This leader transfers its leadership, because its disk is full or its database is damaged.
     UnfitLeader {
         /// Id of the next leader.
         to: u64,

@@ -63,7 +63,7 @@ pub enum CompactionProgress {
     More,
     /// The job must wait for the flush of the batch that requested it, or for a reader. Try again later.
     Blocked,
-    /// The job has finished, and that is durable.
+    /// The job has finished, and that is durable. In a file with a damaged page of rows, it has left rows for a later job.
     Done(CompactionSummary),
 }
 
@@ -146,6 +146,14 @@ impl CompactionJob {
         match &mut self.state {
             State::Waiting { .. } => return Ok(self.wait()),
             State::Index { .. } => self.compact_index(),
+            // The stored marks still ask for this compaction, and the next one deletes its rows too.
+            State::Rows { .. } if self.shared.backend.damaged_page().is_some() => {
+                self.state = State::Ended(CompactionSummary {
+                    revision: self.revision,
+                    deleted_rows: self.deleted_rows,
+                    hash: None,
+                });
+            }
             State::Rows { .. } => self.compact_rows()?,
             State::Finishing { hash, gone } => {
                 let (hash, gone) = (*hash, std::mem::take(gone));
@@ -270,7 +278,7 @@ impl CompactionJob {
         drop(txn);
         match read {
             // A damaged value that another reader finds fails this transaction too, even if it reads only heads.
-            Err(quorate_backend::Error::Corrupt { .. }) if !self.shared.backend.is_unreadable() => {
+            Err(error) if self.shared.backend.gets_around(&error) => {
                 self.keeps_hash = false;
                 if last.is_none() {
                     return Ok(());

@@ -388,10 +388,7 @@ impl History for Reader {
     }
 
     fn is_damaged_value(&self, error: &Error) -> bool {
-        matches!(
-            error,
-            Error::Backend(quorate_backend::Error::Corrupt { .. })
-        ) && !self.shared.backend.is_unreadable()
+        matches!(error, Error::Backend(error) if self.shared.backend.gets_around(error))
     }
 }
 

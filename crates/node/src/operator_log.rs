@@ -223,7 +223,7 @@ impl OperatorLog {
             LogEvent::UnfitLeader { to } => self
                 .member_record(
                     Level::Warn,
-                    "the disk is full or a value is damaged; leadership is handed over",
+                    "the disk is full or the database is damaged; leadership is handed over",
                 )
                 .text("transferee-member-id", MemberId(*to).to_string()),
             LogEvent::HandsOverToLeave { to } => self

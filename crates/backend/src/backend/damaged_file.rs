@@ -1,10 +1,11 @@
-//! Work on a file with damaged values.
+//! Work on a file with damaged pages.
 //!
 //! | a read fails in | result |
 //! |---|---|
 //! | a large value, by its checksum | the reader gets an error with the key; the file is opened again, and lists the revision |
 //! | a write transaction | the file is opened again, and the transaction is repeated without changing a chunk |
-//! | anything else | the file is unreadable |
+//! | any other page of a reader | the reader gets an error with the position; the file is opened again |
+//! | opening the file again | the file is unreadable |
 //!
 //! A [`ReadTxn`](crate::ReadTxn) from before the failure gets only errors after it.
 
@@ -36,6 +37,31 @@ impl Backend {
             !is_deleted
         });
         values
+    }
+
+    /// Returns the text of the first failed read outside a large value. The rows of that page are missing, so the file cannot be
+    /// copied or compacted, and a member does not start on it.
+    #[must_use]
+    pub fn damaged_page(&self) -> Option<String> {
+        self.shared.snapshot().file().pages().damage().page()
+    }
+
+    /// Describes a [damaged page](Self::damaged_page) or a [damaged value](Self::damaged_values), if reads have found one.
+    #[must_use]
+    pub fn known_damage(&self) -> Option<String> {
+        let value = || Some(self.damaged_values().pop()?.to_string());
+        self.has_damage()
+            .then(|| self.damaged_page().or_else(value))?
+    }
+
+    /// Returns true if the error of a read comes from damage, after which other rows can still be read.
+    #[must_use]
+    pub fn gets_around(&self, error: &Error) -> bool {
+        let is_of_read = matches!(
+            error,
+            Error::Corrupt { .. } | Error::Io { .. } | Error::Poisoned
+        );
+        is_of_read && self.has_damage() && !self.is_unreadable() && !self.is_poisoned()
     }
 
     /// Returns true if the file may have a damaged page, even an unused one. Only a defragmentation removes it.

@@ -105,6 +105,7 @@ impl Snapshot {
 
     /// Returns the record of a revision, also of a tombstone.
     pub(crate) fn revision(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
+        self.check_rows(&[rev])?;
         let read = || -> Result<_, redb::Error> {
             let (key, row) = (rev.table_key(false), self.stored_revision(rev)?);
             row.map(|row| {
@@ -113,13 +114,21 @@ impl Snapshot {
             })
             .transpose()
         };
-        read().map_err(|error| self.file.storage.convert_read_error(error))
+        read().map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
     }
 
     /// Returns true if a revision has a row. Reads no large value.
     pub(crate) fn has_revision(&self, rev: Revision) -> Result<bool, Error> {
+        self.check_rows(&[rev])?;
         let row = self.stored_revision(rev).map(|row| row.is_some());
-        row.map_err(|error| self.file.storage.convert_read_error(error))
+        row.map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
+    }
+
+    /// Fails, without a read, if the row of one of these revisions is known to be unreadable.
+    fn check_rows(&self, wanted: &[Revision]) -> Result<(), Error> {
+        let pages = self.file.pages();
+        let check = |rev: &Revision| pages.damage().check_row(pages.path(), *rev);
+        wanted.iter().try_for_each(check)
     }
 
     /// Calls a function with the record of each wanted revision and its position in `wanted`, until the function breaks. The
@@ -160,8 +169,15 @@ impl Snapshot {
         let are_near = |a: &Revision, b: &Revision| b.main - a.main <= NEAR_REVISIONS;
         let mut start = 0;
         for run in wanted.chunk_by(are_near) {
-            let flow = self.visit_run(run, |at, stored| found(start + at, stored));
-            let flow = flow.map_err(|error| self.file.storage.convert_read_error(error))?;
+            self.check_rows(run)?;
+            let mut next = 0;
+            let flow = self.visit_run(run, |at, stored| {
+                let flow = found(start + at, stored)?;
+                next = at + 1;
+                Ok(flow)
+            });
+            let storage = &self.file.storage;
+            let flow = flow.map_err(|e| storage.convert_row_error(e, run.get(next).copied()))?;
             if flow.is_break() {
                 break;
             }

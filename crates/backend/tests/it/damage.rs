@@ -2,7 +2,9 @@
 
 use crate::support::{Model, PATH, disk, flush, key_value, open, read_all};
 use bytes::Bytes;
-use quorate_backend::{Backend, DefragmentOptions, Error, Revision, Scanned, Scanner, Table, fuzz};
+use quorate_backend::{
+    Backend, DefragmentOptions, Error, Revision, RevisionRow, Scanned, Scanner, Table, fuzz,
+};
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use std::path::Path;
 use std::sync::Arc;
@@ -281,4 +283,43 @@ fn scanner_skips_exactly_the_rows_of_a_damaged_page() {
         assert_eq!(covered, all, "page {page}");
     }
     assert!(small_gaps >= 10, "{small_gaps}");
+}
+
+#[test]
+fn damaged_page_of_rows_fails_only_the_reads_that_need_it() {
+    let (good, model) = filled(1);
+    let (path, rows) = (Path::new(PATH), model.revisions());
+    let good = good.peek(path).unwrap();
+    let mut damaged_pages = 0;
+    for page in (3..good.len() / 4096).filter(|page| good[page * 4096] != 0) {
+        let (mut bad, disk) = (good.clone(), disk(1));
+        bad[page * 4096 + 9] ^= 1;
+        disk.poke(path, bad).unwrap();
+        let Ok(backend) = open(&disk) else { continue };
+        if read_all(&backend.read().unwrap(), 100).is_ok() || !backend.damaged_values().is_empty() {
+            continue;
+        }
+        assert!(!backend.is_unreadable(), "page {page}");
+        let reported = backend.take_damage_reports();
+        assert_eq!(reported, [backend.known_damage().unwrap()]);
+        let lost = || {
+            let is_lost = |row: &&RevisionRow| match backend.value(row.rev) {
+                Ok(found) => found
+                    .inspect(|found| assert_eq!(*found, row.record))
+                    .is_none(),
+                Err(error) => error.to_string().contains("is corrupt at byte"),
+            };
+            rows.iter().filter(is_lost).count()
+        };
+        let count = lost();
+        damaged_pages += usize::from((1..=20).contains(&count));
+        // Rows that are known to be lost do not make it open the file again.
+        let open_txn = backend.read().unwrap();
+        assert_eq!(lost(), count);
+        if let Some(row) = rows.iter().find(|row| backend.value(row.rev).is_ok()) {
+            assert_eq!(open_txn.value(row.rev).unwrap().unwrap(), row.record);
+            put_and_flush(&backend, 30, 100);
+        }
+    }
+    assert!(damaged_pages >= 10, "{damaged_pages}");
 }

@@ -1,9 +1,14 @@
-//! A member whose database is damaged: it stops if nothing can be read, and avoids leading if a value cannot or its disk is full.
+//! A member whose database is damaged: it stops if nothing can be read, and avoids leading if a part cannot or its disk is full.
+use quorate_proto::MemberId;
+
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
+use crate::condition::Condition;
 
-/// Milliseconds between two attempts to pass on leadership. If the others are damaged too, it changes hands this often.
-const TRANSFER_INTERVAL_MS: u64 = 60_000;
+/// Milliseconds between two attempts to pass on leadership.
+const TRANSFER_INTERVAL_MS: u64 = 5_000;
+/// The same for a member that tells no condition. If it is unfit too, leadership changes hands this often.
+const BLIND_TRANSFER_INTERVAL_MS: u64 = 60_000;
 
 impl Member {
     /// Stops the member after a failed read of the database, if all further reads would fail. Clients can use the
@@ -17,9 +22,9 @@ impl Member {
         }
     }
 
-    /// Returns true while a value is damaged, because this member can then send no snapshot, and while its disk is full.
+    /// Returns true while the database is damaged, because this member can then send no snapshot, and while its disk is full.
     pub(super) fn is_unfit_to_lead(&self) -> bool {
-        !self.stores.backend.damaged_values().is_empty() || self.shared_status.disk_room() == 0
+        self.stores.backend.known_damage().is_some() || self.shared_status.disk_room() == 0
     }
 
     /// Transfers leadership while this member is unfit to lead.

@@ -371,3 +371,31 @@ fn compaction_goes_on_when_another_reader_finds_a_damaged_value() {
     assert!(hook.lock().is_none());
     store.reader().hash_kv(0).unwrap();
 }
+
+#[test]
+fn compaction_that_meets_a_damaged_page_of_rows_ends_and_stays_due() {
+    let mut db = Db::new(small_options());
+    for n in 0..200 {
+        let mark = if n == 100 { "MARK" } else { "" };
+        db.put("key", &format!("{mark}{}", " ".repeat(300)));
+    }
+    drop(db.compact(200).unwrap());
+    db.flush();
+    let (disk, path) = (db.disk.kill(), Path::new("/data/db"));
+    let options = quorate_backend::Options {
+        page_cache_bytes: 0,
+        ..quorate_backend::Options::default()
+    };
+    let backend = Backend::open(Arc::new(disk.clone()), path, options).unwrap();
+    let (store, _) = Store::restore(&backend, small_options()).unwrap();
+    let mut bytes = disk.peek(path).unwrap();
+    while let Some(at) = bytes.windows(4).position(|found| found == b"MARK") {
+        bytes[at] ^= 1;
+    }
+    disk.poke(path, bytes).unwrap();
+    assert!(store.reader().hash_kv(0).is_err());
+    let progress = store.pending_compaction().unwrap().run().unwrap();
+    assert!(matches!(progress, CompactionProgress::Done(summary) if summary.hash.is_none()));
+    assert!(backend.known_damage().is_some() && !backend.is_unreadable());
+    assert!(store.pending_compaction().is_some());
+}

@@ -24,7 +24,7 @@ impl<O: ReplySink> RaftLoop<O> {
         self.disk_threads.join();
         if let ExitReason::Fatal(why) = exit_reason {
             // After a salvage, acknowledged entries that depend on a lost key would have another result if they were applied again.
-            if !backend.damaged_values().is_empty()
+            if backend.known_damage().is_some()
                 && let Some(job) = backend.freeze()
                 && let Err(error) = job.run()
             {
@@ -44,7 +44,7 @@ impl<O: ReplySink> RaftLoop<O> {
 
 /// Completes the reason of a failure with the failed read of the database, or with the way out if an entry needs a damaged value.
 fn with_damage(failure: Failure, backend: &Backend) -> Failure {
-    match backend.read_failure() {
+    match backend.read_failure().or_else(|| backend.damaged_page()) {
         _ if matches!(
             failure,
             Failure::AwaitsRepair(_)

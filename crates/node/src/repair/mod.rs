@@ -78,7 +78,7 @@ impl Cause {
     #[must_use]
     pub fn of_failure(config: &Config, handles: &Handles, failure: &Failure) -> Option<Self> {
         let backend = handles.live.backend();
-        let is_damaged = backend.read_failure().is_some() || !backend.damaged_values().is_empty();
+        let is_damaged = backend.read_failure().is_some() || backend.known_damage().is_some();
         let fault = match failure {
             Failure::Diverged(_) => Fault::Divergence,
             Failure::Panic

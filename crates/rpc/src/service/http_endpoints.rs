@@ -305,11 +305,12 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
     }
 }
 
-/// Returns true if a current value is damaged, and clients have another voter. A sole one must stay reachable for the remedy.
+/// Returns true if a current value may be damaged, and clients have another voter. A sole one must stay reachable for the remedy.
 fn is_worse_than_others(context: &Context) -> bool {
     let members = context.handles.view.members();
+    let stores = context.stores();
     members.iter().filter(|member| !member.is_learner).count() > 1
-        && !context.stores().damaged_keys().is_empty()
+        && (stores.backend.damaged_page().is_some() || !stores.damaged_keys().is_empty())
 }
 
 fn query_pairs(request: &HttpRequest) -> impl Iterator<Item = (&str, &str)> {

@@ -76,8 +76,9 @@ pub(super) fn status_of(context: &Context) -> pb::StatusResponse {
     let is_full = |alarm: &pb::AlarmMember| alarm.alarm() == pb::AlarmType::Nospace;
     let is_nearly_full = context.stores().quota.is_nearly_full() && !alarms.iter().any(is_full);
     let warning = is_nearly_full.then(|| NEARLY_FULL_WARNING.to_owned());
-    let is_damaged = !context.stores().backend.damaged_values().is_empty();
+    let is_damaged = context.stores().backend.known_damage().is_some();
     let faults = [
+        (view.is_behind(), super::behind::BEHIND),
         (is_damaged, DAMAGE_WARNING),
         (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
     ];

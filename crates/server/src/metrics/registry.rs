@@ -58,7 +58,9 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
     });
     let stores = handles.live.clone();
     registry.add_source(move |text: &mut TextEncoder| {
-        let count = stores.backend().damaged_values().len() as u64;
+        let backend = stores.backend();
+        let pages = backend.damaged_page().iter().len();
+        let count = (backend.damaged_values().len() + pages) as u64;
         text.own_metric("quorate_backend_damaged_values")
             .sample(&[], count);
     });

@@ -74,6 +74,8 @@ impl From<quorate_mvcc::Error> for Status {
             Error::Compacted => Self::COMPACTED,
             Error::FutureRevision => Self::FUTURE_REV,
             Error::TooLarge => Self::UNREAD_ANSWERS,
+            // Another member may be able to read it.
+            Error::Backend(_) => Self::new(Code::Unavailable, error.to_string()),
             other => Self::new(Code::Unknown, other.to_string()),
         }
     }

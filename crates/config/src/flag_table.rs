@@ -69,6 +69,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: crate::healing::FLAGS,
     },
     Section {
+        title: "On by default",
+        flags: crate::extras::FLAGS,
+    },
+    Section {
         title: "Audit log and console",
         flags: crate::insight::FLAGS,
     },

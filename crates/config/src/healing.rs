@@ -22,7 +22,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("leader-priority", Kind::Int, "0", FlagSupport::Supported,
         "Leadership moves to the healthy voter with the highest priority, which may be negative."),
     flag("repair", Kind::Bool, "true", FlagSupport::Supported,
-        "Replaces a damaged or diverged database with the state of a majority. Otherwise the member stops."),
+        "Replaces a damaged or diverged database with the state of a majority. Otherwise a diverged member stops."),
     flag("scrub-interval", Kind::Period, "1d", FlagSupport::Supported,
         "Time between two reads of all files in the background; none reads them only on request."),
 ];

@@ -19,6 +19,7 @@ mod cgroup;
 mod config_dump;
 mod discovery_options;
 mod error;
+mod extras;
 mod feature_gates;
 mod flag;
 mod flag_set;
@@ -57,6 +58,8 @@ pub use auto_compaction::AutoCompaction;
 pub use backup::BackupOptions;
 pub use discovery_options::{Discovery, DiscoveryService};
 pub use error::Error;
+#[doc(hidden)]
+pub use extras::Extras;
 pub use feature_gates::{FeatureGates, Gate};
 pub use go_values::GoDuration;
 #[doc(hidden)]

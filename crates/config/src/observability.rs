@@ -4,6 +4,7 @@ use quorate_log::OutputOptions;
 
 use crate::backup::BackupOptions;
 use crate::error::Error;
+use crate::extras::Extras;
 use crate::flag_set::FlagSet;
 use crate::healing::HealingOptions;
 use crate::insight::InsightOptions;
@@ -26,6 +27,7 @@ pub struct Observability {
     /// Options of the continuous backup, for the same reason.
     pub(crate) backup: Option<BackupOptions>,
     pub(crate) healing: HealingOptions,
+    pub(crate) extras: Extras,
     pub(crate) insight: InsightOptions,
     pub(crate) platform: PlatformOptions,
 }
@@ -64,6 +66,7 @@ impl Observability {
             resource_limits: ResourceLimits::from_flags(flags),
             backup: BackupOptions::from_flags(flags)?,
             healing: HealingOptions::from_flags(flags),
+            extras: Extras::from_flags(flags),
             platform: PlatformOptions::from_flags(flags),
             insight: InsightOptions::from_flags(flags)?,
         })

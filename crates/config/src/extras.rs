@@ -1,0 +1,66 @@
+//! Switches for what a member does by default and etcd does not. etcd has no such flags.
+
+use crate::flag::{Flag, FlagSupport, Kind, flag};
+use crate::flag_set::FlagSet;
+use crate::member_config::Config;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    flag("compare-members", Kind::Bool, "true", FlagSupport::Supported,
+        "Compares the state of this member with that of the others, and stops serving if it differs from a majority."),
+    flag("early-election", Kind::Bool, "true", FlagSupport::Supported,
+        "Starts an election as soon as the leader's process has ended."),
+    flag("hand-over-leadership", Kind::Bool, "true", FlagSupport::Supported,
+        "Passes leadership on while the disk is stalled or full, or the database is damaged."),
+    flag("refuse-when-behind", Kind::Bool, "true", FlagSupport::Supported,
+        "Sends clients to the other members while this one does not keep up with its leader."),
+    flag("disk-guard", Kind::Bool, "true", FlagSupport::Supported,
+        "Keeps a reserve on the disk, and tells the others when it is full, so that puts are refused before a write fails."),
+    flag("auto-disarm", Kind::Bool, "true", FlagSupport::Supported,
+        "During the alarm NOSPACE, a leader compacts deleted keys, and ends the alarm when there is space again."),
+    flag("auto-defragment", Kind::Bool, "true", FlagSupport::Supported,
+        "Copies the database in the background when that frees much space, or may remove a damaged page."),
+    flag("admission-control", Kind::Bool, "true", FlagSupport::Supported,
+        "Gives the writes of all connections equal shares, and refuses writes early during an overload."),
+    flag("batch-scheduling", Kind::Bool, "true", FlagSupport::Supported,
+        "With many waiting clients, uses the scheduling policy SCHED_BATCH, and asks for a read index at most every 5 ms."),
+];
+
+/// Switches for what a member does by default and etcd does not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Extras {
+    pub compares_members: bool,
+    pub elects_early: bool,
+    pub hands_over_leadership: bool,
+    pub refuses_when_behind: bool,
+    pub guards_disk: bool,
+    pub disarms: bool,
+    pub defragments: bool,
+    pub controls_admission: bool,
+    pub schedules_batches: bool,
+}
+
+impl Extras {
+    pub(crate) fn from_flags(flags: &FlagSet) -> Self {
+        Self {
+            compares_members: flags.bool("compare-members"),
+            elects_early: flags.bool("early-election"),
+            hands_over_leadership: flags.bool("hand-over-leadership"),
+            refuses_when_behind: flags.bool("refuse-when-behind"),
+            guards_disk: flags.bool("disk-guard"),
+            disarms: flags.bool("auto-disarm"),
+            defragments: flags.bool("auto-defragment"),
+            controls_admission: flags.bool("admission-control"),
+            schedules_batches: flags.bool("batch-scheduling"),
+        }
+    }
+}
+
+impl Config {
+    /// Returns the switches for what the member does by default and etcd does not.
+    #[doc(hidden)]
+    pub fn extras(&self) -> Extras {
+        self.observability.extras
+    }
+}

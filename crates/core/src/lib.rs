@@ -143,9 +143,11 @@ mod auth_operation;
 mod auto_compaction;
 mod cluster;
 mod comparison;
+mod condition;
 mod config;
 mod corruption_check;
 mod digest;
+mod disk_room;
 mod error;
 mod feed;
 #[doc(hidden)]
@@ -156,6 +158,7 @@ mod has_started;
 mod ids;
 mod image;
 mod internal_raft_request;
+mod lag_watchdog;
 mod member;
 mod memory_log;
 mod message_validation;
@@ -211,6 +214,8 @@ pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
 pub use comparison::{
     ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
 };
+#[doc(hidden)]
+pub use condition::{Condition, LeaderReport};
 pub use config::{Bounds, Config, request_timeout_ms};
 pub use corruption_check::{CorruptionMonitor, DIVERGED_MESSAGE, DigestComparison, Verdict};
 pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_digest_until};
@@ -231,6 +236,8 @@ pub use image::{
     mark_new_history, rename_received, rename_received_for_removal, restore_backup, rows_file,
     unmark_new_history,
 };
+#[doc(hidden)]
+pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;
 pub use metrics::{

@@ -9,6 +9,7 @@ use raft::eraftpb::{Entry, HardState, Message};
 use self::absences::Absences;
 use self::callers::Callers;
 use self::cluster_version::VersionMonitor;
+use self::conditions::PeerConditions;
 use self::data_loss::DataLossDetector;
 use self::failover::Failover;
 use self::flush::FlushState;
@@ -49,6 +50,7 @@ mod apply_wait;
 mod callers;
 mod cluster_version;
 mod compaction;
+mod conditions;
 mod damage;
 mod data_loss;
 mod duplicate_members;
@@ -106,7 +108,10 @@ pub struct Member {
     leadership: Leadership,
     failover: Failover,
     priorities: LeaderPriorities,
-    /// Time before which leadership is not passed on again because of a damaged value or a full disk.
+    conditions: PeerConditions,
+    /// True if this member passes on its leadership while its disk is stalled or full, or its database is damaged.
+    hands_over: bool,
+    /// Time before which leadership is not passed on again because of damage or a full disk.
     next_damage_transfer_ms: u64,
     /// Time until which the first election may be advanced.
     election_advance_until_ms: Option<u64>,
@@ -216,6 +221,8 @@ impl Member {
             leadership: Leadership::new(now_ms),
             failover: Failover::default(),
             priorities: LeaderPriorities::default(),
+            conditions: PeerConditions::default(),
+            hands_over: true,
             next_damage_transfer_ms: 0,
             election_advance_until_ms: Some(now_ms + elections::ELECTION_ADVANCE_WAIT_MS),
             active_peers: ActivePeers::default(),
@@ -344,8 +351,11 @@ impl Member {
         self.tick_raft();
         self.advance_first_election();
         self.resend_timeout_now();
-        self.transfer_when_stalled();
-        self.transfer_when_damaged();
+        self.publish_condition();
+        if self.hands_over {
+            self.transfer_when_stalled();
+            self.transfer_when_damaged();
+        }
         self.prefer_leader();
         self.expire_outgoing_snapshots();
         if !self.is_resuming() {

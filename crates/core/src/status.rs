@@ -10,10 +10,13 @@ use quorate_proto::{ClusterId, MemberId};
 
 use crate::Cluster;
 use crate::applied_times::AppliedTimes;
+use crate::disk_room::DiskRoom;
 use crate::metrics::MemberMetrics;
 use crate::promotion_metrics::PromotionMetrics;
 use crate::quota::QuotaUsage;
 use crate::state_summary::StateCapture;
+
+mod condition;
 
 /// Status of a member for the API server. Only the member writes it. Any thread can read it cheaply.
 #[derive(Debug)]
@@ -33,10 +36,14 @@ pub struct MemberStatus {
     stopping: AtomicBool,
     compacting: AtomicBool,
     long_log: AtomicBool,
-    /// Bytes that puts could take on the disk at the last check, and their cost since then.
-    disk_room: AtomicU64,
-    disk_taken: AtomicU64,
+    /// Commit index that a leader has told last. This member may lack its entries.
+    leader_committed: AtomicU64,
+    disk_room: Mutex<DiskRoom>,
     disk_exhausted: AtomicBool,
+    out_of_space: AtomicBool,
+    lagging: AtomicBool,
+    damaged: AtomicBool,
+    awaits_repair: AtomicBool,
     details: RwLock<StatusDetails>,
     quota_usage: RwLock<Option<QuotaUsage>>,
     applied_times: Mutex<AppliedTimes>,
@@ -55,6 +62,7 @@ struct StatusDetails {
     members: Arc<Vec<pb::Member>>,
     removed: Arc<BTreeSet<u64>>,
     absent: Vec<u64>,
+    unreached: Vec<MemberId>,
     cluster_version: Arc<str>,
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,
@@ -81,9 +89,13 @@ impl MemberStatus {
             stopping: AtomicBool::new(false),
             compacting: AtomicBool::new(false),
             long_log: AtomicBool::new(false),
-            disk_room: AtomicU64::new(u64::MAX),
-            disk_taken: AtomicU64::new(0),
+            leader_committed: AtomicU64::new(0),
+            disk_room: Mutex::default(),
             disk_exhausted: AtomicBool::new(false),
+            out_of_space: AtomicBool::new(false),
+            lagging: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
+            awaits_repair: AtomicBool::new(false),
             details: RwLock::new(StatusDetails::default()),
             quota_usage: RwLock::new(None),
             applied_times: Mutex::default(),
@@ -93,38 +105,6 @@ impl MemberStatus {
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
-    }
-
-    /// Sets the bytes that puts may still take on the disk. Without a call there is no limit.
-    #[doc(hidden)]
-    pub fn set_disk_room(&self, bytes: u64) {
-        self.disk_room.store(bytes, Ordering::Relaxed);
-        self.disk_taken.store(0, Ordering::Relaxed);
-    }
-
-    /// Returns the bytes of the last [`set_disk_room`](Self::set_disk_room).
-    #[doc(hidden)]
-    pub fn disk_room(&self) -> u64 {
-        self.disk_room.load(Ordering::Relaxed)
-    }
-
-    /// Sets whether the disk is so full that a follower must take no more entries.
-    #[doc(hidden)]
-    pub fn set_disk_exhausted(&self, is_exhausted: bool) {
-        self.disk_exhausted.store(is_exhausted, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_disk_exhausted(&self) -> bool {
-        self.disk_exhausted.load(Ordering::Relaxed)
-    }
-
-    /// Counts a request with this cost, once for the log and once for the database. Returns false, and counts nothing,
-    /// if the disk has no room for it. Requests without cost always fit.
-    pub(crate) fn take_disk_room(&self, cost_bytes: u64) -> bool {
-        let (room, bytes) = (self.disk_room(), cost_bytes.saturating_mul(2));
-        let take = |taken: u64| Some(taken.saturating_add(bytes)).filter(|taken| *taken <= room);
-        let order = Ordering::Relaxed;
-        bytes == 0 || self.disk_taken.fetch_update(order, order, take).is_ok()
     }
 
     /// Returns the id of the cluster.
@@ -342,7 +322,10 @@ impl MemberStatus {
     /// Sets term, leader, last index and commit index. Counts a change of the leader.
     pub(crate) fn set_raft(&self, term: u64, leader: MemberId, appended: u64, committed: u64) {
         self.appended.store(appended, Ordering::Release);
-        self.term.store(term, Ordering::Release);
+        if self.term.swap(term, Ordering::AcqRel) != term {
+            // Only the leader of this term is believed.
+            self.set_leader_committed(0);
+        }
         if self.leader.swap(leader.0, Ordering::AcqRel) != leader.0 && leader.0 != 0 {
             self.leader_changes.fetch_add(1, Ordering::Relaxed);
         }

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use quorate_core::{QuotaUsage, RequestQueue, Stores, Submission};
+use quorate_core::{RequestQueue, Stores, Submission};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::Message;
@@ -74,8 +74,8 @@ pub(crate) enum Event {
     Removed,
     /// Versions of the other members; `None` for a member that did not respond.
     MemberVersions(Vec<(MemberId, Option<String>)>),
-    /// Quotas of the other Quorate members; `None` for a member that did not respond.
-    MemberQuotas(Vec<(MemberId, Option<QuotaUsage>)>),
+    /// Quotas and conditions of the other Quorate members; `None` for a member that did not respond.
+    MemberReports(Vec<(MemberId, Option<crate::peers::Report>)>),
     /// A long list of leases or keys is complete.
     Listed(Box<(quorate_core::Token, quorate_core::SubmitResult)>),
     /// Member list of another member. It was requested after that member had contacted this one.

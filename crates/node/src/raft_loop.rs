@@ -20,7 +20,7 @@ use crate::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
 use crate::error::{ExitReason, Failure};
 use crate::feed::FeedChannels;
 use crate::operator_log::OperatorLog;
-use crate::peers::PeerConnections;
+use crate::peers::{PeerConnections, pass_reports};
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
 use crate::snapshot::SnapshotReceiver;
 use crate::wal_thread::{InlineAppend, WalCommand};

@@ -1,4 +1,5 @@
-//! Requests of a leader for the usage of the other members' quotas.
+//! Requests of a leader for the usage of the other members' quotas, and for their conditions.
+use quorate_core::Member;
 use quorate_proto::MemberId;
 
 use super::{Event, World};
@@ -16,12 +17,23 @@ impl World {
         }
     }
 
-    /// Gives a member the usage of the members `ids`, as far as it reaches them.
+    /// Gives a member the reports of the members `ids`, and these its own, as far as it reaches them.
     pub(super) fn report_quotas(&mut self, number: u64, ids: &[MemberId]) {
-        let usage = |id| self.reachable_member(number, id)?.status().quota_usage();
-        let reports: Vec<_> = ids.iter().map(|id| (*id, usage(*id))).collect();
+        let told = self
+            .running(number)
+            .and_then(|r| r.member.status().leader_report());
+        let (mut usages, mut conditions) = (Vec::new(), Vec::new());
+        for &id in ids {
+            let status = self.reachable_member(number, id).map(Member::status);
+            if let Some((status, told)) = status.as_ref().zip(told) {
+                status.hear_leader_report(told);
+            }
+            usages.push((id, status.as_ref().and_then(|status| status.quota_usage())));
+            conditions.push((id, status.map(|status| status.condition())));
+        }
         if let Some(running) = self.running(number) {
-            running.member.handle_member_quotas(&reports);
+            running.member.handle_member_quotas(&usages);
+            running.member.handle_member_conditions(conditions);
         }
     }
 }

@@ -143,9 +143,9 @@ impl Member {
         if data.len() > self.config.max_request_bytes {
             return self.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
         }
-        // This raises no alarm, because the other members may have room.
+        // This raises no alarm, because space that somebody frees would not end it.
         let cost_bytes = quota::cost(&request).unsigned_abs();
-        if !self.shared_status.take_disk_room(cost_bytes) {
+        if !self.shared_status.room().take(cost_bytes) {
             return self.reply(token, SubmitResult::Failed(Error::NoSpace));
         }
         let is_kept = !matches!(request, Request::Txn(_)) || data.len() <= DECODED_TXN_BYTES_MAX;
@@ -337,6 +337,7 @@ impl Member {
                 .map(|e| e.data.len() as u64)
                 .sum::<u64>();
             self.log_snapshots.add_log_bytes(bytes);
+            self.shared_status.room().count_appended(bytes);
             let batch = Batch {
                 ticket,
                 entries: write.entries.into_iter().map(wal_entry_from_raft).collect(),

@@ -140,7 +140,7 @@ fn log(fullness: Fullness, dir: &Path, free_bytes: u64) {
             %path,
             free,
             "free-bytes" = free_bytes,
-            "the disk is full, and puts are refused; free some space, enlarge it, or delete keys and compact"
+            "the disk is full, and puts are refused unless a majority has room; free some space, enlarge it, or delete keys and compact"
         ),
     }
 }

@@ -28,6 +28,7 @@ pub(crate) use capabilities::PeerCapabilities;
 pub use learners::CatchUp;
 pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;
+pub(crate) use quotas::{Report, pass_reports};
 pub(crate) use start::{StartArgs, start};
 pub(crate) use version_and_hash_checks::Monitor;
 

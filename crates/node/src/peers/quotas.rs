@@ -1,15 +1,17 @@
-//! Collects the state of the other members' quotas for the leader, which reports differences and ends NOSPACE alarms.
+//! Collects the quotas and the conditions of the other members. The leader reports differences and ends NOSPACE alarms with the
+//! former, and finds the room of the majority and its successors with the latter.
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use quorate_core::{Member, MemberStatus, QuotaUsage, Space};
+use quorate_core::{Condition, LeaderReport, Member, MemberStatus, QuotaUsage, Space};
 use quorate_proto::MemberId;
 use tokio::task::JoinSet;
 
 use super::Monitor;
 use crate::queue::Event;
 
-/// Topic of the request. It has no body.
+/// Topic of the request. Its body is a [`LeaderReport`], or empty. The response is a [`QuotaUsage`] and then a [`Condition`].
+/// Earlier releases ignore the body, and neither send nor read a condition.
 pub(super) const QUOTA_TOPIC: &str = "quota";
 
 /// Longest time for a response.
@@ -18,35 +20,49 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Encoding of a number that is absent.
 const ABSENT: i64 = i64::MIN;
 
-/// Returns this member's encoded quota usage, for the leader. The response is empty before the first tick.
-pub(super) fn handle_quota_request(status: &MemberStatus) -> Bytes {
-    status.quota_usage().map(encode).unwrap_or_default()
+/// Response of a member.
+pub(crate) type Report = (QuotaUsage, Condition);
+
+/// Takes in the leader's report, and returns this member's. The response is empty before the first tick.
+pub(super) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {
+    if let Some(report) = decode_request(body) {
+        status.hear_leader_report(report);
+    }
+    let report = status
+        .quota_usage()
+        .map(|usage| (usage, status.condition()));
+    report.as_ref().map(encode).unwrap_or_default()
 }
 
 impl Monitor {
-    /// Starts a task that requests the quota usage of other members and passes it to the raft loop, if `member` needs it.
+    /// Starts a task that requests the reports of other members and passes them to the raft loop, if `member` needs them.
     pub(crate) fn ask_quotas_when_due(&self, member: &mut Member) {
         if let Some(ids) = member.take_quota_request(|id| self.transport.is_quorate(id)) {
             let this = self.clone();
             self.runtime.spawn(async move {
-                let reports = this.quotas_of(ids).await;
-                this.queue.push(Event::MemberQuotas(reports));
+                let reports = this.reports_of(ids).await;
+                this.queue.push(Event::MemberReports(reports));
             });
         }
     }
 
-    /// Requests the quota usage of these members in parallel. It is `None` for a member that is not connected or gives no
-    /// valid response.
-    async fn quotas_of(&self, ids: Vec<MemberId>) -> Vec<(MemberId, Option<QuotaUsage>)> {
+    /// Requests the reports of these members in parallel. It is `None` for a member that is not connected or gives no valid
+    /// response.
+    pub(crate) async fn reports_of(&self, ids: Vec<MemberId>) -> Vec<(MemberId, Option<Report>)> {
+        let body = self
+            .view
+            .leader_report()
+            .map(encode_request)
+            .unwrap_or_default();
         let mut requests = JoinSet::new();
         for id in ids {
-            let transport = self.transport.clone();
+            let (transport, body) = (self.transport.clone(), body.clone());
             requests.spawn(async move {
                 // A request to an unreachable member would delay the reports of the others.
                 if transport.active_since(id).is_none() {
                     return (id, None);
                 }
-                let response = transport.exchange(id, QUOTA_TOPIC, Bytes::new(), TIMEOUT);
+                let response = transport.exchange(id, QUOTA_TOPIC, body, TIMEOUT);
                 (id, response.await.ok().and_then(decode))
             });
         }
@@ -54,11 +70,47 @@ impl Monitor {
     }
 }
 
+/// Passes the reports of the other members to this one.
+pub(crate) fn pass_reports(member: &mut Member, reports: Vec<(MemberId, Option<Report>)>) {
+    let split = |(id, report): (MemberId, Option<Report>)| {
+        let (usage, condition) = report.unzip();
+        ((id, usage), (id, condition))
+    };
+    let (usages, conditions): (Vec<_>, _) = reports.into_iter().map(split).unzip();
+    member.handle_member_quotas(&usages);
+    member.handle_member_conditions(conditions);
+}
+
+/// Encodes the body of a request.
+///
+/// **Shape**: term and commit index; then the room of the majority, if it is known. Each has 8 bytes, big endian.
+fn encode_request(report: LeaderReport) -> Bytes {
+    let numbers = [report.term, report.committed]
+        .into_iter()
+        .chain(report.room_bytes);
+    numbers.flat_map(u64::to_be_bytes).collect()
+}
+
+fn decode_request(mut bytes: Bytes) -> Option<LeaderReport> {
+    Some(LeaderReport {
+        term: bytes.try_get_u64().ok()?,
+        committed: bytes.try_get_u64().ok()?,
+        room_bytes: bytes.try_get_u64().ok(),
+    })
+}
+
 /// Encodes a response.
 ///
-/// **Shape**: the quota and the compacted revision, 8 bytes each, big endian, [`ABSENT`] for none; then 1 byte for the space
-/// (0 sufficient, 1 full, 2 freed). Further bytes are ignored.
-fn encode(usage: QuotaUsage) -> Bytes {
+/// **Shape**, big endian. Further bytes are ignored.
+///
+/// | bytes | content |
+/// |---|---|
+/// | 8, 8 | quota and compacted revision; [`ABSENT`] for none |
+/// | 1 | space: 0 sufficient, 1 full, 2 freed |
+/// | 8 | room on the disk |
+/// | 1 | bits: 1 damaged, 2 awaits a repair, 4 behind |
+/// | 2, then 8 each | number and ids of the members that it does not reach |
+fn encode((usage, condition): &Report) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i64(usage.limit_bytes.unwrap_or(ABSENT));
     bytes.put_i64(usage.compacted_revision.unwrap_or(ABSENT));
@@ -67,12 +119,23 @@ fn encode(usage: QuotaUsage) -> Bytes {
         Space::Full => 1,
         Space::Freed => 2,
     });
+    bytes.put_u64(condition.room_bytes);
+    bytes.put_u8(
+        u8::from(condition.is_damaged)
+            | u8::from(condition.awaits_repair) << 1
+            | u8::from(condition.is_behind) << 2,
+    );
+    let count = u16::try_from(condition.unreached.len()).unwrap_or(u16::MAX);
+    bytes.put_u16(count);
+    for id in &condition.unreached[..count.into()] {
+        bytes.put_u64(id.0);
+    }
     bytes.freeze()
 }
 
-fn decode(mut bytes: Bytes) -> Option<QuotaUsage> {
+fn decode(mut bytes: Bytes) -> Option<Report> {
     let present = |number: i64| (number != ABSENT).then_some(number);
-    Some(QuotaUsage {
+    let usage = QuotaUsage {
         limit_bytes: present(bytes.try_get_i64().ok()?),
         compacted_revision: present(bytes.try_get_i64().ok()?),
         space: match bytes.try_get_u8().ok()? {
@@ -81,29 +144,69 @@ fn decode(mut bytes: Bytes) -> Option<QuotaUsage> {
             2 => Space::Freed,
             _ => return None,
         },
-    })
+    };
+    if bytes.is_empty() {
+        return Some((usage, Condition::UNTOLD));
+    }
+    let (room_bytes, bits) = (bytes.try_get_u64().ok()?, bytes.try_get_u8().ok()?);
+    let ids = (0..bytes.try_get_u16().ok()?).map(|_| bytes.try_get_u64().ok().map(MemberId));
+    let condition = Condition {
+        room_bytes,
+        is_damaged: bits & 1 != 0,
+        awaits_repair: bits & 2 != 0,
+        is_behind: bits & 4 != 0,
+        unreached: ids.collect::<Option<_>>()?,
+    };
+    Some((usage, condition))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Length of the response of an earlier release.
+    const USAGE_BYTES: usize = 17;
+
     #[test]
-    fn encoded_usage_decodes_to_same_value_and_invalid_one_is_rejected() {
-        for (limit_bytes, space, compacted_revision) in [
+    fn encoded_report_decodes_to_same_value_and_invalid_one_is_rejected() {
+        for (n, (limit_bytes, space, compacted_revision)) in (0..).zip([
             (None, Space::Sufficient, Some(-1)),
             (Some(7), Space::Full, None),
             (Some(i64::MAX), Space::Freed, Some(9)),
-        ] {
+        ]) {
             let usage = QuotaUsage {
                 limit_bytes,
                 space,
                 compacted_revision,
             };
-            let bytes = encode(usage);
-            assert_eq!(decode(bytes.clone()), Some(usage));
-            assert!((0..bytes.len()).all(|len| decode(bytes.slice(..len)).is_none()));
+            let condition = Condition {
+                room_bytes: n << 40,
+                is_damaged: n == 0,
+                awaits_repair: n == 1,
+                is_behind: n == 2,
+                unreached: (0..n).map(MemberId).collect(),
+            };
+            let report = (usage, condition);
+            let bytes = encode(&report);
+            assert_eq!(decode(bytes.clone()), Some(report));
+            for len in 0..bytes.len() {
+                let earlier = (len == USAGE_BYTES).then_some((usage, Condition::UNTOLD));
+                assert_eq!(decode(bytes.slice(..len)), earlier);
+            }
         }
-        assert_eq!(decode(Bytes::from_static(&[3; 17])), None);
+        assert_eq!(decode(Bytes::from_static(&[3; USAGE_BYTES])), None);
+    }
+
+    #[test]
+    fn request_has_the_report_of_a_leader_or_nothing() {
+        for room_bytes in [None, Some(0), Some(u64::MAX)] {
+            let report = LeaderReport {
+                term: 2,
+                committed: 3,
+                room_bytes,
+            };
+            assert_eq!(decode_request(encode_request(report)), Some(report));
+        }
+        assert_eq!(decode_request(Bytes::new()), None);
     }
 }

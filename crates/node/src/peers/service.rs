@@ -310,7 +310,7 @@ impl Service for PeerService {
                     REPAIR_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC | ACTIVITY_TOPIC,
                     None,
                 ) => Err(RejectReason::NotCaughtUp),
-                (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view)),
+                (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view, body)),
                 _ => Err(RejectReason::unknown_topic(&topic)),
             }
         })

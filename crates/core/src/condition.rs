@@ -1,0 +1,39 @@
+//! What members tell each other about once a second, beside the usage of their quotas. Nothing of it is replicated or stored.
+use quorate_proto::MemberId;
+
+/// Condition of a member, as it tells it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// Bytes that puts may still take on its disk.
+    pub room_bytes: u64,
+    /// True if reads have found damage in its database.
+    pub is_damaged: bool,
+    /// True if it stops for a repair as soon as the cluster can spare it.
+    pub awaits_repair: bool,
+    /// True if it does not keep up with its leader.
+    pub is_behind: bool,
+    /// Members to which it has no connection.
+    pub unreached: Vec<MemberId>,
+}
+
+impl Condition {
+    /// Condition that is assumed for a member that tells none: etcd, or an earlier release.
+    pub const UNTOLD: Self = Self {
+        room_bytes: u64::MAX,
+        is_damaged: false,
+        awaits_repair: false,
+        is_behind: false,
+        unreached: Vec::new(),
+    };
+}
+
+/// What a leader tells a member when it asks for its [`Condition`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderReport {
+    /// Term of the leader.
+    pub term: u64,
+    /// Its commit index. Heartbeats tell only the part of it that the member has.
+    pub committed: u64,
+    /// Bytes that puts may still take on the disks of a majority, if it knows that.
+    pub room_bytes: Option<u64>,
+}

@@ -1,0 +1,110 @@
+//! The part of the status that says whether a member can serve: its disk, its lag, its damage and its connections.
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::MutexGuard;
+use quorate_proto::MemberId;
+
+use super::MemberStatus;
+use crate::condition::{Condition, LeaderReport};
+use crate::disk_room::{DiskRoom, Source};
+
+#[doc(hidden)]
+impl MemberStatus {
+    /// Sets the bytes that puts may still take on the disk. Without a call there is no limit.
+    pub fn set_disk_room(&self, bytes: u64) {
+        self.room().set_own(bytes);
+    }
+
+    /// Returns the bytes of the last [`set_disk_room`](Self::set_disk_room).
+    pub fn disk_room(&self) -> u64 {
+        self.room().measured_bytes()
+    }
+
+    /// Sets whether the disk is so full that a follower must take no more entries. A flush may end that.
+    pub fn set_disk_exhausted(&self, is_exhausted: bool) {
+        self.disk_exhausted.store(is_exhausted, Relaxed);
+    }
+
+    /// Sets whether the disk is exhausted until somebody frees space.
+    pub fn set_out_of_space(&self, is_out_of_space: bool) {
+        self.out_of_space.store(is_out_of_space, Relaxed);
+    }
+
+    /// Sets the verdict of the [`LagWatchdog`](crate::LagWatchdog).
+    pub fn set_lagging(&self, is_lagging: bool) {
+        self.lagging.store(is_lagging, Relaxed);
+    }
+
+    /// Returns true if the cluster has a leader with which this member does not keep up. Its clients must use another member.
+    pub fn is_behind(&self) -> bool {
+        let is_follower = || self.leader() != self.member_id;
+        (self.lagging.load(Relaxed) || self.out_of_space.load(Relaxed) && is_follower())
+            && self.leader().0 != 0
+    }
+
+    /// Returns the commit index of the cluster, as far as this member knows it.
+    pub fn leader_committed(&self) -> u64 {
+        self.leader_committed.load(Relaxed).max(self.committed())
+    }
+
+    /// Sets whether this member stops for a repair as soon as the cluster can spare it.
+    pub fn set_awaits_repair(&self, awaits_repair: bool) {
+        self.awaits_repair.store(awaits_repair, Relaxed);
+    }
+
+    /// Returns the condition that this member tells the others.
+    pub fn condition(&self) -> Condition {
+        let room_bytes = self.room().own_bytes();
+        Condition {
+            room_bytes,
+            is_damaged: self.damaged.load(Relaxed),
+            awaits_repair: self.awaits_repair.load(Relaxed),
+            is_behind: self.is_behind(),
+            unreached: self.details.read().unreached.clone(),
+        }
+    }
+
+    /// Returns what this member tells when it asks for conditions, if it leads.
+    pub fn leader_report(&self) -> Option<LeaderReport> {
+        (self.leader() == self.member_id).then(|| LeaderReport {
+            term: self.term(),
+            committed: self.committed(),
+            room_bytes: self.room().majority_bytes(),
+        })
+    }
+
+    /// Takes in the report of a leader, unless it is of another term.
+    pub fn hear_leader_report(&self, report: LeaderReport) {
+        if report.term != self.term() {
+            return;
+        }
+        self.set_leader_committed(report.committed);
+        if let Some(bytes) = report.room_bytes {
+            self.room().set_majority(bytes, Source::Leader);
+        }
+    }
+}
+
+impl MemberStatus {
+    pub(crate) fn room(&self) -> MutexGuard<'_, DiskRoom> {
+        self.disk_room.lock()
+    }
+
+    pub(crate) fn is_disk_exhausted(&self) -> bool {
+        self.disk_exhausted.load(Relaxed)
+    }
+
+    pub(crate) fn set_leader_committed(&self, index: u64) {
+        self.leader_committed.store(index, Relaxed);
+    }
+
+    pub(crate) fn set_damaged(&self, is_damaged: bool) {
+        self.damaged.store(is_damaged, Relaxed);
+    }
+
+    pub(crate) fn set_unreached(&self, ids: Vec<MemberId>) {
+        if self.details.read().unreached != ids {
+            self.details.write().unreached = ids;
+        }
+    }
+}

@@ -41,9 +41,15 @@ impl Member {
         let is_fit = |id: &u64| {
             let progress = raft.prs().get(*id);
             progress.is_some_and(|p| p.recent_active && p.matched >= committed)
+                && self.is_fit_to_lead(MemberId(*id))
         };
         if let Some(to) = self.best_transferee().filter(is_fit) {
-            self.next_damage_transfer_ms = self.now_ms + TRANSFER_INTERVAL_MS;
+            let told = self.condition_of(MemberId(to));
+            let interval_ms = match told.filter(|told| **told != Condition::UNTOLD) {
+                Some(_) => TRANSFER_INTERVAL_MS,
+                None => BLIND_TRANSFER_INTERVAL_MS,
+            };
+            self.next_damage_transfer_ms = self.now_ms + interval_ms;
             self.actions.notices.push(LogEvent::UnfitLeader { to });
             self.node.transfer_leader(to);
         }

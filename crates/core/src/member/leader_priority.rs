@@ -79,12 +79,13 @@ impl Member {
         }
     }
 
-    /// Keeps the preferred voters that are connected and have the entry at `index`.
+    /// Keeps the preferred voters that are connected, are fit to lead, and have the entry at `index`.
     fn track_health(&mut self, index: u64) {
         let progress = self.node.raft.prs();
         let is_healthy = |id: &MemberId| {
             self.priority_of(*id) > self.priorities.own
                 && self.active_peers.is_active(*id)
+                && self.is_fit_to_lead(*id)
                 && progress.get(id.0).is_some_and(|p| p.matched >= index)
         };
         let since = |id| {
@@ -134,6 +135,8 @@ impl Member {
             && self.node.raft.promotable()
             && !self.is_installing()
             && !self.is_unfit_to_lead()
+            // Such a leader does not tell whom it reaches.
+            && self.shared_status.condition().unreached.is_empty()
             && self.is_due(leader, self.leadership.leader_since_ms())
             && self.recent_transfer().is_none_or(|(from, _)| from != own)
             && !voters.any(is_better)

@@ -94,8 +94,14 @@ impl Member {
         }
     }
 
-    /// Transfers leadership before this member stops, to the voter with the oldest connection. Returns its id, or
-    /// `None` if there is no such voter or this member does not lead.
+    /// Keeps leadership here whatever happens to the disk, as etcd does.
+    #[doc(hidden)]
+    pub fn keep_leadership(&mut self) {
+        self.hands_over = false;
+    }
+
+    /// Transfers leadership before this member stops, to the voter with the oldest connection, a fit one if possible.
+    /// Returns its id, or `None` if there is no such voter or this member does not lead.
     ///
     /// The caller must continue to drive the member until [`Self::leads`] returns false, or until it no longer wants to wait.
     pub fn transfer_leadership_for_stop(&mut self) -> Option<MemberId> {
@@ -103,10 +109,14 @@ impl Member {
             return None;
         }
         let own = self.config.member_id.0;
-        let others = self.stores.cluster.voters().filter(|m| m.id != own);
-        let target = self
-            .active_peers
-            .longest_connected(others.map(|m| MemberId(m.id)))?;
+        let others = || {
+            let voters = self.stores.cluster.voters();
+            voters.filter(|m| m.id != own).map(|m| MemberId(m.id))
+        };
+        let fit = others().filter(|id| self.is_fit_to_lead(*id));
+        let peers = &self.active_peers;
+        let target =
+            (peers.longest_connected(fit)).or_else(|| peers.longest_connected(others()))?;
         self.node.transfer_leader(target.0);
         self.process_ready();
         Some(target)
@@ -129,11 +139,8 @@ impl Member {
             return;
         }
         let is_active = |id: &u64| {
-            self.node
-                .raft
-                .prs()
-                .get(*id)
-                .is_some_and(|p| p.recent_active)
+            let progress = self.node.raft.prs().get(*id);
+            progress.is_some_and(|p| p.recent_active) && self.reaches_the_others(MemberId(*id))
         };
         if let Some(to) = self.best_transferee().filter(is_active) {
             self.actions.notices.push(LogEvent::SlowDisk { to });
@@ -154,14 +161,18 @@ impl Member {
         }
     }
 
-    /// Returns the other voter that is best suited as the next leader: recently active ones go first, then the longest
-    /// log. Returns `None` if there is no other voter.
+    /// Returns the other voter that is best suited as the next leader: recently active ones go first, then those that
+    /// reach the others, then fit ones, then the longest log. Returns `None` if there is no other voter.
     pub(super) fn best_transferee(&self) -> Option<u64> {
         let own = self.config.member_id.0;
         let prs = self.node.raft.prs();
         prs.iter()
             .filter(|(id, _)| **id != own && prs.conf().voters().contains(**id))
-            .max_by_key(|(id, p)| (p.recent_active, p.matched, std::cmp::Reverse(**id)))
+            .max_by_key(|(id, p)| {
+                let id = MemberId(**id);
+                let fitness = (self.reaches_the_others(id), self.is_fit_to_lead(id));
+                (p.recent_active, fitness, p.matched, std::cmp::Reverse(id))
+            })
             .map(|(id, _)| *id)
     }
 }

@@ -1,7 +1,7 @@
-//! Tests of early elections and of leader priorities. The election timeout is 100 ms.
+//! Tests of early elections, of leader priorities and of full disks. The election timeout is 100 ms.
 use std::collections::BTreeMap;
 
-use quorate_core::{Error, Request, Submission, SubmitResult};
+use quorate_core::{Error, Member, Request, Submission, SubmitResult};
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_proto::{LeaseId, MemberId};
 
@@ -176,4 +176,88 @@ fn member_with_a_full_disk_hands_over_and_takes_entries_again_when_it_has_space(
     status.set_disk_room(u64::MAX);
     status.set_disk_exhausted(false);
     world.heal_and_check();
+}
+
+/// Cuts the link between two members in both directions.
+fn cut(world: &mut Scenario, a: u64, b: u64) {
+    world.world.network.cut(a, b, u64::MAX);
+    world.world.network.cut(b, a, u64::MAX);
+}
+
+#[test]
+fn preferred_member_leads_only_once_it_reaches_the_others() {
+    let (mut world, first) = cluster(8, 3);
+    let (preferred, other) = (1 + first % 3, 1 + (first + 1) % 3);
+    cut(&mut world, preferred, other);
+    set_priorities(&mut world, &[(first, 0), (preferred, 5), (other, 0)]);
+    world.run_ms(100 * ELECTION_MS);
+    assert_eq!(world.leader(), Some(first));
+    world.heal();
+    world.run_ms(50 * ELECTION_MS);
+    assert_eq!(world.leader(), Some(preferred));
+}
+
+#[test]
+fn member_asks_a_leader_without_a_priority_only_if_it_reaches_the_others() {
+    let (mut world, first) = cluster(8, 3);
+    let (preferred, other) = (1 + first % 3, 1 + (first + 1) % 3);
+    cut(&mut world, preferred, other);
+    set_priorities(&mut world, &[(preferred, 5)]);
+    world.run_ms(100 * ELECTION_MS);
+    assert_eq!(world.leader(), Some(first));
+}
+
+#[test]
+fn leader_that_stops_or_is_full_chooses_a_member_that_reaches_the_others_and_has_room() {
+    for (seed, stops) in (0..6).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let (mut world, old) = cluster(seed, 5);
+        let others = Vec::from_iter((1..=5).filter(|number| *number != old));
+        cut(&mut world, others[0], others[1]);
+        world.member(others[2]).status().set_disk_room(0);
+        world.run_ms(15 * ELECTION_MS);
+        match stops {
+            true => drop(world.call(old, Member::transfer_leadership_for_stop)),
+            false => world.member(old).status().set_disk_room(0),
+        }
+        world.run_ms(ELECTION_MS);
+        assert_eq!(world.leader(), Some(others[3]), "seed {seed}");
+    }
+}
+
+#[test]
+fn puts_are_refused_on_all_members_exactly_while_no_majority_has_room() {
+    let (mut world, leader) = cluster(9, 3);
+    let (a, b) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let refusals = |world: &mut Scenario, rooms: [u64; 2]| {
+        world.member(a).status().set_disk_room(rooms[0]);
+        world.member(b).status().set_disk_room(rooms[1]);
+        world.run_ms(25 * ELECTION_MS);
+        [leader, a, b].map(|number| {
+            let put = world.put(number, "k", "v");
+            match world.wait(put, ELECTION_MS) {
+                SubmitResult::Applied(_) => false,
+                SubmitResult::Failed(Error::NoSpace) => true,
+                other => panic!("{other:?}"),
+            }
+        })
+    };
+    assert_eq!(refusals(&mut world, [0, 1 << 30]), [false; 3]);
+    assert_eq!(refusals(&mut world, [0, 0]), [true; 3]);
+    assert_eq!(refusals(&mut world, [1 << 30, 0]), [false; 3]);
+    world.kill(a, false, NEVER_MS);
+    world.run_ms(25 * ELECTION_MS);
+    let put = world.put(leader, "k", "v");
+    let result = world.wait(put, ELECTION_MS);
+    assert!(matches!(result, SubmitResult::Failed(Error::NoSpace)));
+}
+
+#[test]
+fn follower_that_takes_no_entries_learns_how_far_the_cluster_is() {
+    let (mut world, leader) = cluster(10, 3);
+    let status = world.member(1 + leader % 3).status();
+    status.set_disk_exhausted(true);
+    world.put_until_acknowledged("k", "w");
+    world.run_ms(15 * ELECTION_MS);
+    let committed = world.member(leader).status().committed();
+    assert!(status.applied() < committed && status.leader_committed() == committed);
 }

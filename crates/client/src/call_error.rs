@@ -63,6 +63,9 @@ impl std::fmt::Display for CallError {
 
 impl Error for CallError {}
 
+/// Text with which a member of Quorate sends a call to another member.
+const BEHIND: &str = "there is no connection available";
+
 /// Returns true if the server was not reached or could not accept the call.
 pub fn is_unreached(status: &Status) -> bool {
     // Only a status that tonic has made from an error of the connection has a source.
@@ -71,11 +74,14 @@ pub fn is_unreached(status: &Status) -> bool {
     status.code() == Code::Unavailable || is_broken || is_unsent(status)
 }
 
-/// Returns true if the server has certainly not begun the call: there was no connection, it ended before it took the call, or
-/// the server has refused the stream.
+/// Returns true if the server has certainly not begun the call: there was no connection, it ended before it took the call, the
+/// server has refused the stream, or it is behind its cluster.
 ///
 /// Source: RFC 9113, section 8.7.
 pub(crate) fn is_unsent(status: &Status) -> bool {
+    if status.code() == Code::Unavailable && status.message() == BEHIND {
+        return true;
+    }
     let is_refused = |error: &h2::Error| {
         error.is_remote()
             && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))

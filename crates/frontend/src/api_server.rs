@@ -43,6 +43,9 @@ const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Time between two requests to all clients to connect again, in milliseconds.
+const SHEDDING_INTERVAL_MS: u64 = 1_000;
+
 /// Interval at which a stopping thread checks whether its connections are closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -320,10 +323,14 @@ impl ConnectionThread {
 /// Ticks the thread's state and the service forever: every `TICK_MS` while the thread is busy, and otherwise when one of
 /// them has something to do. Under a light load a wake-up costs as much as a call.
 async fn tick<S: Service>(thread: Rc<ThreadState>, service: Rc<S>) {
-    let mut due_ms = thread.clock.now_ms();
+    let (mut due_ms, mut next_shedding_ms) = (thread.clock.now_ms(), 0);
     loop {
         let ticked_ms = thread.tick(due_ms);
         service.tick(ticked_ms);
+        if ticked_ms >= next_shedding_ms && service.sheds_connections() {
+            next_shedding_ms = ticked_ms + SHEDDING_INTERVAL_MS;
+            thread.drain_connections();
+        }
         due_ms = ticked_ms + TICK_MS;
         match thread.now_ms.begin_pause() {
             true => tokio::time::sleep(Duration::from_millis(TICK_MS)).await,

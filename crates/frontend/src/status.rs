@@ -331,6 +331,12 @@ impl Status {
         Status::fixed(Code::FailedPrecondition, "etcdserver: not capable");
     /// `etcdserver: server stopped`
     pub const STOPPED: Status = Status::fixed(Code::Unavailable, "etcdserver: server stopped");
+    /// Status of a call that a member has not begun, because it does not keep up with its leader. etcd's Go client repeats a
+    /// write on another member only after this text.
+    ///
+    /// Source: etcd v3.7.1 client/v3/retry.go `isSafeRetryMutableRPC`.
+    #[doc(hidden)]
+    pub const BEHIND: Status = Status::fixed(Code::Unavailable, "there is no connection available");
     /// `etcdserver: request timed out`
     pub const TIMEOUT: Status = Status::fixed(Code::Unavailable, "etcdserver: request timed out");
     /// `etcdserver: request timed out, possibly due to previous leader failure`

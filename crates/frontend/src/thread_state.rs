@@ -200,6 +200,11 @@ impl ThreadState {
     /// new calls, and closes after its last call.
     pub(crate) fn drain(&self) {
         self.is_draining.set(true);
+        self.drain_connections();
+    }
+
+    /// Does the same to the open connections only. The thread goes on serving new ones.
+    pub(crate) fn drain_connections(&self) {
         for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
             connection.drain();
         }

@@ -70,6 +70,7 @@ pub(crate) struct DiskThreadOptions {
     pub(crate) keep_snapshots: usize,
     /// Path of the database.
     pub(crate) database: PathBuf,
+    pub(crate) extras: crate::config::Extras,
 }
 
 impl DiskThreads {
@@ -92,9 +93,12 @@ impl DiskThreads {
         let member_dir = options.database.ancestors().nth(2).unwrap_or(wal.dir());
         let (member_dir, wal_dir, member) =
             (member_dir.to_owned(), wal.dir().to_owned(), handles.clone());
-        threads.spawn("free-space", move || {
-            free_space::watch(&member_dir, &wal_dir, &member, &stop);
-        })?;
+        let refuses = options.extras.refuses_when_behind;
+        if options.extras.guards_disk {
+            threads.spawn("free-space", move || {
+                free_space::watch(&member_dir, &wal_dir, &member, refuses, &stop);
+            })?;
+        }
         let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
         let events = queue.clone();

@@ -302,6 +302,7 @@ fn disk_thread_options(config: &Config, insight: &Arc<Insight>) -> DiskThreadOpt
         compaction_pause: Some(config.compaction_sleep_interval)
             .filter(|pause| *pause != COMPACTION_SLEEP_INTERVAL),
         database: backend_path(&config.data_dir),
+        extras: config.extras(),
         keep_snapshots: config
             .max_snapshots
             .map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX)),

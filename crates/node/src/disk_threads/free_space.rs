@@ -37,8 +37,15 @@ enum Fullness {
     Exhausted,
 }
 
-/// Checks the free space until the sender of `stop` is dropped, and keeps the member's room for puts up to date.
-pub(super) fn watch(member_dir: &Path, wal_dir: &Path, handles: &Handles, stop: &Receiver<()>) {
+/// Checks the free space until the sender of `stop` is dropped, and keeps the member's room for puts up to date. With
+/// `refuses_when_behind`, a follower that takes no entries sends its clients to the others.
+pub(super) fn watch(
+    member_dir: &Path,
+    wal_dir: &Path,
+    handles: &Handles,
+    refuses_when_behind: bool,
+    stop: &Receiver<()>,
+) {
     let mut reserve = Reserve::new(Arc::new(RealDisk), member_dir);
     let mut logged = Fullness::Roomy;
     loop {
@@ -57,6 +64,10 @@ pub(super) fn watch(member_dir: &Path, wal_dir: &Path, handles: &Handles, stop: 
         handles.view.set_disk_room(room_bytes);
         let is_exhausted = for_database.min(wal_bytes) < LOG_BYTES_MIN;
         handles.view.set_disk_exhausted(is_exhausted);
+        let is_out_of_space = data_bytes.min(wal_bytes) < LOG_BYTES_MIN;
+        handles
+            .view
+            .set_out_of_space(is_out_of_space && refuses_when_behind);
 
         let (free_bytes, dir) = (data_bytes, member_dir).min((wal_bytes, wal_dir));
         let quota_bytes = handles

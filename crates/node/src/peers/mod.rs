@@ -2,6 +2,7 @@
 mod capabilities;
 mod comparison;
 mod digests;
+mod lag;
 mod learners;
 mod member_list_probe;
 mod message_handler;

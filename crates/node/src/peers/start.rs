@@ -93,6 +93,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         backup_report: Default::default(),
         workers: args.workers.clone(),
         healing: args.config.healing().clone(),
+        extras: args.config.extras(),
         transfers: Default::default(),
         insight: args.insight.clone(),
         max_learners: args.config.max_learners,
@@ -160,7 +161,12 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
             .runtime
             .block_on(version_and_hash_checks::check_at_start(monitor))?;
     }
-    monitor.compare_members();
+    if config.extras().compares_members {
+        monitor.compare_members();
+    }
+    if config.extras().refuses_when_behind {
+        monitor.watch_lag(ms(config.election_timeout()));
+    }
     monitor.collect_capabilities();
     if config.healing().promotes_itself {
         monitor.promote_when_caught_up();

@@ -42,6 +42,7 @@ pub(crate) struct Monitor {
     pub(crate) backup_report: OwnReport,
     pub(crate) workers: Workers,
     pub(crate) healing: crate::config::HealingOptions,
+    pub(crate) extras: crate::config::Extras,
     pub(crate) transfers: crate::repair::source::Transfers,
     pub(crate) insight: crate::insight::SharedInsight,
     pub(crate) max_learners: usize,

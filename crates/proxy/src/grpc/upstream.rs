@@ -178,7 +178,8 @@ impl Upstream {
             attempts += 1;
             let status = self.handle_error(&connection, &error);
             let is_unexecuted = matches!(error, RawError::NotSent(_))
-                || status == Status::NOT_SUPPORTED_FOR_LEARNER;
+                || status == Status::NOT_SUPPORTED_FOR_LEARNER
+                || status == Status::BEHIND;
             if attempts == ATTEMPTS_MAX
                 || !(is_unexecuted || (is_repeatable && status.code() == Code::Unavailable))
             {

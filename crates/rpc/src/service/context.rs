@@ -109,6 +109,8 @@ pub(crate) struct Context {
     swept_ms: Cell<u64>,
     is_stopping: Cell<bool>,
     wait_for_stop: tokio::sync::Notify,
+    /// Notified at each tick while the member does not keep up with its leader.
+    behind: tokio::sync::Notify,
 }
 
 impl Context {
@@ -157,6 +159,7 @@ impl Context {
             swept_ms: Cell::new(0),
             is_stopping: Cell::new(false),
             wait_for_stop: tokio::sync::Notify::new(),
+            behind: tokio::sync::Notify::new(),
         })
     }
 
@@ -379,6 +382,9 @@ impl Context {
             drop(self.stores());
             self.watch_driver.refresh_store();
         }
+        if self.handles.view.is_behind() {
+            self.behind.notify_waiters();
+        }
         self.leader_watchdog.tick(
             now_ms,
             self.options.election_timeout_ms,
@@ -438,6 +444,11 @@ impl Context {
         if self.is_serving() {
             self.wait_for_stop.notified().await;
         }
+    }
+
+    /// Waits for a tick at which the member does not keep up with its leader.
+    pub(crate) async fn wait_until_behind(&self) {
+        self.behind.notified().await;
     }
 
     /// Waits until there has been no leader for three election timeouts.

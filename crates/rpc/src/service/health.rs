@@ -11,7 +11,7 @@ use quorate_proto::grpc::health::v1::{
 
 use super::context::{Context, decode};
 
-/// Interval at which a watched status is polled if defragmentations change it.
+/// Interval at which a watched status is polled if defragmentations change it, and while the member does not serve.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn status_message(status: ServingStatus) -> Message {
@@ -23,6 +23,7 @@ fn status_message(status: ServingStatus) -> Message {
 fn status_now(context: &Context) -> ServingStatus {
     let reports_defragment = context.options.unhealthy_while_defragmenting;
     if context.is_serving()
+        && !context.handles.view.is_behind()
         && !(reports_defragment && context.registry.maintenance().is_defragmenting())
     {
         ServingStatus::Serving
@@ -74,7 +75,8 @@ pub(super) async fn watch(
     while context.is_serving() {
         tokio::select! {
             () = context.stopping() => {}
-            () = tokio::time::sleep(STATUS_POLL_INTERVAL), if context.options.unhealthy_while_defragmenting => {}
+            () = context.wait_until_behind() => {}
+            () = tokio::time::sleep(STATUS_POLL_INTERVAL), if context.options.unhealthy_while_defragmenting || sent == ServingStatus::NotServing => {}
         }
         if status() != sent {
             sent = status();

@@ -3,9 +3,10 @@ use std::time::Instant;
 
 use quorate_frontend::metrics::HealthCheck;
 use quorate_frontend::redirect::redirect;
-use quorate_frontend::{HealthReport, HttpRequest, HttpResponse, Message, Report, Status};
+use quorate_frontend::{Code, HealthReport, HttpRequest, HttpResponse, Message, Report, Status};
 use quorate_proto::etcdserverpb as pb;
 
+use super::behind::BEHIND;
 use super::context::Context;
 use super::negotiate::content_type;
 use super::read_metrics;
@@ -133,6 +134,9 @@ async fn check_read(context: &Context, is_serializable: bool) -> Result<(), Stri
     };
     let outcome = async {
         if !is_serializable {
+            if context.handles.view.is_behind() {
+                return Err(Status::new(Code::Unavailable, BEHIND));
+            }
             // A sole voter could answer without its log, but a member whose disk hangs is not healthy.
             if context.is_log_stuck() {
                 return Err(Status::TIMEOUT);

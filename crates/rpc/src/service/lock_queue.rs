@@ -196,9 +196,14 @@ impl Caller {
         let result = tokio::select! {
             result = self.wait_for_position(queue, entry) => result,
             () = self.context.stopping() => Err(Status::STOPPED),
+            () = self.context.wait_until_behind() => Err(Status::BEHIND),
         };
         delete_on_drop.0 = None;
-        if result.is_err() {
+        // After `BEHIND` the caller goes on with its key on another member, and a late deletion would take its lock away.
+        if result
+            .as_ref()
+            .is_err_and(|status| *status != Status::BEHIND)
+        {
             self.leave_queue(entry).await;
         }
         result

@@ -5,6 +5,7 @@
 )]
 mod abuse;
 mod auth;
+mod behind;
 mod echo_server;
 mod election;
 mod framing;

@@ -1,5 +1,6 @@
 //! Tests of members that look after themselves, and of the commands that go with that.
 
+mod behind;
 mod failover;
 mod joining;
 mod rejoin;

@@ -111,20 +111,23 @@ impl Api {
         }
     }
 
-    /// Returns the response of `respond`, or a refusal if another tree may exist. Checks again afterwards, since this
-    /// member may learn of a downgrade only when it applies the request.
+    /// Returns the response of `respond`, or a refusal if this member is behind or another tree may exist. Checks the
+    /// latter again afterwards, since this member may learn of a downgrade only when it applies the request.
     pub(super) async fn with_only_tree<F: Future<Output = Reply>>(
         &self,
         head: &Parts,
         respond: impl FnOnce() -> F,
     ) -> Reply {
+        if self.context.handles.view.is_behind() {
+            return self.refusal(head, crate::service::behind::BEHIND);
+        }
         if self.has_only_tree().await {
             let reply = respond().await;
             if self.has_only_tree().await {
                 return reply;
             }
         }
-        self.refusal(head)
+        self.refusal(head, CAUSE)
     }
 
     /// Returns the client URLs of the members that may serve the other tree.
@@ -147,11 +150,11 @@ impl Api {
     }
 
     /// Returns the response that sends a client to another member.
-    fn refusal(&self, head: &Parts) -> Reply {
+    fn refusal(&self, head: &Parts, cause: &str) -> Reply {
         let body = if ignores_status(head) {
             HttpBody::Other(Box::pin(StreamBody::new(stream::iter([Err(BodyError)]))))
         } else {
-            HttpBody::full(Error::key(ErrorCode::RaftInternal, CAUSE).to_json())
+            HttpBody::full(Error::key(ErrorCode::RaftInternal, cause).to_json())
         };
         with_cluster_id(&self.context.handles.view, response::json(503, body))
     }

@@ -1,0 +1,34 @@
+//! Runs the [`LagWatchdog`], and logs when this member begins and ends to send its clients to the others.
+use std::time::Duration;
+
+use quorate_core::{LAG_CHECK_MS, LagWatchdog};
+
+use super::Monitor;
+
+impl Monitor {
+    /// Starts the task.
+    pub(super) fn watch_lag(&self, election_timeout_ms: u64) {
+        let (view, mut watchdog) = (self.view.clone(), LagWatchdog::new(election_timeout_ms));
+        self.runtime.spawn(async move {
+            let mut was_behind = false;
+            loop {
+                tokio::time::sleep(Duration::from_millis(LAG_CHECK_MS)).await;
+                let (committed, applied) = (view.leader_committed(), view.applied());
+                // The clients of a sole voter have no other member to turn to.
+                let has_others = view.members().iter().filter(|m| !m.is_learner).count() > 1
+                    || view.is_learner();
+                view.set_lagging(watchdog.check(committed, applied) && has_others);
+                let is_behind = view.is_behind();
+                match (std::mem::replace(&mut was_behind, is_behind), is_behind) {
+                    (false, true) => tracing::warn!(
+                        "committed-index" = committed,
+                        "applied-index" = applied,
+                        "this member does not keep up with its leader, and sends its clients to the others; check its disk and its network"
+                    ),
+                    (true, false) => tracing::info!("this member serves its clients again"),
+                    _ => {}
+                }
+            }
+        });
+    }
+}

@@ -86,7 +86,7 @@ pub struct Opened {
 }
 
 /// Term of the entries that add the initial members. Source: etcd v3.7.1 raft Bootstrap.
-const INITIAL_TERM: u64 = 1;
+pub(crate) const INITIAL_TERM: u64 = 1;
 const LOCK_FILE: &str = "lock";
 const ETCD_BACKEND_FILE: &str = "db";
 /// Entry type of a configuration change.

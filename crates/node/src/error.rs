@@ -108,7 +108,7 @@ pub enum Failure {
     /// The member's state differs from that of a majority, in these parts.
     #[error("{DIVERGED_MESSAGE} ({0})")]
     Diverged(String),
-    /// The database has this damaged value, and another member can repair it.
+    /// The database has this damage, and another member can repair it.
     #[error("the database is damaged: {0}")]
     AwaitsRepair(String),
     /// An append to the log has failed.

@@ -3,8 +3,7 @@
 //! | finding | reaction |
 //! |---|---|
 //! | a damaged segment | a snapshot, after which the segment is released |
-//! | a page that differs from its checksum, and the member can be repaired | a defragmentation. It leaves an unused page behind, and finds a used one unless memory has a copy |
-//! | the same otherwise | a warning, because reading the page could stop a member that nobody can repair |
+//! | a page that differs from its checksum | a defragmentation. It leaves an unused page behind, and finds a used one unless memory has a copy |
 //! | none | a leader compares the states of all members |
 use std::io;
 use std::path::PathBuf;
@@ -29,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const START_DELAY: Duration = Duration::from_secs(600);
 /// Bytes of the log after which a pause may follow.
 const LOG_STEP_BYTES: usize = 256 << 10;
+
+const REMEDY: &str = "the member copies its database, and if that fails, repairs itself when the cluster can spare it; save a backup";
 
 struct Scrubber {
     monitor: Monitor,
@@ -151,25 +152,11 @@ impl Scrubber {
         let Some(first) = first else {
             return Ok(None);
         };
-        let remedy = if self.can_be_repaired()? {
-            self.monitor.live.backend().suspect_damage();
-            "the member copies its database, and repairs itself if that fails"
-        } else {
-            "save a backup, and run `quoratectl defrag`, which finds out"
-        };
+        self.monitor.live.backend().suspect_damage();
         Ok(Some(format!(
-            "pages of {} that differ from their checksums: {count}, the first at byte {first}; they may be unused; {remedy}",
+            "pages of {} that differ from their checksums: {count}, the first at byte {first}; they may be unused; {REMEDY}",
             backend_path(&self.data_dir).display()
         )))
-    }
-
-    fn can_be_repaired(&self) -> Result<bool, Stopped> {
-        let (monitor, dir) = (self.monitor.clone(), self.data_dir.clone());
-        let (sender, answer) = sync_channel(1);
-        let ask = async move { sender.send(monitor.can_be_repaired(&dir).await) };
-        self.monitor.runtime.spawn(ask);
-        // The task is dropped when the member stops.
-        answer.recv().map_err(|_| Stopped)
     }
 
     /// Counts a step, and leaves the disk to others for at least as long as it took.

@@ -88,7 +88,7 @@ impl Remedy {
                 if has_lost_log && may_rejoin(config) {
                     return Self::Rejoin.apply(config, started);
                 }
-                // With a damaged value, it starts again as it was.
+                // A member that could go on starts again as it was.
                 return cause.is_bearable;
             }
             Self::Rejoin => config.set_lost_data(true),

@@ -223,6 +223,7 @@ impl World {
         let next_ms = machine.clock.true_ms(running.next_tick_ms - own_ms);
         self.exchange_member_lists(number);
         self.ask_quotas_when_due(number);
+        self.end_for_repair_when_due(number);
         if self.is_rejected_as_removed(number) {
             return self.handle_removal_notice(number, "is told that it was removed, as it dials");
         }

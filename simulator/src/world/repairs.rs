@@ -1,10 +1,11 @@
 //! Repairs of members whose database is damaged or diverged, as the server makes them between two starts.
 use std::sync::Arc;
 
-use quorate_core::{DIVERGED_MESSAGE, RowEncoder};
+use quorate_core::{DIVERGED_MESSAGE, Member, RowEncoder};
 use quorate_disk::Disk;
 use quorate_node::bootstrap::{Error, InstallError, Repair};
-use quorate_node::repair::may_be_source;
+use quorate_node::repair::{can_be_spared, may_be_source};
+use quorate_proto::MemberId;
 
 use super::{Event, World};
 use crate::check::Violation;
@@ -34,6 +35,33 @@ impl World {
             .map(|m| &m.stores().backend);
         let is_damaged = backend.is_some_and(|b| b.read_failure().is_some() || b.has_damage());
         why == DIVERGED_MESSAGE || is_damaged && !why.contains("data was lost")
+    }
+
+    /// Ends a member whose database is damaged, once it has a source and the cluster can spare it, as `node/src/repair/watch.rs` does.
+    pub(super) fn end_for_repair_when_due(&mut self, number: u64) {
+        let member = self.machine(number).and_then(Machine::member);
+        let Some(member) = member.filter(|_| self.plan.has_repairs) else {
+            return;
+        };
+        let Some(damage) = member.stores().backend.known_damage() else {
+            return;
+        };
+        let (status, voters) = (member.status(), || member.stores().cluster.voters());
+        status.set_awaits_repair(true);
+        let others = voters().map(|voter| MemberId(voter.id));
+        let told = |id| Some((id, self.reachable_member(number, id)?.status().condition()));
+        let others = Vec::from_iter(
+            others
+                .filter(|id| *id != status.member_id())
+                .filter_map(told),
+        );
+        if !member.leads()
+            && can_be_spared(status.member_id(), &others, voters().count())
+            && self.choose_source(number).is_some()
+        {
+            self.hit("damaged member stopped when it could be spared");
+            self.after(0, number, Event::Fatal(damage));
+        }
     }
 
     /// Makes the next start of a stopped member begin with a repair. Returns false if the plan has none.
@@ -124,7 +152,7 @@ impl World {
         installed.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Returns a voter that is reachable, has applied all committed entries, and may be the source by its hash.
+    /// Returns a voter that is reachable, has applied all committed entries or has no leader, and may be the source by its hash.
     fn choose_source(&self, number: u64) -> Option<&Machine> {
         let is_usable = |m: &&Machine| {
             let is_cut = self.network.is_cut(number, m.number, self.now_ms);
@@ -133,6 +161,7 @@ impl World {
                 && m.is_voter()
                 && !is_cut
                 && !m.is_paused(self.now_ms)
+                && !says_it_is_damaged(m)
         };
         let mut voters = Vec::from_iter(self.machines().filter(is_usable));
         // The worst source is asked first.
@@ -150,18 +179,37 @@ impl World {
             Some((hash.compact_revision, hash.hash, own))
         };
         let may_be = |source: &&&Machine| {
-            let member = source
-                .member()
-                .filter(|m| m.status().applied() >= self.committed.len() as u64)?;
+            let is_current = |m: &&Member| match m.status().leader().0 {
+                0 => m.stores().backend.applied().term > 1,
+                _ => m.status().applied() >= self.committed.len() as u64,
+            };
+            let member = source.member().filter(is_current)?;
             let revision = member.stores().kv.current_revision();
             let others = voters.iter().filter(|other| other.number != source.number);
             let others = Vec::from_iter(others.filter_map(|other| hash(other, revision)));
-            let count = member.stores().cluster.voters().count();
+            let is_damaged = |id| {
+                self.machines()
+                    .any(|m| m.member_id.0 == id && says_it_is_damaged(m))
+            };
+            let count = member
+                .stores()
+                .cluster
+                .voters()
+                .filter(|m| !is_damaged(m.id))
+                .count();
             Some(may_be_source(&hash(source, revision)?, &others, count))
         };
         voters
             .iter()
             .find(|source| may_be(source) == Some(true))
             .copied()
+    }
+}
+
+/// Returns true if a member tells the others that its database is damaged: while it runs, or when it asks for a repair.
+fn says_it_is_damaged(machine: &Machine) -> bool {
+    match machine.member() {
+        Some(member) => member.status().condition().is_damaged,
+        None => (machine.due_repair.as_ref()).is_some_and(|due| due.why != DIVERGED_MESSAGE),
     }
 }

@@ -8,6 +8,7 @@ use quorate_transport::{Error, PeerClient};
 use quorate_wal::Identity;
 use tokio::runtime::Runtime;
 
+use super::Fault;
 use super::source::{CHUNK_TIMEOUT, OPEN_TIMEOUT, REPAIR_TOPIC, Request};
 use crate::config::Config;
 
@@ -47,7 +48,11 @@ impl Fetcher {
     }
 
     /// Asks a member for its state.
-    pub(super) fn open<'a>(&'a self, urls: &'a [String]) -> Result<Rows<'a>, Error> {
+    pub(super) fn open<'a>(&'a self, urls: &'a [String], fault: Fault) -> Result<Rows<'a>, Error> {
+        if fault == Fault::Damage {
+            // An earlier release refuses this, and needs a majority of all voters.
+            let _ = self.ask(urls, Request::Damaged(self.sender.member_id.0));
+        }
         let mut response = self.ask(urls, Request::Open(self.sender.member_id.0))?;
         Ok(Rows {
             fetcher: self,
@@ -62,7 +67,7 @@ impl Fetcher {
 
     fn ask(&self, urls: &[String], request: Request) -> Result<Bytes, Error> {
         let timeout = match request {
-            Request::Chunk { .. } => CHUNK_TIMEOUT,
+            Request::Chunk { .. } | Request::Damaged(_) => CHUNK_TIMEOUT,
             _ => OPEN_TIMEOUT,
         };
         let call =

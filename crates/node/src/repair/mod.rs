@@ -2,7 +2,7 @@
 //!
 //! | step | code |
 //! |---|---|
-//! | a start fails, or the member ends, for a [`Cause`] | here; `watch.rs` ends a member with a damaged value |
+//! | a start fails, or the member ends, for a [`Cause`] | here; `watch.rs` ends a damaged member when the cluster can spare it |
 //! | the member asks the other voters in turn | `fetch.rs` |
 //! | one of them checks that a majority has its state, and sends it | `source.rs`, with `rules.rs` |
 //! | the member stores it, and starts again | `bootstrap/repair.rs`, `server/src/run.rs` |
@@ -21,7 +21,7 @@ use quorate_metrics::TextEncoder;
 use quorate_tls::ClientTls;
 
 use self::fetch::Fetcher;
-pub use self::rules::{Fault, History, may_be_source};
+pub use self::rules::{Fault, History, can_be_spared, may_be_source};
 use crate::bootstrap::{self, InstallError, Repair, Start};
 use crate::config::{Config, Resources};
 use crate::crate_options::{bootstrap_options, unix_time_ms};
@@ -117,7 +117,7 @@ pub fn run(config: &Config, tls: &ClientTls, cause: &Cause) -> Result<(), Repair
         "repairing this member: it serves nobody until it has the state of a majority"
     );
     let begun = Instant::now();
-    let (index, source) = fetch_and_install(config, tls).inspect_err(|_| {
+    let (index, source) = fetch_and_install(config, tls, cause.fault).inspect_err(|_| {
         // Without the note, the next attempt only comes earlier.
         let _ = notes::write(&config.data_dir, notes::REPAIR_FAILED, &unix_time_ms());
     })?;
@@ -140,7 +140,11 @@ pub fn run(config: &Config, tls: &ClientTls, cause: &Cause) -> Result<(), Repair
 }
 
 /// Asks the other voters in turn. Returns the index of the installed state, and the URLs of its source.
-fn fetch_and_install(config: &Config, tls: &ClientTls) -> Result<(u64, String), RepairError> {
+fn fetch_and_install(
+    config: &Config,
+    tls: &ClientTls,
+    fault: Fault,
+) -> Result<(u64, String), RepairError> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let options = bootstrap_options(config, &Resources::detect(config).budgets, Start::Restart);
     let mut repair = Repair::begin(&disk, &options)?;
@@ -151,7 +155,7 @@ fn fetch_and_install(config: &Config, tls: &ClientTls) -> Result<(u64, String), 
     let mut last_reason = String::new();
     while !sources.is_empty() && Instant::now() < deadline {
         let urls = sources.remove(0);
-        let (reason, may_recover) = match fetcher.open(&urls) {
+        let (reason, may_recover) = match fetcher.open(&urls, fault) {
             Ok(mut rows) => match repair.install(&mut rows) {
                 Ok(index) => return Ok((index, urls.join(","))),
                 Err(InstallError::Directory(error)) => return Err(error.into()),

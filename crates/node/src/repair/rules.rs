@@ -1,4 +1,6 @@
-//! The decisions of a repair: whose state may be copied, and when copying must end.
+//! The decisions of a repair: when it may begin, whose state may be copied, and when copying must end.
+use quorate_core::Condition;
+use quorate_proto::MemberId;
 use serde::{Deserialize, Serialize};
 
 /// Time within which repairs count against a limit, in milliseconds.
@@ -77,8 +79,18 @@ impl History {
     }
 }
 
+/// Returns true if the member `own` may stop for a repair: the `others` that run and keep up are a majority of all `voters`.
+/// `others` has the voters that run. Of two members that await a repair, the one with the lower id goes first.
+#[must_use]
+pub fn can_be_spared(own: MemberId, others: &[(MemberId, Condition)], voters: usize) -> bool {
+    let goes_first = |(id, told): &(MemberId, Condition)| told.awaits_repair && *id < own;
+    let keeping_up = others.iter().filter(|(_, told)| !told.is_behind).count();
+    keeping_up > voters / 2 && !others.iter().any(goes_first)
+}
+
 /// Returns true if a voter with the hash `own` may be the source of a repair: with the voters that have the same hash, it is a
 /// majority of all `voters`. `others` are the hashes that the other voters have told, without the member that is repaired.
+/// The caller does not count voters that say that they are damaged, since they have no hash. Silent ones count.
 #[must_use]
 pub fn may_be_source<H: PartialEq>(own: &H, others: &[H], voters: usize) -> bool {
     1 + others.iter().filter(|hash| *hash == own).count() > voters / 2
@@ -93,6 +105,23 @@ mod tests {
         assert!(may_be_source(&7, &[7], 3) && may_be_source(&7, &[7, 8, 7], 5));
         assert!(!may_be_source(&7, &[], 2) && !may_be_source(&7, &[8], 3));
         assert!(!may_be_source(&7, &[7], 4) && !may_be_source(&7, &[8, 8, 8], 5));
+    }
+
+    #[test]
+    fn members_stop_one_at_a_time_and_only_while_the_others_are_a_majority() {
+        let told = |id, awaits_repair, is_behind| {
+            let condition = Condition {
+                awaits_repair,
+                is_behind,
+                ..Condition::UNTOLD
+            };
+            (MemberId(id), condition)
+        };
+        let spared = |others: &[_]| can_be_spared(MemberId(2), others, 3);
+        assert!(spared(&[told(1, false, false), told(3, true, false)]));
+        assert!(!spared(&[told(1, true, false), told(3, false, false)]));
+        assert!(!spared(&[told(1, false, false), told(3, false, true)]));
+        assert!(!spared(&[told(1, false, false)]));
     }
 
     #[test]

@@ -1,4 +1,5 @@
 //! The side of a repair that sends its state, outside of raft. It has one transfer at a time.
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,13 +7,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_core::{Submission, SubmitResult};
 use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::Member;
 use quorate_transport::{RejectReason, WantedData};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use super::may_be_source;
-use crate::peers::Monitor;
+use crate::bootstrap::INITIAL_TERM;
+use crate::peers::{Monitor, Report};
 use crate::snapshot::SnapshotEncoder;
 
 pub(crate) const REPAIR_TOPIC: &str = "repair";
@@ -20,6 +23,8 @@ pub(crate) const REPAIR_TOPIC: &str = "repair";
 const HASH_TIMEOUT: Duration = Duration::from_secs(100);
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(240);
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which a stopped member counts as damaged after it has said so. A service manager starts it again within that.
+const DAMAGED_FOR: Duration = Duration::from_secs(600);
 const CHUNK_BYTES: u64 = 1 << 20;
 const CHUNKS_AHEAD_MAX: usize = 4;
 /// Time between two looks whether a chunk was taken.
@@ -33,6 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) enum Request {
     /// Asks whether the member with this id would get the state. The response is empty.
     Probe(u64),
+    /// Says that the member with this id has stopped with a damaged database. The response is empty.
+    Damaged(u64),
     /// Begins a transfer. The response has its number: 8 bytes, big endian.
     Open(u64),
     /// Asks for the next bytes of the rows; none at their end.
@@ -45,6 +52,8 @@ pub(crate) struct Transfers {
     current: Arc<Mutex<Option<Transfer>>>,
     /// Permit for a comparison of hashes, each of which reads all keys on all voters.
     comparing: Arc<Semaphore>,
+    /// Time at which each stopped member has last said that it is damaged.
+    damaged: Arc<parking_lot::Mutex<BTreeMap<u64, Instant>>>,
 }
 
 struct Transfer {
@@ -59,6 +68,7 @@ impl Default for Transfers {
         Self {
             current: Arc::default(),
             comparing: Arc::new(Semaphore::new(1)),
+            damaged: Arc::default(),
         }
     }
 }
@@ -83,6 +93,10 @@ impl Monitor {
     pub(crate) async fn handle_repair_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
         let response = match serde_json::from_slice(body) {
             Ok(Request::Probe(id)) => self.check_majority(id).await.map(|()| Bytes::new()),
+            Ok(Request::Damaged(id)) => {
+                self.note_damaged(id);
+                Ok(Bytes::new())
+            }
             Ok(Request::Open(id)) => self.open_transfer(id).await,
             Ok(Request::Chunk { transfer, number }) => self.next_chunk(transfer, number).await,
             Err(error) => Err(error.to_string()),
@@ -90,25 +104,67 @@ impl Monitor {
         response.map_err(RejectReason::Other)
     }
 
-    /// Fails unless this member has applied all that is committed, and a majority without `repaired` has its keys.
+    fn note_damaged(&self, id: u64) {
+        let (members, mut damaged) = (self.view.members(), self.transfers.damaged.lock());
+        damaged.insert(id, Instant::now());
+        damaged.retain(|id, _| members.iter().any(|m| m.id == *id));
+    }
+
+    /// Returns the members that say that their database is damaged: those that run now, and those that have stopped for it.
+    async fn damaged_members(&self) -> BTreeSet<u64> {
+        let ids = self.other_members().into_iter().map(|(id, _)| id);
+        let reports = self.reports_of(ids.collect()).await;
+        let mut stopped = self.transfers.damaged.lock();
+        let is_damaged = |(id, report): &(MemberId, Option<Report>)| match report {
+            Some((_, condition)) => {
+                stopped.remove(&id.0);
+                condition.is_damaged
+            }
+            None => stopped
+                .get(&id.0)
+                .is_some_and(|at| at.elapsed() < DAMAGED_FOR),
+        };
+        reports
+            .into_iter()
+            .filter(is_damaged)
+            .map(|(id, _)| id.0)
+            .collect()
+    }
+
+    /// Fails unless this member has applied all that is committed, or the cluster commits nothing because it has no leader.
+    /// The member that is repaired keeps its log, and applies the later entries from there.
+    async fn check_current(&self) -> Result<(), String> {
+        if self.view.leader().0 == 0 && self.live.backend().applied().term > INITIAL_TERM {
+            return Ok(());
+        }
+        let read = self
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
+        match read.await {
+            SubmitResult::ReadReady => Ok(()),
+            _ => Err("it does not reach a majority".to_owned()),
+        }
+    }
+
+    /// Fails unless a majority of the voters that are not damaged has the keys of this member, without `repaired`.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {
         let (members, own) = (self.view.members(), self.view.member_id().0);
         if self.view.is_learner() || repaired == own || !members.iter().any(|m| m.id == repaired) {
             return Err("it is a learner, or does not know this member".to_owned());
+        }
+        if self.view.condition().is_damaged {
+            return Err("it is damaged too".to_owned());
         }
         let _permit = self
             .transfers
             .comparing
             .try_acquire()
             .map_err(|_| "it is busy")?;
-        let read = self
-            .local_client
-            .request(|token| Submission::ReadIndex { token });
-        if !matches!(read.await, SubmitResult::ReadReady) {
-            return Err("it does not reach a majority".to_owned());
-        }
+        self.check_current().await?;
+        let damaged = self.damaged_members().await;
         let hash = self.own_hash().await.ok_or("it cannot read its own keys")?;
-        let voters = Vec::from_iter(members.iter().filter(|m| !m.is_learner));
+        let is_counted = |m: &&Member| !m.is_learner && !damaged.contains(&m.id);
+        let voters = Vec::from_iter(members.iter().filter(is_counted));
         // For the revision of a compaction, members tell the hash from before it.
         let is_compacted = hash.hash_revision == hash.compact_revision;
         let revision = if is_compacted { 0 } else { hash.hash_revision };

@@ -1,17 +1,20 @@
-//! Prepares a running member for a repair: notes whom it can ask, and ends it if it has a damaged value and can be repaired.
+//! Prepares a running member for a repair: notes whom it can ask, and ends it if it is damaged, can be repaired, and the cluster
+//! can spare it.
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_core::Condition;
 use quorate_disk::{Disk as _, RealDisk};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::source::{OPEN_TIMEOUT, REPAIR_TOPIC, Request};
-use super::{Fault, History, notes};
+use super::{Fault, History, can_be_spared, notes};
 use crate::crate_options::unix_time_ms;
 use crate::error::Failure;
-use crate::peers::Monitor;
+use crate::peers::{Monitor, Report};
 use crate::queue::Event;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -34,20 +37,38 @@ impl Monitor {
         }
     }
 
-    /// Returns true if another voter would repair this member now, the disk has room, and the others keep their quorum meanwhile.
-    pub(crate) async fn can_be_repaired(&self, data_dir: &Path) -> bool {
-        let (members, own) = (self.view.members(), self.view.member_id());
+    /// Returns true if nothing on this member speaks against a repair: its earlier repairs, and its disk.
+    fn may_be_repaired(&self, data_dir: &Path) -> bool {
         let history: History = notes::read(data_dir, notes::REPAIRS);
         let failed_ms: u64 = notes::read(data_dir, notes::REPAIR_FAILED);
         let free = RealDisk.free_space(data_dir).ok().flatten();
         let needed_bytes = self.live.backend().sizes().in_use_bytes;
-        if !self.healing.repairs
-            || !history.allows(Fault::Damage, unix_time_ms())
-            || unix_time_ms().abs_diff(failed_ms) < PAUSE_AFTER_FAILURE_MS
-            || free.is_some_and(|free| free.bytes < needed_bytes + needed_bytes / 4)
-        {
-            return false;
-        }
+        history.allows(Fault::Damage, unix_time_ms())
+            && unix_time_ms().abs_diff(failed_ms) >= PAUSE_AFTER_FAILURE_MS
+            && free.is_none_or(|free| free.bytes >= needed_bytes + needed_bytes / 4)
+    }
+
+    /// Returns true if the others keep their quorum without this member, and it is its turn.
+    async fn can_be_spared(&self) -> bool {
+        let (members, own) = (self.view.members(), self.view.member_id());
+        let ids = sources(&members, own).into_iter().map(|m| MemberId(m.id));
+        let running = |(id, report): (MemberId, Option<Report>)| {
+            let is_etcd =
+                !self.transport.is_quorate(id) && self.transport.active_since(id).is_some();
+            let told = report.map(|(_, condition)| condition);
+            Some((id, told.or(is_etcd.then_some(Condition::UNTOLD))?))
+        };
+        let reports = self.reports_of(ids.collect()).await;
+        let others = Vec::from_iter(reports.into_iter().filter_map(running));
+        let voters = members.iter().filter(|member| !member.is_learner).count();
+        // A leader hands over first, unless it has been told to keep its leadership.
+        let hands_over = self.leads() && self.extras.hands_over_leadership;
+        !hands_over && can_be_spared(own, &others, voters)
+    }
+
+    /// Returns true if another voter would send its state now.
+    async fn has_source(&self) -> bool {
+        let (members, own) = (self.view.members(), self.view.member_id());
         for voter in sources(&members, own) {
             let probe = Request::Probe(own.0).encode();
             let response =
@@ -69,8 +90,7 @@ impl Monitor {
             let urls = Vec::from_iter(voters.iter().map(|voter| voter.peer_ur_ls.clone()));
             if urls != noted {
                 let (dir, list) = (data_dir.clone(), urls.clone());
-                let written =
-                    tokio::task::spawn_blocking(move || notes::write(&dir, notes::PEERS, &list));
+                let written = spawn_blocking(move || notes::write(&dir, notes::PEERS, &list));
                 if let Ok(Ok(())) = written.await {
                     noted = urls;
                 }
@@ -84,18 +104,23 @@ impl Monitor {
         loop {
             sleep(INTERVAL).await;
             let backend = self.live.backend();
-            // A leader hands over first.
-            if !backend.has_damage() || self.leads() || Instant::now() < next_probe {
-                continue;
-            }
-            let damaged = tokio::task::spawn_blocking(move || backend.damaged_values().pop());
-            let Ok(Some(value)) = damaged.await else {
+            let damage = match backend.has_damage() {
+                true => spawn_blocking(move || backend.known_damage()).await.ok(),
+                false => None,
+            };
+            let damage = damage.flatten().filter(|_| self.may_be_repaired(&data_dir));
+            // The others must see this before it is asked whether they stay, or two members could stop together.
+            self.view
+                .set_awaits_repair(damage.is_some() && !self.view.is_learner());
+            let Some(damage) = damage else {
                 continue;
             };
-            if self.can_be_repaired(&data_dir).await {
-                return self
-                    .queue
-                    .push(Event::Fatal(Failure::AwaitsRepair(value.to_string())));
+            if Instant::now() < next_probe || !self.can_be_spared().await {
+                continue;
+            }
+            // The search for a source may take minutes.
+            if self.has_source().await && self.can_be_spared().await {
+                return self.queue.push(Event::Fatal(Failure::AwaitsRepair(damage)));
             }
             next_probe = Instant::now() + pause;
             pause = PROBE_PAUSE_MAX.min(2 * pause);

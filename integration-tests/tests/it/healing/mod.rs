@@ -5,6 +5,7 @@ mod failover;
 mod joining;
 mod rejoin;
 mod repair;
+mod two_damaged;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;

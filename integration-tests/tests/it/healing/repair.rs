@@ -13,9 +13,9 @@ use super::{
 use crate::archive::put_mebibytes;
 use crate::machine::share_machine;
 
-const REPAIRED: &str = "repaired this member";
+pub(super) const REPAIRED: &str = "repaired this member";
 
-fn database(cluster: &Cluster, place: Place) -> PathBuf {
+pub(super) fn database(cluster: &Cluster, place: Place) -> PathBuf {
     cluster
         .member(place)
         .data_dir()

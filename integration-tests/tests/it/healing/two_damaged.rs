@@ -1,0 +1,133 @@
+//! Tests of damaged pages with small values, in clusters that cannot simply spare the member.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+
+use quorate_integration_tests::cluster::{Cluster, Place};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
+
+use super::repair::{REPAIRED, database};
+use super::{assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use crate::machine::share_machine;
+
+/// Mark in the value that is damaged on the member at each place.
+const MARKS: [&str; 3] = ["", "MARK-ONE", "MARK-TWO"];
+
+fn fill(cluster: &Cluster, prefix: &str, hundreds: usize) {
+    for hundred in 0..hundreds {
+        let put = |n| RequestOp {
+            request: Some(Request::RequestPut(PutRequest {
+                key: format!("{prefix}{hundred:03}{n:02}").into(),
+                value: "v".repeat(400).into(),
+                ..PutRequest::default()
+            })),
+        };
+        let txn = TxnRequest {
+            success: (0..100).map(put).collect(),
+            ..TxnRequest::default()
+        };
+        let _: TxnResponse = cluster.call(0, "KV/Txn", txn).unwrap();
+    }
+}
+
+/// Returns a cluster that the first member leads. The pages with the marks are in the files of the others, and in no cache.
+fn cluster_with_cold_marks() -> Cluster {
+    let mut cluster = direct_cluster(quorate(), &["--memory-limit=67108864"]);
+    lead(&cluster, 0);
+    for place in [1, 2] {
+        fill(&cluster, &format!("a{place}"), 2);
+        let put = format!("put cold{place} {}", MARKS[place]);
+        assert_has(&ctl(&cluster.member(0).endpoint(), &put), &["exit 0"]);
+    }
+    fill(&cluster, "c", 120);
+    cluster.converge().unwrap();
+    for place in [1, 2] {
+        let peers = cluster.member(place).data_dir().join("member/peers.json");
+        wait_for("http", || fs::read_to_string(&peers).unwrap_or_default());
+        stop(&mut cluster, place);
+        cluster.start_with(place, &[]).unwrap();
+    }
+    cluster
+}
+
+fn stop(cluster: &mut Cluster, place: Place) {
+    cluster.begin_stop(place).unwrap();
+    cluster.end_stop(place).unwrap();
+}
+
+fn damage(cluster: &Cluster, place: Place) {
+    let (path, mark) = (database(cluster, place), MARKS[place].as_bytes());
+    let (bytes, file) = (
+        fs::read(&path).unwrap(),
+        File::options().write(true).open(&path).unwrap(),
+    );
+    let found = (0..)
+        .zip(bytes.windows(mark.len()))
+        .filter(|(_, at)| *at == mark);
+    assert!(
+        found
+            .map(|(at, _)| file.write_all_at(b"L", at).unwrap())
+            .count()
+            > 0
+    );
+    file.sync_all().unwrap();
+}
+
+fn assert_repaired(cluster: &mut Cluster, place: Place) {
+    wait_for(REPAIRED, || log(cluster, place));
+    let read = format!("get cold{place} --consistency s");
+    wait_for(MARKS[place], || {
+        ctl(&cluster.member(place).endpoint(), &read)
+    });
+    assert!(!cluster.has_ended(place).unwrap());
+}
+
+#[test]
+fn two_members_with_different_damage_are_repaired_while_the_leader_keeps_its_quorum() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_cold_marks();
+    let term = cluster.status(0).unwrap().raft_term;
+    damage(&cluster, 1);
+    damage(&cluster, 2);
+    assert_has(
+        &ctl(&cluster.member(1).endpoint(), "scrub"),
+        &["differ from their checksums"],
+    );
+    assert_repaired(&mut cluster, 1);
+    assert_repaired(&mut cluster, 2);
+    cluster.converge().unwrap();
+    assert_eq!(cluster.status(0).unwrap().raft_term, term);
+}
+
+#[test]
+fn two_members_that_do_not_start_are_repaired_by_the_third_without_a_quorum() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_cold_marks();
+    for place in [1, 2] {
+        stop(&mut cluster, place);
+        damage(&cluster, place);
+    }
+    cluster.begin_start(1).unwrap();
+    cluster.begin_start(2).unwrap();
+    assert_repaired(&mut cluster, 1);
+    assert_repaired(&mut cluster, 2);
+    cluster.converge().unwrap();
+}
+
+#[test]
+fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_cold_marks();
+    let (leader, damaged) = (cluster.member(0).endpoint(), cluster.member(1).endpoint());
+    damage(&cluster, 1);
+    stop(&mut cluster, 2);
+    assert_has(&ctl(&leader, "scrub"), &["found no damage"]);
+    wait_for("is corrupt at byte", || log(&cluster, 1));
+    for line in ["compaction 100 --physical", "put after 1", "get c00000"] {
+        assert_has(&ctl(&damaged, line), &["exit 0"]);
+    }
+    assert!(!log(&cluster, 1).contains("cannot go on"));
+    cluster.start_with(2, &[]).unwrap();
+    assert_repaired(&mut cluster, 1);
+}

@@ -119,9 +119,11 @@ impl DiskThreads {
             )
         })?;
         let (path, member) = (options.database.clone(), handles.clone());
-        threads.spawn("defragment", move || {
-            run_defragment_thread(path, &member, &compactions);
-        })?;
+        if options.extras.defragments {
+            threads.spawn("defragment", move || {
+                run_defragment_thread(path, &member, &compactions);
+            })?;
+        }
         let (events, wal_sender, keep) = (
             queue.clone(),
             wal_handle.command_sender(),

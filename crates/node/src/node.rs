@@ -276,6 +276,12 @@ fn start_member<R>(
     }
     member.set_small_flush_interval(crate::crate_options::small_flush_interval_ms(config));
     member.expect_member_lists();
+    if !config.extras().hands_over_leadership {
+        member.keep_leadership();
+    }
+    if !config.extras().disarms {
+        member.keep_nospace_alarms();
+    }
     member
         .status()
         .set_read_replica(config.healing().is_read_replica);

@@ -277,9 +277,10 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
             Event::SnapshotSent { id, ok } => self.member.handle_snapshot_sent(id, ok),
             Event::Unreachable(id) => self.member.handle_unreachable(id),
+            Event::Gone(_) if !self.peers.monitor.extras.elects_early => {}
             Event::Gone(id) => self.member.handle_peer_gone(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
-            Event::MemberQuotas(reports) => self.member.handle_member_quotas(&reports),
+            Event::MemberReports(reports) => pass_reports(&mut self.member, reports),
             Event::Listed(list) => self.member.handle_listed(list.0, list.1),
             Event::MemberList {
                 from,

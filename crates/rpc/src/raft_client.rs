@@ -67,6 +67,8 @@ pub struct Mailboxes {
     waiting_cost: Arc<AtomicUsize>,
     /// Limit of that cost. Without it, each thread has a limit of its own.
     waiting_cost_max: Option<u64>,
+    /// False if writes go to the raft loop in the order of their arrival.
+    has_admission: bool,
     /// Further resources that the services with these inboxes share.
     pub(crate) resources: Arc<ResourceSlot>,
 }
@@ -86,6 +88,7 @@ impl Mailboxes {
             inboxes: (0..threads).map(|_| Mailbox::default()).collect(),
             waiting_cost: Arc::default(),
             waiting_cost_max: None,
+            has_admission: true,
             resources: Arc::default(),
         }
     }
@@ -95,6 +98,14 @@ impl Mailboxes {
     #[must_use]
     pub fn with_waiting_bytes_max(mut self, bytes: usize) -> Self {
         self.waiting_cost_max = Some(bytes as u64);
+        self
+    }
+
+    /// Sets whether writes pass admission. Without it, only the bounds of the raft loop's queues refuse them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_admission(mut self, has_admission: bool) -> Self {
+        self.has_admission = has_admission;
         self
     }
 

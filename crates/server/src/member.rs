@@ -91,7 +91,9 @@ impl RunningMember {
         let credentials = Credentials::open(&config, &acceptors).map_err(StartError::Setup)?;
         let client_urls = bound_urls::client_urls(&listeners);
         // The additional mailbox is for the metrics listeners.
-        let mailboxes = Mailboxes::new(threads + 1).with_waiting_bytes_max(budgets.waiting_writes);
+        let mailboxes = Mailboxes::new(threads + 1)
+            .with_waiting_bytes_max(budgets.waiting_writes)
+            .with_admission(config.extras().controls_admission);
         let audit_file = insight::open_audit_log(&config).map_err(StartError::Setup)?;
         let mut node = quorate_node::start(quorate_node::Options {
             config: &config,
@@ -158,8 +160,10 @@ impl RunningMember {
     ) -> ExitReason {
         // The policy concerns all threads of the process.
         let (mut scheduling, mut interval) = match self.host {
-            Host::Own => (Some(Scheduling::of_process()), SAMPLE_INTERVAL),
-            Host::Other => (None, Duration::MAX),
+            Host::Own if self.config.extras().schedules_batches => {
+                (Some(Scheduling::of_process()), SAMPLE_INTERVAL)
+            }
+            Host::Own | Host::Other => (None, Duration::MAX),
         };
         let mut waits_for_root = false;
         loop {

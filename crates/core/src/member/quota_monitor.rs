@@ -59,6 +59,8 @@ pub(super) struct QuotaMonitor {
     /// Index of this leader's last proposal. It decides again after that is applied.
     proposed_index: u64,
     alarm: AlarmState,
+    /// True if this member leaves NOSPACE alarms to the operator.
+    keeps_alarms: bool,
 }
 
 /// Observations during the current NOSPACE alarm.
@@ -97,8 +99,14 @@ impl QuotaMonitor {
 }
 
 impl Member {
-    /// Returns the members whose [`QuotaUsage`] the driver must request now, if this leader needs it. Call it after a tick,
-    /// and pass the responses to [`Self::handle_member_quotas`].
+    /// Leaves NOSPACE alarms to the operator while this member leads, as etcd does.
+    #[doc(hidden)]
+    pub fn keep_nospace_alarms(&mut self) {
+        self.quota_monitor.keeps_alarms = true;
+    }
+
+    /// Returns the members whose [`QuotaUsage`] and condition the driver must request now, if this member needs them.
+    /// Call it after a tick, and pass the responses to [`Self::handle_member_quotas`] and `handle_member_conditions`.
     #[doc(hidden)]
     pub fn take_quota_request(
         &mut self,
@@ -178,7 +186,10 @@ impl Member {
             return;
         }
         let monitor = &self.quota_monitor;
-        if !monitor.alarm.is_active || self.applied.index < monitor.proposed_index {
+        if !monitor.alarm.is_active
+            || monitor.keeps_alarms
+            || self.applied.index < monitor.proposed_index
+        {
             return;
         }
         let Some(usages) = self.usages_of_all(own) else {

@@ -283,6 +283,10 @@ impl Service for PeerService {
         let this = self.clone();
         Box::pin(async move {
             match (&topic[..], this.monitor()) {
+                (
+                    digests::DIGEST_TOPIC | states::STATE_TOPIC | comparison::DIVERGED_TOPIC,
+                    Some(monitor),
+                ) if !monitor.extras.compares_members => Ok(Bytes::new()),
                 (digests::DIGEST_TOPIC, _) => {
                     Ok(digests::handle_digest_request(&this.local_client).await)
                 }

@@ -57,7 +57,7 @@ impl RaftClient {
         origin: CallOrigin,
         proposal: Proposal,
     ) -> Result<Option<Proposal>, AdmissionError> {
-        let Some(cost) = classify::cost(&proposal) else {
+        let Some(cost) = classify::cost(&proposal).filter(|_| self.mailboxes.has_admission) else {
             return Ok(Some(proposal));
         };
         self.set_time(now);

@@ -92,7 +92,7 @@ fn member_stops_after_database_read_error_even_without_writes() {
     let revisions: Vec<_> = (2..52).map(|main| Revision::new(main, 0)).collect();
     let read = backend.values(&revisions, usize::MAX);
     assert!(read.is_err());
-    assert!(!backend.is_poisoned(), "no write has failed");
+    assert!(backend.is_unreadable(), "the file does not open again");
     harness.now_ms += 100;
     harness.member.handle_tick(harness.now_ms);
     let fatal = harness.member.take_actions().fatal;

@@ -85,7 +85,7 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
         + resource_limits::FLAGS.len()
         + backup::FLAGS.len()
         + healing::FLAGS.len()
-        + crate::extras::FLAGS.len()
+        + extras::FLAGS.len()
         + platform::FLAGS.len()
         + insight::FLAGS.len();
     assert_eq!(known, rows.len() + own, "and no other");

@@ -1,4 +1,5 @@
 //! Server side of one connection.
+mod blocked;
 mod headers;
 mod receive;
 mod refuse;
@@ -11,6 +12,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
 
+pub use self::blocked::Probe;
 pub use self::refuse::Refusal;
 use crate::config::Config;
 use crate::error::{Error, ErrorCode};
@@ -72,7 +74,7 @@ pub struct Connection<B> {
     last_stream_id: u32,
     /// Highest id of a stream that this side has reset. Frames of such a stream may still be on their way.
     last_reset_id: u32,
-    /// Requests that `accept` has not returned yet.
+    /// Requests that `accept` has not returned yet, in the order of their ids.
     requests: VecDeque<(StreamId, Arc<RequestHead>)>,
     /// Ids of streams with data that shares memory with an input buffer, once for each piece.
     borrowing: Vec<u32>,
@@ -84,8 +86,6 @@ pub struct Connection<B> {
     is_narrow: bool,
     /// Bytes that may still exceed the windows of their streams, because the peer sent them before these became narrow.
     grace_bytes: u32,
-    /// Number of streams that the peer has reset before `accept` returned their requests, since the last accepted request.
-    early_resets: u32,
     window: ReceiveWindow,
     /// Receive window of streams, unless they are narrow.
     stream_window: u32,
@@ -99,6 +99,8 @@ pub struct Connection<B> {
     /// Bytes of control frames received since the last call of `output`, plus at most the length of the output at that time.
     control_bytes: usize,
     control: ControlFrames,
+    probes_sent: u64,
+    probes_acknowledged: u64,
     /// True if headers or data were sent since the last call of `take_has_responded`.
     has_responded: bool,
     /// True if a GOAWAY frame was sent.
@@ -129,7 +131,6 @@ impl<B: Buf> Connection<B> {
             unread_bytes: 0,
             is_narrow: false,
             grace_bytes: 0,
-            early_resets: 0,
             window: ReceiveWindow::new(DEFAULT_WINDOW_BYTES),
             stream_window: config.stream_window_bytes,
             budgeted: 0,
@@ -139,6 +140,8 @@ impl<B: Buf> Connection<B> {
             output: Output::new(),
             control_bytes: 0,
             control: ControlFrames::default(),
+            probes_sent: 0,
+            probes_acknowledged: 0,
             has_responded: false,
             is_draining: false,
             is_closing: false,
@@ -184,17 +187,15 @@ impl<B: Buf> Connection<B> {
         refusal: Option<Refusal<'_>>,
     ) -> Result<(), Error> {
         let received = self.receive_frames(input, refusal);
-        if let Err(Error::Violation { code, .. }) = received {
-            self.go_away(code, b"");
+        if let Err(Error::Violation { code, reason }) = received {
+            self.go_away(code, reason.as_bytes());
         }
         received
     }
 
     /// Returns the next request whose header is complete.
     pub fn accept(&mut self) -> Option<(StreamId, Arc<RequestHead>)> {
-        let request = self.requests.pop_front()?;
-        self.early_resets = 0;
-        Some(request)
+        self.requests.pop_front()
     }
 
     /// Copies unread request data out of the input buffers, so that a few bytes do not keep a whole buffer in memory.
@@ -242,6 +243,14 @@ impl<B: Buf> Connection<B> {
         }
         stream.set_waker(cx.waker());
         Poll::Pending
+    }
+
+    /// Returns whether more data of a request may arrive.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_receiving(&self, id: StreamId) -> bool {
+        let stream = self.streams.get(id.0);
+        stream.is_some_and(|stream| !stream.is_request_complete)
     }
 
     /// Becomes ready when the stream is closed.

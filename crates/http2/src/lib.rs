@@ -48,6 +48,8 @@ mod window;
 mod connection;
 
 pub use config::Config;
+#[doc(hidden)]
+pub use connection::Probe;
 pub use connection::{Connection, ControlFrames, Refusal, StreamClosed, StreamId};
 pub use error::{Error, ErrorCode};
 pub use frame::PREFACE;

@@ -26,6 +26,8 @@ pub(crate) struct Stream<B> {
     pub(crate) send_window: i64,
     /// Data that waits for the peer's window or for room in the output.
     pub(crate) unsent: Queue<B>,
+    /// Number of checks at which `unsent` has waited for the window, since the stream last sent data.
+    pub(crate) blocked_checks: u8,
     /// True if the output shares memory with the first payload in `unsent`.
     pub(crate) is_shared: bool,
     pub(crate) trailers: Option<Trailers>,
@@ -45,6 +47,7 @@ impl<B> Stream<B> {
             body_left: None,
             send_window,
             unsent: Queue::new(),
+            blocked_checks: 0,
             is_shared: false,
             trailers: None,
             is_queued: false,

@@ -117,8 +117,8 @@ impl ReceiveWindow {
 
 /// Estimates the bandwidth-delay product of the path. A window must hold all data that arrives within one round trip.
 ///
-/// Source: grpc-go v1.82.1 internal/transport/bdp_estimator.go. Differs from grpc-go: only requests that use a part of their
-/// window are measured, so that small ones cause no pings.
+/// Source: grpc-go v1.82.1 internal/transport/bdp_estimator.go. Differs from grpc-go: the path is measured only when
+/// a part of a window is used, so that single small requests cause no pings.
 #[derive(Debug)]
 pub(crate) struct BdpEstimator {
     window: u32,
@@ -139,28 +139,27 @@ impl BdpEstimator {
         }
     }
 
-    /// Counts received data. `stream_left` is the number of bytes that its stream's window still allows. Returns
-    /// whether to send a ping that measures the path.
-    pub(crate) fn receive(&mut self, bytes: u32, stream_left: i64) -> bool {
+    /// Counts received data.
+    pub(crate) fn receive(&mut self, bytes: u32) {
         if let Some(sample) = &mut self.sample {
             *sample = sample.saturating_add(bytes);
-            return false;
         }
-        // Only requests that have used a quarter of their window are measured. By the time the ping arrives, the client has sent
-        // the rest of the window.
-        let is_long = stream_left < i64::from(self.window / 4 * 3);
-        let needs_ping = is_long && self.window < self.window_max;
+    }
+
+    /// Begins a sample with `bytes`. Returns whether to send a ping for it: not if one is outstanding, or the window cannot grow.
+    pub(crate) fn begin(&mut self, bytes: u32) -> bool {
+        let needs_ping = self.sample.is_none() && self.window < self.window_max;
         if needs_ping {
             self.sample = Some(bytes);
         }
         needs_ping
     }
 
-    /// Handles the ack of the measuring ping. Returns a larger window size if at least half a window arrived during the
-    /// round trip and the window can still grow.
+    /// Handles the ack of the measuring ping. Returns a larger window size if at least a third of the window arrived during
+    /// the round trip and the window can still grow. Up to half of it may have been used before the ping.
     pub(crate) fn finish(&mut self) -> Option<u32> {
         let sample = self.sample.take()?;
-        if sample < self.window / 2 {
+        if sample < self.window / 3 {
             return None;
         }
         let window = sample
@@ -204,21 +203,22 @@ mod tests {
     #[test]
     fn window_grows_with_bytes_per_round_trip_up_to_limit() {
         let mut path = BdpEstimator::new(64, 1_000);
-        assert!(!path.receive(10, 54), "a small request");
+        path.receive(50);
         assert_eq!(path.finish(), None);
-        assert!(path.receive(40, 24));
-        assert!(!path.receive(24, 0), "one ping at a time");
+        assert!(path.begin(40));
+        path.receive(24);
+        assert!(!path.begin(24), "one ping at a time");
         assert_eq!(path.finish(), Some(128));
         path.set_window(128);
-        assert!(path.receive(10, 20));
+        assert!(path.begin(10));
         assert_eq!(
             path.finish(),
             None,
             "little came, so the window does not hold it up"
         );
-        assert!(path.receive(900, 0));
+        assert!(path.begin(900));
         assert_eq!(path.finish(), Some(1_000));
         path.set_window(1_000);
-        assert!(!path.receive(900, 0));
+        assert!(!path.begin(900));
     }
 }

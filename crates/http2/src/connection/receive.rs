@@ -1,6 +1,7 @@
 //! Received frames. Source: RFC 9113 section 6.
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::blocked::PROBE_PING;
 use super::refuse::ActiveRefusal;
 use super::{Connection, LAST_PING, Refusal};
 use crate::error::{Error, ErrorCode};
@@ -19,9 +20,6 @@ pub(super) const MAX_HEADER_LIST_SIZE: u16 = 6;
 /// Most bytes of control frames that may wait for their responses to be written, in addition to the output's limit. Without
 /// this limit, the responses would pile up if a peer reads nothing.
 const CONTROL_MAX_BYTES: usize = 256 * 1024;
-
-/// Most streams that a peer may reset in a row before their requests are accepted.
-const EARLY_RESETS_MAX: u32 = 1_000;
 
 /// Most pieces of unread data on one stream.
 const PIECES_MAX: usize = 64 * 1024;
@@ -165,10 +163,18 @@ impl<B: Buf> Connection<B> {
         if let Some(more) = more {
             self.send_window_update(id, more);
         }
-        if !self.is_narrow && self.bdp_estimator.receive(payload_len, window_left) {
-            self.output.push_frame(kind::PING, 0, 0, &BDP_PING);
+        // By the time the ping arrives, the client has sent the rest of the stream's window.
+        if window_left < i64::from(self.initial_stream_window() / 4 * 3) {
+            self.measure_path(payload_len);
         }
         Ok(())
+    }
+
+    /// Begins to measure the path with a frame of `bytes`, unless that is under way or the windows cannot grow.
+    fn measure_path(&mut self, bytes: u32) {
+        if self.bdp_estimator.begin(bytes) {
+            self.output.push_frame(kind::PING, 0, 0, &BDP_PING);
+        }
     }
 
     /// Counts received data against the connection's window, and gives it back at once. Fails if it exceeds the window.
@@ -178,8 +184,11 @@ impl<B: Buf> Connection<B> {
                 "more data than the connection's window",
             ));
         }
+        self.bdp_estimator.receive(bytes);
         if let Some(increment) = self.window.release(bytes) {
             self.send_window_update(0, increment);
+            // Many short requests fill this window, although none of them fills that of its stream.
+            self.measure_path(bytes);
         }
         Ok(())
     }
@@ -267,6 +276,8 @@ impl<B: Buf> Connection<B> {
             && let Some(window) = self.bdp_estimator.finish()
         {
             self.grow_windows(window);
+        } else if payload == PROBE_PING {
+            self.probes_acknowledged = self.probes_sent.min(self.probes_acknowledged + 1);
         } else if payload == LAST_PING && !self.is_closing {
             self.go_away(ErrorCode::NO_ERROR, b"");
         }
@@ -319,8 +330,8 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Handles a RST_STREAM frame: removes the stream. Fails if the peer resets too many requests in a row before they are
-    /// accepted.
+    /// Handles a RST_STREAM frame: removes the stream. Their number has no limit, since a request that is reset before it is
+    /// accepted costs less than one that is served. A client whose calls time out during a pause of the server sends thousands.
     fn receive_reset(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         if payload.len() != 4 {
             return Err(Error::frame_size("RST_STREAM has four bytes"));
@@ -328,12 +339,11 @@ impl<B: Buf> Connection<B> {
         let id = header.stream_id;
         self.check_is_opened(id)?;
         self.remove_stream(id);
-        if let Some(index) = self.requests.iter().rposition(|(stream, _)| stream.0 == id) {
+        if let Ok(index) = self
+            .requests
+            .binary_search_by_key(&id, |(stream, _)| stream.0)
+        {
             self.requests.remove(index);
-            self.early_resets += 1;
-            if self.early_resets > EARLY_RESETS_MAX {
-                return Err(Error::flood("streams that are opened and reset"));
-            }
         }
         Ok(())
     }

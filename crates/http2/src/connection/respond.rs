@@ -192,6 +192,7 @@ impl<B: Buf> Connection<B> {
         if len == 0 {
             return;
         }
+        stream.blocked_checks = 0;
         stream.is_shared |= self.output.push_frame_from(kind::DATA, 0, id, payload, len);
         if !payload.has_remaining() {
             let payload = stream.unsent.pop_front();

@@ -130,12 +130,13 @@ fn connection_errors_close_connection_with_their_code() {
     for (frames, expected) in cases {
         let mut connection = connection(Config::default());
         let result = receive(&mut connection, &frames);
-        let Err(Error::Violation { code, .. }) = result else {
+        let Err(Error::Violation { code, reason }) = result else {
             panic!("{frames:?}: {result:?}");
         };
         assert_eq!(code, expected, "{frames:?}");
         let last = take_frames(&mut connection).pop().unwrap();
         assert_eq!((last.0, &last.3[4..8]), (GOAWAY, &code.0.to_be_bytes()[..]));
+        assert_eq!(&last.3[8..], reason.as_bytes());
     }
     let mut connection = connection(Config::default());
     receive(&mut connection, &[open]).unwrap();
@@ -353,6 +354,52 @@ fn window_grows_if_it_is_filled_within_one_round_trip() {
 }
 
 #[test]
+fn window_grows_for_many_short_requests_whether_they_are_read_or_not() {
+    for is_read in [true, false] {
+        let mut connection = connection(Config {
+            connection_window_bytes: 65_535,
+            window_budget: Arc::new(WindowBudget::new(8 << 20)),
+            ..Config::default()
+        });
+        let (mut window, mut ids, mut acks) = (65_535, (1..).step_by(2), Vec::new());
+        // In each round trip, the client sends all that the window of the connection allows.
+        for _ in 0..20 {
+            receive(&mut connection, &std::mem::take(&mut acks)).unwrap();
+            for id in ids.by_ref().take(window / 1_000) {
+                receive(&mut connection, &[short_request(id, &[0; 1_000])]).unwrap();
+                let (id, _) = connection.accept().unwrap();
+                if is_read {
+                    data(&mut connection, id).unwrap();
+                }
+            }
+            window %= 1_000;
+            for (kind, _, id, payload) in take_frames(&mut connection) {
+                match (kind, id, payload.first_chunk()) {
+                    (PING, ..) => acks.push(frame(PING, 1, 0, &payload)),
+                    (WINDOW_UPDATE, 0, Some(more)) => window += u32::from_be_bytes(*more) as usize,
+                    _ => {}
+                }
+            }
+        }
+        assert!(window > 2 << 20, "{window}");
+    }
+}
+
+#[test]
+fn backlog_of_canceled_requests_is_no_flood() {
+    let mut connection = connection(Config::default());
+    let canceled = |id| {
+        [
+            short_request(id, b"get"),
+            frame(RST_STREAM, 0, id, &[0, 0, 0, 8]),
+        ]
+    };
+    let backlog: Vec<_> = (1..20_000).step_by(2).flat_map(canceled).collect();
+    receive(&mut connection, &backlog).unwrap();
+    assert!(connection.accept().is_none() && !connection.has_streams());
+}
+
+#[test]
 fn larger_windows_come_out_of_a_budget_that_connections_share() {
     let config = Config {
         connection_window_bytes: 65_535,
@@ -434,19 +481,10 @@ fn frame_floods_close_connection() {
     let ping = frame(PING, 0, 0, &[0; 8]);
     let settings = frame(SETTINGS, 0, 0, &[]);
     let empty = frame(DATA, 0, 1, &[]);
-    let open_and_reset = |i: u32| {
-        let id = 2 * i + 3;
-        [
-            frame(HEADERS, 4, id, POST),
-            frame(RST_STREAM, 0, id, &[0; 4]),
-        ]
-        .concat()
-    };
-    let floods: [&dyn Fn(u32) -> Vec<u8>; 5] = [
+    let floods: [&dyn Fn(u32) -> Vec<u8>; 4] = [
         &|_| ping.clone(),
         &|_| settings.clone(),
         &|_| empty.clone(),
-        &open_and_reset,
         // A request without a method, which is reset.
         &|i| frame(HEADERS, 4, 2 * i + 3, &POST[1..]),
     ];

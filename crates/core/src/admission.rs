@@ -19,6 +19,10 @@ pub use limits::AdmissionLimits;
 /// Cost of an operation without its bytes. Costs are in bytes: an operation is about as much work as this many of them.
 pub const OPERATION_COST: u64 = 4 << 10;
 
+/// Longest pause before a call may exceed the window, in microseconds. The pause is a microsecond for each byte of the call
+/// before, so that large calls do not pile up in a raft loop that waits for a flush.
+const PROBE_PAUSE_MAX_US: u64 = 1_000_000;
+
 /// Cost that a connection gets in a row. Its responses then share one write to the socket.
 const TURN_COST: u64 = 16 * OPERATION_COST;
 
@@ -100,6 +104,8 @@ pub struct Admission<T> {
     expected: usize,
     /// True if one call may exceed the window, because the calls in it may have been lost with a leader.
     may_probe: bool,
+    /// Earliest time for such a call.
+    next_probe_us: u64,
     waiting_cost: u64,
     /// Cost of the calls that wait in other queues with the same [`AdmissionLimits::backlog_max`].
     others_cost: u64,
@@ -131,6 +137,7 @@ impl<T> Admission<T> {
             finished: 0,
             expected: 0,
             may_probe: false,
+            next_probe_us: 0,
             waiting_cost: 0,
             others_cost: 0,
             waiting_calls: 0,
@@ -326,7 +333,8 @@ impl<T> Admission<T> {
             return expired;
         }
         self.swept_us = now_us;
-        self.may_probe = now_us >= self.last_result_us + self.limits.wait_us;
+        self.may_probe =
+            now_us >= (self.last_result_us + self.limits.wait_us).max(self.next_probe_us);
         if self.waiting_calls == 0 && now_us >= self.last_waiting_us + self.limits.wait_us {
             self.overloaded_until_us = 0;
             self.connections = FairQueue::new(TURN_COST);
@@ -378,6 +386,7 @@ impl<T> Admission<T> {
         self.admitted += cost;
         self.expected += 1;
         self.may_probe = false;
+        self.next_probe_us = self.now_us + cost.min(PROBE_PAUSE_MAX_US);
         Admitted {
             cost,
             end: self.admitted,

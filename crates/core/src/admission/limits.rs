@@ -39,12 +39,12 @@ impl AdmissionLimits {
     }
 
     /// Returns the limits for one of `queues` queues that count their waiting calls together, up to a cost of `bytes`. The calls
-    /// in progress get as much.
+    /// in progress get a sixth of that. The raft loop lets no more wait for a flush, and would refuse the others.
     #[doc(hidden)]
     #[must_use]
     pub fn shared_within(self, queues: usize, bytes: u64) -> Self {
         let queues = queues.max(1) as u64;
-        let in_progress_max = (bytes / queues).max(1);
+        let in_progress_max = (bytes / 6 / queues).max(1);
         Self {
             burst: self.burst.min(in_progress_max),
             window_min: self.window_min.min(in_progress_max),

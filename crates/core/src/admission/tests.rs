@@ -350,6 +350,23 @@ fn calls_that_were_lost_with_a_leader_do_not_block_the_others() {
 }
 
 #[test]
+fn burst_of_large_calls_does_not_pile_up_in_a_stalled_raft_loop() {
+    let limits = AdmissionLimits::new(2, 7_000).shared_within(2, (256 << 20) / 6);
+    let mut admission = Admission::new(limits);
+    for _ in 0..30 {
+        admission.push(Flow::default(), 1 << 20, None, ());
+    }
+    let mut admitted = 0;
+    for step in 0..3_000 {
+        admission.handle_time(step * STEP_US);
+        admission.sweep();
+        admitted += std::iter::from_fn(|| admission.pop()).count();
+    }
+    // With a memory limit of 256 MiB, the raft loop lets 8 MiB wait for a flush.
+    assert!((1..=8).contains(&admitted), "{admitted}");
+}
+
+#[test]
 fn each_call_ends_once_and_in_the_order_of_its_flow_within_small_limits() {
     for seed in 0..200 {
         let mut rng = SplitMix64::new(seed);

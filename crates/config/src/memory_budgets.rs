@@ -3,7 +3,7 @@
 const MIB: usize = 1 << 20;
 
 /// Smallest limit from which the budgets are derived, in bytes. A member cannot work with less.
-const LIMIT_BYTES_MIN: usize = 64 * MIB;
+pub(crate) const LIMIT_BYTES_MIN: usize = 64 * MIB;
 
 /// Memory that each call in progress counts, in bytes. A stream of etcd needs more.
 const CALL_BYTES: usize = 4 << 10;
@@ -25,9 +25,10 @@ pub struct MemoryBudgets {
     pub calls: usize,
     /// Receive windows of clients. Up to three times as much may be unread.
     pub windows: usize,
-    /// Incomplete requests, and large writes until their response.
+    /// Large incomplete requests, and large writes until their response. Small ones have half as much, and the reserve is four
+    /// times as large.
     pub requests: usize,
-    /// Writes that wait for admission, including the large ones of `requests`.
+    /// Writes that wait for admission, including the large ones of `requests` and its reserve.
     pub waiting_writes: usize,
     /// Responses that clients have not read, from which on senders wait.
     pub unread_responses: usize,
@@ -64,7 +65,7 @@ impl MemoryBudgets {
             calls: limit / CALL_BYTES,
             windows: share(32, 512),
             requests: share(32, 2_048),
-            waiting_writes: share(8, 4_096),
+            waiting_writes: share(6, 4_096),
             unread_responses: share(8, 16_384),
             large_responses: share(8, 1_024),
             uncommitted: for_requests(share(8, 256)),

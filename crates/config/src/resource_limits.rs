@@ -44,7 +44,8 @@ impl Config {
 }
 
 /// Parses a number of bytes in the grammar of `GOMEMLIMIT`: digits, optionally followed by `B`, `KiB`, `MiB`, `GiB` or
-/// `TiB`. Returns `None` for any other text, and for more than `i64::MAX` bytes.
+/// `TiB`. As in Kubernetes, the units may also be `Ki`, `Mi`, `Gi` and `Ti`. Returns `None` for any other text, and for
+/// more than `i64::MAX` bytes.
 ///
 /// Source: Go runtime/string.go `parseByteCount`.
 #[doc(hidden)]
@@ -53,10 +54,10 @@ pub fn parse_byte_count(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(digits);
     let shift = match unit {
         "" | "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        "TiB" => 40,
+        "KiB" | "Ki" => 10,
+        "MiB" | "Mi" => 20,
+        "GiB" | "Gi" => 30,
+        "TiB" | "Ti" => 40,
         _ => return None,
     };
     let bytes = number.parse::<i64>().ok()?.checked_mul(1 << shift)?;
@@ -84,7 +85,7 @@ mod tests {
             panic!("the variables are valid");
         };
         assert_eq!(limits(&set), expected);
-        for memory in ["256MiB", "268435456"] {
+        for memory in ["256MiB", "256Mi", "268435456"] {
             let text = format!("memory-limit: {memory}\nmax-procs: 3");
             let (by_file, _) = with_file(&text, |flag| config(&[flag]));
             assert_eq!(limits(&by_file), expected);

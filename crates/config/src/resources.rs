@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{env, fs, thread};
 
 use crate::cgroup;
-use crate::memory_budgets::MemoryBudgets;
+use crate::memory_budgets::{LIMIT_BYTES_MIN, MemoryBudgets};
 use crate::{Config, parse_byte_count};
 
 /// Largest number of connection threads. Each has a runtime of its own.
@@ -66,6 +66,13 @@ impl Resources {
             "event-log-bytes" = budgets.event_log,
             "derived budgets from the memory limit"
         );
+        if self.memory_bytes < LIMIT_BYTES_MIN as u64 {
+            tracing::warn!(
+                "memory-limit-bytes" = self.memory_bytes,
+                "memory-limit-source" = self.memory_source,
+                "the memory limit is below 64 MiB, so the member uses the budgets of 64 MiB; a number without a unit counts bytes"
+            );
+        }
     }
 }
 

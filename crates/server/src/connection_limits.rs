@@ -5,17 +5,19 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Descriptors reserved for files and for outgoing connections. Source: etcd v3.7.1 server/embed/serve.go,
 /// reservedInternalFDNum.
 const RESERVED_DESCRIPTORS: u64 = 150;
+/// Part of them that the connection threads, the other members and the metrics listeners may use, as they do in etcd.
+const SHARED_DESCRIPTORS: u64 = 72;
 /// Descriptors that the runtime of a connection thread needs.
 const DESCRIPTORS_PER_THREAD: u64 = 4;
 
 /// Limits of connections from other members: at least the minimum, otherwise a fraction of all, and at most the
 /// maximum. The limit is lower if there are few descriptors.
 const PEERS_MIN: u64 = 32;
-const PEERS_DIVISOR: u64 = 8;
+const PEERS_DIVISOR: u64 = 16;
 const PEERS_MAX: u64 = 1_024;
 /// The same limits for clients of the metrics listeners.
 const METRICS_MIN: u64 = 4;
-const METRICS_DIVISOR: u64 = 32;
+const METRICS_DIVISOR: u64 = 128;
 const METRICS_MAX: u64 = 256;
 
 /// Largest number of open connections, by kind of listener.
@@ -47,16 +49,17 @@ impl ConnectionLimits {
 
     /// Computes the limits for a process that may open `files` descriptors and has `threads` connection threads.
     fn from_descriptor_limit(files: u64, threads: u64) -> Self {
-        let reserved = RESERVED_DESCRIPTORS + DESCRIPTORS_PER_THREAD * threads;
         // Differs from etcd, which does not start with a limit of 150 or less.
-        let free = files.saturating_sub(reserved).max(files / 4);
+        let free = files.saturating_sub(RESERVED_DESCRIPTORS).max(files / 4);
         let share = |part: u64, min: u64, max: u64| (free / part).max(min).min(max).min(free / 3);
         let peers = share(PEERS_DIVISOR, PEERS_MIN, PEERS_MAX);
         let metrics = share(METRICS_DIVISOR, METRICS_MIN, METRICS_MAX);
+        let shared = SHARED_DESCRIPTORS.min(files.saturating_sub(RESERVED_DESCRIPTORS));
+        let others = (peers + metrics + DESCRIPTORS_PER_THREAD * threads).saturating_sub(shared);
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX).max(1);
         let clients_max = quorate_rpc::Options::default().max_connections;
         Self {
-            clients: count(free - peers - metrics).min(clients_max),
+            clients: count(free.saturating_sub(others).max(free / 3)).min(clients_max),
             peers: count(peers),
             metrics: count(metrics),
         }
@@ -78,9 +81,10 @@ mod tests {
             [clients, peers, metrics]
         };
         assert_eq!(of(u64::MAX), [100_000, 1_024, 256]);
-        assert_eq!(of(1_024), [731, 108, 27]);
-        assert_eq!(of(300), [106, 32, 4]);
-        assert_eq!(of(100), [13, 8, 4]);
+        assert_eq!(of(8_192), [7_542, 502, 62]);
+        assert_eq!(of(1_024), [874, 54, 6]);
+        assert_eq!(of(256), [106, 32, 4]);
+        assert_eq!(of(100), [8, 8, 4]);
         assert_eq!(of(0), [1, 1, 1]);
     }
 }

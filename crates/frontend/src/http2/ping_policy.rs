@@ -19,7 +19,7 @@ const PING_MIN_MS: u64 = 5 * 60 * 1000;
 /// SETTINGS frames that a client may send between two responses before its connection is closed.
 const SETTINGS_STRIKES_MAX: u32 = 1_000;
 
-/// Pings that a client may send between two responses, each within [`FLOOD_PING_MIN_MS`] after the one before, on a
+/// Pings that a client may send in a row without a response, each within [`FLOOD_PING_MIN_MS`] after the one before, on a
 /// connection without grpc-go's limits.
 const FLOOD_STRIKES_MAX: u32 = 1_000;
 const FLOOD_PING_MIN_MS: u64 = 100;
@@ -32,6 +32,8 @@ pub(super) struct PingPolicy {
     min_ms: u64,
     idle_min_ms: u64,
     strikes_max: u32,
+    /// True if a ping that is not too early clears the strikes.
+    is_lenient: bool,
     last_ping_ms: Option<u64>,
     is_reset: bool,
     strikes: u32,
@@ -45,6 +47,7 @@ impl PingPolicy {
             min_ms: if min_ms == 0 { PING_MIN_MS } else { min_ms },
             idle_min_ms: IDLE_PING_MIN_MS,
             strikes_max: PING_STRIKES_MAX,
+            is_lenient: false,
             last_ping_ms: None,
             is_reset: false,
             strikes: 0,
@@ -58,6 +61,7 @@ impl PingPolicy {
         Self {
             idle_min_ms: FLOOD_PING_MIN_MS,
             strikes_max: FLOOD_STRIKES_MAX,
+            is_lenient: true,
             ..Self::new(FLOOD_PING_MIN_MS)
         }
     }
@@ -88,6 +92,8 @@ impl PingPolicy {
             self.strikes = 0;
         } else if last_ping_ms.is_some_and(|last| now_ms < last.saturating_add(min_ms)) {
             self.strikes += 1;
+        } else if self.is_lenient {
+            self.strikes = 0;
         }
         self.strikes <= self.strikes_max
     }
@@ -103,6 +109,12 @@ mod tests {
         assert!((0..5_000).all(|second| policy.allows_ping(second * 1_000, false)));
         let allowed = (0..5_000).take_while(|_| policy.allows_ping(5_000_000, false));
         assert_eq!(allowed.count(), 1_001);
+    }
+
+    #[test]
+    fn bursts_of_pings_with_pauses_are_no_flood() {
+        let mut policy = PingPolicy::against_floods();
+        assert!((0..1_200).all(|ping| policy.allows_ping(ping / 100 * 500, false)));
     }
 
     #[test]

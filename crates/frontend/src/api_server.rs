@@ -1,20 +1,24 @@
 //! Connection threads: accepting connections, serving them and shutting down.
-use std::collections::VecDeque;
+mod pending_handshakes;
+mod ticks;
+
 use std::io;
 use std::net::TcpListener;
 use std::rc::Rc;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_net::{Incoming, Listener};
 use quorate_proto::TXN_STACK_BYTES;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::LocalSet;
 
+use self::pending_handshakes::PendingHandshakes;
+use self::ticks::tick;
 use crate::Clock;
 use crate::client_http::{ClientHttp, HttpOptions};
+use crate::close_log::CloseLog;
 use crate::connection_info::{ConnectionInfo, Traffic};
 use crate::http1;
 use crate::http2::Connection;
@@ -24,7 +28,7 @@ use crate::net::{Protocol, Rewind, detect};
 use crate::options::Options;
 use crate::server_budgets::{ServerBudgets, WINDOW_BUDGET_BYTES};
 use crate::service_api::Service;
-use crate::thread_state::{TICK_MS, ThreadState};
+use crate::thread_state::ThreadState;
 
 /// Maximum number of accepted sockets that wait for one thread.
 const ACCEPTED_QUEUE_MAX: usize = 1_024;
@@ -33,18 +37,14 @@ const ACCEPTED_QUEUE_MAX: usize = 1_024;
 ///
 /// Source: grpc-go v1.82.1 server.go, `connectionTimeout`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(120);
+const HANDSHAKE_TOO_LONG: &str = "the handshake takes too long";
 
-/// Minimum age of a connection without a known protocol that may be closed to make room for another.
-const EVICTABLE_AFTER: Duration = Duration::from_millis(250);
-/// Interval at which a full server closes such connections.
+/// Interval at which a full server closes connections without a known protocol.
 const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Shortest and longest pause after a failed accept, mostly due to a lack of file descriptors.
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// Time between two requests to all clients to connect again, in milliseconds.
-const SHEDDING_INTERVAL_MS: u64 = 1_000;
 
 /// Interval at which a stopping thread checks whether its connections are closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -58,38 +58,6 @@ pub const THREADS_MAX: usize = 256;
 
 /// Accepted socket on its way to its thread, with the requests that it may send and its permit from the connection limit.
 type Accepted = (Incoming, Traffic, OwnedSemaphorePermit);
-
-/// Connections whose protocol is not known yet, oldest first, each with its start time. The oldest is closed if there
-/// is no room for another connection.
-#[derive(Debug, Default)]
-struct PendingHandshakes(Mutex<VecDeque<(Instant, Weak<Notify>)>>);
-
-impl PendingHandshakes {
-    /// Length of the list from which on finished entries are removed before it grows.
-    const PRUNE_LEN_MIN: usize = 1_024;
-
-    /// Adds a connection. It must close when the returned `Notify` is notified, and leaves the list by dropping it.
-    fn add(&self) -> Arc<Notify> {
-        let close = Arc::new(Notify::new());
-        let mut pending = self.0.lock();
-        if pending.len() >= Self::PRUNE_LEN_MIN && pending.len() == pending.capacity() {
-            pending.retain(|(_, end)| end.strong_count() > 0);
-        }
-        pending.push_back((Instant::now(), Arc::downgrade(&close)));
-        close
-    }
-
-    /// Tells the oldest connection without a known protocol to close, if it is at least `EVICTABLE_AFTER` old.
-    fn close_oldest(&self) {
-        let mut pending = self.0.lock();
-        let is_old = |(since, _): &mut (Instant, _)| since.elapsed() >= EVICTABLE_AFTER;
-        while let Some((_, end)) = pending.pop_front_if(is_old) {
-            if let Some(end) = end.upgrade() {
-                return end.notify_one();
-            }
-        }
-    }
-}
 
 /// API server before it starts: one [`ConnectionThread`] per thread, and a handle to stop them.
 #[derive(Debug)]
@@ -127,6 +95,7 @@ pub struct ConnectionThread {
     pending_handshakes: Arc<PendingHandshakes>,
     acceptor: Option<Acceptor>,
     http_options: Arc<HttpOptions>,
+    release_memory: fn(),
     stop: watch::Receiver<bool>,
 }
 
@@ -210,6 +179,7 @@ impl ApiServer {
                 pending_handshakes: pending_handshakes.clone(),
                 acceptor: acceptor.take(),
                 http_options: Arc::default(),
+                release_memory: || {},
                 stop: stopped.clone(),
             })
             .collect();
@@ -239,6 +209,14 @@ impl ApiServer {
         let budget = Arc::new(MemoryBudget::new(bytes));
         for worker in &mut self.workers {
             worker.budgets.responses = budget.clone();
+        }
+    }
+
+    /// Sets the function with which a connection thread that is not busy returns its free memory to the system.
+    #[doc(hidden)]
+    pub fn set_memory_release(&mut self, release: fn()) {
+        for worker in &mut self.workers {
+            worker.release_memory = release;
         }
     }
 
@@ -288,9 +266,9 @@ impl ConnectionThread {
     /// Starts the tick and, on the first thread, the accepting of connections. Serves each socket of this thread in a task of
     /// its own. After the stop, stops the service and waits at most `drain_ms` for the connections to close.
     async fn serve<S: Service>(mut self, thread: Rc<ThreadState>, service: Rc<S>) {
-        tokio::task::spawn_local(tick(thread.clone(), service.clone()));
+        tokio::task::spawn_local(tick(thread.clone(), service.clone(), self.release_memory));
         if let Some(acceptor) = self.acceptor.take() {
-            acceptor.start(&self.stop);
+            acceptor.start(&thread.log, &self.stop);
         }
         let mut stop = self.stop.clone();
         let http = Rc::new(ClientHttp::new(
@@ -317,49 +295,6 @@ impl ConnectionThread {
         }
         service.stop();
         drain(&thread).await;
-    }
-}
-
-/// Ticks the thread's state and the service forever: every `TICK_MS` while the thread is busy, and otherwise when one of
-/// them has something to do. Under a light load a wake-up costs as much as a call.
-async fn tick<S: Service>(thread: Rc<ThreadState>, service: Rc<S>) {
-    let (mut due_ms, mut next_shedding_ms) = (thread.clock.now_ms(), 0);
-    loop {
-        let ticked_ms = thread.tick(due_ms);
-        service.tick(ticked_ms);
-        if ticked_ms >= next_shedding_ms && service.sheds_connections() {
-            next_shedding_ms = ticked_ms + SHEDDING_INTERVAL_MS;
-            thread.drain_connections();
-        }
-        due_ms = ticked_ms + TICK_MS;
-        match thread.now_ms.begin_pause() {
-            true => tokio::time::sleep(Duration::from_millis(TICK_MS)).await,
-            false => due_ms = wait_until_due(&thread, &*service, ticked_ms).await,
-        }
-    }
-}
-
-/// Waits until the thread or the service needs the tick after the one at `ticked_ms`, and returns the time for which it was planned.
-async fn wait_until_due(thread: &ThreadState, service: &impl Service, ticked_ms: u64) -> u64 {
-    let (mut due_ms, mut pause) = (u64::MAX, std::pin::pin!(tokio::time::sleep(Duration::MAX)));
-    loop {
-        let now_ms = thread.clock.now_ms();
-        let needed_ms = thread
-            .next_tick_ms(ticked_ms)
-            .min(service.next_tick_ms(now_ms));
-        let needed_ms = needed_ms.max(ticked_ms + TICK_MS).max(now_ms);
-        if needed_ms < due_ms {
-            due_ms = needed_ms;
-            pause
-                .as_mut()
-                .reset(tokio::time::Instant::now() + Duration::from_millis(due_ms - now_ms));
-        }
-        // Whoever reads the clock may have added something that is due earlier.
-        tokio::select! {
-            biased;
-            () = &mut pause => return due_ms,
-            () = thread.now_ms.next_read() => {}
-        }
     }
 }
 
@@ -390,6 +325,7 @@ async fn serve_connection<S: Service>(
     evicted: Arc<Notify>,
 ) {
     let remote = incoming.remote();
+    let log_close = |reason| thread.log.closed(remote, reason);
     // The box frees the memory of the handshake for the rest of the connection's life.
     let greeting = Box::pin(async {
         let mut io = incoming.establish().await?;
@@ -398,20 +334,26 @@ async fn serve_connection<S: Service>(
     });
     let detected = tokio::select! {
         greeting = tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting) => greeting,
-        () = evicted.notified() => return,
+        () = evicted.notified() => return log_close("no request yet, and another connection needs the room"),
         _ = stop.wait_for(|stop| *stop) => return,
     };
     drop(evicted);
-    let Ok(Some((io, (protocol, first)))) = detected else {
-        return;
+    let (io, (protocol, first)) = match detected {
+        Ok(Some(detected)) => detected,
+        Ok(None) => return,
+        Err(_) => return log_close(HANDSHAKE_TOO_LONG),
     };
     let client = Rc::new(ConnectionInfo::new(&io, remote, traffic));
     let io = Rewind::new(first.freeze(), io);
     // The boxes keep each connection from paying for the state of the other protocol.
     match protocol {
-        Protocol::Http1 if client.traffic == Traffic::Grpc => {}
+        Protocol::Http1 if client.traffic == Traffic::Grpc => {
+            log_close("HTTP/1.1 on a port for gRPC")
+        }
         // Without TLS, HTTP/2 is only for gRPC.
-        Protocol::Http2 if client.traffic == Traffic::Http && !client.is_tls => {}
+        Protocol::Http2 if client.traffic == Traffic::Http && !client.is_tls => {
+            log_close("gRPC on a port for HTTP")
+        }
         Protocol::Http1 => {
             let _live = thread.begin_connection();
             Box::pin(http1::serve_client(io, client, http, thread.clone(), stop)).await;
@@ -419,23 +361,25 @@ async fn serve_connection<S: Service>(
         Protocol::Http2 => {
             let open = Connection::open(io, client, (service, http), thread.clone());
             let open = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, open));
-            let Ok(Some(connection)) = open.await else {
-                return;
-            };
-            connection.serve().await;
+            match open.await {
+                Ok(Some(connection)) => connection.serve().await,
+                Ok(None) => {}
+                Err(_) => log_close(HANDSHAKE_TOO_LONG),
+            }
         }
     }
 }
 
 impl Acceptor {
     /// Spawns a task for each listening socket. The tasks end and close their sockets when `stop` becomes true.
-    fn start(self, stop: &watch::Receiver<bool>) {
+    fn start(self, log: &Rc<CloseLog>, stop: &watch::Receiver<bool>) {
         for (listener, traffic) in self.listeners {
             let (workers, limit) = (self.queues.clone(), self.limit.clone());
             let (pending_handshakes, mut stop) = (self.pending_handshakes.clone(), stop.clone());
+            let log = log.clone();
             tokio::task::spawn_local(async move {
                 tokio::select! {
-                    () = accept(listener, traffic, workers, limit, pending_handshakes) => {}
+                    () = accept(listener, traffic, workers, limit, pending_handshakes, &log) => {}
                     _ = stop.wait_for(|stop| *stop) => {}
                 }
             });
@@ -451,6 +395,7 @@ async fn accept(
     queues: Vec<mpsc::Sender<Accepted>>,
     limit: Arc<Semaphore>,
     pending_handshakes: Arc<PendingHandshakes>,
+    log: &CloseLog,
 ) {
     let Ok(listener) = listener.register() else {
         return;
@@ -461,6 +406,10 @@ async fn accept(
         let incoming = match listener.accept().await {
             Ok(incoming) => incoming,
             Err(_) => {
+                log.waiting(
+                    None,
+                    "accepting fails; the process may have too many open files",
+                );
                 pending_handshakes.close_oldest();
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(ACCEPT_PAUSE_MAX);
@@ -468,6 +417,13 @@ async fn accept(
             }
         };
         pause = ACCEPT_PAUSE_MIN;
+        let remote = incoming.remote();
+        if limit.available_permits() == 0 {
+            log.waiting(
+                remote,
+                "too many connections; the limit of open files (ulimit -n) sets their number",
+            );
+        }
         let permit = loop {
             if limit.available_permits() == 0 {
                 pending_handshakes.close_oldest();
@@ -479,19 +435,22 @@ async fn accept(
             }
         };
         next = next.wrapping_add(1);
-        dispatch(&queues, next, (incoming, traffic, permit));
+        if !dispatch(&queues, next, (incoming, traffic, permit)) {
+            log.closed(remote, "too many new connections wait for their threads");
+        }
     }
 }
 
 /// Sends a socket to the next thread whose queue has room. If all queues are full, the socket is closed: the threads
-/// are overloaded, and the accepting thread must not wait since it serves connections too.
-fn dispatch(queues: &[mpsc::Sender<Accepted>], next: usize, mut accepted: Accepted) {
+/// are overloaded, and the accepting thread must not wait since it serves connections too. Returns false then.
+fn dispatch(queues: &[mpsc::Sender<Accepted>], next: usize, mut accepted: Accepted) -> bool {
     for at in 0..queues.len() {
         match queues[(next + at) % queues.len()].try_send(accepted) {
-            Ok(()) => return,
+            Ok(()) => return true,
             Err(TrySendError::Full(back) | TrySendError::Closed(back)) => accepted = back,
         }
     }
+    false
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::connection_info::{CallOrigin, ConnectionInfo, InputBacklog};
 use crate::memory_budget::ConnectionUsage;
 use crate::metadata::Metadata;
 use crate::method::InsightMethod;
-use crate::send_buffer::ByteBudget;
+use crate::send_buffer::{ByteBudget, ExpectedResponse};
 use crate::trace_headers::TraceHeaders;
 
 /// Most bytes of a `user-agent` that are kept.
@@ -145,8 +145,24 @@ impl Call {
         Some(self.connection.as_ref()?.unsent.connection_usage())
     }
 
+    /// Sets room aside for a response of `bytes`. Returns `None` if the budget for unread responses has none.
+    #[doc(hidden)]
+    pub fn expect_response(&self, bytes: usize) -> Option<ExpectedResponse> {
+        match &self.connection {
+            Some(connection) => connection.unsent.expect_response(bytes),
+            None => Some(ExpectedResponse::default()),
+        }
+    }
+
+    /// Returns true if so many responses are unread that only small ones may be made without reserved memory.
+    #[doc(hidden)]
+    pub fn is_memory_short(&self) -> bool {
+        let connection = self.connection.as_ref();
+        connection.is_some_and(|connection| connection.unsent.is_halfway_to_hard_limit())
+    }
+
     /// Lets a unary gRPC call wait while its connection holds calls back. Reads that have waited for the same read index would
-    /// otherwise all respond at once, and exceed the hard limit.
+    /// otherwise all respond at once, and exceed its limit by far.
     ///
     /// # Cancel safety
     ///

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use self::idle::{ObservedIo, Progress, Wait};
 pub(crate) use self::target::escape_target;
 use crate::client_http::ClientHttp;
+use crate::close_log::ClientLog;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};
 use crate::gzip;
@@ -32,7 +33,7 @@ use crate::http2::ConnectionState;
 use crate::service_api::{HttpRequest, HttpResponse, Service};
 use crate::thread_state::ThreadState;
 
-/// Time that a client has to send a request's header.
+/// Time that a client has to send a request's header, once it has begun.
 ///
 /// Source: etcd v3.7.1 server/embed/serve.go, `ReadHeaderTimeout`.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -71,8 +72,9 @@ pub(crate) async fn serve_client<S, T>(
 {
     let io = SharedIo::new(io);
     let client = ClientConnection::new(&io, client, &thread);
+    let (now_ms, log) = (thread.now_ms.get(), thread.client_log(client.info().remote));
     let (state, too_slow) =
-        ConnectionState::for_http1(client.unsent().clone(), thread.now_ms.get());
+        ConnectionState::for_http1(client.unsent().clone(), log.clone(), now_ms);
     thread.register(&state);
     let websocket = Cell::new(None);
     let answer = async |request: hyper::Request<RequestBody>| {
@@ -82,7 +84,7 @@ pub(crate) async fn serve_client<S, T>(
         response
     };
     let served = async {
-        let read_ahead = serve_with(&io, &answer, stop.clone()).await;
+        let read_ahead = serve_with(&io, &answer, &log, stop.clone()).await;
         if let (Some(call), Some(read_ahead)) = (websocket.take(), read_ahead) {
             // The box keeps the tasks of all other connections small.
             Box::pin(
@@ -105,7 +107,7 @@ pub(crate) async fn serve_client<S, T>(
 /// # Cancel safety
 ///
 /// Dropping it drops the connection.
-pub(crate) async fn serve<S, T>(io: T, service: Rc<S>, stop: watch::Receiver<bool>)
+pub(crate) async fn serve<S, T>(io: T, service: Rc<S>, log: &ClientLog, stop: watch::Receiver<bool>)
 where
     S: Service,
     T: AsyncRead + AsyncWrite + Unpin + 'static,
@@ -121,7 +123,7 @@ where
             )
         }
     };
-    serve_with(&io, answer, stop.clone()).await;
+    serve_with(&io, answer, log, stop.clone()).await;
     linger(io, stop).await;
 }
 
@@ -133,6 +135,7 @@ where
 async fn serve_with<T, F>(
     io: &SharedIo<T>,
     answer: impl Fn(hyper::Request<RequestBody>) -> F,
+    log: &ClientLog,
     mut stop: watch::Receiver<bool>,
 ) -> Option<Bytes>
 where
@@ -140,7 +143,8 @@ where
     F: Future<Output = hyper::Response<HttpBody>>,
 {
     loop {
-        let (read_ahead, wait) = Box::pin(run_hyper(io.clone(), &answer, &mut stop)).await?;
+        let served = Box::pin(run_hyper(io.clone(), &answer, &mut stop)).await;
+        let (read_ahead, wait) = served.map_err(|error| log_error(log, &error)).ok()?;
         let Some(wait) = wait else {
             return Some(read_ahead);
         };
@@ -151,25 +155,42 @@ where
                 return None;
             }
         }
-        let readable = tokio::time::timeout(HEADER_READ_TIMEOUT, poll_fn(|cx| io.poll_fill(cx)));
-        let has_request = tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => false,
-            readable = readable => readable == Ok(true),
-        };
-        if !has_request {
+        if !wait_for_request(io, &mut stop).await {
             return None;
         }
     }
 }
 
+/// Waits for the first byte of the next request, without a time limit. Returns false if the connection or the server ends before.
+async fn wait_for_request<T: AsyncRead + Unpin>(
+    io: &SharedIo<T>,
+    stop: &mut watch::Receiver<bool>,
+) -> bool {
+    tokio::select! {
+        biased;
+        _ = stop.wait_for(|stop| *stop) => false,
+        is_readable = poll_fn(|cx| io.poll_fill(cx)) => is_readable,
+    }
+}
+
+/// Logs an error for which hyper has closed the connection, unless the client has gone by itself.
+fn log_error(log: &ClientLog, error: &hyper::Error) {
+    if error.is_timeout() {
+        log.closed("the header of a request takes too long");
+    } else if error.is_parse_too_large() {
+        log.closed("the header of a request is too large");
+    } else if error.is_parse() {
+        log.closed("a malformed request");
+    }
+}
+
 /// Lets hyper serve a connection until it ends, or only waits for the next request or chunk. Returns the bytes that hyper has
-/// read ahead, and the awaited event unless hyper has finished. Returns `None` after an error.
+/// read ahead, and the awaited event unless hyper has finished.
 async fn run_hyper<T, F>(
     io: SharedIo<T>,
     answer: &impl Fn(hyper::Request<RequestBody>) -> F,
     stop: &mut watch::Receiver<bool>,
-) -> Option<(Bytes, Option<Wait>)>
+) -> hyper::Result<(Bytes, Option<Wait>)>
 where
     T: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = hyper::Response<HttpBody>>,
@@ -209,14 +230,14 @@ where
         _ = stop.wait_for(|stop| *stop) => None,
     };
     let wait = match ended {
-        Some(ended) => ended.ok()?,
+        Some(ended) => ended?,
         None => {
             Pin::new(&mut connection).graceful_shutdown();
-            (&mut connection).await.ok()?;
+            (&mut connection).await?;
             None
         }
     };
-    Some((connection.into_parts().read_buf, wait))
+    Ok((connection.into_parts().read_buf, wait))
 }
 
 /// Sends the rest of a response in the chunked encoding.
@@ -401,7 +422,8 @@ mod tests {
             client.read_to_string(&mut answers).await.unwrap();
             answers
         };
-        tokio::join!(exchange, serve(server, Rc::new(Late), stopped)).0
+        let log = ClientLog::default();
+        tokio::join!(exchange, serve(server, Rc::new(Late), &log, stopped)).0
     }
 
     #[tokio::test]
@@ -438,7 +460,7 @@ mod tests {
             };
             let io = SharedIo::new(server);
             let waiting = run_hyper(io.clone(), &answer, &mut stopped).await;
-            let Some((_, Some(Wait::Chunk { body, is_last }))) = waiting else {
+            let Ok((_, Some(Wait::Chunk { body, is_last }))) = waiting else {
                 panic!("hyper has kept the connection");
             };
             assert_eq!(is_last, !is_kept);
@@ -464,7 +486,18 @@ mod tests {
             hyper::Response::new(HttpBody::full(data.unwrap().unwrap()))
         };
         let idle = run_hyper(SharedIo::new(server), &answer, &mut stopped).await;
-        assert!(matches!(idle, Some((ahead, Some(Wait::Request))) if ahead == "GE"));
+        assert!(matches!(idle, Ok((ahead, Some(Wait::Request))) if ahead == "GE"));
+    }
+
+    /// Outside of a runtime, a timer panics.
+    #[test]
+    fn idle_connection_has_no_time_limit() {
+        let (mut client, server) = tokio::io::duplex(1 << 10);
+        let (io, (_stop, mut stopped)) = (SharedIo::new(server), watch::channel(false));
+        let mut idle = std::pin::pin!(wait_for_request(&io, &mut stopped));
+        assert_eq!(idle.as_mut().now_or_never(), None);
+        client.write_all(b"G").now_or_never().unwrap().unwrap();
+        assert_eq!(idle.now_or_never(), Some(true));
     }
 
     #[tokio::test]

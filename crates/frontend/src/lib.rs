@@ -8,6 +8,7 @@
 //! certificates at the gateway, and the text of requests in reports of slow calls. Only `quorate-rpc` turns it on.
 
 mod api_server;
+mod close_log;
 mod coarse_clock;
 mod deadline;
 mod gzip;

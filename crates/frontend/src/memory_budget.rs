@@ -30,11 +30,11 @@ const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// response is read again in pieces.
 const SPARE_KIB: u32 = 64 * 1024;
 
-/// Time that a response waits for memory before slow readers are disconnected.
+/// Time that a response waits for memory before slow readers lose their responses.
 const SLOW_READER_GRACE: Duration = Duration::from_millis(500);
 
 /// Time that a reader may be slow: limit when a wait for memory begins, and limit at its end. The longest slow readers
-/// are thus disconnected first.
+/// thus lose their responses first.
 const SLOW_READER_LIMIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) const SLOW_READER_LIMIT_MIN: Duration = Duration::from_secs(2);
 
@@ -84,7 +84,7 @@ impl MemoryBudget {
         self.free_kib() < self.kib as usize / 4
     }
 
-    /// Returns how long a client may read slowly before it is disconnected. Returns `None`, no limit, unless a reservation
+    /// Returns how long a client may read slowly before it loses its responses. Returns `None`, no limit, unless a reservation
     /// has waited for memory for [`SLOW_READER_GRACE`].
     pub(crate) fn slow_reader_limit(&self) -> Option<Duration> {
         let waiting = self.waiting.lock();
@@ -100,6 +100,8 @@ pub struct ConnectionUsage {
     reserved_kib: AtomicU32,
     /// Total number of their bytes sent so far; wraps around.
     sent: AtomicU64,
+    /// Queue of the reservations that wait for the connection's share.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl ConnectionUsage {
@@ -108,6 +110,7 @@ impl ConnectionUsage {
             budget,
             reserved_kib: AtomicU32::new(0),
             sent: AtomicU64::new(0),
+            turn: tokio::sync::Mutex::new(()),
         })
     }
 
@@ -125,6 +128,16 @@ impl ConnectionUsage {
         self.sent.load(Ordering::Relaxed)
     }
 
+    /// Returns true if the connection has reserved memory, or is in the server's queue for it.
+    pub(crate) fn has_memory(&self) -> bool {
+        self.reserved_kib.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns true if a reservation waits for other responses of the connection.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.turn.try_lock().is_err()
+    }
+
     /// Returns true if the connection may reserve `kib` more: it stays within its limit, or uses less than half of it so far.
     fn allows(&self, kib: u32) -> bool {
         let taken = self.reserved_kib.load(Ordering::Relaxed);
@@ -140,27 +153,29 @@ impl ConnectionUsage {
     }
 
     /// Reserves memory for a response. First waits for the client to read other responses of the connection. Then waits for
-    /// free memory in the server; slow readers are disconnected meanwhile.
+    /// free memory in the server; slow readers lose their responses meanwhile.
     pub async fn reserve(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
         let budget = &*self.budget;
         // With all of the budget, it would wait for every slow reader, and every other read would wait for it.
         let kib = kib.min((budget.kib / 4 * 3).max(1));
         let mut waiting = None;
         loop {
-            if self.allows(kib) {
-                waiting.get_or_insert_with(|| Waiting::begin(budget));
-                if kib <= QUEUED_KIB_MAX {
-                    let _queued = QueuedReservation::new(kib, self);
-                    let permit = budget.free.clone().acquire_many_owned(kib).await;
-                    let permit = permit.map_err(|_| Status::STOPPED)?;
-                    return Ok(MemoryPermit::new(permit, self.clone()));
-                }
-                if let Ok(permit) = budget.free.clone().try_acquire_many_owned(kib) {
-                    return Ok(MemoryPermit::new(permit, self.clone()));
-                }
-            } else {
-                // Disconnecting the readers of other connections would not help this call.
+            let turn = self.turn.lock().await;
+            while !self.allows(kib) {
+                // Ending the responses of other connections would not help this call.
                 waiting = None;
+                tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
+            }
+            drop(turn);
+            waiting.get_or_insert_with(|| Waiting::begin(budget));
+            if kib <= QUEUED_KIB_MAX {
+                let _queued = QueuedReservation::new(kib, self);
+                let permit = budget.free.clone().acquire_many_owned(kib).await;
+                let permit = permit.map_err(|_| Status::STOPPED)?;
+                return Ok(MemoryPermit::new(permit, self.clone()));
+            }
+            if let Ok(permit) = budget.free.clone().try_acquire_many_owned(kib) {
+                return Ok(MemoryPermit::new(permit, self.clone()));
             }
             tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
         }

@@ -87,6 +87,7 @@ pub struct Message {
     longest: usize,
     /// Memory reserved for a large response, until all copies of the message are dropped.
     memory_permit: Option<Arc<MemoryPermit>>,
+    is_of_write: bool,
 }
 
 impl Message {
@@ -192,6 +193,17 @@ impl Message {
     pub fn with_permit(self, mut permit: MemoryPermit) -> Self {
         permit.shrink(self.wire_len + self.chunks.len() * CHUNK_OVERHEAD_BYTES);
         self.with_shared_permit(Arc::new(permit))
+    }
+
+    /// Marks the message as the response to a write that is applied, which its client cannot ask for again.
+    #[doc(hidden)]
+    pub fn of_write(mut self) -> Self {
+        self.is_of_write = true;
+        self
+    }
+
+    pub(crate) fn is_of_write(&self) -> bool {
+        self.is_of_write
     }
 
     /// Attaches reserved memory that all parts of a large response share.
@@ -380,6 +392,7 @@ impl MessageBuilder {
             count: self.count,
             longest: self.longest,
             memory_permit: None,
+            is_of_write: false,
         }
     }
 

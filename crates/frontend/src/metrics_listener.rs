@@ -2,6 +2,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::net::TcpListener;
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use tokio::task::LocalSet;
 
 use crate::Clock;
 use crate::api_server::Stop;
+use crate::close_log::{ClientLog, CloseLog};
 use crate::http1;
 use crate::metadata::Metadata;
 use crate::method::Method;
@@ -93,6 +95,7 @@ impl MetricsListener {
             loop {
                 let now_ms = self.clock.now_ms();
                 service.tick(now_ms);
+                open.log.flush();
                 let pause_ms = service
                     .0
                     .next_tick_ms(now_ms)
@@ -111,8 +114,9 @@ impl MetricsListener {
 /// Open connections.
 struct OpenConnections {
     permits: Semaphore,
-    /// Senders that tell the connections to close, the oldest first.
-    stop_senders: RefCell<VecDeque<watch::Sender<bool>>>,
+    /// Senders that tell the connections to close, with their clients, the oldest first.
+    stop_senders: RefCell<VecDeque<(watch::Sender<bool>, Option<SocketAddr>)>>,
+    log: Rc<CloseLog>,
 }
 
 impl OpenConnections {
@@ -120,22 +124,26 @@ impl OpenConnections {
         Self {
             permits: Semaphore::new(count_max.min(Semaphore::MAX_PERMITS)),
             stop_senders: RefCell::default(),
+            log: Rc::default(),
         }
     }
 
     /// Adds a connection. The returned receiver becomes true when the connection must close.
-    fn add(&self) -> watch::Receiver<bool> {
+    fn add(&self, remote: Option<SocketAddr>) -> watch::Receiver<bool> {
         let mut senders = self.stop_senders.borrow_mut();
-        senders.retain(|end| !end.is_closed());
+        senders.retain(|(end, _)| !end.is_closed());
         let (end, ended) = watch::channel(false);
-        senders.push_back(end);
+        senders.push_back((end, remote));
         ended
     }
 
     /// Tells the oldest connection to close after its request in progress.
     fn close_oldest(&self) {
-        if let Some(oldest) = self.stop_senders.borrow_mut().pop_front() {
-            oldest.send_replace(true);
+        if let Some((oldest, remote)) = self.stop_senders.borrow_mut().pop_front()
+            && oldest.send(true).is_ok()
+        {
+            self.log
+                .closed(remote, "the metrics listeners have too many connections");
         }
     }
 }
@@ -160,7 +168,8 @@ async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenCon
         };
         permit.forget();
         let (service, open) = (service.clone(), open.clone());
-        let ended = open.add();
+        let (log, remote) = (open.log.clone(), incoming.remote());
+        let ended = open.add(remote);
         let mut must_end = ended.clone();
         tokio::task::spawn_local(async move {
             let eviction = async {
@@ -170,7 +179,7 @@ async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenCon
             };
             let serve = async {
                 if let Some(stream) = incoming.establish().await {
-                    http1::serve(stream, service, ended).await;
+                    http1::serve(stream, service, &ClientLog { log, remote }, ended).await;
                 }
             };
             tokio::select! {
@@ -271,7 +280,7 @@ mod tests {
     }
 
     /// Serves with a connection limit while `act` runs with the listener's address.
-    fn while_serving(connections_max: usize, act: impl FnOnce(std::net::SocketAddr)) {
+    fn while_serving(connections_max: usize, act: impl FnOnce(SocketAddr)) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let (mut server, stop) = MetricsListener::new(vec![listener], Clock::start()).unwrap();
@@ -308,7 +317,7 @@ mod tests {
         while_serving(CONNECTIONS_MAX, serves_metrics_and_health);
     }
 
-    fn serves_metrics_and_health(addr: std::net::SocketAddr) {
+    fn serves_metrics_and_health(addr: SocketAddr) {
         for (path, status) in [
             ("/metrics", "200 OK"),
             ("/health?serializable=true", "200 OK"),

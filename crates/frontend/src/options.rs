@@ -26,12 +26,11 @@ pub struct Options {
     /// Time that a shutdown waits for calls in progress before it aborts them, in milliseconds.
     pub drain_ms: u64,
     /// Maximum number of unread response bytes per connection. Above it, the streams of the connection wait and new
-    /// calls are held back. At four times as many the connection is closed. Large responses do not count towards that
-    /// second limit: they have a limit for the whole server.
+    /// calls are held back. Streams that are not read meanwhile are ended.
     pub connection_unsent_max_bytes: usize,
     /// Maximum number of unread response bytes per connection thread. The threads share the sum. Above it, every connection
-    /// with unread responses waits as if it had reached its own limit. At four times as many, connections that add to it are
-    /// closed.
+    /// with unread responses waits as if it had reached its own limit. From twice as many on, all but small responses
+    /// wait for the memory of large responses.
     pub thread_unsent_max_bytes: usize,
     /// Maximum number of calls in progress per connection thread; more are rejected.
     pub thread_streams_max: usize,
@@ -43,6 +42,7 @@ pub struct Options {
     pub stream_unsent_max_bytes: usize,
     /// Maximum number of bytes of incomplete requests, and of large writes that have no response yet, per connection thread.
     /// The threads share the sum, and a connection gets a quarter of it. Further requests are not read until there is room.
+    /// Slow links, and proxies that forward their streams in a fixed order, have a reserve of four times the sum.
     pub thread_unfinished_max_bytes: usize,
 }
 

@@ -8,8 +8,9 @@
 //! | a connection gets at most a quarter of the budget | one client does not hold back the others |
 //! | small requests have a budget of their own | they do not wait behind large ones |
 //! | a request that exceeds a budget takes all of it | any request that is allowed passes |
-//! | a request that arrives slowly moves to a second budget if others wait | slow links do not hold back fast ones |
+//! | a request that arrives slowly moves to the reserve if others wait | slow links do not hold back fast ones |
 //! | a request whose client has stopped sending is refused if others wait | otherwise they would wait forever |
+//! | if a peer sends nothing while requests wait, these use the reserve or are refused | a proxy may forward streams in any order |
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -19,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::metrics::{RefusedCall, ThreadMetrics};
@@ -36,7 +37,7 @@ const FREE_BYTES: usize = 1024;
 const SMALL_BYTES: usize = 16 * 1024;
 
 /// Divisor of the budget for large requests. The quotient is the budget for small ones.
-const SMALL_DIVISOR: usize = 8;
+const SMALL_DIVISOR: usize = 2;
 
 /// Part of a budget that one connection gets, and its most bytes. The raft loop takes no more at a time.
 const CONNECTION_DIVISOR: usize = 4;
@@ -51,8 +52,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const BLOCKING_CHECKS_MAX: u32 = 6;
 const SILENT_CHECKS_MAX: u32 = 60;
 
-/// Size of the budget for requests that arrive slowly, as a multiple of that for large ones.
-const SLOW_FACTOR: usize = 4;
+/// Size of the reserve, as a multiple of the budget for large requests.
+const RESERVE_FACTOR: usize = 4;
 
 /// Memory that requests get in the order in which they ask.
 #[derive(Debug)]
@@ -91,6 +92,10 @@ impl Pool {
     fn has_waiters(&self) -> bool {
         Arc::strong_count(&self.waiters) > 1
     }
+
+    fn is_half_used(&self) -> bool {
+        self.free_kib.available_permits() <= self.kib as usize / 2
+    }
 }
 
 /// Memory for the requests of the process, or of one connection.
@@ -98,16 +103,17 @@ impl Pool {
 pub(crate) struct RequestBudget {
     small: Pool,
     large: Pool,
-    slow: Pool,
+    /// For requests that depend on their clients for long.
+    reserve: Pool,
 }
 
 impl RequestBudget {
-    /// Creates a budget with `bytes` for large requests, and an eighth more for small ones.
+    /// Creates a budget with `bytes` for large requests, half as much for small ones, and the reserve.
     pub(crate) fn new(bytes: usize) -> Self {
         Self {
             small: Pool::new(bytes / SMALL_DIVISOR),
             large: Pool::new(bytes),
-            slow: Pool::new(bytes.saturating_mul(SLOW_FACTOR)),
+            reserve: Pool::new(bytes.saturating_mul(RESERVE_FACTOR)),
         }
     }
 
@@ -120,6 +126,24 @@ impl RequestBudget {
     }
 }
 
+/// Treatment of the requests of a connection for which its share or the budget has no room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum WaitPolicy {
+    /// They wait.
+    Wait,
+    /// They take memory from the reserve, or wait.
+    UseReserve,
+    /// They take memory from the reserve, or are refused.
+    Refuse,
+}
+
+/// Memory that a request has.
+struct Memory {
+    /// Part of the connection's share, if it counts there.
+    share: Option<OwnedSemaphorePermit>,
+    process: OwnedSemaphorePermit,
+}
+
 /// Part of the budget that one connection may use.
 #[derive(Debug)]
 pub struct RequestQuota {
@@ -128,6 +152,12 @@ pub struct RequestQuota {
     /// Number of pieces that requests with a reservation have received; wraps around. Those of a connection share its
     /// bandwidth, so one of them may get nothing for long.
     pieces: Cell<u64>,
+    /// Each request that waits for memory has a clone.
+    waiters: Rc<()>,
+    /// Each request that has memory and has not ended has a clone.
+    incomplete: Rc<()>,
+    policy: Cell<WaitPolicy>,
+    escalated: Notify,
     remote: SocketAddr,
     metrics: Arc<ThreadMetrics>,
 }
@@ -143,6 +173,10 @@ impl RequestQuota {
             own: RequestBudget::new(bytes.min(CONNECTION_BYTES_MAX)),
             process,
             pieces: Cell::new(0),
+            waiters: Rc::default(),
+            incomplete: Rc::default(),
+            policy: Cell::new(WaitPolicy::Wait),
+            escalated: Notify::new(),
             remote,
             metrics,
         })
@@ -153,6 +187,60 @@ impl RequestQuota {
         RequestPermit {
             quota: self.clone(),
             reservation: None,
+        }
+    }
+
+    pub(crate) fn pieces(&self) -> u64 {
+        self.pieces.get()
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        Rc::strong_count(&self.waiters) > 1
+    }
+
+    /// Returns true if a request has its memory, and waits for its client.
+    pub(crate) fn has_incomplete(&self) -> bool {
+        Rc::strong_count(&self.incomplete) > 1
+    }
+
+    /// Applies `policy` to the requests that wait and to later ones, unless a stricter one applies.
+    pub(crate) fn escalate(&self, policy: WaitPolicy) {
+        if policy > self.policy.get() {
+            self.policy.set(policy);
+            self.escalated.notify_waiters();
+        }
+    }
+
+    /// Ends the refusals once the requests that had memory are complete. The peer still needs the reserve for its next burst.
+    pub(crate) fn relax(&self) {
+        if !self.has_incomplete() && !self.has_waiters() {
+            let policy = self.policy.get().min(WaitPolicy::UseReserve);
+            self.policy.set(policy);
+        }
+    }
+
+    /// Waits for the memory of a request. Returns `None` if it is refused.
+    async fn take(self: Rc<Self>, bytes: usize) -> Option<Memory> {
+        let _waiter = self.waiters.clone();
+        let in_turn = async {
+            let share = Some(self.own.pool(bytes).take(bytes).await);
+            (share, self.process.pool(bytes).take(bytes).await)
+        };
+        let of_reserve = async {
+            self.wait_for(WaitPolicy::UseReserve).await;
+            self.process.reserve.take(bytes).await
+        };
+        tokio::select! {
+            biased;
+            (share, process) = in_turn => Some(Memory { share, process }),
+            process = of_reserve => Some(Memory { share: None, process }),
+            () = self.wait_for(WaitPolicy::Refuse) => None,
+        }
+    }
+
+    async fn wait_for(&self, policy: WaitPolicy) {
+        while self.policy.get() < policy {
+            self.escalated.notified().await;
         }
     }
 
@@ -171,8 +259,12 @@ impl RequestQuota {
 /// Memory of one request, released when dropped.
 pub struct Reservation {
     bytes: usize,
-    waiting: Option<LocalBoxFuture<[OwnedSemaphorePermit; 2]>>,
-    permits: Option<[OwnedSemaphorePermit; 2]>,
+    waiting: Option<LocalBoxFuture<Option<Memory>>>,
+    memory: Option<Memory>,
+    /// Counts the request in its quota until it ends.
+    incomplete: Option<Rc<()>>,
+    /// Number of checks since the request last got data.
+    silent_checks: u32,
     next_check: Option<Pin<Box<Sleep>>>,
     pieces: Standstill,
     served: Standstill,
@@ -195,26 +287,38 @@ impl Standstill {
 }
 
 impl Reservation {
-    /// Exchanges the memory of the process for that of slow requests, if others wait and there is room.
-    fn give_way(&mut self, process: &RequestBudget) {
-        let (pool, slow) = (process.pool(self.bytes), &process.slow.free_kib);
-        if let Some([_, permit]) = &mut self.permits
-            && pool.has_waiters()
-            && Arc::ptr_eq(permit.semaphore(), &pool.free_kib)
-            && let Ok(kib) = u32::try_from(permit.num_permits())
-            && let Ok(other) = slow.clone().try_acquire_many_owned(kib)
+    /// Moves the request to the reserve if others wait and there is room. It leaves the share of its connection too if it gets
+    /// no data while others of the connection do, since their clients may be different ones.
+    fn give_way(&mut self, quota: &RequestQuota) {
+        let Some(Memory { share, process }) = &mut self.memory else {
+            return;
+        };
+        let (pool, reserve) = (
+            quota.process.pool(self.bytes),
+            &quota.process.reserve.free_kib,
+        );
+        let blocks_share = self.silent_checks >= BLOCKING_CHECKS_MAX
+            && self.pieces.checks < BLOCKING_CHECKS_MAX / 2
+            && quota.own.pool(self.bytes).has_waiters();
+        if (pool.has_waiters() || blocks_share)
+            && !Arc::ptr_eq(process.semaphore(), reserve)
+            && let Ok(kib) = u32::try_from(process.num_permits())
+            && let Ok(other) = reserve.clone().try_acquire_many_owned(kib)
         {
-            *permit = other;
+            *process = other;
         }
+        share.take_if(|_| blocks_share && Arc::ptr_eq(process.semaphore(), reserve));
     }
 
-    /// Counts a check. Returns true if the client has sent nothing for too many of them, and others wait for the memory.
+    /// Counts a check. Returns true if the client has sent nothing for too many of them, and others need the memory.
     fn check_is_in_the_way(&mut self, quota: &RequestQuota) -> bool {
         let (own, process) = (quota.own.pool(self.bytes), quota.process.pool(self.bytes));
         let silent = self.pieces.check(quota.pieces.get());
         let blocked = self.served.check(process.served.load(Ordering::Relaxed));
+        self.silent_checks = self.silent_checks.saturating_add(1);
         silent.min(blocked) >= BLOCKING_CHECKS_MAX && process.has_waiters()
             || silent >= SILENT_CHECKS_MAX && (process.has_waiters() || own.has_waiters())
+            || self.silent_checks > SILENT_CHECKS_MAX && quota.process.reserve.is_half_used()
     }
 }
 
@@ -232,32 +336,39 @@ pub struct RequestPermit {
 }
 
 impl RequestPermit {
-    /// Becomes ready when the request has memory for `bytes`. A smaller reservation is released first.
-    pub(crate) fn poll_reserve(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<()> {
+    /// Becomes ready when the request has memory for `bytes`. A smaller reservation is released first. Fails if the request
+    /// may not wait, because it holds back others that have their memory.
+    pub(crate) fn poll_reserve(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: usize,
+    ) -> Poll<Result<(), Status>> {
         if bytes <= FREE_BYTES {
-            return Poll::Ready(());
+            return Poll::Ready(Ok(()));
         }
         self.reservation.take_if(|old| old.bytes < bytes);
         let reservation = self.reservation.get_or_insert_with(|| {
-            let quota = self.quota.clone();
-            let waiting = async move {
-                let own = quota.own.pool(bytes).take(bytes).await;
-                [own, quota.process.pool(bytes).take(bytes).await]
-            };
             Box::new(Reservation {
                 bytes,
-                waiting: Some(Box::pin(waiting)),
-                permits: None,
+                waiting: Some(Box::pin(self.quota.clone().take(bytes))),
+                memory: None,
+                incomplete: None,
+                silent_checks: 0,
                 next_check: None,
                 pieces: Standstill::default(),
                 served: Standstill::default(),
             })
         });
         if let Some(waiting) = &mut reservation.waiting {
-            reservation.permits = Some(ready!(waiting.as_mut().poll(cx)));
+            reservation.memory = ready!(waiting.as_mut().poll(cx));
             reservation.waiting = None;
+            if reservation.memory.is_none() {
+                self.reservation = None;
+                return Poll::Ready(Err(self.quota.refuse("interleaved")));
+            }
+            reservation.incomplete = Some(self.quota.incomplete.clone());
         }
-        Poll::Ready(())
+        Poll::Ready(Ok(()))
     }
 
     /// Does the same for a request of unknown size, of which `received_bytes` have arrived and which may have `bytes_max`.
@@ -266,29 +377,30 @@ impl RequestPermit {
         cx: &mut Context<'_>,
         received_bytes: usize,
         bytes_max: usize,
-    ) -> Poll<()> {
+    ) -> Poll<Result<(), Status>> {
         let mut steps = [FREE_BYTES, SMALL_BYTES].into_iter();
         let step = steps.find(|step| received_bytes <= *step);
         self.poll_reserve(cx, step.unwrap_or(bytes_max).min(bytes_max))
     }
 
     /// Records that a piece of the request has arrived.
-    pub(crate) fn count_piece(&self) {
-        if self.reservation.is_some() {
+    pub(crate) fn count_piece(&mut self) {
+        if let Some(reservation) = &mut self.reservation {
+            reservation.silent_checks = 0;
             let pieces = &self.quota.pieces;
             pieces.set(pieces.get().wrapping_add(1));
         }
     }
 
     /// Becomes ready, with the status of the refusal, if the client has stopped sending and others wait for the memory. Call it
-    /// while the request waits for data.
+    /// while the request waits for its client.
     pub(crate) fn poll_refusal(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         while let Some(reservation) = self.reservation.as_deref_mut() {
             let next_check = &mut reservation.next_check;
             let next_check = next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
             ready!(next_check.as_mut().poll(cx));
             next_check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
-            reservation.give_way(&self.quota.process);
+            reservation.give_way(&self.quota);
             if reservation.check_is_in_the_way(&self.quota) {
                 return Poll::Ready(self.quota.refuse("incomplete"));
             }
@@ -304,108 +416,10 @@ impl RequestPermit {
     /// Ends a request. Returns the memory of a large one, which its call may keep for as long as it keeps the request.
     pub fn finish(&mut self) -> Option<Box<Reservation>> {
         let mut reservation = self.reservation.take()?;
-        reservation.next_check = None;
+        (reservation.next_check, reservation.incomplete) = (None, None);
         (reservation.bytes > SMALL_BYTES).then_some(reservation)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::task::Waker;
-
-    use super::*;
-
-    const MIB: usize = 1 << 20;
-
-    fn connections<const N: usize>(bytes: usize) -> [Rc<RequestQuota>; N] {
-        let process = Arc::new(RequestBudget::new(bytes));
-        let remote = SocketAddr::from(([127, 0, 0, 1], 1));
-        [(); N].map(|()| RequestQuota::new(process.clone(), remote, Arc::default()))
-    }
-
-    fn has_memory(permit: &mut RequestPermit, bytes: usize) -> bool {
-        let cx = &mut Context::from_waker(Waker::noop());
-        permit.poll_reserve(cx, bytes).is_ready()
-    }
-
-    #[test]
-    fn full_quota_holds_back_only_large_requests_of_its_connection() {
-        let [loader, other] = connections(4 * MIB);
-        let [mut first, mut second] = [(); 2].map(|()| loader.new_permit());
-        assert!(has_memory(&mut first, MIB));
-        assert!(!has_memory(&mut second, MIB));
-        assert!(has_memory(&mut loader.new_permit(), SMALL_BYTES));
-        assert!(has_memory(&mut other.new_permit(), MIB));
-        let kept = first.finish();
-        assert!(!has_memory(&mut second, MIB));
-        drop(kept);
-        assert!(has_memory(&mut second, MIB));
-    }
-
-    #[test]
-    fn request_that_exceeds_the_budget_passes_alone() {
-        let [mut first, mut second] = connections(MIB).map(|quota| quota.new_permit());
-        assert!(has_memory(&mut first, 100 * MIB));
-        assert!(!has_memory(&mut second, 100 * MIB));
-        drop(first);
-        assert!(has_memory(&mut second, 100 * MIB));
-    }
-
-    #[test]
-    fn request_is_refused_only_if_its_client_is_silent_and_others_wait() {
-        let [mut first, mut second] = connections(MIB).map(|quota| quota.new_permit());
-        let is_refused_within = |permit: &mut RequestPermit, checks| {
-            let reservation = permit.reservation.as_mut().unwrap();
-            (0..checks).any(|_| reservation.check_is_in_the_way(&permit.quota))
-        };
-        assert!(has_memory(&mut first, MIB));
-        assert!(!is_refused_within(&mut first, 100));
-        assert!(!has_memory(&mut second, MIB));
-        for _ in 0..10 {
-            first.count_piece();
-            assert!(!is_refused_within(&mut first, BLOCKING_CHECKS_MAX));
-        }
-        assert!(is_refused_within(&mut first, 1));
-    }
-
-    #[test]
-    fn silent_client_gets_more_time_while_the_others_are_served() {
-        let [mut silent, mut served, mut waiting] = connections(2 * MIB).map(|q| q.new_permit());
-        assert!(has_memory(&mut silent, MIB) && has_memory(&mut served, MIB));
-        for check in 1..=SILENT_CHECKS_MAX {
-            assert!(!has_memory(&mut waiting, MIB));
-            let reservation = silent.reservation.as_mut().unwrap();
-            let is_refused = reservation.check_is_in_the_way(&silent.quota);
-            assert_eq!(is_refused, check == SILENT_CHECKS_MAX);
-            served.finish();
-            assert!(has_memory(&mut waiting, MIB));
-            std::mem::swap(&mut served, &mut waiting);
-        }
-    }
-
-    #[tokio::test]
-    async fn slow_upload_gives_its_memory_to_a_request_that_waits() {
-        let [mut slow, mut fast] = connections(MIB).map(|quota| quota.new_permit());
-        assert!(has_memory(&mut slow, MIB) && !has_memory(&mut fast, MIB));
-        let served = std::future::poll_fn(|cx| {
-            slow.count_piece();
-            assert!(slow.poll_refusal(cx).is_pending());
-            fast.poll_reserve(cx, MIB)
-        });
-        let limit = Duration::from_secs(30);
-        tokio::time::timeout(limit, served).await.unwrap();
-        assert!(has_memory(&mut slow, MIB));
-    }
-
-    #[test]
-    fn slow_uploads_give_way_only_while_their_own_budget_has_room() {
-        let mut permits = connections::<{ SLOW_FACTOR + 2 }>(MIB).map(|quota| quota.new_permit());
-        for count in 1..permits.len() {
-            let [slow, next] = permits.get_disjoint_mut([count - 1, count]).unwrap();
-            assert!(has_memory(slow, MIB) && !has_memory(next, MIB));
-            let reservation = slow.reservation.as_mut().unwrap();
-            reservation.give_way(&slow.quota.process);
-            assert_eq!(has_memory(next, MIB), count <= SLOW_FACTOR);
-        }
-    }
-}
+mod tests;

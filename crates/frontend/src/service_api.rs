@@ -244,6 +244,9 @@ impl RequestStream {
     }
 }
 
+/// Size up to which a message waits only for the earlier ones of its own stream, in bytes. The renewal of a lease is smaller.
+const SMALL_MESSAGE_BYTES: usize = 1024;
+
 /// Sender of a streaming call's responses, with backpressure.
 #[derive(Clone, Debug)]
 pub struct ResponseSink {
@@ -302,7 +305,12 @@ impl ResponseSink {
     ///
     /// Safe: the message is sent whole or not at all.
     pub async fn send(&self, message: Message) -> Result<(), Status> {
-        poll_fn(|cx| self.poll_ready(cx)).await;
+        let is_small = message.wire_len() <= SMALL_MESSAGE_BYTES;
+        poll_fn(|cx| match self.budget.bytes() {
+            0 if is_small => Poll::Ready(()),
+            _ => self.poll_ready(cx),
+        })
+        .await;
         self.send_now(message)
     }
 
@@ -325,6 +333,7 @@ impl ResponseSink {
     /// As [`ResponseSink::send`].
     pub fn send_now(&self, message: Message) -> Result<(), Status> {
         let message = message.check_size()?.into_complete()?;
+        self.budget.check_hard_limit();
         if let Some(spans) = &self.spans {
             spans.borrow_mut().handle_response(&message);
         }

@@ -3,14 +3,14 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 
 use crate::Clock;
+use crate::close_log::{ClientLog, CloseLog};
 use crate::coarse_clock::CoarseClock;
 use crate::deadline::Deadlines;
-use crate::http2::{ConnectionState, TurnQueue};
+use crate::http2::{ConnectionState, MemoryPressure, TurnQueue};
 use crate::metrics::ThreadMetrics;
 use crate::options::Options;
 use crate::request_budget::RequestQuota;
@@ -51,6 +51,7 @@ pub(crate) struct ThreadState {
     /// Number of calls in progress.
     streams: Cell<usize>,
     pub(crate) metrics: Arc<ThreadMetrics>,
+    pub(crate) log: Rc<CloseLog>,
     pub(crate) busy_connections: TurnQueue,
     connections: RefCell<Vec<Weak<ConnectionState>>>,
     /// Connections whose PING acks wait for other frames. **Limit:** one entry per connection.
@@ -91,6 +92,7 @@ impl ThreadState {
             read_buffer: RefCell::default(),
             streams: Cell::new(0),
             metrics,
+            log: Rc::default(),
             busy_connections: TurnQueue::default(),
             connections: RefCell::default(),
             delayed_flushes: RefCell::default(),
@@ -126,6 +128,7 @@ impl ThreadState {
         if now_ms >= self.inspected_ms.get() + INSPECT_MS {
             self.inspected_ms.set(now_ms);
             self.inspect_connections(now_ms);
+            self.log.flush();
         }
         now_ms
     }
@@ -145,21 +148,21 @@ impl ThreadState {
         due_ms.min(ticked_ms + idle_ms)
     }
 
-    /// Closes connections whose clients read too slowly, and checks the keep-alive and the timeouts of all connections.
+    /// Takes memory back from clients that read too slowly, and checks the keep-alive and the timeouts of all connections.
     fn inspect_connections(&self, now_ms: u64) {
-        let memory = &self.budgets.responses;
-        let is_memory_short =
-            memory.is_low() || self.unsent.total_bytes() >= self.budgets.unsent_max_bytes / 2;
-        let slow_limit = memory.slow_reader_limit();
-        self.for_each_connection(|connection| {
-            // This must run at every inspection, since it records since when a client is slow.
-            let slow = Duration::from_millis(connection.measure_slow_ms(now_ms));
-            // The limit decreases while reads wait, so the clients that are furthest behind are closed first.
-            if connection.large_bytes() > 0 && slow_limit.is_some_and(|max| slow >= max) {
-                connection.close();
-            }
-            connection.inspect(now_ms, &self.options, is_memory_short);
-        });
+        let large = &self.budgets.responses;
+        let is_half_unread = self.unsent.total_bytes() >= self.budgets.unsent_max_bytes / 2;
+        let memory = MemoryPressure {
+            is_short: large.is_low() || is_half_unread,
+            slow_limit: large.slow_reader_limit(),
+        };
+        self.for_each_connection(|connection| connection.inspect(now_ms, &self.options, memory));
+    }
+
+    /// Returns the log for the connection of this client.
+    pub(crate) fn client_log(&self, remote: SocketAddr) -> ClientLog {
+        let (log, remote) = (self.log.clone(), Some(remote));
+        ClientLog { log, remote }
     }
 
     /// Calls `act` for each open connection and forgets closed ones.
@@ -262,8 +265,7 @@ impl Drop for StreamGuard {
     }
 }
 
-/// Returns the limits for unread responses: senders wait from `max_bytes` on, and the connection is closed above four
-/// times as many.
+/// Returns the limits for unread responses: senders wait from `max_bytes` on, and the hard limit is four times as high.
 fn budget_limits(max_bytes: usize) -> BudgetLimits {
     BudgetLimits {
         soft_limit_bytes: max_bytes,

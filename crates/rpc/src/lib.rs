@@ -27,20 +27,20 @@
 //! | unread responses of a stream | [`Options::stream_unsent_max_bytes`]; the sender waits |
 //! | unread responses of a connection | [`Options::connection_unsent_max_bytes`]; senders and new calls wait |
 //! | unread responses of all threads | [`Options::thread_unsent_max_bytes`]; senders and new calls wait |
-//! | calls that wait | 8 MiB of decoded headers per connection; then the connection is closed |
 //! | large responses | 1 GiB in the server, 256 MiB for one connection; more reads wait |
 //! | a large range or read-only transaction | 1 MiB of that, and memory to sort; 64 MiB more in the server for whole responses |
-//! | responses to writes | [`quorate_core::response_limit`]; the server rejects the write if it can tell in advance |
-//! | pings, settings, early resets, header lists | constants with grpc-go's or tighter values; the connection is closed |
+//! | responses to writes | [`quorate_core::response_limit`]; the write waits for their memory, and is rejected if they would be too large |
+//! | pings, settings, header lists | constants with grpc-go's or tighter values; the connection is closed |
 //!
 //! The server lowers these sizes to fit its memory limit.
 //!
-//! The server also closes connections to protect others:
+//! The server also ends streams and connections to protect others, and logs the reason:
 //!
 //! - If the connection limit is reached, connections that have sent nothing are closed.
-//! - A connection with four times as many unread bytes as allowed is closed. So is one that reads nothing while memory is low.
-//! - A large response counts from before it is read from the store until it is sent. While other reads wait for memory,
-//!   connections that read less than 1 MiB/s of their large responses are closed, the slowest first.
+//! - Streams that are not read are ended while other calls wait for their memory.
+//! - A connection that reads nothing is closed while memory is low.
+//! - A large response counts from before it is read from the store until it is sent. While other calls wait for memory, the
+//!   large reads of connections that take less than 1 MiB/s of them are ended, the slowest first.
 //!
 //! A range that does not fit into memory is sent in pieces from a pinned revision. The response is cut off, with a
 //! warning in the log, when it has waited for its client for a minute in total since a compaction above that revision or

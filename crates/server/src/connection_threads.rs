@@ -14,7 +14,7 @@ use quorate_trace::Tracer;
 
 use crate::api_options::{api_server_options, http_options, service_options};
 use crate::config::{Config, MemoryBudgets};
-use crate::observability::Instrumentation;
+use crate::observability::{Instrumentation, release_idle_memory};
 
 /// Time in which most calls finish during a shutdown. This member leads until then, so that their reads get a response. After
 /// that the other members need a leader more.
@@ -82,6 +82,7 @@ impl BoundServer {
             ApiServer::with_listeners(listeners, &options, parts.clock, &parts.registry);
         server.set_window_budget(parts.budgets.windows);
         server.set_response_budget(parts.budgets.large_responses);
+        server.set_memory_release(release_idle_memory);
         server.set_http_options(http_options(config, &parts.handles.auth));
         Self {
             server,

@@ -74,18 +74,23 @@ impl Instrumentation {
     /// Wraps a service so that it traces calls and serves profiles, as far as these are enabled.
     pub(crate) fn wrap(self, service: impl Service) -> impl Service {
         let traced = TracedService::new(service, self.tracer, &self.address);
-        ProfiledService::new(traced, self.command_line).with_memory_release(release_free_memory)
+        ProfiledService::new(traced, self.command_line).with_memory_release(|| collect_memory(true))
     }
 }
 
-/// Makes the allocator return its free memory to the system now.
+/// Makes the allocator return the memory that has been free for its delay. It does so by itself only while memory is allocated.
+pub(crate) fn release_idle_memory() {
+    collect_memory(false);
+}
+
+/// Makes the allocator return free memory to the system; with `is_forced` also that which it would keep for a while.
 #[expect(unsafe_code, reason = "the allocator has only a C function for it")]
-fn release_free_memory() {
+fn collect_memory(is_forced: bool) {
     // This links the allocator, also into a program that has another one.
     use mimalloc as _;
     unsafe extern "C" {
         fn mi_collect(force: bool);
     }
     // SAFETY: the function is declared as in the allocator's header, frees only unused memory, and may be called at any time.
-    unsafe { mi_collect(true) };
+    unsafe { mi_collect(is_forced) };
 }

@@ -74,7 +74,7 @@ impl RequestBody {
         let bytes_max = self
             .length
             .map_or(bytes_max, |length| length.min(bytes_max));
-        ready!(permit.poll_reserve_up_to(cx, received_bytes, bytes_max));
+        ready!(permit.poll_reserve_up_to(cx, received_bytes, bytes_max))?;
         let Poll::Ready(data) = self.poll_data(cx) else {
             return permit.poll_refusal(cx).map(Err);
         };

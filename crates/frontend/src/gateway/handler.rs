@@ -127,6 +127,16 @@ impl<S: Service> Gateway<S> {
             code = socket.run(respond) => code,
             () = stopped_while_idle => CloseCode::Away,
         };
+        let reason = match code {
+            CloseCode::Again => {
+                Some("a websocket stopped in a message while others waited for its memory")
+            }
+            CloseCode::Size => Some("a message of a websocket is too large"),
+            _ => None,
+        };
+        if let Some(reason) = reason {
+            thread.log.closed(Some(client.info().remote), reason);
+        }
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.close(code)).await;
     }
 

@@ -174,7 +174,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         partial: &mut PartialMessage,
     ) -> Poll<Result<Message, CloseCode>> {
         let PartialMessage { read_bytes, permit } = partial;
-        ready!(permit.poll_reserve_up_to(cx, *read_bytes, self.message_max_bytes));
+        ready!(permit.poll_reserve_up_to(cx, *read_bytes, self.message_max_bytes))
+            .map_err(|_| CloseCode::Again)?;
         let next = self.socket.borrow_mut().poll_next_unpin(cx);
         let new_bytes = self.io.take_read_bytes();
         *read_bytes += new_bytes;
@@ -183,7 +184,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         }
         let Poll::Ready(next) = next else {
             // The new bytes count at once, since the client may never send more.
-            ready!(permit.poll_reserve_up_to(cx, *read_bytes, self.message_max_bytes));
+            ready!(permit.poll_reserve_up_to(cx, *read_bytes, self.message_max_bytes))
+                .map_err(|_| CloseCode::Again)?;
             return permit.poll_refusal(cx).map(|_| Err(CloseCode::Again));
         };
         let next = next.ok_or(CloseCode::Normal)?;

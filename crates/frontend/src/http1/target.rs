@@ -192,7 +192,8 @@ mod tests {
             seen.borrow_mut().push(text);
             hyper::Response::new(HttpBody::full(""))
         };
-        let serve = async { serve_with(&SharedIo::new(server), &answer, stopped).await };
+        let log = crate::close_log::ClientLog::default();
+        let serve = async { serve_with(&SharedIo::new(server), &answer, &log, stopped).await };
         let send = async {
             requests.write_all(sent).await.unwrap();
             requests.shutdown().await.unwrap();

@@ -79,7 +79,8 @@ impl CallContext {
 }
 
 enum Step {
-    Receiving(MessageStream),
+    /// The message is there if it has arrived, and waits for the client to read other responses.
+    Receiving(MessageStream, Option<Bytes>),
     Handling(LocalBoxFuture<Result<Message, Status>>),
     /// The beginning of a large response is sent. The budget counts its unsent pieces.
     Sending(Pieces, Rc<ByteBudget>),
@@ -123,7 +124,7 @@ impl<S: Service> Unary<S> {
             call,
             response,
             paused: None,
-            step: Step::Receiving(inbound),
+            step: Step::Receiving(inbound, None),
         }
     }
 
@@ -137,7 +138,7 @@ impl<S: Service> Unary<S> {
     /// Advances the call: receives the request, polls the handler, sends the response. Ready when it has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let answer = match &mut self.step {
-            Step::Receiving(_) => self.poll_receive(cx),
+            Step::Receiving(..) => self.poll_receive(cx),
             Step::Handling(_) => Poll::Pending,
             Step::Sending(..) => return self.poll_send(cx),
             Step::Done => return Poll::Ready(()),
@@ -190,17 +191,25 @@ impl<S: Service> Unary<S> {
     /// Waits until the connection is not paused and the request has arrived, and passes it to the service. Ready if the
     /// request cannot be read or the service responds at once. Otherwise stores the service's future in `step`.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Status>> {
-        let Step::Receiving(inbound) = &mut self.step else {
+        let Step::Receiving(inbound, received) = &mut self.step else {
             return Poll::Pending;
         };
-        if !inbound.has_reservation() {
-            let unsent = &self.context.connection.unsent;
-            ready!(unsent.poll_calls_resumed(cx, &mut self.paused));
+        let unsent = &self.context.connection.unsent;
+        let is_held_back = !has_small_response(self.method)
+            && unsent.poll_calls_resumed(cx, &mut self.paused).is_pending();
+        let body = match received.take() {
+            Some(body) => body,
+            None if is_held_back && inbound.may_stay_unread() => return Poll::Pending,
+            None => ready!(inbound.poll_unary(cx))?,
+        };
+        if is_held_back {
+            *received = Some(body);
+            return inbound.permit().poll_refusal(cx).map(Err);
         }
-        let (body, reservation) = ready!(inbound.poll_unary(cx))?;
+        self.paused = None;
         // Other calls, such as a campaign, may wait for as long as their clients like.
-        self.reservation =
-            reservation.filter(|_| matches!(self.method, Method::KvPut | Method::KvTxn));
+        let is_write = matches!(self.method, Method::KvPut | Method::KvTxn);
+        self.reservation = inbound.permit().finish().filter(|_| is_write);
         match self.handle(body) {
             UnaryResponse::Now(result) => Poll::Ready(result),
             UnaryResponse::Later(future) => {
@@ -249,6 +258,12 @@ impl<S: Service> Unary<S> {
         self.response.finish(sent.map(drop));
         Poll::Ready(())
     }
+}
+
+/// Returns true if the responses of a unary method are so small that its calls need not wait for the client to read others.
+fn has_small_response(method: Method) -> bool {
+    use Method::{HealthCheck, LeaseGrant, LeaseRevoke};
+    matches!(method, LeaseGrant | LeaseRevoke | HealthCheck)
 }
 
 /// Call with a stream of requests or responses.

@@ -4,23 +4,24 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures_util::stream::{FuturesUnordered, Stream as _};
-use quorate_http2::{ErrorCode, PREFACE, RequestHead};
+use quorate_http2::{Error, ErrorCode, PREFACE, RequestHead, StreamId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
 use super::call::{CallContext, RunningCall, Stream, Unary};
 use super::config::config;
 use super::connection_handle::ConnectionState;
 use super::fairness::{Turn, Turns};
-use super::held_back::{HeldBack, Incoming};
 use super::ping_policy::PingPolicy;
 use super::request::{certificate, validate_headers};
 use super::response::send_trailers_only;
 use super::shared::{SharedConnection, StreamHandle};
+use super::stalled_requests::StallDetector;
 use super::{MessageStream, ResponseWriter, http_request, shedding};
 use crate::InsightMethod;
 use crate::call::{Call, CallConnection};
@@ -60,13 +61,13 @@ const SLICES_MAX: usize = 64;
 const WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Reason in the GOAWAY frame for a client that pings too often. The official clients then ping half as often.
-const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
+const TOO_MANY_PINGS: &str = "too_many_pings";
 
 /// Way in which a connection ends.
 enum End {
     /// It closes after the output is written.
     Closing,
-    /// It closes at once, since the client is gone or does not read.
+    /// It closes at once, since the client is gone.
     Lost,
 }
 
@@ -94,8 +95,8 @@ pub(crate) struct Connection<S, T> {
     requests: Rc<RequestQuota>,
     /// Counts the output that the socket has not accepted yet.
     unwritten: BudgetPermit,
-    /// Calls that start once the client has read its responses.
-    held_back: HeldBack,
+    /// Exists while requests wait for memory.
+    stall_detector: Option<Box<StallDetector>>,
     state: Rc<ConnectionState>,
     is_closing: bool,
     _live: ConnectionGuard,
@@ -122,8 +123,13 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
         let http2 = SharedConnection::new(quorate_http2::Connection::new(config(&thread)));
         let unsent = thread.new_connection_budget();
-        let now_ms = thread.now_ms.get();
-        let state = Rc::new(ConnectionState::new(http2.clone(), unsent.clone(), now_ms));
+        let (now_ms, log) = (thread.now_ms.get(), thread.client_log(client.remote));
+        let state = Rc::new(ConnectionState::new(
+            http2.clone(),
+            unsent.clone(),
+            log,
+            now_ms,
+        ));
         thread.register(&state);
         if thread.is_draining() {
             state.drain();
@@ -144,7 +150,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             calls: FuturesUnordered::new(),
             service,
             http,
-            held_back: HeldBack::default(),
+            stall_detector: None,
             state,
             is_closing: false,
             _live: thread.begin_connection(),
@@ -176,7 +182,13 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Serves the connection, or continues to close it. Ready when it can be dropped.
     fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.state.is_dead() {
+        if let Some(reason) = self.state.close_reason() {
+            if !self.is_closing {
+                let text = reason.as_bytes();
+                self.http2.http2().go_away(ErrorCode::NO_ERROR, text);
+                // The client does not read, so it gets the frame only if the socket has room.
+                let _ = self.poll_write(cx);
+            }
             return Poll::Ready(());
         }
         if !self.is_closing {
@@ -205,8 +217,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         while let Poll::Ready(Some(())) = Pin::new(&mut self.calls).poll_next(cx) {}
         self.http2.http2().detach_unread_data();
         if self.client.unsent.has_exceeded_hard_limit() {
-            return Poll::Ready(End::Lost);
+            self.state.close("the responses of a stream pile up unread");
         }
+        self.watch_waiting_requests(cx);
         if !self.defer_flush() && matches!(self.poll_flush(cx), Poll::Ready(Err(_))) {
             return Poll::Ready(End::Lost);
         }
@@ -214,6 +227,18 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             return Poll::Ready(End::Closing);
         }
         Poll::Pending
+    }
+
+    /// Makes sure that requests which wait for memory do not keep the peer from freeing it.
+    fn watch_waiting_requests(&mut self, cx: &mut Context<'_>) {
+        let (requests, unsent) = (&*self.requests, &*self.client.unsent);
+        if !requests.has_waiters() {
+            self.stall_detector = None;
+            return requests.relax();
+        }
+        let new = || Box::new(StallDetector::new(requests, unsent));
+        let detector = self.stall_detector.get_or_insert_with(new);
+        detector.poll(cx, &self.http2, requests, unsent);
     }
 
     /// Begins a graceful shutdown or sends a ping, if the thread has requested that.
@@ -279,7 +304,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                     break;
                 }
             }
-            if self.take_next_call(cx)? {
+            let incoming = self.http2.http2().accept();
+            if let Some(incoming) = incoming {
+                self.start(cx, incoming);
                 continue;
             }
             if reads == limits.reads_max {
@@ -289,27 +316,6 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             ready!(self.poll_receive(cx))?;
         }
         Poll::Ready(Ok(()))
-    }
-
-    /// Starts the oldest received call, or holds a new one back while too many responses are unread. Returns false if there is
-    /// no such call. Fails if too many are held back.
-    fn take_next_call(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
-        if self.client.unsent.poll_may_start_calls(cx).is_pending() {
-            let Some(incoming) = self.http2.http2().accept() else {
-                return Ok(false);
-            };
-            self.held_back.push(incoming);
-            if self.held_back.is_over_limit() {
-                return Err(End::Lost);
-            }
-            return Ok(true);
-        }
-        let oldest = self.held_back.pop();
-        let Some(incoming) = oldest.or_else(|| self.http2.http2().accept()) else {
-            return Ok(false);
-        };
-        self.start(cx, incoming);
-        Ok(true)
     }
 
     /// Reads once, and handles the received frames. Fails if the client is gone, or if the frames end the connection.
@@ -340,7 +346,13 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 shedding::receive(&mut http2, input, shedder, (&self.client, &self.thread))
             }
         };
-        received.map_err(|_| End::Closing)?;
+        if let Err(error) = received {
+            self.state.log.closed(match error {
+                Error::Violation { reason, .. } => reason,
+                _ => "no preface of HTTP/2",
+            });
+            return Err(End::Closing);
+        }
         if http2.take_has_responded() {
             self.pings.reset_ping_strikes();
         }
@@ -349,7 +361,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if self.pings.allows(frames, now_ms, has_streams) {
             return Ok(());
         }
-        http2.go_away(ErrorCode::ENHANCE_YOUR_CALM, TOO_MANY_PINGS);
+        http2.go_away(ErrorCode::ENHANCE_YOUR_CALM, TOO_MANY_PINGS.as_bytes());
+        self.state.log.closed(TOO_MANY_PINGS);
         Err(End::Closing)
     }
 
@@ -405,7 +418,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     }
 
     /// Starts the gRPC call or the HTTP request of a new stream.
-    fn start(&mut self, cx: &mut Context<'_>, (id, head): Incoming) {
+    fn start(&mut self, cx: &mut Context<'_>, (id, head): (StreamId, Arc<RequestHead>)) {
         let stream = StreamHandle::new(self.http2.clone(), id);
         if !http_request::is_for_http(&self.client.info, &head) {
             return self.start_grpc(cx, stream, &head);
@@ -487,12 +500,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
     use tokio::io::AsyncWriteExt as _;
 
-    use super::super::connection_handle::CLOSE_MS;
+    use super::super::connection_handle::{CLOSE_MS, MemoryPressure};
     use super::*;
     use crate::Clock;
     use crate::metadata::Metadata;
@@ -542,13 +553,17 @@ mod tests {
         let connection = opened.expect("the preface is complete");
         assert!(connection.is_closing);
         let now_ms = thread.now_ms.get();
-        connection
-            .state
-            .inspect(now_ms + CLOSE_MS - 1, &thread.options, false);
-        assert!(!connection.state.is_dead());
-        connection
-            .state
-            .inspect(now_ms + CLOSE_MS, &thread.options, false);
-        assert!(connection.state.is_dead());
+        connection.state.inspect(
+            now_ms + CLOSE_MS - 1,
+            &thread.options,
+            MemoryPressure::default(),
+        );
+        assert!(connection.state.close_reason().is_none());
+        connection.state.inspect(
+            now_ms + CLOSE_MS,
+            &thread.options,
+            MemoryPressure::default(),
+        );
+        assert!(connection.state.close_reason().is_some());
     }
 }

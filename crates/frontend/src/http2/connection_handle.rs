@@ -1,12 +1,16 @@
 //! Control of a connection from outside its task. Of an HTTP/1.1 connection, only slow reading is watched.
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
+use quorate_http2::Connection;
 use tokio::sync::Notify;
 
 use super::shared::SharedConnection;
+use super::unread_streams::{UnreadStreams, abort_large_reads};
+use crate::close_log::ClientLog;
 use crate::options::Options;
-use crate::send_buffer::ByteBudget;
+use crate::send_buffer::{ByteBudget, SendBuf};
 
 /// Rate below which a client reads large responses slowly, in bytes per second. It matters only while others wait for
 /// memory.
@@ -17,6 +21,18 @@ pub(super) const CLOSE_MS: u64 = 5_000;
 
 /// Time without received frames after which a connection frees its spare memory, in milliseconds.
 const IDLE_MS: u64 = 200;
+
+/// Time for which a connection with large responses may read nothing while other calls wait for their memory, in milliseconds.
+const BLOCKING_STALL_MS: u64 = 10_000;
+
+/// State of the server's memory for responses.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MemoryPressure {
+    /// True if little of it is free.
+    pub(crate) is_short: bool,
+    /// Time for which a client may read slowly; `None` unless calls wait for memory.
+    pub(crate) slow_limit: Option<Duration>,
+}
 
 /// Flags for a connection's task, and times at which its client was active.
 #[derive(Debug)]
@@ -31,7 +47,10 @@ pub(crate) struct ConnectionState {
     is_flush_deferred: Cell<bool>,
     /// True if PING acks have waited long enough.
     wants_flush: Cell<bool>,
-    is_dead: Cell<bool>,
+    /// Reason why the connection must be closed at once.
+    close_reason: Cell<Option<&'static str>>,
+    pub(super) log: ClientLog,
+    unread_streams: UnreadStreams,
     unsent: Rc<ByteBudget>,
     /// Number of bytes sent at the last inspection.
     sent: Cell<u64>,
@@ -63,30 +82,33 @@ impl ConnectionState {
     pub(super) fn new(
         connection: Rc<SharedConnection>,
         unsent: Rc<ByteBudget>,
+        log: ClientLog,
         now_ms: u64,
     ) -> Self {
-        Self::with_task(Task::Http2(connection), unsent, now_ms)
+        Self::with_task(Task::Http2(connection), unsent, log, now_ms)
     }
 
     /// Creates the state of an HTTP/1.1 connection, and a future that is ready when the connection must be closed.
     pub(crate) fn for_http1(
         unsent: Rc<ByteBudget>,
+        log: ClientLog,
         now_ms: u64,
     ) -> (Rc<Self>, impl Future<Output = ()>) {
         let changed = Rc::new(Notify::new());
         let state = Rc::new(Self::with_task(
             Task::Http1(changed.clone()),
             unsent,
+            log,
             now_ms,
         ));
         (state.clone(), async move {
-            while !state.is_dead() {
+            while state.close_reason().is_none() {
                 changed.notified().await;
             }
         })
     }
 
-    fn with_task(task: Task, unsent: Rc<ByteBudget>, now_ms: u64) -> Self {
+    fn with_task(task: Task, unsent: Rc<ByteBudget>, log: ClientLog, now_ms: u64) -> Self {
         Self {
             task,
             last_read_ms: Cell::new(now_ms),
@@ -96,7 +118,9 @@ impl ConnectionState {
             wants_drain: Cell::new(false),
             is_flush_deferred: Cell::new(false),
             wants_flush: Cell::new(false),
-            is_dead: Cell::new(false),
+            close_reason: Cell::new(None),
+            log,
+            unread_streams: UnreadStreams::default(),
             unsent,
             sent: Cell::new(0),
             last_progress_ms: Cell::new(now_ms),
@@ -105,18 +129,15 @@ impl ConnectionState {
         }
     }
 
-    /// Sends a keep-alive ping to a silent client, and closes the connection if the client does not respond. Also
-    /// closes it if a graceful close takes too long, or if `is_memory_short` and the client has stopped reading. Frees
-    /// the spare memory of an idle connection.
-    pub(crate) fn inspect(&self, now_ms: u64, options: &Options, is_memory_short: bool) {
+    /// Sends a keep-alive ping to a silent client, and closes the connection if the client does not respond. Also closes it if
+    /// a graceful close takes too long. Takes memory back that others need, and frees the spare memory of an idle connection.
+    pub(crate) fn inspect(&self, now_ms: u64, options: &Options, memory: MemoryPressure) {
         self.unsent.wake_if_resumed();
-        let is_closing_late = self
-            .closing_since_ms
-            .get()
-            .is_some_and(|since| now_ms >= since + CLOSE_MS);
-        if is_closing_late || (self.check_stalled(now_ms, options) && is_memory_short) {
-            return self.close();
+        let closing_since_ms = self.closing_since_ms.get();
+        if closing_since_ms.is_some_and(|since| now_ms >= since + CLOSE_MS) {
+            return self.close("the client does not close its side");
         }
+        self.reclaim_memory(now_ms, options, memory);
         if let Task::Http2(connection) = &self.task
             && now_ms >= self.last_read_ms.get() + IDLE_MS
         {
@@ -130,7 +151,7 @@ impl ConnectionState {
             // Any frame since the ping shows that the client is alive.
             Some(sent) if last_read_ms >= sent => self.ping_sent_ms.set(None),
             Some(sent) if now_ms >= sent.saturating_add(options.keepalive_timeout_ms) => {
-                self.close()
+                self.close("no response to a keep-alive ping");
             }
             Some(_) => {}
             None if now_ms >= last_read_ms.saturating_add(options.keepalive_interval_ms) => {
@@ -142,9 +163,54 @@ impl ConnectionState {
         }
     }
 
+    /// Ends the responses that the client does not read, or reads slowly, as far as others need their memory. Closes the
+    /// connection only if ending single streams cannot help.
+    fn reclaim_memory(&self, now_ms: u64, options: &Options, memory: MemoryPressure) {
+        // Both must run at every inspection, since they record since when a client is slow.
+        let slow = Duration::from_millis(self.measure_slow_ms(now_ms));
+        let stalled_ms = self.measure_stalled_ms(now_ms);
+        let is_awaited = memory.slow_limit.is_some();
+        let is_blocking = is_awaited && self.unsent.connection_usage().has_memory();
+        if memory.is_short && stalled_ms >= options.stall_ms
+            || is_blocking && stalled_ms >= BLOCKING_STALL_MS
+        {
+            return self.close("the client reads nothing while memory for responses is short");
+        }
+        // The limit decreases while reads wait, so the clients that are furthest behind come first.
+        if memory.slow_limit.is_some_and(|limit| slow >= limit) {
+            let reason = "large responses are read too slowly while others wait for memory";
+            self.paced_ms.set(now_ms);
+            if matches!(self.task, Task::Http1(_)) {
+                return self.close(reason);
+            }
+            self.end_streams(reason, abort_large_reads);
+        }
+        let reason = "responses are not read while other calls wait for their memory";
+        self.end_streams(reason, |http2| {
+            self.unread_streams.check(http2, &self.unsent, is_awaited)
+        });
+    }
+
+    /// Calls `end` for an HTTP/2 connection with unread responses. It returns the number of streams that it has ended.
+    fn end_streams(
+        &self,
+        reason: &'static str,
+        end: impl FnOnce(&mut Connection<SendBuf>) -> usize,
+    ) {
+        let (Task::Http2(connection), 1..) = (&self.task, self.unsent.bytes()) else {
+            return;
+        };
+        let count = end(&mut connection.http2());
+        if count > 0 {
+            self.log.ended_streams(reason, count);
+        }
+        // The output may have resets or a ping now.
+        connection.wake();
+    }
+
     /// Returns by how many milliseconds the client lags behind a reader of large responses at [`PACE_BYTES_PER_S`].
     /// Restarts the measurement if the client has caught up or has no large response.
-    pub(crate) fn measure_slow_ms(&self, now_ms: u64) -> u64 {
+    fn measure_slow_ms(&self, now_ms: u64) -> u64 {
         let sent = self.unsent.connection_usage().sent();
         let since_ms = now_ms.saturating_sub(self.paced_ms.get());
         let read = sent.wrapping_sub(self.sent_large.get());
@@ -157,14 +223,12 @@ impl ConnectionState {
         since_ms - read_ms
     }
 
-    /// Returns the size of the unread large responses, in bytes.
-    pub(crate) fn large_bytes(&self) -> usize {
-        self.unsent.reserved_bytes()
-    }
-
-    /// Closes the connection at once.
-    pub(crate) fn close(&self) {
-        self.is_dead.set(true);
+    /// Closes the connection at once. Logs the reason, unless it was closing already.
+    pub(super) fn close(&self, reason: &'static str) {
+        if self.close_reason.get().is_none() && self.closing_since_ms.get().is_none() {
+            self.log.closed(reason);
+        }
+        self.close_reason.set(Some(reason));
         self.task.wake();
     }
 
@@ -183,14 +247,14 @@ impl ConnectionState {
         self.paced_ms.set(now_ms);
     }
 
-    /// Records whether the client has read since the last call. Returns true if it has read nothing for `stall_ms` although
-    /// responses wait.
-    fn check_stalled(&self, now_ms: u64, options: &Options) -> bool {
+    /// Records whether the client has read since the last call. Returns for how many milliseconds it has read nothing
+    /// although responses wait.
+    fn measure_stalled_ms(&self, now_ms: u64) -> u64 {
         let sent = self.unsent.sent();
         if self.unsent.bytes() == 0 || sent != self.sent.replace(sent) {
             self.last_progress_ms.set(now_ms);
         }
-        now_ms >= self.last_progress_ms.get().saturating_add(options.stall_ms)
+        now_ms.saturating_sub(self.last_progress_ms.get())
     }
 
     /// Requests a graceful shutdown of the connection.
@@ -205,9 +269,9 @@ impl ConnectionState {
         self.task.wake();
     }
 
-    /// Returns true if the connection must be closed at once.
-    pub(super) fn is_dead(&self) -> bool {
-        self.is_dead.get()
+    /// Returns the reason if the connection must be closed at once.
+    pub(super) fn close_reason(&self) -> Option<&'static str> {
+        self.close_reason.get()
     }
 
     /// Returns and clears the request for a ping.
@@ -247,18 +311,28 @@ impl ConnectionState {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Buf as _;
     use futures_util::FutureExt as _;
-    use quorate_http2::{Config, Connection};
+    use quorate_http2::Config;
 
     use super::*;
+    use crate::message::Message;
 
     #[test]
     fn http1_client_is_closed_if_it_stalls_while_memory_is_short_but_never_for_silence() {
         let (options, unsent) = (Options::default(), ByteBudget::new(None));
-        let (state, closed) = ConnectionState::for_http1(unsent.clone(), 0);
+        let (state, closed) = ConnectionState::for_http1(unsent.clone(), ClientLog::default(), 0);
         let mut closed = std::pin::pin!(closed);
-        let mut is_closed_at = |now_ms, is_memory_short| {
-            state.inspect(now_ms, &options, is_memory_short);
+        let mut is_closed_at = |now_ms, is_short| {
+            let slow_limit = None;
+            state.inspect(
+                now_ms,
+                &options,
+                MemoryPressure {
+                    is_short,
+                    slow_limit,
+                },
+            );
             closed.as_mut().now_or_never().is_some()
         };
         let late_ms = 3 * options.keepalive_interval_ms;
@@ -270,10 +344,35 @@ mod tests {
     }
 
     #[test]
+    fn slow_client_loses_a_large_read_to_waiting_calls_but_not_the_response_to_a_write() {
+        for is_write in [false, true] {
+            let unsent = ByteBudget::new(None);
+            let (state, _) = ConnectionState::for_http1(unsent.clone(), ClientLog::default(), 0);
+            let permit = unsent.connection_usage().try_reserve(1 << 20).unwrap();
+            let message = Message::from_encoded(&vec![0; 1 << 20].into()).with_permit(permit);
+            let message = if is_write {
+                message.of_write()
+            } else {
+                message
+            };
+            let mut response = SendBuf::new(message, &unsent);
+            let memory = MemoryPressure {
+                is_short: true,
+                slow_limit: Some(Duration::from_secs(2)),
+            };
+            for second in 1..60 {
+                response.advance(1_000);
+                state.inspect(second * 1_000, &Options::default(), memory);
+            }
+            assert_eq!(state.close_reason().is_none(), is_write);
+        }
+    }
+
+    #[test]
     fn client_that_reads_less_is_further_behind() {
         let behind_ms = |read_bytes| {
             let unsent = ByteBudget::new(None);
-            let (state, _) = ConnectionState::for_http1(unsent.clone(), 0);
+            let (state, _) = ConnectionState::for_http1(unsent.clone(), ClientLog::default(), 0);
             let _unread = unsent.hold_as(1, true);
             unsent.connection_usage().count_sent(read_bytes);
             state.measure_slow_ms(4_000)
@@ -289,10 +388,11 @@ mod tests {
             ..Options::default()
         };
         let connection = SharedConnection::new(Connection::new(Config::default()));
-        let state = ConnectionState::new(connection, ByteBudget::new(None), 0);
+        let state =
+            ConnectionState::new(connection, ByteBudget::new(None), ClientLog::default(), 0);
         let is_dead_at = |now_ms| {
-            state.inspect(now_ms, &options, false);
-            state.is_dead()
+            state.inspect(now_ms, &options, MemoryPressure::default());
+            state.close_reason().is_some()
         };
         assert!(!is_dead_at(1_000) && state.take_ping());
         state.restart_timeouts(60_000);

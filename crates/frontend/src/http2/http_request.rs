@@ -61,6 +61,11 @@ pub(super) async fn serve<S: Service>(
 ) {
     let guard = thread.begin_stream();
     let answer = async {
+        // A request that is still arriving must be read, since other streams may wait behind it.
+        if guard.is_some() && !stream.is_receiving() {
+            let mut waiter = None;
+            poll_fn(|cx| client.unsent().poll_calls_resumed(cx, &mut waiter)).await;
+        }
         let error = |status, text: &str| http1::respond(plain_error(status, text), false);
         let response = match to_request(&head, &stream) {
             None => error(400, "Bad Request"),
@@ -204,6 +209,6 @@ impl BodyWriter<'_> {
         message.append_shared(data);
         let mut payload = SendBuf::new(message.finish(), &self.unsent);
         payload.advance(PREFIX_BYTES);
-        payload
+        payload.of_http_body()
     }
 }

@@ -7,12 +7,9 @@ use bytes::Bytes;
 use super::shared::StreamHandle;
 use crate::message_reader::MessageReader;
 use crate::method::{Method, MethodKind};
-use crate::request_budget::{RequestPermit, Reservation};
+use crate::request_budget::RequestPermit;
 use crate::status::{Code, Status};
 use crate::thread_state::ThreadState;
-
-/// Message of a unary call, and its memory if it is large.
-type UnaryRequest = (Bytes, Option<Box<Reservation>>);
 
 /// Reader of the messages of one stream. The flow-control window opens only as they are read.
 #[derive(Debug)]
@@ -44,9 +41,15 @@ impl MessageStream {
         }
     }
 
-    /// Returns true if a message has memory or waits for it. It must then be read on, since others may wait behind it.
-    pub(super) fn has_reservation(&self) -> bool {
-        self.permit.has_reservation()
+    /// Returns true if the request may be left unread: it has arrived, so that no other stream waits behind it, and it has no
+    /// place in the queue for memory.
+    pub(super) fn may_stay_unread(&self) -> bool {
+        !self.permit.has_reservation() && !self.stream.is_receiving()
+    }
+
+    /// Returns the permit with the memory of the current message.
+    pub(super) fn permit(&mut self) -> &mut RequestPermit {
+        &mut self.permit
     }
 
     /// Returns the next message, or `None` after the last. Fails if a message is malformed, too large or truncated, if the
@@ -60,17 +63,13 @@ impl MessageStream {
         Poll::Ready(message)
     }
 
-    /// Returns the message of a unary call with its memory, if it is large, and ignores the data after it. Fails with "EOF" if
-    /// the request has no message.
+    /// Returns the message of a unary call, and ignores the data after it. The permit keeps its memory. Fails with "EOF" if the
+    /// request has no message.
     ///
     /// Source: grpc-go v1.82.1 server.go `processUnaryRPC`, which responds as soon as it has the first message.
-    pub(crate) fn poll_unary(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<UnaryRequest, Status>> {
+    pub(crate) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         let message = ready!(self.poll_next(cx))?;
-        let message = message.ok_or(Status::fixed(Code::Unknown, "EOF"))?;
-        Poll::Ready(Ok((message, self.permit.finish())))
+        Poll::Ready(message.ok_or(Status::fixed(Code::Unknown, "EOF")))
     }
 
     /// Reads until a message is complete. Reads no more than its beginning until it has its memory.
@@ -89,7 +88,7 @@ impl MessageStream {
                 return Poll::Ready(end);
             }
             let length = self.reader.announced_bytes();
-            ready!(self.permit.poll_reserve(cx, length));
+            ready!(self.permit.poll_reserve(cx, length))?;
             self.reader.allocate();
             let Poll::Ready(data) = self.stream.poll_data(cx) else {
                 if self.permit.has_reservation() {

@@ -80,6 +80,11 @@ impl StreamHandle {
         data
     }
 
+    /// Returns true if more data of the request may arrive.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.connection.http2().is_receiving(self.id)
+    }
+
     /// Says that the reader has room for `bytes` more of the request.
     pub(super) fn expect_data(&self, bytes: usize) {
         self.connection.http2().expect_data(self.id, bytes);

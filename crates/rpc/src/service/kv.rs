@@ -5,25 +5,23 @@
 mod guarded_txn;
 mod kept_values;
 mod read;
+mod response_memory;
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_auth::{Identity, Operation};
-use quorate_core::{ApplyResult, Request, put_cost, response_limit, txn_cost};
-use quorate_frontend::memory_budget::{MemoryPermit, kib};
+use quorate_core::{ApplyResult, Request, put_cost, txn_cost};
 use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_mvcc::{
-    Error, ReadLimit, deleted_key_put, is_read_only, is_serializable as is_txn_serializable,
-    may_read_much, validate,
+    deleted_key_put, is_read_only, is_serializable as is_txn_serializable, validate,
 };
 use quorate_proto::etcdserverpb as pb;
 
 use self::read::{count_keys, read_inline_or_on_pool};
+use self::response_memory::ResponseSize;
 use super::context::{Context, decode, decode_ref};
-use crate::blocking::{BlockingPool, SMALL_READ};
 use crate::encode;
 
 /// Returns true if `body` is a valid range request with `serializable` set, which needs no quorum.
@@ -107,16 +105,18 @@ pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
     !context.stores().quota.check_room(cost_bytes)
 }
 
-/// Proposes a request as the caller, and turns its result into the response with `encode`. `raw` has the request's
-/// bytes as the client sent them, so that they need not be encoded again.
+/// Proposes a request as the caller once there is memory for a response of `size`, and turns its result into the response with
+/// `encode`. `raw` has the request's bytes as the client sent them, so that they need not be encoded again.
 fn replicate(
     context: &Rc<Context>,
     call: &Call,
-    request: Request,
-    raw: Option<Bytes>,
+    (request, raw): (Request, Bytes),
+    size: ResponseSize,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
-    if let Some(identity) = context.try_identity(call) {
+    if let Some(memory) = size.try_reserve(call)
+        && let Some(identity) = context.try_identity(call)
+    {
         let identity = match identity {
             Ok(identity) => identity,
             Err(status) => return UnaryResponse::Now(Err(status)),
@@ -124,115 +124,26 @@ fn replicate(
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
         let wait = context
             .raft_client
-            .propose(call.origin(), request, raw, identity);
+            .propose(call.origin(), request, Some(raw), identity);
         if wait.is_refused() {
             return UnaryResponse::Now(Err(Status::REQUEST_TOO_MANY_REQUESTS));
         }
         let context = context.clone();
         return UnaryResponse::later(async move {
             let applied = wait.await?;
-            Ok(encode(&context, applied))
+            Ok(memory.attach_to(encode(&context, applied)))
         });
     }
     let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
+        let memory = size.reserve(&context, &call, &identity).await?;
         let applied = context
             .raft_client
-            .propose(call.origin(), request, raw, identity)
+            .propose(call.origin(), request, Some(raw), identity)
             .await?;
-        Ok(encode(&context, applied))
+        Ok(memory.attach_to(encode(&context, applied)))
     })
-}
-
-/// Proposes a write whose response may be large, as [`replicate`] does. `reads` is a transaction that reads the same
-/// data. The write is rejected if its response would be too large. Otherwise memory for the response is reserved first.
-fn replicate_with_reserved_memory(
-    context: &Rc<Context>,
-    call: &Call,
-    (request, raw): (Request, Bytes),
-    reads: pb::TxnRequest,
-    encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
-) -> UnaryResponse {
-    let (context, call) = (context.clone(), call.clone());
-    UnaryResponse::later(async move {
-        let identity = context.identity(&call).await?;
-        let permit = reserve_response_memory(&context, &call, &identity, reads).await?;
-        let proposed = context
-            .raft_client
-            .propose(call.origin(), request, Some(raw), identity);
-        let answer = encode(&context, proposed.await?);
-        Ok(match permit {
-            Some(room) => answer.with_permit(room),
-            None => answer,
-        })
-    })
-}
-
-/// Reserves memory for the response to a write, which reads as much as `request`. Returns `None` if the response is
-/// small or the caller lacks the permission. Fails if the response would be too large, or too much must be read.
-async fn reserve_response_memory(
-    context: &Rc<Context>,
-    call: &Call,
-    identity: &Identity,
-    request: pb::TxnRequest,
-) -> Result<Option<MemoryPermit>, Status> {
-    // If the caller lacks the permission, applying the request returns that error.
-    let permitted = context.authorize(identity, &Operation::ReadOnlyTxn(&request));
-    let is_small = |read| !matches!(read, Err(Error::TooLarge));
-    if permitted.is_err() || is_small(context.reader().response_bytes(&request, SMALL_READ)) {
-        return Ok(None);
-    }
-    let (pool, request) = (context.pool(call), Arc::new(request));
-    let mut permit = measure_and_reserve(context, &pool, &request).await?;
-    if permit.is_none() && !context.handles.view.reads_are_linearizable() {
-        // The local store may be outdated.
-        context.read_index().await?;
-        permit = measure_and_reserve(context, &pool, &request).await?;
-    }
-    if permit.is_some() {
-        return Ok(permit);
-    }
-    let (reader, most) = (
-        context.reader().clone(),
-        response_limit(context.options.max_request_bytes),
-    );
-    if pool
-        .step(move || Ok(reader.examines_too_many_keys(&request, most)))
-        .await?
-    {
-        return Err(Status::READS_TOO_MUCH);
-    }
-    Err(Status::ANSWER_WOULD_BE_TOO_LARGE)
-}
-
-/// Reserves as much memory as the response to a write would need now. Returns `None` if the response would exceed
-/// `response_limit`, the largest that the raft loop creates.
-async fn measure_and_reserve(
-    context: &Rc<Context>,
-    pool: &BlockingPool,
-    request: &Arc<pb::TxnRequest>,
-) -> Result<Option<MemoryPermit>, Status> {
-    let (reader, request) = (context.reader().clone(), request.clone());
-    let most = response_limit(context.options.max_request_bytes);
-    let measure = move |limit: ReadLimit| {
-        let limit = ReadLimit {
-            bytes_max: limit.bytes_max.min(most.bytes_max),
-            ..most
-        };
-        match reader.response_bytes(&request, limit) {
-            Err(Error::TooLarge) => Err(Error::TooLarge),
-            // For any other error, applying the request returns it.
-            measured => Ok(measured.unwrap_or(0)),
-        }
-    };
-    let measured = pool
-        .read_with_growing_budget(kib(most.bytes_max), measure)
-        .await?;
-    Ok(measured.map(|(bytes, mut permit)| {
-        permit.shrink(bytes);
-        permit
-    }))
 }
 
 /// Panics because the raft loop returned a result of the wrong kind, which is a broken invariant.
@@ -270,11 +181,12 @@ fn replicate_put(
     request: pb::PutRequest,
     body: Bytes,
 ) -> UnaryResponse {
+    let size = ResponseSize::of_put(&context.reader(), &request);
     replicate(
         context,
         call,
-        Request::Put(request),
-        Some(body),
+        (Request::Put(request), body),
+        size,
         |context, applied| match applied {
             ApplyResult::Put(result) => {
                 encode::put(&context.whole_header(result.revision), result.prev.as_ref())
@@ -284,7 +196,7 @@ fn replicate_put(
     )
 }
 
-/// Handles `DeleteRange`. First reserves memory if the response has the previous values of a range.
+/// Handles `DeleteRange`.
 pub(super) fn delete_range(
     context: &Rc<Context>,
     call: &Call,
@@ -303,21 +215,9 @@ pub(super) fn delete_range(
         }
         other => panic_on_unexpected_result(&other),
     };
-    if !request.prev_kv || request.range_end.is_empty() {
-        let request = Request::DeleteRange(request);
-        return Ok(replicate(context, call, request, Some(body), encode));
-    }
-    let delete = pb::request_op::Request::RequestDeleteRange(request.clone());
-    let reads = pb::TxnRequest {
-        success: vec![pb::RequestOp {
-            request: Some(delete),
-        }],
-        ..pb::TxnRequest::default()
-    };
+    let size = ResponseSize::of_delete(&context.reader(), &request);
     let request = (Request::DeleteRange(request), body);
-    Ok(replicate_with_reserved_memory(
-        context, call, request, reads, encode,
-    ))
+    Ok(replicate(context, call, request, size, encode))
 }
 
 /// Handles `Txn`. A transaction without writes is read locally, and does not enter the log.
@@ -361,7 +261,7 @@ fn guard_and_replicate_txn(
     replicate_txn(context, call, request, body)
 }
 
-/// Replicates a transaction that is safe to propose. First reserves memory if its response may be large.
+/// Replicates a transaction that is safe to propose.
 fn replicate_txn(
     context: &Rc<Context>,
     call: &Call,
@@ -379,12 +279,8 @@ fn replicate_txn(
         }
         other => panic_on_unexpected_result(&other),
     };
-    if may_read_much(&request) {
-        let reads = request.clone();
-        let request = Request::Txn(request);
-        return replicate_with_reserved_memory(context, call, (request, body), reads, encode);
-    }
-    replicate(context, call, Request::Txn(request), Some(body), encode)
+    let size = ResponseSize::of_txn(&context.reader(), &request);
+    replicate(context, call, (Request::Txn(request), body), size, encode)
 }
 
 /// Answers a transaction without writes from the local store, after a read index if it needs one.

@@ -42,6 +42,7 @@ async fn send(
     }
     let identity = context.identity(&call).await?;
     context.authorize(&identity, &Operation::Range(&request))?;
+    poll_fn(|cx| outbound.poll_ready(cx)).await;
     let options = RangeStreamOptions {
         chunk_bytes: context.options.max_request_bytes,
     };

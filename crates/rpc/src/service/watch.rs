@@ -132,7 +132,7 @@ impl Stream {
 
     /// Sends pending responses if the caller has room for them. Returns true if there were any.
     fn send(&self, cx: &mut task::Context<'_>, outbound: &ResponseSink) -> Result<bool, Status> {
-        if outbound.poll_ready(cx).is_pending() && !outbound.may_pass_unread_streams() {
+        if !outbound.may_pass_unread_streams() && outbound.poll_ready(cx).is_pending() {
             return Ok(false);
         }
         let driver = &self.context.watch_driver;

@@ -318,43 +318,6 @@ fn streams_to_slow_reader_share_limit_of_their_connection() {
 }
 
 #[test]
-fn connection_with_too_many_delayed_calls_is_closed() {
-    let server = TestServer::start(Options {
-        connection_unsent_max_bytes: 256 * 1024,
-        ..Options::default()
-    });
-    run(async {
-        let (client, ended) = connect(server.addr).await;
-        let mut ready = client.clone().ready().await.unwrap();
-        let request = post("/etcdserverpb.KV/Put").body(()).unwrap();
-        let (_unread, mut send) = ready.send_request(request, false).unwrap();
-        send.send_data(framed(&put_for_response_len(500_000)), true)
-            .unwrap();
-        wait_until("it is answered", || {
-            server.seen.unary.load(Ordering::SeqCst) == 1
-        })
-        .await;
-        // The decoded headers have 10 MB.
-        let mut held = Vec::new();
-        for _ in 0..200 {
-            let Ok(mut ready) = client.clone().ready().await else {
-                break;
-            };
-            let large = post(RANGE).header("x-large", "v".repeat(50_000));
-            match ready.send_request(large.body(()).unwrap(), true) {
-                Ok(call) => held.push(call),
-                Err(_) => break,
-            }
-            tokio::task::yield_now().await;
-        }
-        wait_until("it is cut", || ended.take().is_some()).await;
-        assert_eq!(server.seen.unary.load(Ordering::SeqCst), 1);
-        let (other, _) = connect(server.addr).await;
-        assert_eq!(unary(&other, RANGE, b"fine").await.value(), "fine");
-    });
-}
-
-#[test]
 fn only_clients_that_read_nothing_are_disconnected_if_memory_is_low() {
     let server = TestServer::start(Options {
         thread_unsent_max_bytes: 1024 * 1024,

@@ -25,6 +25,7 @@ mod pings;
 mod reads;
 mod renamed;
 mod reports;
+mod shared_connection;
 mod snapshot;
 mod stop;
 mod tls;

@@ -289,6 +289,8 @@ pub(crate) struct Setup {
     pub(crate) service: ServiceOptions,
     pub(crate) token_provider: TokenProvider,
     pub(crate) options: Options,
+    /// Memory for large responses in bytes, if it is less than the default.
+    pub(crate) response_bytes: Option<usize>,
     pub(crate) http: HttpOptions,
     pub(crate) traffic: Traffic,
     /// TLS that clients may use on the member's port.
@@ -320,6 +322,9 @@ impl Setup {
         };
         let mut server =
             ApiServer::with_listeners(vec![(listener, self.traffic)], &options, clock, registry);
+        if let Some(bytes) = self.response_bytes {
+            server.set_response_budget(bytes);
+        }
         let mut http = self.http.clone();
         if self.has_client_cert_auth {
             http.reject_common_names(handles.auth.clone());

@@ -16,16 +16,24 @@ use crate::service::context::Context;
 use crate::service::insight::keys_in;
 use crate::service::read_metrics;
 
+/// Limit of a small read while unread responses take much memory. Larger reads then wait for memory of their own.
+const TINY_READ: ReadLimit = ReadLimit {
+    bytes_max: 16 * 1024,
+    ..SMALL_READ
+};
+
 /// A request that only reads.
 pub(super) trait ReadRequest: Send + Sync + 'static {
     /// Data of a response for the metrics.
     type Summary: Send + 'static;
 
-    /// Runs a small read and encodes its response. Fails with [`Error::TooLarge`] if it is not small.
+    /// Runs a small read and encodes its response. Fails with [`Error::TooLarge`] if it is not small. `limit` replaces
+    /// the usual one.
     fn read_small(
         &self,
         reader: &Reader,
         view: &MemberStatus,
+        limit: Option<ReadLimit>,
     ) -> Result<(Message, Self::Summary), Error>;
 
     /// Pins the revision for a large read.
@@ -47,14 +55,19 @@ impl ReadRequest for pb::RangeRequest {
     /// Number of key-values in the response.
     type Summary = usize;
 
-    fn read_small(&self, reader: &Reader, view: &MemberStatus) -> Result<(Message, usize), Error> {
+    fn read_small(
+        &self,
+        reader: &Reader,
+        view: &MemberStatus,
+        limit: Option<ReadLimit>,
+    ) -> Result<(Message, usize), Error> {
         // A single value is always small enough to be read on this thread.
-        let limit = if self.range_end.is_empty() {
+        let usual = if self.range_end.is_empty() {
             ReadLimit::NONE
         } else {
             SMALL_READ
         };
-        let result = reader.range_within(self, limit)?;
+        let result = reader.range_within(self, limit.unwrap_or(usual))?;
         let answer = encode::range(&Header::new(view, result.revision), &result);
         Ok((answer, result.kvs.len()))
     }
@@ -98,8 +111,9 @@ impl ReadRequest for pb::TxnRequest {
         &self,
         reader: &Reader,
         view: &MemberStatus,
+        limit: Option<ReadLimit>,
     ) -> Result<(Message, Self::Summary), Error> {
-        let result = reader.txn_read_only_within(self, SMALL_READ)?;
+        let result = reader.txn_read_only_within(self, limit.unwrap_or(SMALL_READ))?;
         let answer = encode::txn(&Header::new(view, result.revision), &result);
         Ok((answer, txn_summary(self, &result)))
     }
@@ -162,7 +176,11 @@ pub(super) fn read_inline_or_on_pool(
     (permitted, identity): (Result<(), Status>, Identity),
     request: impl ReadRequest,
 ) -> UnaryResponse {
-    let read = permitted.map(|()| request.read_small(&context.reader(), &context.handles.view));
+    let (view, limit) = (
+        &context.handles.view,
+        call.is_memory_short().then_some(TINY_READ),
+    );
+    let read = permitted.map(|()| request.read_small(&context.reader(), view, limit));
     let result = match read {
         Ok(Err(Error::TooLarge)) => {
             let (context, request) = (context.clone(), Arc::new(request));

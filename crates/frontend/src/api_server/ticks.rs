@@ -1,0 +1,64 @@
+//! Periodic work of a connection thread.
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::service_api::Service;
+use crate::thread_state::{TICK_MS, ThreadState};
+
+/// Time between two requests to all clients to connect again, in milliseconds.
+const SHEDDING_INTERVAL_MS: u64 = 1_000;
+
+/// Shortest time between two releases of a thread's free memory, in milliseconds.
+const RELEASE_INTERVAL_MS: u64 = 2_000;
+
+/// Ticks the thread's state and the service forever: every `TICK_MS` while the thread is busy, and otherwise when one of
+/// them has something to do. Under a light load a wake-up costs as much as a call.
+pub(super) async fn tick<S: Service>(
+    thread: Rc<ThreadState>,
+    service: Rc<S>,
+    release_memory: fn(),
+) {
+    let (mut due_ms, mut next_shedding_ms) = (thread.clock.now_ms(), 0);
+    let mut released_ms = due_ms;
+    loop {
+        let ticked_ms = thread.tick(due_ms);
+        service.tick(ticked_ms);
+        if ticked_ms >= next_shedding_ms && service.sheds_connections() {
+            next_shedding_ms = ticked_ms + SHEDDING_INTERVAL_MS;
+            thread.drain_connections();
+        }
+        if !thread.now_ms.is_busy() && ticked_ms >= released_ms + RELEASE_INTERVAL_MS {
+            released_ms = ticked_ms;
+            release_memory();
+        }
+        due_ms = ticked_ms + TICK_MS;
+        match thread.now_ms.begin_pause() {
+            true => tokio::time::sleep(Duration::from_millis(TICK_MS)).await,
+            false => due_ms = wait_until_due(&thread, &*service, ticked_ms).await,
+        }
+    }
+}
+
+/// Waits until the thread or the service needs the tick after the one at `ticked_ms`, and returns the time for which it was planned.
+async fn wait_until_due(thread: &ThreadState, service: &impl Service, ticked_ms: u64) -> u64 {
+    let (mut due_ms, mut pause) = (u64::MAX, std::pin::pin!(tokio::time::sleep(Duration::MAX)));
+    loop {
+        let now_ms = thread.clock.now_ms();
+        let needed_ms = thread
+            .next_tick_ms(ticked_ms)
+            .min(service.next_tick_ms(now_ms));
+        let needed_ms = needed_ms.max(ticked_ms + TICK_MS).max(now_ms);
+        if needed_ms < due_ms {
+            due_ms = needed_ms;
+            pause
+                .as_mut()
+                .reset(tokio::time::Instant::now() + Duration::from_millis(due_ms - now_ms));
+        }
+        // Whoever reads the clock may have added something that is due earlier.
+        tokio::select! {
+            biased;
+            () = &mut pause => return due_ms,
+            () = thread.now_ms.next_read() => {}
+        }
+    }
+}

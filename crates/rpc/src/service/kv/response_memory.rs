@@ -1,0 +1,204 @@
+//! Memory for the response to a write. It is reserved before the write is proposed, since the response must not be lost afterwards.
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_auth::{Identity, Operation};
+use quorate_core::response_limit;
+use quorate_frontend::memory_budget::{MemoryPermit, kib};
+use quorate_frontend::send_buffer::ExpectedResponse;
+use quorate_frontend::{Call, Message, Status};
+use quorate_mvcc::{Error, ReadLimit, Reader, may_read_much};
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request;
+
+use crate::blocking::{BlockingPool, SMALL_READ};
+use crate::service::context::Context;
+
+/// Size up to which a response needs no memory of its own, in bytes. Its call counts as much anyway.
+const FREE_BYTES: usize = 4 * 1024;
+
+/// Size that the response to a write would have now.
+pub(super) enum ResponseSize {
+    /// It is too small to count.
+    Small,
+    Bytes(usize),
+    /// It must be measured, with a transaction that reads the same data.
+    Unknown(pb::TxnRequest),
+}
+
+impl ResponseSize {
+    pub(super) fn of_put(reader: &Reader, put: &pb::PutRequest) -> Self {
+        match put.prev_kv {
+            true => Self::of_record(reader, &put.key),
+            false => Self::Small,
+        }
+    }
+
+    pub(super) fn of_delete(reader: &Reader, delete: &pb::DeleteRangeRequest) -> Self {
+        if !delete.prev_kv {
+            return Self::Small;
+        }
+        if delete.range_end.is_empty() {
+            return Self::of_record(reader, &delete.key);
+        }
+        let request = Some(Request::RequestDeleteRange(delete.clone()));
+        Self::Unknown(pb::TxnRequest {
+            success: vec![pb::RequestOp { request }],
+            ..pb::TxnRequest::default()
+        })
+    }
+
+    pub(super) fn of_txn(reader: &Reader, txn: &pb::TxnRequest) -> Self {
+        if may_read_much(txn) {
+            return Self::Unknown(txn.clone());
+        }
+        if !returns_records(txn) {
+            return Self::Small;
+        }
+        Self::of_bytes(reader.response_bytes(txn, ReadLimit::NONE))
+    }
+
+    fn of_record(reader: &Reader, key: &[u8]) -> Self {
+        Self::of_bytes(reader.record_len(key))
+    }
+
+    fn of_bytes(measured: Result<usize, Error>) -> Self {
+        match measured {
+            Ok(bytes) if bytes > FREE_BYTES => Self::Bytes(bytes),
+            // After an error, applying the request returns it.
+            _ => Self::Small,
+        }
+    }
+
+    /// Reserves the memory if that needs no wait.
+    pub(super) fn try_reserve(&self, call: &Call) -> Option<ResponseMemory> {
+        match self {
+            Self::Small => Some(ResponseMemory::None),
+            Self::Bytes(bytes) => call.expect_response(*bytes).map(ResponseMemory::Unread),
+            Self::Unknown(_) => None,
+        }
+    }
+
+    /// Waits for the memory. Fails if the response would be too large, or too much must be read.
+    pub(super) async fn reserve(
+        self,
+        context: &Rc<Context>,
+        call: &Call,
+        identity: &Identity,
+    ) -> Result<ResponseMemory, Status> {
+        let size = match self {
+            Self::Unknown(reads) => {
+                // If the caller lacks the permission, applying the request returns that error.
+                let permitted = context.authorize(identity, &Operation::ReadOnlyTxn(&reads));
+                match permitted.map(|()| context.reader().response_bytes(&reads, SMALL_READ)) {
+                    Ok(Err(Error::TooLarge)) => return reserve_large(context, call, reads).await,
+                    Ok(measured) => Self::of_bytes(measured),
+                    Err(_) => Self::Small,
+                }
+            }
+            known => known,
+        };
+        match (size.try_reserve(call), size) {
+            (None, Self::Bytes(bytes)) => {
+                let usage = context.pool(call).usage;
+                usage.reserve(kib(bytes)).await.map(ResponseMemory::Large)
+            }
+            (memory, _) => Ok(memory.unwrap_or(ResponseMemory::None)),
+        }
+    }
+}
+
+/// Memory that a write has for its response.
+pub(super) enum ResponseMemory {
+    None,
+    /// Room in the budget for unread responses.
+    Unread(ExpectedResponse),
+    /// Part of the budget for large responses.
+    Large(MemoryPermit),
+}
+
+impl ResponseMemory {
+    /// Hands the memory over to the response.
+    pub(super) fn attach_to(self, response: Message) -> Message {
+        let response = response.of_write();
+        match self {
+            Self::None => response,
+            Self::Unread(room) => {
+                // The response counts in the same budget from now on.
+                drop(room);
+                response
+            }
+            Self::Large(permit) => response.with_permit(permit),
+        }
+    }
+}
+
+/// Returns true if a branch of the transaction has key-value pairs in its response.
+fn returns_records(txn: &pb::TxnRequest) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.any(|op| match &op.request {
+        Some(Request::RequestRange(_)) => true,
+        Some(Request::RequestPut(put)) => put.prev_kv,
+        Some(Request::RequestDeleteRange(delete)) => delete.prev_kv,
+        Some(Request::RequestTxn(nested)) => returns_records(nested),
+        None => false,
+    })
+}
+
+/// Measures a response on the blocking pool, and reserves its memory. Fails if it would be too large, or too much must be read.
+async fn reserve_large(
+    context: &Rc<Context>,
+    call: &Call,
+    request: pb::TxnRequest,
+) -> Result<ResponseMemory, Status> {
+    let (pool, request) = (context.pool(call), Arc::new(request));
+    let mut permit = measure_and_reserve(context, &pool, &request).await?;
+    if permit.is_none() && !context.handles.view.reads_are_linearizable() {
+        // The local store may be outdated.
+        context.read_index().await?;
+        permit = measure_and_reserve(context, &pool, &request).await?;
+    }
+    if let Some(permit) = permit {
+        return Ok(ResponseMemory::Large(permit));
+    }
+    let (reader, most) = (
+        context.reader().clone(),
+        response_limit(context.options.max_request_bytes),
+    );
+    if pool
+        .step(move || Ok(reader.examines_too_many_keys(&request, most)))
+        .await?
+    {
+        return Err(Status::READS_TOO_MUCH);
+    }
+    Err(Status::ANSWER_WOULD_BE_TOO_LARGE)
+}
+
+/// Reserves as much memory as the response to a write would need now. Returns `None` if the response would exceed
+/// `response_limit`, the largest that the raft loop creates.
+async fn measure_and_reserve(
+    context: &Rc<Context>,
+    pool: &BlockingPool,
+    request: &Arc<pb::TxnRequest>,
+) -> Result<Option<MemoryPermit>, Status> {
+    let (reader, request) = (context.reader().clone(), request.clone());
+    let most = response_limit(context.options.max_request_bytes);
+    let measure = move |limit: ReadLimit| {
+        let limit = ReadLimit {
+            bytes_max: limit.bytes_max.min(most.bytes_max),
+            ..most
+        };
+        match reader.response_bytes(&request, limit) {
+            Err(Error::TooLarge) => Err(Error::TooLarge),
+            // For any other error, applying the request returns it.
+            measured => Ok(measured.unwrap_or(0)),
+        }
+    };
+    let measured = pool
+        .read_with_growing_budget(kib(most.bytes_max), measure)
+        .await?;
+    Ok(measured.map(|(bytes, mut permit)| {
+        permit.shrink(bytes);
+        permit
+    }))
+}

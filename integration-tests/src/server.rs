@@ -36,6 +36,7 @@ pub struct ServerSetup {
     variables: Vec<(String, String)>,
     data_dir: PathBuf,
     file_limit: Option<u64>,
+    open_files: Option<u32>,
 }
 
 impl ServerSetup {
@@ -49,6 +50,7 @@ impl ServerSetup {
             binary: binary.clone(),
             data_dir: dir.path().join("data"),
             file_limit: None,
+            open_files: None,
             dir,
             client_port: free_port(),
             peer_port: free_port(),
@@ -78,6 +80,13 @@ impl ServerSetup {
     #[must_use]
     pub fn with_file_limit(mut self, bytes: Option<u64>) -> ServerSetup {
         self.file_limit = bytes;
+        self
+    }
+
+    /// Limits the number of files that the server may have open.
+    #[must_use]
+    pub fn with_open_files(mut self, count: u32) -> ServerSetup {
+        self.open_files = Some(count);
         self
     }
 
@@ -117,15 +126,18 @@ impl ServerSetup {
         self.dir.path().join("log")
     }
 
-    /// Returns the command for the server's program. If file sizes are limited, a shell sets the limit and ignores the signal
-    /// that would otherwise end the process, so that the write returns an error.
+    /// Returns the command for the server's program. A shell sets the limits, if there are any. With limited file sizes, it
+    /// ignores the signal that would otherwise end the process, so that the write returns an error.
     fn program(&self) -> Command {
-        let Some(bytes) = self.file_limit else {
+        let sizes =
+            (self.file_limit).map(|bytes| format!("trap '' XFSZ; ulimit -f {}; ", bytes / 512));
+        let files = self.open_files.map(|count| format!("ulimit -n {count}; "));
+        let limits: String = sizes.into_iter().chain(files).collect();
+        if limits.is_empty() {
             return Command::new(self.binary.path());
-        };
+        }
         let mut shell = Command::new("sh");
-        let blocks = bytes / 512;
-        let script = format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" \"$@\"");
+        let script = format!("{limits}exec \"$0\" \"$@\"");
         shell.arg("-c").arg(script).arg(self.binary.path());
         shell
     }
@@ -306,6 +318,12 @@ impl Server {
             self.ended = self.child.try_wait()?;
         }
         Ok(self.ended)
+    }
+
+    /// Returns the id of the process.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// Returns the resident memory in bytes.

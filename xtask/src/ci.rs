@@ -37,9 +37,10 @@ const TEST_THREADS: &str = "RUST_TEST_THREADS";
 const TEST_THREADS_MIN: usize = 4;
 
 /// Ignored tests that do not need etcd. Other commands run them.
-const TESTS_OF_OTHER_COMMANDS: [&str; 5] = [
+const TESTS_OF_OTHER_COMMANDS: [&str; 6] = [
     optional::S3_TESTS,
     optional::BROWSER_TESTS,
+    optional::REVERSE_PROXY_TESTS,
     upgrade::TESTS,
     "all_bit_flips_in_fixed_log_are_detected_or_harmless",
     "short_run_of_all_targets",
@@ -113,6 +114,11 @@ const STEPS: &[Step] = &[
         name: "s3",
         is_slow: false,
         run: |_| optional::s3(),
+    },
+    Step {
+        name: "reverse proxies",
+        is_slow: false,
+        run: |_| optional::reverse_proxies(),
     },
     Step {
         name: "scripts",

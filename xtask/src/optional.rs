@@ -12,6 +12,8 @@ use crate::workspace::{cargo, root, run_command};
 pub(crate) const S3_TESTS: &str = "archive::s3::";
 /// Tests that need Chromium and Node.
 pub(crate) const BROWSER_TESTS: &str = "pages_work_in_a_browser";
+/// Tests that need HAProxy and nginx.
+pub(crate) const REVERSE_PROXY_TESTS: &str = "intermediaries::reverse_proxy_";
 
 pub(crate) fn s3() -> Outcome {
     with("QUORATE_MINIO", |_| ignored_tests(S3_TESTS))
@@ -19,6 +21,12 @@ pub(crate) fn s3() -> Outcome {
 
 pub(crate) fn browser() -> Outcome {
     with("QUORATE_CHROMIUM", |_| ignored_tests(BROWSER_TESTS))
+}
+
+pub(crate) fn reverse_proxies() -> Outcome {
+    with("QUORATE_REVERSE_PROXIES", |_| {
+        ignored_tests(REVERSE_PROXY_TESTS)
+    })
 }
 
 /// Lints the console's scripts, and checks their types.

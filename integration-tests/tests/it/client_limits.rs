@@ -1,0 +1,120 @@
+//! Limits for the connections of clients, and what the log says of them.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use quorate_integration_tests::{Binary, Client, Server, ServerSetup};
+use quorate_proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::overload::memory_mib;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The preface of HTTP/2, and an empty SETTINGS frame.
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
+fn setup(args: &[&str]) -> ServerSetup {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    setup.with_args(args)
+}
+
+fn connect(setup: &ServerSetup, first: &[u8]) -> TcpStream {
+    let mut socket = TcpStream::connect(setup.endpoint()).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.write_all(first).unwrap();
+    socket
+}
+
+/// Waits for a line of the log that has all these parts.
+async fn wait_for_line(server: &Server, parts: &[&str]) {
+    let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
+    let found = async {
+        while !server.log_since_start().lines().any(has_all) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let found = timeout(TIMEOUT, found).await;
+    assert!(found.is_ok(), "no {parts:?}: {}", server.log_since_start());
+}
+
+#[tokio::test]
+async fn closed_connections_get_their_reason_in_goaway_and_in_the_log() {
+    let setup = setup(&[
+        "--grpc-keepalive-interval=1s",
+        "--grpc-keepalive-timeout=1s",
+    ]);
+    let server = setup.start().unwrap();
+    let ping = b"\0\0\x08\x06\0\0\0\0\0anything";
+    let settings_of_a_stream = b"\0\0\0\x04\0\0\0\0\x01";
+    for (frames, reason) in [
+        (ping.repeat(5), "too_many_pings"),
+        (settings_of_a_stream.to_vec(), "SETTINGS on a stream"),
+        (Vec::new(), "no response to a keep-alive ping"),
+    ] {
+        let mut socket = connect(&setup, &[GREETING, &frames].concat());
+        let (remote, mut received) = (socket.local_addr().unwrap().to_string(), Vec::new());
+        socket.read_to_end(&mut received).unwrap();
+        assert!(received.ends_with(reason.as_bytes()), "{reason}");
+        wait_for_line(&server, &["closed client connection", reason, &remote]).await;
+    }
+}
+
+#[tokio::test]
+async fn few_descriptors_serve_as_many_clients_as_with_etcd_and_the_limit_is_logged() {
+    let setup = setup(&["--max-procs=2"]).with_open_files(256);
+    let server = setup.start().unwrap();
+    let request = b"GET /version HTTP/1.1\r\nhost: x\r\n\r\n";
+    let mut sockets = Vec::new();
+    for _ in 0..106 {
+        let mut socket = connect(&setup, request);
+        socket.read_exact(&mut [0]).unwrap();
+        sockets.push(socket);
+    }
+    let _waiting = connect(&setup, request);
+    wait_for_line(&server, &["client connections wait", "limit of open files"]).await;
+}
+
+#[tokio::test]
+async fn tiny_memory_limit_gets_a_warning() {
+    let by_variable = setup(&[]).with_variables(&[("GOMEMLIMIT".into(), "512".into())]);
+    for setup in [setup(&["--memory-limit=512"]), by_variable] {
+        let server = setup.start().unwrap();
+        wait_for_line(&server, &["warn", "memory limit is below 64 MiB"]).await;
+    }
+}
+
+#[tokio::test]
+async fn memory_of_ended_streams_goes_back_while_the_member_is_idle() {
+    let setup = setup(&["--memory-limit=2GiB"]);
+    let server = setup.start().unwrap();
+    let mib = || memory_mib(server.pid(), "RssAnon:");
+    let client = Client::connect(&setup.endpoint()).await.unwrap();
+    let (before, mut watches) = (mib(), JoinSet::new());
+    for _ in 0..10_000 {
+        let create = pb::WatchCreateRequest {
+            key: "k".into(),
+            ..pb::WatchCreateRequest::default()
+        };
+        let request = pb::WatchRequest {
+            request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
+        };
+        let client = client.clone();
+        watches.spawn(async move {
+            let watch = client.stream::<_, pb::WatchResponse>("Watch/Watch", request);
+            watch.await.unwrap()
+        });
+    }
+    let watches = watches.join_all().await;
+    let grown = mib() - before;
+    drop((watches, client));
+    let released = async {
+        while mib() > before + grown / 2 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let released = timeout(TIMEOUT, released).await;
+    assert!(released.is_ok(), "{} MiB, {before} + {grown}", mib());
+}

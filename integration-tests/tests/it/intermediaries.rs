@@ -1,0 +1,278 @@
+//! A member with 256 MiB behind HAProxy, nginx, or a link with a long round trip.
+
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use std::{env, fs};
+
+use quorate_integration_tests::{Binary, Client, Server, ServerSetup, free_port};
+use quorate_proto::etcdserverpb as pb;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tonic::{Code, Status};
+
+use crate::overload::memory_mib;
+
+const LIMIT_MIB: u64 = 256;
+
+/// Time after which a call counts as stuck. The member gives a silent client longer.
+const STUCK: Duration = Duration::from_secs(25);
+
+/// Delay of the link in each direction.
+const DELAY: Duration = Duration::from_millis(150);
+
+fn start_member() -> (ServerSetup, Server) {
+    let limit = format!("--memory-limit={LIMIT_MIB}MiB");
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = setup.with_args(&[&limit, "--unsafe-no-fsync"]);
+    let server = setup.start().unwrap();
+    (setup, server)
+}
+
+fn assert_within_limit(server: &Server) {
+    let mib = memory_mib(server.pid(), "VmHWM:");
+    assert!(mib < LIMIT_MIB, "{mib} MiB");
+}
+
+/// Sends all requests at once, and returns the results in any order.
+async fn burst<Q, A>(
+    client: &Client,
+    method: &'static str,
+    requests: impl Iterator<Item = Q>,
+) -> Vec<Result<A, Status>>
+where
+    Q: prost::Message + 'static,
+    A: prost::Message + Default + 'static,
+{
+    let mut calls = JoinSet::new();
+    for request in requests {
+        let client = client.clone();
+        calls.spawn(async move { client.call_within(method, request, STUCK).await });
+    }
+    calls.join_all().await
+}
+
+/// Puts `count` keys at once, with `prev_kv`. Returns the codes of those that fail.
+async fn put_at_once(client: &Client, count: usize, value_bytes: usize) -> Vec<Code> {
+    let value = bytes::Bytes::from(vec![b'x'; value_bytes]);
+    let requests = (0..count).map(|number| pb::PutRequest {
+        key: format!("k{number}").into(),
+        value: value.clone(),
+        prev_kv: true,
+        ..pb::PutRequest::default()
+    });
+    let results = burst::<_, pb::PutResponse>(client, "KV/Put", requests).await;
+    let errors = results.into_iter().filter_map(Result::err);
+    errors.map(|status| status.code()).collect()
+}
+
+/// Deletes the first `count` keys at once, and checks that each response has its value.
+async fn pop_at_once(client: &Client, count: usize) {
+    let requests = (0..count).map(|number| pb::DeleteRangeRequest {
+        key: format!("k{number}").into(),
+        prev_kv: true,
+        ..pb::DeleteRangeRequest::default()
+    });
+    for result in burst::<_, pb::DeleteRangeResponse>(client, "KV/DeleteRange", requests).await {
+        assert_eq!(result.unwrap().prev_kvs.len(), 1);
+    }
+}
+
+/// Renews a lease of 10 s while `work` runs, and checks that it lives.
+async fn with_lease(client: &Client, work: impl Future<Output = ()>) {
+    let grant = pb::LeaseGrantRequest { ttl: 10, id: 1 };
+    let _: pb::LeaseGrantResponse = client.call("Lease/LeaseGrant", grant).await.unwrap();
+    let renew = async || {
+        let request = pb::LeaseKeepAliveRequest { id: 1 };
+        let (_sender, mut responses) = client.stream("Lease/LeaseKeepAlive", request).await?;
+        let response: Option<pb::LeaseKeepAliveResponse> = responses.message().await?;
+        Ok::<_, Status>(response.map(|response| response.ttl))
+    };
+    let renewals = async {
+        loop {
+            assert_eq!(renew().await.unwrap(), Some(10));
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
+    tokio::select! {
+        () = work => assert_eq!(renew().await.unwrap(), Some(10)),
+        () = renewals => {}
+    }
+}
+
+/// Starts a relay that delays each direction by [`DELAY`], and returns its endpoint.
+async fn start_relay(endpoint: String) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let server = TcpStream::connect(&endpoint).await.unwrap();
+            let [client, server] = [client, server].map(|socket| {
+                socket.set_nodelay(true).unwrap();
+                socket.into_split()
+            });
+            tokio::spawn(copy_late(client.0, server.1));
+            tokio::spawn(copy_late(server.0, client.1));
+        }
+    });
+    address
+}
+
+async fn copy_late(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+    let (sender, mut on_its_way) = mpsc::channel::<(Instant, Vec<u8>)>(4_096);
+    tokio::spawn(async move {
+        while let Some((due, bytes)) = on_its_way.recv().await {
+            sleep_until(due).await;
+            if to.write_all(&bytes).await.is_err() {
+                return;
+            }
+        }
+    });
+    let mut buffer = vec![0; 64 * 1024];
+    while let Ok(len @ 1..) = from.read(&mut buffer).await {
+        let late = (Instant::now() + DELAY, buffer[..len].to_vec());
+        if sender.send(late).await.is_err() {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn distant_client_writes_in_bulk() {
+    let (setup, server) = start_member();
+    let relay = start_relay(setup.endpoint()).await;
+    let client = Client::connect(&relay).await.unwrap();
+    assert_eq!(put_at_once(&client, 2_000, 4_000).await, []);
+    assert_eq!(put_at_once(&client, 10, 1_000_000).await, []);
+    assert_within_limit(&server);
+}
+
+#[tokio::test]
+async fn distant_client_gets_the_values_of_all_its_deletions() {
+    let (setup, server) = start_member();
+    let near = Client::connect(&setup.endpoint()).await.unwrap();
+    assert_eq!(put_at_once(&near, 400, 200_000).await, []);
+    let relay = start_relay(setup.endpoint()).await;
+    let client = Client::connect(&relay).await.unwrap();
+    with_lease(&client, pop_at_once(&client, 400)).await;
+    assert_within_limit(&server);
+}
+
+/// Running reverse proxy, killed when dropped.
+struct ReverseProxy {
+    process: Child,
+    endpoint: String,
+    _dir: TempDir,
+}
+
+impl ReverseProxy {
+    /// Starts `program` of the unpacked packages with `args` and the path of `config`, in which `LISTEN` stands for its endpoint.
+    fn start(program: &str, args: &[&str], config: &str) -> Self {
+        let root = PathBuf::from(env::var_os("QUORATE_REVERSE_PROXIES").unwrap());
+        let libraries = format!("usr/lib/{}-linux-gnu", env::consts::ARCH);
+        let (dir, endpoint) = (
+            TempDir::new().unwrap(),
+            format!("127.0.0.1:{}", free_port()),
+        );
+        let path = dir.path().join("config");
+        fs::write(&path, config.replace("LISTEN", &endpoint)).unwrap();
+        let mut command = Command::new(root.join("usr/sbin").join(program));
+        command.args(args).arg(path).current_dir(dir.path());
+        command.env("LD_LIBRARY_PATH", root.join(libraries));
+        Self {
+            process: command.stdin(Stdio::null()).spawn().unwrap(),
+            endpoint,
+            _dir: dir,
+        }
+    }
+
+    fn haproxy(member: &str) -> Self {
+        let config = format!(
+            "global\n nbthread 1\n maxconn 100\n\
+             defaults\n mode http\n timeout connect 1m\n timeout client 5m\n timeout server 5m\n\
+             listen member\n bind LISTEN proto h2\n server member {member} proto h2\n"
+        );
+        Self::start("haproxy", &["-db", "-f"], &config)
+    }
+
+    fn nginx(member: &str) -> Self {
+        let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+        let paths = paths
+            .map(|name| format!("{name}_temp_path {name};"))
+            .concat();
+        let config = format!(
+            "daemon off; master_process off; pid pid; error_log stderr; events {{}}
+             http {{ access_log off; client_max_body_size 0; {paths}
+                 server {{ listen LISTEN http2; location / {{ grpc_pass grpc://{member}; }} }} }}"
+        );
+        Self::start("nginx", &["-p", ".", "-e", "stderr", "-c"], &config)
+    }
+
+    async fn client(&self) -> Client {
+        let listening = async {
+            while TcpStream::connect(&self.endpoint).await.is_err() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(STUCK, listening).await.unwrap();
+        Client::connect(&self.endpoint).await.unwrap()
+    }
+}
+
+impl Drop for ReverseProxy {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The second burst has large responses too, and more of them than a connection may leave unread.
+async fn serves_bursts_of_large_writes(start: fn(&str) -> ReverseProxy) {
+    let (setup, server) = start_member();
+    let proxy = start(&setup.endpoint());
+    let client = proxy.client().await;
+    let work = async {
+        for _ in 0..2 {
+            assert_eq!(put_at_once(&client, 30, 1_000_000).await, []);
+        }
+        pop_at_once(&client, 30).await;
+    };
+    with_lease(&client, work).await;
+    assert_within_limit(&server);
+}
+
+#[tokio::test]
+#[ignore = "needs HAProxy"]
+async fn reverse_proxy_haproxy_passes_bursts_of_large_writes() {
+    serves_bursts_of_large_writes(ReverseProxy::haproxy).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn reverse_proxy_nginx_passes_bursts_of_large_writes() {
+    serves_bursts_of_large_writes(ReverseProxy::nginx).await;
+}
+
+#[tokio::test]
+#[ignore = "needs HAProxy"]
+async fn reverse_proxy_haproxy_gets_refusals_only_beyond_the_memory() {
+    let (setup, server) = start_member();
+    let proxy = ReverseProxy::haproxy(&setup.endpoint());
+    let client = proxy.client().await;
+    let work = async {
+        let failed = put_at_once(&client, 90, 1_000_000).await;
+        let is_refused = |code: &Code| *code == Code::ResourceExhausted;
+        assert!(
+            failed.len() <= 60 && failed.iter().all(is_refused),
+            "{failed:?}"
+        );
+    };
+    with_lease(&client, work).await;
+    assert_within_limit(&server);
+}

@@ -49,6 +49,9 @@ const ONE_OR_MANY: &[&str] = &[
     "log-output",
 ];
 
+/// Keys of etcd whose flags take only some words. etcd reads any word from a file, and checks the first key later.
+const UNCHECKED_WORDS: &[&str] = &["initial-cluster-state", "discovery-fallback"];
+
 /// Sets flags from a configuration file. Source: etcd v3.7.1 server/embed/config.go `configFromFile`.
 ///
 /// # Errors
@@ -208,6 +211,13 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
     };
     let texts = || string_list(yaml).ok_or_else(|| expected("a list of strings"));
     Ok(match flag.kind {
+        Kind::OneOf(words) if !UNCHECKED_WORDS.contains(&flag.name) => {
+            let word = text()?;
+            parse_string(flag, path, word, default).map_err(|_| {
+                let wanted = words.join(" or ");
+                error_at(entry, format!("{path} must be {wanted}, not {word:?}"))
+            })?
+        }
         Kind::Text | Kind::OneOf(_) | Kind::ManyOf(_) => Value::Text(text()?.to_owned()),
         Kind::Bool => match yaml {
             Yaml::Bool(state) => Value::Bool(*state),

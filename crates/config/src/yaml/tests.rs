@@ -343,3 +343,17 @@ fn values_of_wrong_type_are_rejected_with_their_key() {
         assert!(error.contains(needle), "{text:?}: {error}");
     }
 }
+
+#[test]
+fn word_of_an_own_key_is_checked_and_that_of_etcd_is_left_to_its_rules() {
+    for word in ["3.8.0", "3.6"] {
+        let error = read_text(&format!("reported-version: '{word}'")).err();
+        let expected = format!("line 1: reported-version must be 3.7 or 3.8, not \"{word}\"");
+        assert!(error.is_some_and(|error| error.ends_with(&expected)));
+    }
+    for (word, version) in [("3.8", "3.8"), ("", "3.7")] {
+        let flags = read_text(&format!("reported-version: '{word}'")).unwrap();
+        assert_eq!(flags.text("reported-version"), version);
+    }
+    assert!(read_text("discovery-fallback: other\ninitial-cluster-state: ''").is_ok());
+}

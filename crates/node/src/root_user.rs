@@ -1,4 +1,6 @@
 //! `--root-password`: turns authentication on before a member serves clients.
+use std::path::Path;
+
 use quorate_auth::{Identity, password};
 use quorate_core::{Handles, Proposal, Request, Submission};
 use quorate_proto::etcdserverpb as pb;
@@ -39,10 +41,7 @@ impl RootUser {
             None if is_required => return Err("--require-auth needs a root password".to_owned()),
             None => return Ok(None),
             Some(Password::Text(text)) => text.clone(),
-            Some(Password::File(path)) => std::fs::read_to_string(path)
-                .map_err(|error| format!("--root-password-file {}: {error}", path.display()))?
-                .trim_end_matches(['\r', '\n'])
-                .to_owned(),
+            Some(Password::File(path)) => read_password(path)?,
         };
         if text.is_empty() {
             return Err("--root-password-file is empty".to_owned());
@@ -108,4 +107,20 @@ impl RootUser {
         }
         handles.auth.is_enabled()
     }
+}
+
+/// Returns the text of a file, without a byte order mark and the line ends after it.
+fn read_password(path: &Path) -> Result<String, String> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| format!("--root-password-file {}: {error}", path.display()))?;
+    let password = text
+        .trim_start_matches('\u{feff}')
+        .trim_end_matches(['\r', '\n']);
+    if password.trim() != password || password.contains(['\r', '\n']) {
+        tracing::warn!(
+            path = %path.display(),
+            "--root-password-file has several lines, or blanks at its start or end; they are part of the password"
+        );
+    }
+    Ok(password.to_owned())
 }

@@ -147,3 +147,19 @@ fn exported_log_of_a_running_member_has_the_entries_before_its_snapshots() {
         &["has a log already", "exit 1"],
     );
 }
+
+#[test]
+fn password_file_loses_its_byte_order_mark_and_blanks_get_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("password");
+    let file = format!("--root-password-file={}", path.display());
+    for (text, has_blanks) in [("\u{feff}secret\r\n", false), ("secret\n \n", true)] {
+        fs::write(&path, text).unwrap();
+        let member = setup().with_args(&[&file, "--bcrypt-cost=4"]);
+        let _server = member.start().unwrap();
+        wait_for("turning authentication on", || member.log());
+        assert_eq!(member.log().contains("part of the password"), has_blanks);
+        let login = ctl(&member.endpoint(), "--user=root:secret get k");
+        assert_eq!(login.ends_with("exit 0"), !has_blanks, "{login}");
+    }
+}

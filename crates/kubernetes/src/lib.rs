@@ -20,4 +20,4 @@ mod time;
 mod wire;
 mod yaml;
 
-pub use object::{Decoded, Secrets, decode};
+pub use object::{Decoded, Secrets, decode, decode_within};

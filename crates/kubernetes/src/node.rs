@@ -1,9 +1,11 @@
 //! The tree between the decoders and YAML. It borrows from the value, and is much smaller than `serde_json::Value`.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::{Serialize, Serializer};
 
 pub(crate) type Entry<'a> = (Cow<'a, str>, Node<'a>);
 
@@ -22,10 +24,24 @@ pub(crate) enum Node<'a> {
     Map(Vec<Entry<'a>>),
 }
 
+/// Number of nodes that the tree of a value may still get. A node can need 50 times the bytes that it is decoded from.
+#[derive(Clone, Copy)]
+pub(crate) struct NodesLeft<'l>(pub(crate) &'l Cell<usize>);
+
+impl NodesLeft<'_> {
+    /// Counts a node. Returns `None` if none is left.
+    pub(crate) fn take(self) -> Option<()> {
+        self.0.set(self.0.get().checked_sub(1)?);
+        Some(())
+    }
+}
+
 impl<'a> Node<'a> {
     /// Parses JSON. `serde_json` limits the depth to 128.
-    pub(crate) fn from_json(json: &'a [u8]) -> Option<Self> {
-        serde_json::from_slice(json).ok()
+    pub(crate) fn from_json(json: &'a [u8], left: NodesLeft) -> Option<Self> {
+        let mut parser = serde_json::Deserializer::from_slice(json);
+        let node = left.deserialize(&mut parser).ok()?;
+        parser.end().ok().map(|()| node)
     }
 
     /// Returns a map that is sorted by key. Of equal keys, the last one stays.
@@ -59,15 +75,38 @@ impl<'a> Node<'a> {
     }
 }
 
-impl<'a> Deserialize<'a> for Node<'a> {
-    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(NodeVisitor)
+impl Serialize for Node<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Null => out.serialize_unit(),
+            Self::Bool(value) => out.serialize_bool(*value),
+            Self::Int(value) => out.serialize_i128(*value),
+            Self::Float(value) => out.serialize_f64(*value),
+            Self::Text(text) => out.serialize_str(text),
+            Self::Bytes(bytes) => out.serialize_bytes(bytes),
+            Self::Hidden(size) => out.serialize_str(&hidden_text(*size)),
+            Self::List(items) => out.collect_seq(items),
+            Self::Map(entries) => out.collect_map(entries.iter().map(|(key, value)| (key, value))),
+        }
     }
 }
 
-struct NodeVisitor;
+/// Returns the text in place of hidden data of this size.
+pub(crate) fn hidden_text(bytes: usize) -> String {
+    format!("<hidden: {bytes} bytes>")
+}
 
-impl<'a> Visitor<'a> for NodeVisitor {
+impl<'a> DeserializeSeed<'a> for NodesLeft<'_> {
+    type Value = Node<'a>;
+
+    fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<Node<'a>, D::Error> {
+        self.take()
+            .ok_or_else(|| D::Error::custom("too many nodes"))?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'a> Visitor<'a> for NodesLeft<'_> {
     type Value = Node<'a>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
@@ -104,7 +143,7 @@ impl<'a> Visitor<'a> for NodeVisitor {
 
     fn visit_seq<A: SeqAccess<'a>>(self, mut access: A) -> Result<Node<'a>, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = access.next_element()? {
+        while let Some(item) = access.next_element_seed(self)? {
             items.push(item);
         }
         items.shrink_to_fit();
@@ -113,8 +152,8 @@ impl<'a> Visitor<'a> for NodeVisitor {
 
     fn visit_map<A: MapAccess<'a>>(self, mut access: A) -> Result<Node<'a>, A::Error> {
         let mut entries = Vec::new();
-        while let Some((key, value)) = access.next_entry::<String, _>()? {
-            entries.push((key.into(), value));
+        while let Some(key) = access.next_key::<String>()? {
+            entries.push((key.into(), access.next_value_seed(self)?));
         }
         Ok(Node::map(entries))
     }

@@ -1,6 +1,10 @@
 //! Recognizes the format of a stored value.
 
-use crate::node::Node;
+use std::cell::Cell;
+
+use serde::de::IgnoredAny;
+
+use crate::node::{Node, NodesLeft};
 use crate::protobuf::{Decoder, UnknownFields};
 use crate::wire::{Fields, Value};
 use crate::{schema, secret, yaml};
@@ -17,7 +21,8 @@ pub enum Secrets {
 /// An object of Kubernetes in readable form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded {
-    /// Kind of the object in printable ASCII, or `encrypted`, or `malformed` if it cannot be read.
+    /// Kind of the object in printable ASCII, or `encrypted`, or `malformed` if it cannot be read. It is empty for other JSON
+    /// with a hidden Secret in it, whose document is one line of JSON.
     pub kind: String,
     /// One YAML document. It ends with a line feed, and has no other control characters.
     pub yaml: String,
@@ -29,20 +34,26 @@ pub struct Decoded {
 ///
 /// A malformed value that may be a Secret is never `None`, so that the caller does not print its bytes.
 pub fn decode(value: &[u8], secrets: Secrets) -> Option<Decoded> {
+    decode_within(value, secrets, usize::MAX)
+}
+
+/// Does the same with a tree of at most `nodes_max` fields and items. Further parts of a message stay bytes, and larger JSON is no
+/// object.
+pub fn decode_within(value: &[u8], secrets: Secrets, nodes_max: usize) -> Option<Decoded> {
+    let left = NodesLeft(&Cell::new(nodes_max));
     if let Some(envelope) = value.strip_prefix(b"k8s\0") {
-        Some(from_protobuf(envelope, secrets).unwrap_or_else(|| malformed(value, secrets)))
+        Some(from_protobuf(envelope, secrets, left).unwrap_or_else(|| malformed(value, secrets)))
     } else if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
         Some(encrypted(rest))
-    } else if value.trim_ascii_start().starts_with(b"{") {
-        from_json(value, secrets)
-            .or_else(|| secret::is_named_in_json(value).then(|| malformed(value, secrets)))
+    } else if matches!(value.trim_ascii_start(), [b'{' | b'[', ..]) {
+        from_json(value, secrets, left)
     } else {
         None
     }
 }
 
 /// Source: k8s.io/apimachinery pkg/runtime/generated.proto `Unknown` and `TypeMeta`.
-fn from_protobuf(envelope: &[u8], secrets: Secrets) -> Option<Decoded> {
+fn from_protobuf(envelope: &[u8], secrets: Secrets, left: NodesLeft) -> Option<Decoded> {
     let type_meta = bytes_field(envelope, 1)?;
     let api_version = name(bytes_field(type_meta, 1)?)?;
     let kind = name(bytes_field(type_meta, 2)?)?;
@@ -51,18 +62,18 @@ fn from_protobuf(envelope: &[u8], secrets: Secrets) -> Option<Decoded> {
     let known = schema::message(api_version, kind);
     // The table has all kinds of the core group. Another one may be a Secret with a damaged name.
     let may_be_secret = kind == "Secret" || (api_version == "v1" && known.is_none());
-    let hide = may_be_secret && secrets == Secrets::Hide;
-    let decoder = Decoder::new(match hide {
+    let unknown = match may_be_secret && secrets == Secrets::Hide {
         true => UnknownFields::Opaque,
         false => UnknownFields::Guessed,
-    });
+    };
+    let decoder = Decoder::new(unknown, left);
     let mut entries = match decoder.object(known, body) {
         Node::Map(entries) => entries,
         _ => vec![("malformed".into(), Node::Bytes(body))],
     };
     entries.push(("apiVersion".into(), Node::Text(api_version.into())));
     entries.push(("kind".into(), Node::Text(kind.into())));
-    Some(render(kind, Node::map(entries), hide))
+    Some(render(kind, Node::map(entries), may_be_secret, secrets))
 }
 
 fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
@@ -73,12 +84,35 @@ fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
     }
 }
 
-fn from_json(value: &[u8], secrets: Secrets) -> Option<Decoded> {
-    let object = Node::from_json(value)?;
-    name(object.text_at("apiVersion")?.as_bytes())?;
-    let kind = name(object.text_at("kind")?.as_bytes())?.to_owned();
-    let hide = kind == "Secret" && secrets == Secrets::Hide;
-    Some(render(&kind, object, hide))
+fn from_json(value: &[u8], secrets: Secrets, left: NodesLeft) -> Option<Decoded> {
+    let Some(mut object) = Node::from_json(value, left) else {
+        return match serde_json::from_slice::<IgnoredAny>(value) {
+            Err(_) if value.trim_ascii_start().starts_with(b"[") && !secret::is_in_text(value) => {
+                None
+            }
+            Err(_) => secret::is_named_in_json(value).then(|| malformed(value, secrets)),
+            // It is too deep or too large for a tree.
+            Ok(_) if secrets == Secrets::Hide && secret::is_in_text(value) => {
+                other_json(&Node::Hidden(value.len()))
+            }
+            Ok(_) => None,
+        };
+    };
+    let field = |key| name(object.text_at(key)?.as_bytes());
+    match field("apiVersion").and(field("kind")).map(str::to_owned) {
+        Some(kind) => Some(render(&kind, object, kind == "Secret", secrets)),
+        None if secrets == Secrets::Hide && secret::hide_nested(&mut object) => other_json(&object),
+        None => None,
+    }
+}
+
+/// Returns JSON that is no object of Kubernetes, but has hidden parts.
+fn other_json(root: &Node) -> Option<Decoded> {
+    Some(Decoded {
+        kind: String::new(),
+        yaml: serde_json::to_string(root).ok()? + "\n",
+        has_hidden_data: true,
+    })
 }
 
 /// Longest kind, API version, or name of a provider or key.
@@ -109,11 +143,15 @@ fn encrypted(rest: &[u8]) -> Decoded {
 
 fn malformed(value: &[u8], secrets: Secrets) -> Decoded {
     let object = Node::Map(vec![("malformed".into(), Node::Bytes(value))]);
-    render("malformed", object, secrets == Secrets::Hide)
+    render("malformed", object, true, secrets)
 }
 
-fn render(kind: &str, mut object: Node, hide: bool) -> Decoded {
-    let has_hidden_data = hide && secret::hide(&mut object);
+fn render(kind: &str, mut object: Node, is_secret: bool, secrets: Secrets) -> Decoded {
+    let has_hidden_data = match secrets {
+        Secrets::Hide if is_secret => secret::hide(&mut object),
+        Secrets::Hide => secret::hide_nested(&mut object),
+        Secrets::Show => false,
+    };
     if let Node::Map(entries) = &mut object {
         entries.sort_by_key(|(key, _)| (key != "apiVersion", key != "kind", key != "metadata"));
     }

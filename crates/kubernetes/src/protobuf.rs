@@ -1,6 +1,6 @@
 //! Decodes protobuf with the table of field names.
 
-use crate::node::{Entry, Node};
+use crate::node::{Entry, Node, NodesLeft};
 use crate::schema::{self, FieldSchema, Message, Shape, Type};
 use crate::time;
 use crate::wire::{Field, Fields, Value};
@@ -18,14 +18,19 @@ pub(crate) enum UnknownFields {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Decoder {
+pub(crate) struct Decoder<'l> {
+    left: NodesLeft<'l>,
     unknown: UnknownFields,
     depth: usize,
 }
 
-impl Decoder {
-    pub(crate) fn new(unknown: UnknownFields) -> Self {
-        Self { unknown, depth: 0 }
+impl<'l> Decoder<'l> {
+    pub(crate) fn new(unknown: UnknownFields, left: NodesLeft<'l>) -> Self {
+        Self {
+            left,
+            unknown,
+            depth: 0,
+        }
     }
 
     pub(crate) fn object<'a>(self, known: Option<&Message>, bytes: &'a [u8]) -> Node<'a> {
@@ -33,13 +38,14 @@ impl Decoder {
             .unwrap_or(Node::Bytes(bytes))
     }
 
-    /// Returns `None` if the message is malformed or too deep.
+    /// Returns `None` if the message is malformed, too deep, or has too many fields.
     fn message<'a>(mut self, message: &Message, bytes: &'a [u8]) -> Option<Node<'a>> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return None;
         }
-        let mut fields: Vec<Field> = Fields::new(bytes).collect::<Result<_, _>>().ok()?;
+        let counted = Fields::new(bytes).map(|field| self.left.take().and(field.ok()));
+        let mut fields: Vec<Field> = counted.collect::<Option<_>>()?;
         fields.sort_by_key(|field| field.number);
         let (mut entries, mut replacement) = (Vec::new(), None);
         for run in fields.chunk_by(|a, b| a.number == b.number) {
@@ -106,7 +112,7 @@ impl Decoder {
                 .ok()
                 .map(|text| Node::Text(text.into())),
             (Type::Bytes, Value::Bytes(_)) => None,
-            (Type::Json, Value::Bytes(bytes)) => Node::from_json(bytes),
+            (Type::Json, Value::Bytes(bytes)) => Node::from_json(bytes, self.left),
             (Type::Time | Type::MicroTime, Value::Bytes(bytes)) => timestamp(of, bytes),
             (Type::Message(api_version, name), Value::Bytes(bytes)) => {
                 schema::message(api_version, name).and_then(|message| self.message(message, bytes))
@@ -127,7 +133,7 @@ impl Decoder {
         }
     }
 
-    fn guess(self, bytes: &[u8]) -> Node<'_> {
+    fn guess<'a>(self, bytes: &'a [u8]) -> Node<'a> {
         let is_binary = |c: char| c.is_control() && !matches!(c, '\n' | '\t' | '\r');
         let text = str::from_utf8(bytes)
             .ok()

@@ -1,6 +1,6 @@
 //! Hides the data of a Secret. Only fields that are known to be harmless stay.
 
-use crate::node::Node;
+use crate::node::{Entry, Node};
 
 #[rustfmt::skip]
 const HARMLESS_METADATA: &[&str] = &[
@@ -30,6 +30,65 @@ pub(crate) fn hide(object: &mut Node) -> bool {
         _ => replace(node),
     });
     hide_damage(object)
+}
+
+/// Hides the Secrets that lie anywhere in another object, also as text. Returns true if there was any.
+pub(crate) fn hide_nested(node: &mut Node) -> bool {
+    let is_manifest = match node {
+        Node::Text(text) => is_in_text(text.as_bytes()),
+        Node::Bytes(bytes) => is_in_text(bytes),
+        _ => false,
+    };
+    if is_manifest {
+        replace(node);
+        return true;
+    }
+    let (is_secret, is_list) = (
+        has_secret_data(node),
+        node.text_at("kind") == Some("SecretList"),
+    );
+    match node {
+        _ if is_secret => hide(node),
+        Node::List(items) => items
+            .iter_mut()
+            .fold(false, |any, item| any | hide_nested(item)),
+        Node::Map(entries) => entries.iter_mut().fold(false, |any, entry| {
+            any | match entry {
+                // The items of a list have no kind.
+                (key, Node::List(items)) if is_list && key == "items" => {
+                    items.iter_mut().fold(false, |any, item| any | hide(item))
+                }
+                (_, value) => hide_nested(value),
+            }
+        }),
+        _ => false,
+    }
+}
+
+/// Returns true for a Secret with data. A reference to one has the kind too.
+fn has_secret_data(node: &Node) -> bool {
+    let is_data = |(key, _): &Entry| key == "data" || key == "stringData";
+    node.text_at("kind") == Some("Secret")
+        && matches!(node, Node::Map(entries) if entries.iter().any(is_data))
+}
+
+/// Returns true if a text of JSON or YAML has the kind and the data of a Secret.
+pub(crate) fn is_in_text(text: &[u8]) -> bool {
+    let has = |part: &str| {
+        text.windows(part.len())
+            .any(|window| window == part.as_bytes())
+    };
+    let has_line = |wanted: &[&str]| {
+        let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        lines.any(|line| wanted.iter().any(|wanted| line == wanted.as_bytes()))
+    };
+    let is_json = || {
+        (is_named_in_json(text) || has("\"SecretList\""))
+            && (has("\"data\"") || has("\"stringData\""))
+    };
+    let is_yaml =
+        || has_line(&["kind: Secret", "- kind: Secret"]) && has_line(&["data:", "stringData:"]);
+    has("Secret") && (is_json() || is_yaml())
 }
 
 /// Returns true if JSON, which may be malformed, has `"kind": "Secret"`.

@@ -3,10 +3,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::node::{Entry, Node};
+use crate::node::{Entry, Node, hidden_text};
 
 /// Deepest indentation in columns. Deeper nodes are written on one line, which bounds the output per byte of input.
 const INDENT_MAX: usize = 80;
+
+/// Most bytes of indentation for each byte of a block scalar. A text with shorter lines is quoted.
+const LITERAL_GROWTH_MAX: usize = 4;
 
 /// Longest key without the indicator `?`. YAML allows 1024 characters.
 const SIMPLE_KEY_BYTES_MAX: usize = 1_000;
@@ -38,7 +41,7 @@ fn block(out: &mut String, node: &Node, indent: usize) {
                 block(out, item, indent + 2);
             }
         }
-        Node::Text(text) if indent <= INDENT_MAX && is_literal(text) => literal(out, text, indent),
+        Node::Text(text) if is_literal(text, indent) => literal(out, text, indent),
         _ => {
             flow(out, node, false);
             out.push('\n');
@@ -88,7 +91,7 @@ fn flow(out: &mut String, node: &Node, in_flow: bool) {
         Node::Float(value) => out.push_str(&float(*value)),
         Node::Text(text) => string(out, text, in_flow),
         Node::Bytes(bytes) => string(out, &STANDARD.encode(bytes), in_flow),
-        Node::Hidden(size) => string(out, &format!("<hidden: {size} bytes>"), in_flow),
+        Node::Hidden(size) => string(out, &hidden_text(*size), in_flow),
         Node::List(items) => {
             out.push('[');
             for (at, item) in items.iter().enumerate() {
@@ -135,6 +138,7 @@ fn string(out: &mut String, text: &str, in_flow: bool) {
     for c in text.chars() {
         match c {
             '"' | '\\' | '\n' | '\r' | '\t' => out.extend(c.escape_default()),
+            '\u{10000}'.. if needs_escape(c) => out.push_str(&format!("\\U{:08X}", u32::from(c))),
             _ if needs_escape(c) => out.push_str(&format!("\\u{:04X}", u32::from(c))),
             _ => out.push(c),
         }
@@ -142,11 +146,15 @@ fn string(out: &mut String, text: &str, in_flow: bool) {
     out.push('"');
 }
 
-/// Returns true for characters that YAML forbids, that break a line, or that change the direction of text.
+/// Returns true for characters that YAML forbids, that cannot be seen, or that move other text.
 fn needs_escape(c: char) -> bool {
     c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-        || matches!(c, '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+        || c.is_whitespace() && c != ' '
+        || matches!(c, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
+        || matches!(
+            c,
+            '\u{feff}' | '\u{fffe}' | '\u{ffff}' | '\u{e0000}'..='\u{e0fff}'
+        )
 }
 
 #[rustfmt::skip]
@@ -184,8 +192,11 @@ fn may_be_number_or_time(text: &str) -> bool {
 }
 
 /// Returns true if the text has several lines and fits a block scalar without an indentation indicator.
-fn is_literal(text: &str) -> bool {
-    text.contains('\n')
+fn is_literal(text: &str, indent: usize) -> bool {
+    let line_ends = text.matches('\n').count();
+    line_ends > 0
+        && indent <= INDENT_MAX
+        && line_ends * indent <= LITERAL_GROWTH_MAX * text.len()
         && !text.starts_with([' ', '\n'])
         && !text.contains(|c| c != '\n' && needs_escape(c))
 }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_kubernetes::{Decoded, Secrets, decode};
+use quorate_kubernetes::{Decoded, Secrets, decode, decode_within};
 
 const FIXTURES: [&str; 10] = [
     "ConfigMap",
@@ -223,4 +223,60 @@ fn deep_values_need_little_stack_and_bounded_output() {
     };
     let thread = std::thread::Builder::new().stack_size(192 << 10);
     thread.spawn(check).unwrap().join().unwrap();
+}
+
+#[test]
+fn reference_to_a_secret_is_ordinary_json() {
+    for json in [
+        r#"{"name":"tls","ref":{"kind":"Secret","name":"my-cert"},"port":443}"#,
+        r#"{"kind":"Secret","name":"my-cert"}"#,
+        r#"[{"kind":"Secret"}]"#,
+    ] {
+        assert_eq!(decode(json.as_bytes(), Secrets::Hide), None);
+        assert_eq!(decode(json.as_bytes(), Secrets::Show), None);
+        assert!(!hidden(&widget(json)).has_hidden_data);
+    }
+}
+
+#[test]
+fn secret_inside_another_value_is_hidden() {
+    let secret = r#"{"apiVersion":"v1","kind":"Secret","data":{"a":"c2VzYW1l"}}"#;
+    let list = r#"{"apiVersion":"v1","kind":"SecretList","items":[{"data":{"a":"c2VzYW1l"}}]}"#;
+    let manifest = "kind: Secret\nstringData:\n  a: c2VzYW1l\n";
+    let config_map = field(2, &[field(1, b"a"), field(2, manifest.as_bytes())].concat());
+    for value in [
+        format!(r#"{{"apiVersion":"v1","kind":"List","items":[{secret}]}}"#).into_bytes(),
+        format!(r#"{{"wanted":[{secret}]}}"#).into_bytes(),
+        format!("[{secret}]").into_bytes(),
+        list.into(),
+        widget(secret),
+        widget(&format!("{secret:?}")),
+        object("v1", "ConfigMap", &config_map),
+    ] {
+        let decoded = hidden(&value);
+        assert!(decoded.has_hidden_data && decoded.kind != "malformed");
+        assert!(!decoded.yaml.contains("c2VzYW1l"), "{}", decoded.yaml);
+        let shown = decode(&value, Secrets::Show);
+        assert!(shown.is_none_or(|shown| shown.yaml.contains("c2VzYW1l")));
+    }
+}
+
+#[test]
+fn invisible_characters_are_escaped() {
+    let yaml = hidden(&widget("\"ad\u{200b}min\u{e0041}\"")).yaml;
+    assert!(yaml.ends_with("v: \"ad\\u200Bmin\\U000E0041\"\n"), "{yaml}");
+}
+
+#[test]
+fn value_with_too_many_nodes_is_not_expanded_and_shows_no_secret() {
+    let many = format!("[{}0]", "0,".repeat(1_000));
+    assert_eq!(decode_within(&widget(&many), Secrets::Hide, 100), None);
+    let fields = object("a/v1", "A", &field(2, &[8, 0].repeat(1_000)));
+    let decoded = decode_within(&fields, Secrets::Hide, 100).unwrap();
+    assert!(decoded.yaml.lines().count() < 10);
+    let with_secret = widget(&format!(
+        r#"[{many},{{"kind":"Secret","data":{{"a":"c2VzYW1l"}}}}]"#
+    ));
+    let decoded = decode_within(&with_secret, Secrets::Hide, 100).unwrap();
+    assert!(decoded.has_hidden_data && !decoded.yaml.contains("c2VzYW1l"));
 }

@@ -176,6 +176,18 @@ impl State {
         is_covered.unwrap_or_else(|| self.tree_allows(user, kind, range))
     }
 
+    /// Returns true if a user has the role root, or may write some key. Unless `is_write`, reading one is enough.
+    pub(crate) fn has_any_permission(&self, name: &str, is_write: bool) -> bool {
+        self.users.get(name).is_some_and(|user| {
+            let has = |kind| {
+                self.permissions_of(user.roles.iter(), kind)
+                    .next()
+                    .is_some()
+            };
+            user.is_root() || has(AccessKind::Write) || !is_write && has(AccessKind::Read)
+        })
+    }
+
     /// Decides like `allows`, but with a tree of the same shape as etcd's, for the rare ranges whose result depends on
     /// that shape. See [`RangeTree`].
     fn tree_allows(&self, user: &User, kind: AccessKind, range: KeyRange<'_>) -> bool {

@@ -324,6 +324,12 @@ impl AuthReader {
         authorize::authorize_accesses(&self.shared.snapshot(), identity, accesses, keys_of_lease)
     }
 
+    /// Returns true if authentication is off, or if a user may write some key. Unless `is_write`, reading one is enough.
+    #[doc(hidden)]
+    pub fn has_any_permission(&self, name: &str, is_write: bool) -> bool {
+        !self.is_enabled() || self.shared.snapshot().has_any_permission(name, is_write)
+    }
+
     /// Checks after a read that the auth revision is still that of the identity. Always passes for a caller without an
     /// identity.
     ///

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::io::{self, BufRead as _, IsTerminal, Read as _, Write as _};
 use std::time::Duration;
 
+use quorate_insight::text::{escape, is_invisible};
 use rustix::io::Errno;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
@@ -159,6 +160,10 @@ fn escape_controls(bytes: &[u8], kept: &[char]) -> Vec<u8> {
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
             match c {
+                // Running text needs its joiners and marks of direction. A name keeps no character that cannot be seen.
+                c if kept.is_empty() && !c.is_control() && is_invisible(c) => {
+                    out += &escape(c.to_string().as_bytes())
+                }
                 c if !c.is_control() || kept.contains(&c) => out.push(c),
                 '\n' => out.push_str("\\n"),
                 '\r' => out.push_str("\\r"),

@@ -1,15 +1,27 @@
 //! Lines of the audit log, and their queue. A thread of the server writes them to the file.
+//!
+//! The files are rotated, so each line pushes out an old one. [`AuditLog::record`] is therefore for callers who have the right to
+//! do what the line says, and [`AuditLog::record_limited`] for all others.
+mod line;
+
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use quorate_go_std::time::push_rfc3339_micros;
-use serde::Serialize;
 
-/// Most keys in a line.
-pub const KEYS_MAX: usize = 128;
-/// Most bytes of each.
-pub const KEY_BYTES_MAX: usize = 1_024;
+pub use self::line::{KEY_BYTES_MAX, KEYS_MAX, Line};
+use self::line::{Sizes, cut};
+
+/// Number of limited lines that a user may have at once, and the time after which it gets a further one, in milliseconds. The
+/// skipped ones are reported at the same interval.
+const BURST_LINES: u64 = 100;
+const LINE_INTERVAL_MS: u64 = 5_000;
+/// Most users with a limit of their own. The others share that of callers without a user.
+const USERS_MAX: usize = 256;
+/// Longest wait of the writer while skipped lines are not reported.
+const SKIPPED_DELAY: Duration = Duration::from_secs(1);
 /// Most bytes that wait for the file. Further lines are dropped and counted.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
 /// Number of waiting bytes from which the writer does not wait for more, and the time for which it does.
@@ -27,34 +39,6 @@ pub enum Level {
     All,
 }
 
-/// One line. It has no place for a value, a password or a token.
-#[derive(Debug, Default, Serialize)]
-pub struct Line<'a> {
-    /// User, or else the common name of the certificate.
-    pub user: &'a str,
-    /// Address of the client; empty for the server's own actions.
-    pub address: &'a str,
-    /// Name of the method.
-    pub method: &'a str,
-    /// Keys and ranges.
-    #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub keys: &'a [String],
-    /// Other things that the call names, such as a user, a member or a lease.
-    #[serde(skip_serializing_if = "str::is_empty")]
-    pub target: &'a str,
-    /// `ok`, or the error.
-    pub result: &'a str,
-    /// Revision of the response.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub revision: Option<i64>,
-    /// Number of deleted keys.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub deleted: Option<u64>,
-    /// Outcome of a transaction's compares.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub succeeded: Option<bool>,
-}
-
 /// The queue of the audit log.
 #[derive(Debug)]
 pub struct AuditLog {
@@ -70,7 +54,47 @@ struct Queue {
     bytes: Vec<u8>,
     /// Time of the last line in milliseconds since 1970, and the beginning of a line with it.
     stamp: (u64, String),
+    /// For each user, the time in milliseconds at which it may have a whole burst of limited lines again.
+    rested_ms: BTreeMap<String, u64>,
+    /// Numbers of the lines that were skipped since the last report, by user, and the time of that report.
+    skipped: BTreeMap<String, u64>,
+    reported_ms: u64,
     is_closed: bool,
+}
+
+impl Queue {
+    /// Returns true if a user may have another limited line, and otherwise counts it as skipped.
+    fn admit(&mut self, now_ms: u64, user: &str) -> bool {
+        let burst_ms = BURST_LINES * LINE_INTERVAL_MS;
+        if !self.rested_ms.contains_key(user) {
+            self.rested_ms.retain(|_, rested_ms| *rested_ms > now_ms);
+        }
+        let has_room = self.rested_ms.len() < USERS_MAX || self.rested_ms.contains_key(user);
+        let user = if has_room { user } else { "" };
+        let rested_ms = self.rested_ms.entry(user.to_owned()).or_default();
+        // The clock may have stepped back.
+        *rested_ms = (*rested_ms).clamp(now_ms, now_ms + burst_ms);
+        let is_admitted = *rested_ms + LINE_INTERVAL_MS <= now_ms + burst_ms;
+        match is_admitted {
+            true => *rested_ms += LINE_INTERVAL_MS,
+            false => *self.skipped.entry(user.to_owned()).or_default() += 1,
+        }
+        is_admitted
+    }
+
+    /// Queues the counts of the skipped lines, if that is due.
+    fn report_skipped(&mut self, now_ms: u64) {
+        let is_due = self.is_closed || now_ms.abs_diff(self.reported_ms) >= LINE_INTERVAL_MS;
+        if self.skipped.is_empty() || !is_due {
+            return;
+        }
+        self.reported_ms = now_ms;
+        for (user, count) in std::mem::take(&mut self.skipped) {
+            let (start, user) = (line_start(now_ms), serde_json::Value::from(user));
+            let line = format!("{start},\"user\":{user},\"skipped\":{count}}}\n");
+            self.bytes.extend(line.bytes());
+        }
+    }
 }
 
 fn line_start(unix_ms: u64) -> String {
@@ -91,10 +115,25 @@ impl AuditLog {
         }
     }
 
-    /// Queues a line, or counts it as dropped.
+    /// Queues a line of at most 8 KiB, or counts it as dropped.
     pub fn record(&self, unix_ms: u64, line: &Line<'_>) {
-        let mut guard = self.queue.lock();
-        let queue = &mut *guard;
+        let line = line.within(&Sizes::FULL);
+        self.push(&mut self.queue.lock(), unix_ms, &line);
+    }
+
+    /// Queues a line of at most 1 KiB, or counts it as skipped if there were too many for this user. `user` must be verified, or
+    /// else empty.
+    pub fn record_limited(&self, unix_ms: u64, user: &str, line: &Line<'_>) {
+        let mut queue = self.queue.lock();
+        let had_skipped = !queue.skipped.is_empty();
+        if queue.admit(unix_ms, &cut(user, Sizes::SHORT.user)) {
+            self.push(&mut queue, unix_ms, &line.within(&Sizes::SHORT));
+        } else if !had_skipped {
+            self.changed.notify_one();
+        }
+    }
+
+    fn push(&self, queue: &mut Queue, unix_ms: u64, line: &impl serde::Serialize) {
         let before = queue.bytes.len();
         if before >= QUEUE_BYTES_MAX {
             return self.count_dropped(1);
@@ -130,15 +169,20 @@ impl AuditLog {
         format!("{},\"dropped\":{lines}}}\n", line_start(unix_ms))
     }
 
-    /// Waits for lines, and exchanges them for the empty `batch`. Returns false with the last ones.
-    pub fn take(&self, batch: &mut Vec<u8>) -> bool {
+    /// Waits for lines, and exchanges them for the empty `batch`. There may be none while skipped ones wait for their report.
+    /// Returns false with the last ones.
+    pub fn take(&self, unix_time_ms: fn() -> u64, batch: &mut Vec<u8>) -> bool {
         let mut queue = self.queue.lock();
+        let is_empty = |queue: &mut Queue| queue.bytes.is_empty() && !queue.is_closed;
         self.changed.wait_while(&mut queue, |queue| {
-            queue.bytes.is_empty() && !queue.is_closed
+            is_empty(queue) && queue.skipped.is_empty()
         });
+        self.changed
+            .wait_while_for(&mut queue, is_empty, SKIPPED_DELAY);
         let is_small = |queue: &mut Queue| queue.bytes.len() < BATCH_BYTES && !queue.is_closed;
         self.changed
             .wait_while_for(&mut queue, is_small, BATCH_DELAY);
+        queue.report_skipped(unix_time_ms());
         std::mem::swap(&mut queue.bytes, batch);
         !queue.is_closed
     }
@@ -166,7 +210,7 @@ mod tests {
         };
         (0..5_000).for_each(|_| log.record(1_500, &line));
         log.close();
-        assert!(!log.take(&mut batch));
+        assert!(!log.take(|| 0, &mut batch));
         let lines = Vec::from_iter(str::from_utf8(&batch).unwrap().lines());
         assert!(log.dropped() > 0 && lines.len() as u64 + log.dropped() == 5_000);
         let first: serde_json::Value = serde_json::from_str(lines[0]).unwrap();
@@ -174,5 +218,24 @@ mod tests {
             (&first["time"], &first["user"]),
             (&"1970-01-01T00:00:01.500000Z".into(), &"a\"\n".into())
         );
+    }
+
+    #[test]
+    fn each_user_has_a_burst_of_limited_lines_and_the_others_are_counted() {
+        let (log, mut batch) = (AuditLog::new(Level::All), Vec::new());
+        let record = |unix_ms, user, count| {
+            let line = Line {
+                user,
+                ..Line::default()
+            };
+            (0..count).for_each(|_| log.record_limited(unix_ms, user, &line));
+        };
+        record(1_000, "", BURST_LINES + 7);
+        record(1_000, "alice", 1);
+        record(1_000 + LINE_INTERVAL_MS, "", 3);
+        assert!(log.take(|| 10_000, &mut batch));
+        let text = String::from_utf8(batch).unwrap();
+        assert_eq!(text.lines().count() as u64, BURST_LINES + 3);
+        assert!(text.contains("alice") && text.ends_with("\"user\":\"\",\"skipped\":9}\n"));
     }
 }

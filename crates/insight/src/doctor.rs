@@ -7,6 +7,7 @@ use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
 use crate::Metrics;
+use crate::text::escape;
 
 const DAY_S: f64 = 86_400.0;
 /// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
@@ -77,9 +78,13 @@ pub struct Report {
 
 impl Examined {
     fn label(&self) -> String {
-        format!("{} ({:x})", self.member.name, self.member.id)
-            .trim_start()
-            .to_owned()
+        format!(
+            "{} ({:x})",
+            escape(self.member.name.as_bytes()),
+            self.member.id
+        )
+        .trim_start()
+        .to_owned()
     }
 
     fn replacement(&self) -> String {

@@ -7,7 +7,23 @@ pub fn is_separator(byte: u8) -> bool {
     matches!(byte, b'/' | b':')
 }
 
-/// Returns a key as text without loss: a backslash is doubled, and each byte of a control character or of invalid UTF-8 is `\xNN`.
+/// Returns true for a character that cannot be seen, looks like a blank, or moves other text.
+///
+/// Source: Unicode 16, the category `Cc` and the properties `White_Space` and `Default_Ignorable_Code_Point`.
+#[must_use]
+pub fn is_invisible(c: char) -> bool {
+    c.is_control()
+        || c.is_whitespace() && c != ' '
+        || matches!(
+            u32::from(c),
+            0xad | 0x34f | 0x61c | 0x115f | 0x1160 | 0x17b4 | 0x17b5 | 0x180b..=0x180f | 0x200b..=0x200f | 0x202a..=0x202e
+                | 0x2060..=0x206f | 0x3164 | 0xfe00..=0xfe0f | 0xfeff | 0xffa0 | 0xfff0..=0xfffb | 0x1_bca0..=0x1_bca3
+                | 0x1_d173..=0x1_d17a | 0xe_0000..=0xe_0fff
+        )
+}
+
+/// Returns a key as text without loss: a backslash is doubled, and each byte of an [invisible](is_invisible) character or of
+/// invalid UTF-8 is `\xNN`.
 #[must_use]
 pub fn escape(key: &[u8]) -> String {
     fn push_hex(text: &mut String, bytes: &[u8]) {
@@ -20,7 +36,7 @@ pub fn escape(key: &[u8]) -> String {
         for c in chunk.valid().chars() {
             match c {
                 '\\' => text.push_str("\\\\"),
-                c if c.is_control() => push_hex(&mut text, c.encode_utf8(&mut [0; 4]).as_bytes()),
+                c if is_invisible(c) => push_hex(&mut text, c.encode_utf8(&mut [0; 4]).as_bytes()),
                 c => text.push(c),
             }
         }
@@ -91,19 +107,22 @@ pub fn range_text(key: &[u8], end: &[u8], bytes_max: usize) -> String {
 }
 
 /// Returns true if a range has exactly the keys that begin with its common prefix.
-#[must_use]
-pub fn is_prefix(key: &[u8], end: &[u8]) -> bool {
+fn is_prefix(key: &[u8], end: &[u8]) -> bool {
     matches!((key, end), ([] | [0], [0]))
         || common_prefix(key, end) == key && prefix_end(key) == end
 }
 
-/// Returns a key as one word of a shell.
+/// Returns the beginning of the command `rollback` for a prefix. It has no character that JSON escapes, or that a terminal or a
+/// shell would change.
 #[must_use]
-pub fn shell_word(key: &[u8]) -> String {
-    let text = escape(key);
-    match text.contains(['\\', '\'']) {
-        true => format!("$'{}'", text.replace('\'', "\\'")),
-        false => format!("'{text}'"),
+pub fn rollback_command(prefix: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_.:,+-=@".contains(byte);
+    match prefix.iter().all(is_plain) && !prefix.starts_with(b"-") {
+        true => format!("quoratectl rollback '{}'", escape(prefix)),
+        false => {
+            let digits = String::from_iter(prefix.iter().map(|byte| format!("{byte:02x}")));
+            format!("quoratectl rollback --prefix-hex {digits}")
+        }
     }
 }
 
@@ -123,7 +142,6 @@ mod tests {
             assert_eq!(unescape(&escape(key)), key);
         }
         assert_eq!(unescape("a\\b\\xé"), "a\\b\\xé".as_bytes());
-        assert_eq!(shell_word(b"it's\n"), "$'it\\'s\\x0a'");
     }
 
     #[test]
@@ -140,6 +158,33 @@ mod tests {
             assert_eq!(
                 (&*range_text(key, end, 9), common_prefix(key, end)),
                 (text, prefix.as_bytes())
+            );
+        }
+    }
+
+    #[test]
+    fn characters_that_hide_or_reorder_text_are_escaped() {
+        for (key, text) in [
+            ("\u{202e}gnp.exe", r"\xe2\x80\xaegnp.exe"),
+            ("ad\u{200b}min", r"ad\xe2\x80\x8bmin"),
+            ("a\u{a0}b c", r"a\xc2\xa0b c"),
+            ("größe/鍵", "größe/鍵"),
+        ] {
+            assert_eq!(escape(key.as_bytes()), text);
+        }
+    }
+
+    #[test]
+    fn prefix_of_a_command_is_plain_or_hexadecimal() {
+        for (prefix, words) in [
+            (&b"/a-1/"[..], "'/a-1/'"),
+            (b"", "''"),
+            (b"-x", "--prefix-hex 2d78"),
+            (b"'\xff\n", "--prefix-hex 27ff0a"),
+        ] {
+            assert_eq!(
+                rollback_command(prefix),
+                format!("quoratectl rollback {words}")
             );
         }
     }

@@ -57,37 +57,37 @@ impl SharedInsight {
         let Some(log) = &self.statistics.audit else {
             return;
         };
-        let record = |method: &str, keys: &[String], target: &str| {
-            log.record(
-                unix_time_ms(),
-                &Line {
-                    method,
-                    keys,
-                    target,
-                    result: "proposed",
-                    ..Line::default()
-                },
-            );
+        let proposed = |method| Line {
+            method,
+            result: "proposed",
+            ..Line::default()
         };
         match event {
             LogEvent::RevokingLeases(ids) if log.level >= Level::Writes => {
+                let has_auth = member.stores().auth.reader().is_enabled();
                 for id in ids {
                     let keys = member.stores().lessor.keys(*id).unwrap_or_default();
-                    let named = Vec::from_iter(
-                        keys.iter()
-                            .take(KEYS_MAX)
-                            .map(|key| escape_start(key, KEY_BYTES_MAX)),
-                    );
-                    record(
-                        "LeaseExpiry",
-                        &named,
-                        &format!("ID={:x} keys={}", id.0, keys.len()),
-                    );
+                    let named = keys.iter().take(KEYS_MAX);
+                    let line = Line {
+                        keys: &Vec::from_iter(named.map(|key| escape_start(key, KEY_BYTES_MAX))),
+                        more_keys: keys.len().saturating_sub(KEYS_MAX),
+                        target: &format!("ID={:x} keys={}", id.0, keys.len()),
+                        ..proposed("LeaseExpiry")
+                    };
+                    // A user without any permission can be granted such a lease.
+                    match has_auth && keys.is_empty() {
+                        true => log.record_limited(unix_time_ms(), "", &line),
+                        false => log.record(unix_time_ms(), &line),
+                    }
                 }
             }
             LogEvent::AutoCompactionStarted { revision }
             | LogEvent::CompactionForSpace { revision } => {
-                record("AutoCompaction", &[], &format!("revision={revision}"));
+                let line = Line {
+                    target: &format!("revision={revision}"),
+                    ..proposed("AutoCompaction")
+                };
+                log.record(unix_time_ms(), &line);
             }
             _ => {}
         }

@@ -136,7 +136,7 @@ fn write_lines(mut file: impl std::io::Write, log: &AuditLog, unix_time_ms: fn()
     let (mut batch, mut reported, mut has_failed, mut is_open) = (Vec::new(), 0, false, true);
     while is_open {
         batch.clear();
-        is_open = log.take(&mut batch);
+        is_open = log.take(unix_time_ms, &mut batch);
         let (lines, dropped) = (batch.len(), log.dropped());
         if dropped > reported {
             batch.extend(AuditLog::dropped_line(unix_time_ms(), dropped - reported).bytes());

@@ -41,6 +41,14 @@ const BUMP_REVISION: Flag = Flag::new(
     "raise the revision by so much above the archive's end, and mark it as compacted; 0 keeps revision and history",
 );
 const DRY_RUN: Flag = Flag::boolean("dry-run", "list all changes, and write nothing");
+const PREFIX_HEX: Flag = Flag::text(
+    "prefix-hex",
+    "the prefix in hexadecimal, in place of the argument",
+);
+const UNTIL_REVISION: Flag = Flag::int(
+    "until-revision",
+    "undo only the changes up to this revision, and leave the keys that were changed later",
+);
 const YES: Flag = Flag::boolean("yes", "do not ask");
 
 pub(super) const BACKUP: Command = command_group(
@@ -92,7 +100,15 @@ pub(super) const ROLLBACK: Command = top_level_command(
     "rollback <prefix>",
     "Puts the keys with a prefix back to a revision or a time",
     with_archive!(
-        [DRY_RUN, SKIP_DIGEST_CHECK, TIMELINE, TO_REVISION, TO_TIME],
+        [
+            DRY_RUN,
+            PREFIX_HEX,
+            SKIP_DIGEST_CHECK,
+            TIMELINE,
+            TO_REVISION,
+            TO_TIME,
+            UNTIL_REVISION
+        ],
         YES
     ),
     Action::Rollback,

@@ -3,6 +3,8 @@ use quorate_auth::{AuthReader, Error, Identity, token_fingerprint};
 use quorate_frontend::Call;
 use quorate_frontend::call::ClientCertificate;
 
+use super::context::Context;
+
 /// Returns a call from the same connection whose credentials never expire, for a user whose proof was checked before. Each
 /// request with them is checked against the permissions that the user has at that time.
 pub(super) fn as_verified_user(call: &Call, name: &str) -> Call {
@@ -21,6 +23,16 @@ pub(super) fn name_of_caller(auth: &AuthReader, now_ms: u64, call: &Call) -> Str
                 .unwrap_or_default()
         }
         _ => call.common_name().unwrap_or_default().to_owned(),
+    }
+}
+
+/// Returns the user that a call has proved to be, or an empty name. Unlike [`identify`], it logs nothing.
+pub(super) fn verified_user(context: &Context, call: &Call) -> String {
+    let is_user = |certificate: &ClientCertificate| !certificate.is_of_gateway;
+    let has_proof = call.metadata.token.is_some() || context.certificate(call).is_some_and(is_user);
+    match has_proof && context.auth().is_enabled() {
+        true => name_of_caller(context.auth(), context.now_ms(), call),
+        false => String::new(),
     }
 }
 

@@ -275,6 +275,7 @@ fn replicate_txn(
                 context.raft_client.notes.borrow_mut(),
             );
             (notes.read, notes.deleted) = (notes.read + read, notes.deleted + deleted);
+            notes.add_outcomes(&result.responses);
             encode::txn(&context.whole_header(result.revision), &result)
         }
         other => panic_on_unexpected_result(&other),

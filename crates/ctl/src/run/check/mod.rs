@@ -22,6 +22,7 @@ use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::fetch_metrics;
 use crate::range::prefix_range;
+use crate::shell_words::quote_word;
 use crate::terminal::print;
 
 /// Longest time of a request of a check.
@@ -199,10 +200,15 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
     if found.kvs.is_empty() {
         return Ok(());
     }
+    // Differs from etcd, whose command deletes other keys if the shell splits or expands the prefix.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.:-".contains(c);
+    let word = match s.flags.string("prefix") {
+        text if text.starts_with(|c| c != '-') && text.chars().all(is_plain) => text,
+        text => format!("-- {}", quote_word(&text)),
+    };
     Err(Failure::invalid_input(format!(
-        "prefix {} has keys. Delete with {mark}etcdctl del --prefix {}{mark} first",
+        "prefix {} has keys. Delete with {mark}etcdctl del --prefix {word}{mark} first",
         quote(&prefix),
-        s.flags.string("prefix")
     )))
 }
 

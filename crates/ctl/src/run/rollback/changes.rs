@@ -38,6 +38,8 @@ pub(super) struct Counts {
     pub(super) deleted: u64,
     /// Keys that stay as they are, because their lease has ended.
     pub(super) skipped: u64,
+    /// Keys that stay as they are, because they were changed after `--until-revision`.
+    pub(super) superseded: u64,
 }
 
 /// All changes, in the order of their keys.
@@ -48,25 +50,29 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Compares the two states, and lists the changes: all of them with `lists_all`, and otherwise the first of each kind.
-    pub(super) async fn between(
+    /// Compares the two states, and lists the changes: all of them with `lists_all`, and otherwise the first of each kind. With
+    /// `until`, only the keys count that differ in that state, and have not changed since.
+    pub(super) async fn between<'a>(
         s: &Connected,
-        mut old: Pages<'_>,
-        mut now: Pages<'_>,
+        mut old: Pages<'a>,
+        mut until: Option<Pages<'a>>,
+        mut now: Pages<'a>,
         lists_all: bool,
     ) -> Outcome<Self> {
         let mut file = BufWriter::new(tempfile::tempfile().map_err(failed)?);
         let (mut counts, mut leases) = (Counts::default(), BTreeMap::from([(0, true)]));
-        while let Some(key) = [old.peek().await?, now.peek().await?]
-            .into_iter()
-            .flatten()
-            .min()
-        {
+        while let Some(key) = first_key([Some(&mut old), until.as_mut(), Some(&mut now)]).await? {
             let (old, now) = (old.take(&key), now.take(&key));
+            let until = until.as_mut().map(|until| until.take(&key));
+            let undone = until.as_ref().unwrap_or(&now);
+            if contents(&old) == contents(&now) || contents(&old) == contents(undone) {
+                continue;
+            }
+            if contents(undone) != contents(&now) {
+                counts.superseded += 1;
+                continue;
+            }
             let (verb, count) = match (&old, &now) {
-                (Some(old), Some(now)) if (&old.value, old.lease) == (&now.value, now.lease) => {
-                    continue;
-                }
                 (Some(old), _) if !has_lease(s, &mut leases, old.lease).await? => {
                     ("skip  ", &mut counts.skipped)
                 }
@@ -128,6 +134,20 @@ impl Counts {
     pub(super) fn total(self) -> u64 {
         self.created + self.changed + self.deleted
     }
+}
+
+/// Returns the smallest key that any of the states has left.
+async fn first_key(states: [Option<&mut Pages<'_>>; 3]) -> Outcome<Option<bytes::Bytes>> {
+    let mut keys = Vec::new();
+    for state in states.into_iter().flatten() {
+        keys.extend(state.peek().await?);
+    }
+    Ok(keys.into_iter().min())
+}
+
+/// Returns the value and the lease of a key that exists.
+fn contents(kv: &Option<KeyValue>) -> Option<(&[u8], i64)> {
+    kv.as_ref().map(|kv| (&kv.value[..], kv.lease))
 }
 
 /// Returns true if a lease still exists. `known` has the earlier results.

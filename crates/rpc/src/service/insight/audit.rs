@@ -2,11 +2,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hyper::Response;
 use hyper::http::request::Parts;
+use hyper::{Response, StatusCode};
+use quorate_auth::{Access, KeyRange};
 use quorate_frontend::{Call, Method};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, Level, Line};
-use quorate_insight::text::{common_prefix, escape_start, is_prefix, range_text, shell_word};
+use quorate_insight::text::{common_prefix, escape_start, range_text, rollback_command};
 use quorate_insight::traffic::{Client, Counts, address_text};
 use quorate_proto::etcdserverpb as pb;
 
@@ -14,14 +15,15 @@ use super::call::ObservedCall;
 use super::observer::Observer;
 use super::request::{Described, ResponseHead, keys_in, target_of};
 use crate::service::context::{Context, decode_ref};
-use crate::service::credentials::name_of_caller;
+use crate::service::credentials::{name_of_caller, verified_user};
 
 /// Number of keys from which a deletion is large. So is one of several keys that leaves no more than it takes.
 const LARGE_DELETION_KEYS: u64 = 100;
 /// Most lines about large deletions that a thread logs in a second.
 const DELETION_LINES_MAX: u64 = 20;
-/// Most ranges that such a line names.
+/// Most ranges that such a line names, and most bytes of each key in it.
 const NAMED_RANGES_MAX: usize = 8;
+const NAMED_BYTES_MAX: usize = 256;
 
 /// Limit of the lines about large deletions.
 #[derive(Default)]
@@ -47,15 +49,46 @@ impl DeletionLines {
 }
 
 fn user_of(observed: &ObservedCall) -> String {
-    match observed.user.is_empty() {
+    let context = &observed.context;
+    let name = match observed.user.is_empty() {
         // The token may have waited for the log.
-        true => name_of_caller(
-            observed.context.auth(),
-            observed.context.now_ms(),
-            &observed.call,
-        ),
-        false => observed.user.clone(),
+        true => &name_of_caller(context.auth(), context.now_ms(), &observed.call),
+        false => &observed.user,
+    };
+    escape_start(name.as_bytes(), NAMED_BYTES_MAX)
+}
+
+/// Returns true if a call has failed, but may be applied all the same.
+fn is_open(observed: &ObservedCall, result: &str) -> bool {
+    observed.notes.replicated.is_some()
+        && [
+            "canceled",
+            "timed out",
+            "deadline",
+            "leader changed",
+            "stopped",
+        ]
+        .iter()
+        .any(|text| result.contains(text))
+}
+
+/// Returns the user towards whose limit the line of a call counts. There is no limit if the call may have had an effect, and its
+/// user may write some key, or read one if the call only reads. Such a user could fill the log in any case.
+fn limited_user(observed: &ObservedCall, level: Level, result: &str) -> Option<String> {
+    let has_effect = result == "ok" || is_open(observed, result);
+    if has_effect && observed.could_write {
+        return None;
     }
+    let user = match (observed.method, result) {
+        (Method::AuthAuthenticate, "ok") => decode_ref(&observed.body).map_or_else(
+            |_| String::new(),
+            |login: pb::AuthenticateRequest| login.name,
+        ),
+        _ => verified_user(&observed.context, &observed.call),
+    };
+    let auth = observed.context.auth();
+    let has_rights = has_effect && auth.has_any_permission(&user, level != Level::All);
+    (!has_rights).then(|| escape_start(user.as_bytes(), NAMED_BYTES_MAX))
 }
 
 pub(super) fn write_line(
@@ -89,15 +122,19 @@ pub(super) fn write_line(
                 .iter()
                 .map(|(key, end)| range_text(key, end, KEY_BYTES_MAX)),
         ),
+        more_keys: request.more_ranges,
         target: &target,
-        result,
+        result: &escape_start(result.as_bytes(), NAMED_BYTES_MAX),
         revision: head.and_then(|head| head.revision),
         deleted: head
-            .and(request.deletions.first())
+            .filter(|_| request.has_deletion)
             .map(|_| observed.notes.deleted),
         succeeded,
     };
-    log.record(unix_ms, &line);
+    match limited_user(observed, request.level, result) {
+        Some(user) => log.record_limited(unix_ms, &user, &line),
+        None => log.record(unix_ms, &line),
+    }
 }
 
 /// Returns the number of keys that a request for the deletion of a range would delete now, and the revision.
@@ -116,11 +153,10 @@ pub(super) fn log_deletion(
     request: &Described,
     (result, head): (&str, Option<ResponseHead>),
 ) {
-    let is_open = observed.notes.replicated.is_some()
-        && ["canceled", "timed out", "deadline"]
-            .iter()
-            .any(|text| result.contains(text));
-    let (count, before) = match (head.and_then(|head| head.revision), observed.found) {
+    // Writes are authorized when they are applied, so that of anybody can be left open.
+    let is_open = is_open(observed, result) && may_delete(observed, request);
+    let revision = head.and_then(|head| head.revision);
+    let (count, before) = match (revision, observed.found) {
         (Some(revision), _) => (observed.notes.deleted, revision - 1),
         (None, Some(found)) if is_open => found,
         (None, _) => return,
@@ -133,19 +169,16 @@ pub(super) fn log_deletion(
     let Some(skipped) = observer.deletion_lines.borrow_mut().admit(Instant::now()) else {
         return;
     };
-    let named = &request.deletions[..request.deletions.len().min(NAMED_RANGES_MAX)];
-    let each = |text: &dyn Fn(&[u8], &[u8]) -> String, separator| {
-        let texts = named.iter().map(|(key, end)| text(key, end));
-        let more = (named.len() < request.deletions.len()).then(|| "…".to_owned());
-        Vec::from_iter(texts.chain(more)).join(separator)
-    };
+    let named = request.deletions.iter().take(NAMED_RANGES_MAX);
+    let named = named.map(|(key, end)| range_text(key, end, NAMED_BYTES_MAX));
+    let more = (request.deletions.len() > NAMED_RANGES_MAX).then(|| "…".to_owned());
     tracing::warn!(
         user = user_of(observed),
         remote = address_text(observed.call.origin().remote),
-        range = each(&|key, end| range_text(key, end, KEY_BYTES_MAX), ", "),
+        range = Vec::from_iter(named.chain(more)).join(", "),
         count,
-        revision = head.and_then(|head| head.revision),
-        undo = each(&|key, end| undo_command(key, end, before), "; "),
+        revision,
+        undo = undo_command(&request.deletions, before, revision),
         "skipped-lines" = (skipped > 0).then_some(skipped),
         "{}",
         if is_open {
@@ -156,16 +189,28 @@ pub(super) fn log_deletion(
     );
 }
 
-/// Returns the command that restores a range. If that would reach other keys too, it only lists its changes.
-fn undo_command(key: &[u8], end: &[u8], revision: i64) -> String {
-    let prefix = common_prefix(key, end);
-    let is_exact = is_prefix(key, end) && prefix.len() <= KEY_BYTES_MAX;
-    let prefix = &prefix[..prefix.len().min(KEY_BYTES_MAX)];
-    let caution = if is_exact { "" } else { " --dry-run" };
-    format!(
-        "quoratectl rollback {} --to-revision {revision}{caution}",
-        shell_word(prefix)
-    )
+/// Returns true if the caller has the permission for the deletions of its request.
+fn may_delete(observed: &ObservedCall, request: &Described) -> bool {
+    let (context, ranges) = (&observed.context, request.deletions.iter());
+    let accesses = ranges.map(|(key, range_end)| Access::Write(KeyRange { key, range_end }));
+    let (auth, user) = (context.auth(), verified_user(context, &observed.call));
+    let identity = auth.identity_of_common_name(&user);
+    auth.authorize_accesses(&identity, &Vec::from_iter(accesses), |_| Vec::new())
+        .is_ok()
+}
+
+/// Returns the command that undoes the revision of a deletion. Its prefix covers all ranges, and only spares it from reading other
+/// keys. If the revision is unknown, the command lists the changes since the one `before`.
+fn undo_command(ranges: &[(Bytes, Bytes)], before: i64, revision: Option<i64>) -> String {
+    let prefixes = ranges.iter().map(|(key, end)| common_prefix(key, end));
+    let prefix = prefixes
+        .reduce(|all, one| &all[..all.iter().zip(one).take_while(|(a, b)| a == b).count()])
+        .unwrap_or_default();
+    let command = rollback_command(&prefix[..prefix.len().min(NAMED_BYTES_MAX)]);
+    match revision {
+        Some(revision) => format!("{command} --to-revision {before} --until-revision {revision}"),
+        None => format!("{command} --to-revision {before} --dry-run"),
+    }
 }
 
 /// Counts and audits a request of the v2 API. `user` returns the name that it claims.
@@ -180,15 +225,16 @@ pub(in crate::service) fn observe_v2<B>(
         return;
     };
     let (path, remote) = (head.uri.path(), call.origin().remote);
-    let (level, counts) = match (head.method.is_safe(), path.contains("/v2/keys")) {
-        (true, _) => (
+    let is_key = path.trim_start_matches('/').starts_with("v2/keys");
+    let (level, counts) = match head.method.is_safe() {
+        true => (
             Level::All,
             Counts {
                 reads: 1.0,
                 ..Counts::default()
             },
         ),
-        (false, is_key) => (
+        false => (
             if is_key { Level::Writes } else { Level::Admin },
             Counts {
                 writes: 1.0,
@@ -229,7 +275,16 @@ pub(in crate::service) fn observe_v2<B>(
             revision: index.and_then(|index| index.to_str().ok()?.parse().ok()),
             ..Line::default()
         };
-        log.record((observer.insight.unix_time_ms)(), &line);
+        // The cluster fails only after the request was authorized. Statistics and lists of members need no right.
+        let is_authorized = status.is_success() || status == StatusCode::INTERNAL_SERVER_ERROR;
+        let unix_ms = (observer.insight.unix_time_ms)();
+        let is_account = ["/v2/auth/users", "/v2/auth/roles"]
+            .iter()
+            .any(|start| path.starts_with(start));
+        match is_authorized && (is_key || is_account || level == Level::Admin) {
+            true => log.record(unix_ms, &line),
+            false => log.record_limited(unix_ms, "", &line),
+        }
     }
 }
 
@@ -238,18 +293,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn undo_changes_nothing_outside_the_deleted_range() {
-        for (key, end, command) in [
-            ("/a/", "/a0", "'/a/' --to-revision 7"),
-            ("\0", "\0", "'' --to-revision 7"),
-            ("/m/", "/n2", "'/' --to-revision 7 --dry-run"),
-            ("/lock", "", "'/lock' --to-revision 7 --dry-run"),
-            ("/m", "\0", "'' --to-revision 7 --dry-run"),
+    fn undo_names_one_revision_and_a_prefix_of_all_ranges() {
+        for (ranges, prefix) in [
+            (&[("/a/", "/a0")][..], "'/a/'"),
+            (&[("\0", "\0")], "''"),
+            (&[("/m/", "/n2")], "'/'"),
+            (&[("/a/b/", "/a/b0"), ("/a/lock", "")], "'/a/'"),
         ] {
-            assert_eq!(
-                undo_command(key.as_bytes(), end.as_bytes(), 7),
-                format!("quoratectl rollback {command}")
+            let ranges = Vec::from_iter(
+                ranges
+                    .iter()
+                    .map(|(key, end)| (Bytes::from(*key), Bytes::from(*end))),
             );
+            let start = format!("quoratectl rollback {prefix} --to-revision 7");
+            assert_eq!(
+                undo_command(&ranges, 7, Some(8)),
+                format!("{start} --until-revision 8")
+            );
+            assert_eq!(undo_command(&ranges, 7, None), format!("{start} --dry-run"));
         }
     }
 

@@ -13,7 +13,7 @@ use quorate_frontend::{Call, Message, Method, Status, UnaryResponse};
 use quorate_insight::Insight;
 use quorate_insight::audit::Level;
 use quorate_insight::slow::{SLOW_MIN, SlowCall, Stages};
-use quorate_insight::text::range_text;
+use quorate_insight::text::{escape_start, range_text};
 use quorate_insight::traffic::Counts;
 
 use super::audit;
@@ -21,7 +21,7 @@ use super::observer::{KEY_BYTES_MAX, Observer, amount, client_of};
 use super::request::{Described, ResponseHead, level_of};
 use crate::raft_client::Notes;
 use crate::service::context::Context;
-use crate::service::credentials::name_of_caller;
+use crate::service::credentials::{name_of_caller, verified_user};
 use crate::service::start_unary;
 
 /// Adds the time until it is dropped to one of the notes of the call.
@@ -81,6 +81,8 @@ pub(in crate::service) struct ObservedCall {
     pub(super) notes: Notes,
     /// Its user at the start, if it is audited. The call may end that user's token.
     pub(super) user: String,
+    /// True if it is audited, and that user could write some key then.
+    pub(super) could_write: bool,
     /// Number of the keys that a deletion of a range finds at its start, and the revision then.
     pub(super) found: Option<(u64, i64)>,
 }
@@ -120,6 +122,10 @@ impl ObservedCall {
             } else {
                 String::new()
             },
+            could_write: is_audited
+                && context
+                    .auth()
+                    .has_any_permission(&verified_user(context, &call), true),
             found: (method == Method::KvDeleteRange)
                 .then(|| audit::keys_to_delete(context, &body))
                 .flatten(),
@@ -134,7 +140,10 @@ impl ObservedCall {
 
     /// Runs a step of the handler, which adds to the notes of this call.
     fn with_notes<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
-        self.context.raft_client.notes.replace(self.notes);
+        self.context
+            .raft_client
+            .notes
+            .replace(std::mem::take(&mut self.notes));
         let result = step(self);
         self.notes = self.context.raft_client.notes.take();
         result
@@ -190,7 +199,9 @@ impl ObservedCall {
         let is_own = self.call.insight.is_some();
         let weight = observer.weigh(now, &counts).filter(|_| !is_own);
         let (took, permit) = (now - self.begun, response.and_then(Message::permit));
-        let is_slow = !is_own && self.may_be_slow(&observer.insight, took, permit.is_some());
+        let is_slow = !is_own
+            && self.may_be_slow(&observer.insight, took, permit.is_some())
+            && !self.lacks_rights(result.err());
         let log = observer
             .insight
             .audit
@@ -204,7 +215,7 @@ impl ObservedCall {
         let succeeded = head
             .filter(|_| self.method == Method::KvTxn)
             .map(|head| head.number != 0);
-        let request = Described::new(self.method, &self.body, succeeded);
+        let request = Described::new(self.method, &self.body, succeeded, &self.notes.outcomes);
         let result = result.map_or_else(Status::message, |_| "ok");
         if let Some(weight) = weight {
             *(if request.level == Level::All {
@@ -242,6 +253,13 @@ impl ObservedCall {
                 permit.hold(sending);
             }
         }
+    }
+
+    /// Returns true if the call was denied, or its user has no permission at all. It must not push out the slow calls of others.
+    fn lacks_rights(&self, error: Option<&Status>) -> bool {
+        let user = verified_user(&self.context, &self.call);
+        error == Some(&Status::PERMISSION_DENIED)
+            || !self.context.auth().has_any_permission(&user, false)
     }
 
     /// Returns true if the call is among the slowest, or may still become so because its response is large.
@@ -307,7 +325,7 @@ impl ObservedCall {
                 .unwrap_or_default(),
             client: client_of(&self.context, &self.call),
             response_bytes: response.map_or(0, Message::wire_len) as u64,
-            result: result.chars().take(KEY_BYTES_MAX).collect(),
+            result: escape_start(result.as_bytes(), KEY_BYTES_MAX),
             ..SlowCall::default()
         }
     }

@@ -63,7 +63,11 @@ pub(super) struct Described {
     pub(super) level: Level,
     /// Its first ranges, each with key and end.
     pub(super) ranges: Vec<(Bytes, Bytes)>,
-    /// Its first ranges that it deletes.
+    /// Number of the others.
+    pub(super) more_ranges: usize,
+    /// True if it has a deletion.
+    pub(super) has_deletion: bool,
+    /// Ranges of its deletions, without those that are known to have found no key.
     pub(super) deletions: Vec<(Bytes, Bytes)>,
 }
 
@@ -94,11 +98,19 @@ pub(super) fn level_of(method: Method) -> Level {
 }
 
 impl Described {
-    /// Describes a request. Of a transaction with a known outcome only that branch counts.
-    pub(super) fn new(method: Method, body: &Bytes, succeeded: Option<bool>) -> Self {
+    /// Describes a request. Of a transaction with a known outcome only the branches that ran count. `outcomes` are those of the
+    /// call's notes.
+    pub(super) fn new(
+        method: Method,
+        body: &Bytes,
+        succeeded: Option<bool>,
+        outcomes: &[u64],
+    ) -> Self {
         let mut this = Self {
             level: level_of(method),
             ranges: Vec::new(),
+            more_ranges: 0,
+            has_deletion: false,
             deletions: Vec::new(),
         };
         let request = match method {
@@ -124,29 +136,35 @@ impl Described {
         if only_reads {
             this.level = Level::All;
         }
-        this.add(request, succeeded);
+        let outcomes = succeeded
+            .map(u64::from)
+            .into_iter()
+            .chain(outcomes.iter().copied());
+        this.add(request, &mut outcomes.take_while(|_| succeeded.is_some()));
         this
     }
 
-    fn add(&mut self, request: Option<Request>, succeeded: Option<bool>) {
+    fn add(&mut self, request: Option<Request>, outcomes: &mut impl Iterator<Item = u64>) {
         let range = match request {
             None => return,
             Some(Request::RequestRange(range)) => (range.key, range.range_end),
             Some(Request::RequestPut(put)) => (put.key, Bytes::new()),
             Some(Request::RequestDeleteRange(delete)) => {
                 let range = (delete.key, delete.range_end);
-                if self.deletions.len() < KEYS_MAX {
+                self.has_deletion = true;
+                if outcomes.next() != Some(0) {
                     self.deletions.push(range.clone());
                 }
                 range
             }
             Some(Request::RequestTxn(txn)) => {
+                let succeeded = outcomes.next().map(|outcome| outcome != 0);
                 let branches = [(true, txn.success), (false, txn.failure)].into_iter();
                 let taken =
                     branches.filter(|(outcome, _)| succeeded.is_none_or(|known| known == *outcome));
                 taken
                     .flat_map(|(_, ops)| ops)
-                    .for_each(|op| self.add(op.request, None));
+                    .for_each(|op| self.add(op.request, outcomes));
                 match txn
                     .compare
                     .into_iter()
@@ -158,7 +176,9 @@ impl Described {
                 }
             }
         };
-        if self.ranges.len() < KEYS_MAX && self.ranges.last() != Some(&range) {
+        if self.ranges.len() == KEYS_MAX {
+            self.more_ranges += 1;
+        } else if self.ranges.last() != Some(&range) {
             self.ranges.push(range);
         }
     }
@@ -265,7 +285,8 @@ mod tests {
             compare: Vec::new(),
         };
         for (succeeded, keys) in [(Some(true), "a"), (Some(false), "b"), (None, "ab")] {
-            let described = Described::new(Method::KvTxn, &txn.encode_to_vec().into(), succeeded);
+            let described =
+                Described::new(Method::KvTxn, &txn.encode_to_vec().into(), succeeded, &[]);
             assert!(
                 described
                     .ranges

@@ -1,0 +1,150 @@
+//! One line of the audit log, and the bounds of its size.
+use std::borrow::Cow;
+
+use serde::Serialize;
+
+/// Most keys in a line.
+pub const KEYS_MAX: usize = 128;
+/// Most bytes of each, before it is escaped.
+pub const KEY_BYTES_MAX: usize = 1_024;
+const METHOD_BYTES_MAX: usize = 32;
+
+/// One line. It has no place for a value, a password or a token. All texts are [escaped](crate::text::escape).
+#[derive(Debug, Default)]
+pub struct Line<'a> {
+    /// User, or else the common name of the certificate.
+    pub user: &'a str,
+    /// Address of the client; empty for the server's own actions.
+    pub address: &'a str,
+    /// Name of the method.
+    pub method: &'a str,
+    /// The first keys and ranges.
+    pub keys: &'a [String],
+    /// Number of the others.
+    pub more_keys: usize,
+    /// Other things that the call names, such as a user, a member or a lease.
+    pub target: &'a str,
+    /// `ok`, or the error.
+    pub result: &'a str,
+    /// Revision of the response.
+    pub revision: Option<i64>,
+    /// Number of deleted keys.
+    pub deleted: Option<u64>,
+    /// Outcome of a transaction's compares.
+    pub succeeded: Option<bool>,
+}
+
+/// Most bytes that the texts of a line have in the file.
+pub(super) struct Sizes {
+    pub(super) user: usize,
+    keys: usize,
+    target: usize,
+    result: usize,
+}
+
+impl Sizes {
+    pub(super) const FULL: Self = Self {
+        user: 256,
+        keys: 6 << 10,
+        target: 1 << 10,
+        result: 256,
+    };
+    pub(super) const SHORT: Self = Self {
+        user: 128,
+        keys: 192,
+        target: 128,
+        result: 128,
+    };
+}
+
+/// A line as the file has it.
+#[derive(Serialize)]
+struct Written<'a> {
+    user: Cow<'a, str>,
+    address: &'a str,
+    method: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more_keys: Option<usize>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    target: Cow<'a, str>,
+    result: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    succeeded: Option<bool>,
+}
+
+impl Line<'_> {
+    /// Returns the line with its texts cut, and with the keys that fit. Only the first key is cut.
+    pub(super) fn within(&self, sizes: &Sizes) -> impl Serialize {
+        let mut bytes = 0;
+        let keys = self.keys.iter().enumerate().take_while(|(at, key)| {
+            // Each key has two quotation marks and a comma.
+            bytes += key.chars().map(json_len).sum::<usize>() + 3;
+            *at == 0 || bytes <= sizes.keys
+        });
+        let keys = Vec::from_iter(keys.map(|(_, key)| cut(key, sizes.keys)));
+        Written {
+            user: cut(self.user, sizes.user),
+            address: self.address,
+            method: cut(self.method, METHOD_BYTES_MAX),
+            more_keys: Some(self.more_keys + self.keys.len() - keys.len()).filter(|more| *more > 0),
+            keys,
+            target: cut(self.target, sizes.target),
+            result: cut(self.result, sizes.result),
+            revision: self.revision,
+            deleted: self.deleted,
+            succeeded: self.succeeded,
+        }
+    }
+}
+
+/// Returns the most bytes that a character has in a string of JSON.
+fn json_len(c: char) -> usize {
+    match c {
+        '"' | '\\' => 2,
+        ..' ' => 6,
+        _ => c.len_utf8(),
+    }
+}
+
+/// Returns the start of a text that has at most `bytes_max` in JSON, and marks a cut with `…`.
+pub(super) fn cut(text: &str, bytes_max: usize) -> Cow<'_, str> {
+    let mut bytes = 0;
+    let end = text.find(|c| {
+        bytes += json_len(c);
+        bytes > bytes_max
+    });
+    end.map_or(text.into(), |end| format!("{}…", &text[..end]).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_makes_a_line_longer_than_its_bound() {
+        for (text, key) in [("\\", "\\".repeat(9_000)), ("\0", "k".repeat(60))] {
+            let text = text.repeat(9_000);
+            let line = Line {
+                user: &text,
+                address: "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535",
+                method: &text,
+                keys: &vec![key; KEYS_MAX],
+                more_keys: 1 << 30,
+                target: &text,
+                result: &text,
+                revision: Some(i64::MAX),
+                deleted: Some(u64::MAX),
+                succeeded: Some(false),
+            };
+            let time = r#""time":"2026-12-28T04:04:38.174000Z","#;
+            let len = |sizes| time.len() + serde_json::to_vec(&line.within(sizes)).unwrap().len();
+            assert!(len(&Sizes::FULL) < 8 << 10 && len(&Sizes::SHORT) < 1 << 10);
+        }
+    }
+}

@@ -47,19 +47,19 @@ interface SlowCall {
 
 interface KeyEntry { name: string; keys?: number; revision?: number; version?: number }
 interface KeyLevel { entries: KeyEntry[]; keys: number; next: string | null }
-interface Value { format: "kubernetes" | "json" | "text" | "binary"; text: string; bytes: number; has_hidden_data: boolean }
+interface Value { format: "kubernetes" | "json" | "text" | "binary"; text: string; bytes: number; has_hidden_data: boolean; is_cut: boolean }
 type DiffLine = [sign: "+" | "-" | " " | "@", text: string];
 interface Version {
   revision: number; unix_ms: number | null; change: "created" | "changed" | "deleted"; version: number; lease: string | null;
-  value: Value | null; diff: DiffLine[] | null;
+  value: Value | null; diff: DiffLine[] | null; is_diff_cut: boolean; is_omitted: boolean;
 }
 interface KeyHistory { editable_text: string | null; versions: Version[]; has_more: boolean; has_deletions: boolean; compact_revision: number }
 interface Change { key: string; revision: number; is_deletion: boolean }
 interface Changes { revision: number; changes: Change[]; has_gap: boolean }
 
 interface Lease { id: string; remaining_s: number; granted_s: number; keys: number; first_keys: string[] }
-interface User { name: string; roles: string[] }
-interface Role { name: string; permissions: { type: string; keys: string }[] }
+interface User { name: string; roles: string[]; role_count: number }
+interface Role { name: string; permissions: { type: string; keys: string }[]; permission_count: number }
 interface Restorable { cluster_id: string; timeline: string; revisions: [number, number]; unix_ms: [number, number] }
 interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: string[] }
 

@@ -78,6 +78,16 @@ export const tests = {
     await tab.sees("tbody .stack i");
   },
 
+  async "keys: large versions are cut, and loaded one by one"({ programs, visit }) {
+    const member = await Member.start(programs.quorate, []);
+    for (const word of ["first", "second", "third"]) await member.put("/list", `${word}\n${"line\n".repeat(150_000)}`);
+    const tab = await visit(member.console + address("keys", { key: "/list" }));
+    await tab.sees(".code", "third");
+    await tab.sees(".contents", "only the beginning is shown");
+    await tab.click(".versions a", "created");
+    await tab.sees(".code", "first");
+  },
+
   async "keys: values and differences"({ open, visit }) {
     const tab = await visit(open.console + address("keys", { key: TEXT_KEY }));
     await tab.sees("[role=treeitem][aria-selected=true]", `text${MARKUP}`);

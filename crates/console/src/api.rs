@@ -10,7 +10,7 @@
 //! | `heat` | `span` | `prefixes`, and `columns` with counts for each |
 //! | `keys` | `prefix`, `from` | one level of the tree, and `next` |
 //! | `search` | `prefix`, `text`, `from` | keys that contain the text, and `next` |
-//! | `history` | `key`, `before`, `shows_secrets` | versions with their differences |
+//! | `history` | `key`, `before`, `count`, `shows_secrets` | versions, the first ones with values and differences |
 //! | `changes` | `prefix`, `after` | [`Changes`] |
 //! | `put`, `delete` | `key`, `revision`, `value` | `revision`; 409 if the key has another one |
 //! | `leases` | `offset` | a page of leases |
@@ -27,7 +27,8 @@ use quorate_insight::doctor::Examined;
 use quorate_insight::heat::Span;
 use quorate_insight::query::{self, Failure, Source};
 use quorate_insight::service::BackupsRequest;
-use quorate_insight::text::unescape;
+use quorate_insight::space::ROOT_BYTES_MAX;
+use quorate_insight::text::{escape_start, unescape};
 use quorate_proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -39,6 +40,46 @@ const PERMISSION_DENIED: i32 = 7;
 const ABORTED: i32 = 10;
 const UNAUTHENTICATED: i32 = 16;
 
+/// All calls, each with the memory that a member reserves for it, in multiples of its largest value. Those without any keep nothing
+/// but their request.
+pub const CALLS: [(&str, usize); 16] = [
+    ("session", 0),
+    ("login", 0),
+    ("cluster", 3),
+    ("space", 4),
+    ("traffic", 2),
+    ("slow", 2),
+    ("heat", 2),
+    ("keys", 4),
+    ("search", 4),
+    ("history", 12),
+    ("changes", 3),
+    ("put", 0),
+    ("delete", 0),
+    ("leases", 3),
+    ("users", 4),
+    ("backups", 1),
+];
+
+/// Longest key that the console tells apart from others, in bytes.
+const KEY_BYTES_MAX: usize = ROOT_BYTES_MAX;
+/// Size of the names in a list from which it gets no further one, in bytes.
+const LIST_BYTES_MAX: usize = 256 << 10;
+
+/// Returns a key as the pages show it. A long one is cut, and ends with `…`.
+#[must_use]
+pub fn key_text(key: &[u8]) -> String {
+    escape_start(key, KEY_BYTES_MAX)
+}
+
+/// Reads a key or a prefix of a request.
+fn parse_key(text: &str) -> Result<Vec<u8>, Failure> {
+    let key = Some(unescape(text)).filter(|key| key.len() <= KEY_BYTES_MAX);
+    key.ok_or_else(|| {
+        Failure::invalid("the console opens no key or prefix of more than 8 KiB; use quoratectl")
+    })
+}
+
 /// A [`Source`] with what only the host of a console can do.
 #[expect(async_fn_in_trait, reason = "its futures stay on their thread")]
 pub trait Cluster: Source {
@@ -47,6 +88,17 @@ pub trait Cluster: Source {
     /// # Errors
     /// The user may not read them, or they are compacted.
     async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure>;
+
+    /// Returns the keys of a lease.
+    ///
+    /// # Errors
+    /// The user may not read them.
+    async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Failure>;
+
+    /// Returns the request for a page of keys, with a lower limit if the host has no memory for so many.
+    fn fit(&self, request: pb::RangeRequest) -> pb::RangeRequest {
+        request
+    }
 
     /// Asks each member at its client URL, if the host can do that. It is for members of etcd.
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined>;
@@ -86,6 +138,18 @@ pub struct Changes {
 impl Changes {
     /// Most changes in a response.
     pub const COUNT_MAX: usize = 200;
+
+    /// Leaves out the oldest changes if there are too many, or their keys are too long.
+    pub fn trim(&mut self) {
+        let mut bytes = 0;
+        let newest = self.changes.iter().rev().take(Self::COUNT_MAX);
+        let kept = newest.take_while(|change| {
+            bytes += change.key.len();
+            bytes <= LIST_BYTES_MAX
+        });
+        let left_out = self.changes.len() - kept.count();
+        self.has_gap |= self.changes.drain(..left_out).len() > 0;
+    }
 }
 
 /// A put or a deletion.
@@ -115,6 +179,7 @@ struct Fields {
     after: i64,
     revision: i64,
     offset: usize,
+    count: Option<usize>,
     shows_secrets: bool,
 }
 
@@ -161,8 +226,10 @@ async fn call(
     name: &str,
     fields: Fields,
 ) -> Result<Json, Failure> {
-    let (prefix, key) = (unescape(&fields.prefix), unescape(&fields.key));
-    Ok(match name {
+    let unknown = || Failure::invalid("there is no such call");
+    let known = CALLS.iter().find(|(known, _)| *known == name);
+    let (prefix, key) = (parse_key(&fields.prefix)?, parse_key(&fields.key)?);
+    Ok(match known.ok_or_else(unknown)?.0 {
         "session" => json!(session),
         "login" if session.has_login => {
             let request = pb::AuthenticateRequest {
@@ -184,9 +251,17 @@ async fn call(
         "traffic" => json!(query::traffic(cluster).await?),
         "slow" => json!(query::slow_calls(cluster).await?),
         "heat" => cluster::heat(cluster, fields.span).await?,
-        "keys" => keys::level(cluster, &prefix, unescape(&fields.from)).await?,
-        "search" => keys::search(cluster, &prefix, unescape(&fields.from), &fields.text).await?,
-        "history" => keys::history(cluster, &key, fields.before, fields.shows_secrets).await?,
+        "keys" => keys::level(cluster, &prefix, parse_key(&fields.from)?).await?,
+        "search" => keys::search(cluster, &prefix, parse_key(&fields.from)?, &fields.text).await?,
+        "history" => {
+            keys::history(
+                cluster,
+                &key,
+                (fields.before, fields.count),
+                fields.shows_secrets,
+            )
+            .await?
+        }
         "changes" if fields.after == 0 => json!(keys::begin_changes(cluster, &prefix).await?),
         "changes" => json!(cluster.changes(&prefix, fields.after).await?),
         "put" | "delete" if !session.allows_edits => {
@@ -204,6 +279,6 @@ async fn call(
                 .await?
                 .ok_or_else(Failure::needs_quorate)?
         ),
-        _ => return Err(Failure::invalid("there is no such call")),
+        _ => return Err(unknown()),
     })
 }

@@ -9,5 +9,5 @@ mod assets;
 mod value;
 
 pub use access::{Access, BODY_BYTES_MAX, PATH, Route, error_response};
-pub use api::{Change, Changes, Cluster, Session, respond};
-pub use value::{Change as ValueChange, DiffLine, Format, Shown, Value, describe};
+pub use api::{CALLS, Change, Changes, Cluster, Session, key_text, respond};
+pub use value::{Change as ValueChange, DiffLine, Format, Limits, Shown, Value, describe};

@@ -3,7 +3,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use quorate_insight::service::{History, Version};
-use quorate_kubernetes::{Secrets, decode};
+use quorate_insight::text::is_invisible;
+use quorate_kubernetes::{Secrets, decode_within};
 use serde::Serialize;
 use similar::{ChangeTag, TextDiff};
 
@@ -15,6 +16,38 @@ const DIFF_TIME_MAX: Duration = Duration::from_millis(100);
 const CONTEXT_LINES: usize = 3;
 /// Deepest level of JSON that is indented.
 const INDENT_MAX: usize = 16;
+
+/// Bounds of the work on versions. Without them, a value of short items can need a hundred times its size.
+#[derive(Debug)]
+pub struct Limits {
+    /// Most fields and items of an object of Kubernetes that are decoded.
+    nodes: usize,
+    /// Most bytes and lines of the text of a value. A difference has at most those of two texts.
+    text_bytes: usize,
+    lines: usize,
+    /// Memory of the described versions from which further ones are only listed, in bytes.
+    page_bytes: usize,
+}
+
+impl Limits {
+    /// No bounds, for a program of the user.
+    pub const NONE: Self = Self {
+        nodes: usize::MAX,
+        text_bytes: usize::MAX,
+        lines: usize::MAX,
+        page_bytes: usize::MAX,
+    };
+    /// Bounds of a call of the console.
+    pub(crate) const CONSOLE: Self = Self {
+        nodes: 64_000,
+        text_bytes: 512 << 10,
+        lines: 20_000,
+        page_bytes: 256 << 10,
+    };
+}
+
+/// Approximate memory of a line of a difference without its text, in bytes.
+const LINE_BYTES: usize = 128;
 
 /// Way in which a value is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -41,69 +74,105 @@ pub struct Value {
     pub bytes: usize,
     /// True if the data of a Secret is left out.
     pub has_hidden_data: bool,
+    /// True if the end of the text is left out.
+    pub is_cut: bool,
 }
 
 impl Value {
     /// Decodes a value.
     #[must_use]
-    pub fn new(value: &[u8], shows_secrets: bool) -> Self {
-        let decoded = decode(
-            value,
-            if shows_secrets {
-                Secrets::Show
-            } else {
-                Secrets::Hide
-            },
-        );
-        let has_hidden_data = decoded
-            .as_ref()
-            .is_some_and(|object| object.has_hidden_data);
+    pub fn new(value: &[u8], shows_secrets: bool, limits: &Limits) -> Self {
+        let secrets = match shows_secrets {
+            true => Secrets::Show,
+            false => Secrets::Hide,
+        };
+        let decoded = decode_within(value, secrets, limits.nodes);
         let is_text =
             |text: &&str| !text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace());
         let is_json = |text: &str| {
             text.starts_with(['{', '['])
                 && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
         };
-        let (format, text) = match (decoded, str::from_utf8(value).ok().filter(is_text)) {
-            (Some(object), _) => (Format::Kubernetes, object.yaml),
-            (None, Some(text)) if is_json(text) => (Format::Json, indent(text)),
-            (None, Some(text)) => (Format::Text, text.to_owned()),
-            (None, None) => (Format::Binary, dump(value)),
+        let (format, source) = match (&decoded, str::from_utf8(value).ok().filter(is_text)) {
+            (Some(json), _) if json.kind.is_empty() => (Format::Json, &*json.yaml),
+            (Some(object), _) => (Format::Kubernetes, &*object.yaml),
+            (None, Some(text)) if is_json(text) => (Format::Json, text),
+            (None, Some(text)) => (Format::Text, text),
+            (None, None) => (Format::Binary, &*dump(value)),
+        };
+        let mut out = Output {
+            text: String::new(),
+            lines: 1,
+            limits,
+        };
+        let end = match format {
+            Format::Json => indent(source, &mut out),
+            _ => source.chars().try_for_each(|c| out.push(c)),
         };
         Self {
             format,
-            text,
+            text: out.text,
             bytes: value.len(),
-            has_hidden_data,
+            has_hidden_data: decoded
+                .as_ref()
+                .is_some_and(|object| object.has_hidden_data),
+            is_cut: end.is_none(),
         }
     }
 }
 
-/// Indents valid JSON. The order of its fields and the digits of its numbers stay.
-fn indent(json: &str) -> String {
-    let (mut text, mut depth, mut in_string, mut is_escaped) =
-        (String::new(), 0_usize, false, false);
-    let new_line =
-        |text: &mut String, depth: usize| text.extend(["\n", &"  ".repeat(depth.min(INDENT_MAX))]);
+/// A text that stays within limits, and has no character that could hide or move others.
+struct Output<'a> {
+    text: String,
+    lines: usize,
+    limits: &'a Limits,
+}
+
+impl Output<'_> {
+    /// Appends a character, escaped as in JSON if it is invisible. Returns `None` if the text is full.
+    fn push(&mut self, c: char) -> Option<()> {
+        self.lines += usize::from(c == '\n');
+        if self.text.len() >= self.limits.text_bytes || self.lines > self.limits.lines {
+            return None;
+        }
+        match c {
+            '\r' => self.text.push_str("\\r"),
+            '\x0c' => self.text.push_str("\\f"),
+            _ if is_invisible(c) && !matches!(c, '\n' | '\t') => {
+                for unit in c.encode_utf16(&mut [0; 2]) {
+                    let _ = write!(self.text, "\\u{unit:04x}");
+                }
+            }
+            _ => self.text.push(c),
+        }
+        Some(())
+    }
+}
+
+/// Indents valid JSON. The order of its fields and the digits of its numbers stay. Returns `None` if the output is full.
+fn indent(json: &str, out: &mut Output) -> Option<()> {
+    let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
     for c in json.chars() {
         if in_string {
-            text.push(c);
+            out.push(c)?;
             (in_string, is_escaped) = (is_escaped || c != '"', !is_escaped && c == '\\');
             continue;
         }
         if c.is_ascii_whitespace() {
             continue;
         }
-        let (follows_opening, closes) = (text.ends_with(['{', '[']), matches!(c, '}' | ']'));
+        let (follows_opening, closes) = (out.text.ends_with(['{', '[']), matches!(c, '}' | ']'));
         depth = (depth + usize::from(follows_opening)).saturating_sub(usize::from(closes));
-        if follows_opening != closes || text.ends_with(',') {
-            new_line(&mut text, depth);
+        if follows_opening != closes || out.text.ends_with(',') {
+            out.push('\n')?;
+            out.text
+                .extend(std::iter::repeat_n("  ", depth.min(INDENT_MAX)));
         }
-        text.push(c);
-        text.extend((c == ':').then_some(' '));
+        out.push(c)?;
+        out.text.extend((c == ':').then_some(' '));
         in_string = c == '"';
     }
-    text
+    Some(())
 }
 
 fn dump(value: &[u8]) -> String {
@@ -186,41 +255,73 @@ pub struct Shown {
     pub value: Option<Value>,
     /// Difference from the version before it, if that is a put and is known.
     pub diff: Option<Vec<DiffLine>>,
+    /// True if only the beginnings of the two values are compared.
+    pub is_diff_cut: bool,
+    /// True if value and difference are left out. A page that begins with this version has them.
+    pub is_omitted: bool,
+}
+
+impl Shown {
+    /// Lists a version without its value.
+    fn listed(version: &Version) -> Self {
+        Self {
+            revision: version.revision,
+            unix_ms: version.unix_ms,
+            change: match version.version {
+                0 => Change::Deleted,
+                1 => Change::Created,
+                _ => Change::Changed,
+            },
+            version: version.version,
+            lease: (version.lease != 0).then(|| format!("{:x}", version.lease)),
+            value: None,
+            diff: None,
+            is_diff_cut: false,
+            is_omitted: version.version > 0,
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let lines = self
+            .diff
+            .iter()
+            .flatten()
+            .map(|(_, line)| LINE_BYTES + line.len());
+        lines
+            .chain(self.value.iter().map(|value| value.text.len()))
+            .sum()
+    }
 }
 
 /// Describes versions, the newest first. If there are older ones, the last one is only compared with, so `history` should have one
 /// more than is wanted.
 #[must_use]
-pub fn describe(history: &History, shows_secrets: bool) -> Vec<Shown> {
-    let mut all: Vec<Shown> = Vec::new();
-    for Version {
-        revision,
-        unix_ms,
-        version,
-        lease,
-        value,
-    } in history.versions.iter().rev()
-    {
-        let value = (*version > 0).then(|| Value::new(&value.0, shows_secrets));
-        let before = all.last().and_then(|before| before.value.as_ref());
-        all.push(Shown {
-            revision: *revision,
-            unix_ms: *unix_ms,
-            change: match version {
-                0 => Change::Deleted,
-                1 => Change::Created,
-                _ => Change::Changed,
-            },
-            version: *version,
-            lease: (*lease != 0).then(|| format!("{lease:x}")),
-            diff: before
-                .zip(value.as_ref())
-                .map(|(old, new)| diff(&old.text, &new.text)),
-            value,
-        });
+pub fn describe(history: &History, shows_secrets: bool, limits: &Limits) -> Vec<Shown> {
+    let versions = &history.versions;
+    let decode = |at: usize| {
+        let put = versions.get(at).filter(|version| version.version > 0)?;
+        Some(Value::new(&put.value.0, shows_secrets, limits))
+    };
+    let count = versions.len() - usize::from(history.has_more && versions.len() > 1);
+    let mut all = Vec::from_iter(versions[..count].iter().map(Shown::listed));
+    let (mut value, mut bytes) = (decode(0), 0);
+    for (at, shown) in all.iter_mut().enumerate() {
+        let is_known = versions[at..]
+            .iter()
+            .take(2)
+            .all(|version| !version.is_omitted);
+        if !is_known || bytes >= limits.page_bytes {
+            break;
+        }
+        let before = decode(at + 1);
+        if let Some((old, new)) = before.as_ref().zip(value.as_ref()) {
+            shown.diff = Some(diff(&old.text, &new.text));
+            shown.is_diff_cut = old.is_cut || new.is_cut;
+        }
+        (shown.value, shown.is_omitted) = (std::mem::replace(&mut value, before), false);
+        bytes += shown.memory_bytes();
     }
-    let compared_only = usize::from(history.has_more && all.len() > 1);
-    all.into_iter().skip(compared_only).rev().collect()
+    all
 }
 
 #[cfg(test)]
@@ -231,13 +332,13 @@ mod tests {
 
     #[test]
     fn values_get_the_format_that_fits() {
-        let json = Value::new(br#"{"z":1.10, "a":[{},"\\\",[",2]}"#, false);
+        let json = Value::new(br#"{"z":1.10, "a":[{},"\\\",[",2]}"#, false, &Limits::NONE);
         assert_eq!(
             json.text,
             "{\n  \"z\": 1.10,\n  \"a\": [\n    {},\n    \"\\\\\\\",[\",\n    2\n  ]\n}"
         );
-        let formats =
-            [&b"{oops\n"[..], b"\x1b[2J", b"\xff"].map(|value| Value::new(value, false).format);
+        let formats = [&b"{oops\n"[..], b"\x1b[2J", b"\xff"]
+            .map(|value| Value::new(value, false, &Limits::NONE).format);
         assert_eq!(formats, [Format::Text, Format::Binary, Format::Binary]);
     }
 
@@ -258,6 +359,7 @@ mod tests {
                 ..History::default()
             },
             false,
+            &Limits::NONE,
         );
         let found = Vec::from_iter(shown.into_iter().map(|shown| (shown.change, shown.diff)));
         let lines =
@@ -270,5 +372,18 @@ mod tests {
                 (Change::Changed, Some(lines.to_vec()))
             ]
         );
+    }
+
+    #[test]
+    fn text_of_a_value_cannot_overwrite_or_reorder_itself() {
+        for (value, text) in [
+            ("a: 1\r  + a: 2\x0c\n\tb", "a: 1\\r  + a: 2\\f\n\tb"),
+            ("[\"\u{202e}x\"]", "[\n  \"\\u202ex\"\n]"),
+        ] {
+            assert_eq!(
+                Value::new(value.as_bytes(), false, &Limits::NONE).text,
+                text
+            );
+        }
     }
 }

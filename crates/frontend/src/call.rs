@@ -34,6 +34,9 @@ pub struct Call {
     /// Method of Quorate's own service, if the call is for that. Its [`Method`](crate::Method) is then `MaintenanceStatus`.
     #[doc(hidden)]
     pub insight: Option<InsightMethod>,
+    /// True if it is a part of a request that has reserved the memory for it. It must not wait for more of the same budget.
+    #[doc(hidden)]
+    pub has_reserved_memory: bool,
     connection: Option<Rc<CallConnection>>,
     deadline: Option<Instant>,
     /// True if the response is sent without regard to earlier ones, as that of a unary gRPC call is.
@@ -139,10 +142,14 @@ impl Call {
         }
     }
 
-    /// Returns the memory usage of the connection's large responses, or `None` for a call without a connection.
+    /// Returns the memory usage of the connection's large responses, or `None` for a call that does not count there.
     #[doc(hidden)]
     pub fn usage(&self) -> Option<&Arc<ConnectionUsage>> {
-        Some(self.connection.as_ref()?.unsent.connection_usage())
+        let connection = self
+            .connection
+            .as_ref()
+            .filter(|_| !self.has_reserved_memory)?;
+        Some(connection.unsent.connection_usage())
     }
 
     /// Sets room aside for a response of `bytes`. Returns `None` if the budget for unread responses has none.

@@ -191,24 +191,14 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
     })
 }
 
-/// Returns up to `limit` versions of a key below the revision `before`, or the newest ones for 0.
+/// Returns versions of a key.
 ///
 /// # Errors
 /// Those of the calls.
-pub async fn history(
-    source: &impl Source,
-    key: &[u8],
-    before: i64,
-    limit: usize,
-) -> Result<History, Failure> {
-    let request = HistoryRequest {
-        key: escape(key),
-        before,
-        limit,
-    };
-    match ask(source, &request).await? {
+pub async fn history(source: &impl Source, request: &HistoryRequest) -> Result<History, Failure> {
+    match ask(source, request).await? {
         Some(history) => Ok(history),
-        None => history_by_ranges(source, &request).await,
+        None => history_by_ranges(source, request).await,
     }
 }
 
@@ -244,6 +234,7 @@ async fn history_by_ranges(
             version: kv.version,
             lease: kv.lease,
             value,
+            is_omitted: false,
         });
         if !history.has_more {
             break;

@@ -90,6 +90,8 @@ pub struct HistoryRequest {
     pub before: i64,
     /// Most versions. The member may send fewer.
     pub limit: usize,
+    /// True if versions are listed without their values once the response is large. Otherwise it ends there.
+    pub is_brief: bool,
 }
 
 impl Request for HistoryRequest {
@@ -125,6 +127,8 @@ pub struct Version {
     pub lease: i64,
     /// Its value.
     pub value: Binary,
+    /// True if its value is left out.
+    pub is_omitted: bool,
 }
 
 /// Asks what the continuous backup can restore.

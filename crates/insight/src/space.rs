@@ -8,6 +8,8 @@ use crate::text::{escape_start, is_separator};
 
 /// Number of the largest prefixes and keys that a report has.
 const NODES_MAX: usize = 400;
+/// Longest prefix that a member sums up, in bytes. Each node of a report begins with it.
+pub const ROOT_BYTES_MAX: usize = 8 << 10;
 /// Longest prefix that is told apart, in bytes.
 const PREFIX_BYTES_MAX: usize = 512;
 /// A prefix is split if its largest part has at least the first share of it, and the prefix the second one of all, in percent.

@@ -68,8 +68,21 @@ function Contents({ version, tab, reveal }) {
     </div>
     ${value.has_hidden_data && html`
       <${Notice} tone="plain">The data of this Secret is hidden. <button type="button" class="link" onClick=${reveal}>Show it</button><//>`}
+    ${(tab === "value" ? value.is_cut : version.is_diff_cut) && html`
+      <${Notice} tone="plain">This is too long for the console, so only the beginning is ${tab === "value" ? "shown" : "compared"}.
+        ${" "}<code>quoratectl history</code> has all of it.<//>`}
     ${tab === "value" ? html`<${ValueText} value=${value} />` : html`<${Difference} version=${version} />`}`;
 }
+
+/** Loads a version that its page only lists. @param {{name: string, revision: number, showsSecrets: boolean, tab: string, reveal: () => void}} props */
+function OmittedContents({ name, revision, showsSecrets, tab, reveal }) {
+  const fields = { key: name, before: revision + 1, count: 1, shows_secrets: showsSecrets };
+  const load = useLoad((signal) => call("history", fields, signal), [fields]);
+  return whenLoaded(load, ({ versions: [version] }) =>
+    version?.revision === revision ? html`<${Contents} version=${version} tab=${tab} reveal=${reveal} />` : html`<${NotStored} />`);
+}
+
+const NotStored = () => html`<${Empty} title="This version is not stored">It is compacted, or the key was not changed at that revision.<//>`;
 
 /** @param {{name: string, query: import("../route.js").Query, round: number, allowsEdits: boolean, onEdit: () => void}} props */
 export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
@@ -105,9 +118,9 @@ export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
     return html`
       <div class="detail fills">
         <div class="contents">
-          ${shown
-            ? html`<${Contents} version=${shown} tab=${chosenOf(TABS, query.tab).name} reveal=${() => setShowsSecrets(true)} />`
-            : html`<${Empty} title="This version is not stored">It is compacted, or the key was not changed at that revision.<//>`}
+          ${!shown && html`<${NotStored} />`}
+          ${shown && html`<${shown.is_omitted ? OmittedContents : Contents} name=${name} version=${shown} revision=${shown.revision}
+            showsSecrets=${showsSecrets} tab=${chosenOf(TABS, query.tab).name} reveal=${() => setShowsSecrets(true)} />`}
         </div>
         <${Versions} history=${history} shown=${shown} upTo=${top} />
       </div>`;
@@ -120,7 +133,7 @@ export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
           ${revision || top ? html`<a class="button" href=${hrefWith({ revision: "", upto: "" })}>Follow</a>` : html`<${Live} loads=${[changes]} />`}
           ${showsSecrets && html`<button type="button" onClick=${() => setShowsSecrets(false)}>Hide data</button>`}
           ${allowsEdits && isCurrent && html`
-            <button type="button" disabled=${!isEditable} title=${isEditable ? undefined : "Only text and JSON with plain line ends can be edited"}
+            <button type="button" disabled=${!isEditable} title=${isEditable ? undefined : "Only text and JSON that are shown whole, with plain line ends, can be edited"}
               onClick=${() => begin("change")}>Edit</button>
             <button type="button" onClick=${() => begin("delete")}>Delete</button>`}
           <a class="button" href=${hrefWith({ key: "", revision: "", upto: "" })} aria-label="Close the key"><${Icon} name="close" /></a>

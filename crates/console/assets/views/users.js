@@ -19,11 +19,18 @@ const badges = (names) =>
     ? html`<span class="muted">none</span>`
     : html`<div class="badges">${names.map((name) => html`<${Badge} tone=${name === "root" ? "accent" : ""}>${name}<//>`)}</div>`;
 
+/** @param {number} shown @param {number} all */
+const more = (shown, all) => shown < all && html`<div class="second">and ${count(all - shown)} more</div>`;
+
+/** @param {User} user */
+const rolesOf = ({ roles, role_count }) => [(roles.length > 0 || role_count === 0) && badges(roles), more(roles.length, role_count)];
+
 /** @param {Role} role */
-function permissions({ name, permissions: all }) {
+function permissions({ name, permissions: all, permission_count }) {
   if (name === "root") return "Everything";
-  if (all.length === 0) return html`<span class="muted">none</span>`;
-  return all.map(({ type, keys }) => html`<div class="clip"><span class="right">${RIGHTS[type] ?? type}</span><${KeyRange} range=${keys} /></div>`);
+  if (permission_count === 0) return html`<span class="muted">none</span>`;
+  const lines = all.map(({ type, keys }) => html`<div class="clip"><span class="right">${RIGHTS[type] ?? type}</span><${KeyRange} range=${keys} /></div>`);
+  return [lines, more(all.length, permission_count)];
 }
 
 /** @param {number} shown @param {number} all */
@@ -40,7 +47,7 @@ const show = ({ is_enabled, users, roles, user_count, role_count }) => html`
   <${Card} title="Users" foot=${cut(users.length, user_count)}>
     ${users.length === 0
       ? html`<${Empty} icon="users" title="No users"><code>quoratectl user add NAME</code> creates one.<//>`
-      : table("Users", users, [{ title: "Name", cell: nameOf }, { title: "Roles", kind: "wide", cell: (user) => badges(user.roles) }])}
+      : table("Users", users, [{ title: "Name", cell: nameOf }, { title: "Roles", kind: "wide", cell: rolesOf }])}
   <//>
   <${Card} title="Roles" foot=${cut(roles.length, role_count)}>
     ${roles.length === 0

@@ -7,6 +7,7 @@ use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::heat::{COLUMNS, OTHERS, Span, keep_heaviest};
 use quorate_insight::query::{self, Failure};
 use quorate_insight::service::{ActivityRequest, MemberActivity};
+use quorate_insight::text::escape;
 use quorate_insight::traffic::Counts;
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value as Json, json};
@@ -105,7 +106,7 @@ fn member(examined: &Examined, committed: u64) -> Json {
     counters.insert("reads", metrics.map(range_calls));
     json!({
         "id": format!("{:x}", member.id),
-        "name": member.name,
+        "name": escape(member.name.as_bytes()),
         "client_urls": member.client_ur_ls,
         "peer_urls": member.peer_ur_ls,
         "is_learner": member.is_learner,

@@ -1,31 +1,53 @@
 //! Calls about keys. They use etcd's API with the user's own permissions.
 use bytes::Bytes;
 use quorate_insight::query::{self, Failure, prefix_request, range};
+use quorate_insight::service::HistoryRequest;
 use quorate_insight::text::{escape, is_separator, prefix_end};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 use serde_json::{Value as Json, json};
 
-use super::{ABORTED, Changes, Cluster};
-use crate::value::{Format, describe};
+use super::{ABORTED, Changes, Cluster, KEY_BYTES_MAX, LIST_BYTES_MAX, key_text};
+use crate::value::{Format, Limits, describe};
 
 /// Number of entries in a page of the tree or of a search.
 const ENTRIES_MAX: usize = 100;
-/// Number of keys that a step of the tree reads, and a call of a search.
+/// Number of keys that a step of the tree reads, and one of a search.
 const STEP_KEYS: i64 = 20;
-const SEARCH_KEYS: i64 = 20_000;
+const SEARCH_STEP_KEYS: i64 = 1_000;
+/// Number of steps in a call of a search.
+const SEARCH_STEPS: usize = 20;
 /// Number of versions in a page.
 const VERSIONS_MAX: usize = 20;
 
-/// Returns the request for the names of the keys with a prefix from `from` on.
-fn names(prefix: &[u8], from: Vec<u8>, limit: i64) -> pb::RangeRequest {
+/// Reads the names of the keys with a prefix from `from` on.
+async fn names(
+    cluster: &impl Cluster,
+    prefix: &[u8],
+    from: Vec<u8>,
+    limit: i64,
+) -> Result<pb::RangeResponse, Failure> {
     let all = prefix_request(prefix);
-    pb::RangeRequest {
+    let request = pb::RangeRequest {
         key: all.key.clone().max(from.into()),
         limit,
         keys_only: true,
         serializable: true,
         ..all
+    };
+    range(cluster, cluster.fit(request)).await
+}
+
+/// Returns the beginning of a key by which the console tells it apart.
+fn start_of(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(KEY_BYTES_MAX)]
+}
+
+/// Returns the first key after this one that the console tells apart from it, or `[0]` if there is none.
+fn after(key: &[u8]) -> Vec<u8> {
+    match key.len() < KEY_BYTES_MAX {
+        true => [key, &[0]].concat(),
+        false => prefix_end(start_of(key)),
     }
 }
 
@@ -47,27 +69,27 @@ pub(super) async fn level(
     prefix: &[u8],
     from: Vec<u8>,
 ) -> Result<Json, Failure> {
-    let (mut entries, mut next) = (Vec::new(), Some(from));
-    while let Some(from) = next.take_if(|_| entries.len() < ENTRIES_MAX) {
-        let page = range(cluster, names(prefix, from, STEP_KEYS)).await?;
+    let (mut entries, mut bytes, mut next) = (Vec::new(), 0, Some(from));
+    while let Some(from) = next.take_if(|_| entries.len() < ENTRIES_MAX && bytes < LIST_BYTES_MAX) {
+        let page = names(cluster, prefix, from, STEP_KEYS).await?;
         let mut from = Vec::new();
         for kv in &page.kvs {
             if kv.key < from || from == [0] {
                 continue;
             }
-            let rest = kv.key.get(prefix.len()..).unwrap_or_default();
-            if let Some(at) = rest.iter().position(|byte| is_separator(*byte)) {
-                let folder = &kv.key[..=prefix.len() + at];
-                entries.push(
-                    json!({"name": escape(folder), "keys": count(cluster, folder).await?.count}),
-                );
-                from = prefix_end(folder);
-            } else {
-                entries.push(json!({"name": escape(&kv.key), "revision": kv.mod_revision, "version": kv.version}));
-                from = [&kv.key[..], &[0]].concat();
-            }
+            let rest = start_of(&kv.key).get(prefix.len()..).unwrap_or_default();
+            let folder = rest.iter().position(|byte| is_separator(*byte));
+            let folder = folder.map(|at| &kv.key[..=prefix.len() + at]);
+            let name = key_text(folder.unwrap_or(&kv.key));
+            bytes += name.len();
+            entries.push(match folder {
+                Some(folder) => json!({"name": name, "keys": count(cluster, folder).await?.count}),
+                None => json!({"name": name, "revision": kv.mod_revision, "version": kv.version}),
+            });
+            from = folder.map_or_else(|| after(&kv.key), prefix_end);
         }
-        next = Some(from).filter(|from| page.more && !from.is_empty() && from.starts_with(prefix));
+        next = Some(from)
+            .filter(|from| page.more && !matches!(from[..], [] | [0]) && from.starts_with(prefix));
     }
     let keys = count(cluster, prefix).await?.count;
     Ok(json!({"entries": entries, "keys": keys, "next": next.as_deref().map(escape)}))
@@ -80,36 +102,51 @@ pub(super) async fn search(
     from: Vec<u8>,
     text: &str,
 ) -> Result<Json, Failure> {
-    let (page, text) = (
-        range(cluster, names(prefix, from, SEARCH_KEYS)).await?,
-        text.to_lowercase(),
-    );
-    let search = move || {
-        let (mut found, mut searched) = (Vec::new(), 0);
-        while let Some(kv) = page.kvs.get(searched).filter(|_| found.len() < ENTRIES_MAX) {
-            found.extend(Some(escape(&kv.key)).filter(|key| key.to_lowercase().contains(&text)));
+    let (mut found, mut bytes, mut searched) = (Vec::new(), 0, 0);
+    let (text, mut next) = (text.to_lowercase(), Some(from));
+    'steps: for _ in 0..SEARCH_STEPS {
+        let Some(from) = next.take() else { break };
+        let page = names(cluster, prefix, from, SEARCH_STEP_KEYS).await?;
+        for (at, kv) in page.kvs.iter().enumerate() {
+            let name = Some(key_text(&kv.key)).filter(|name| name.to_lowercase().contains(&text));
+            bytes += name.as_ref().map_or(0, String::len);
+            found.extend(name);
             searched += 1;
+            let is_full = found.len() == ENTRIES_MAX || bytes >= LIST_BYTES_MAX;
+            let is_last = at + 1 == page.kvs.len();
+            if is_full || is_last {
+                next = Some(after(&kv.key)).filter(|from| (page.more || !is_last) && *from != [0]);
+            }
+            if is_full {
+                break 'steps;
+            }
         }
-        let last = page.kvs[..searched]
-            .last()
-            .filter(|_| page.more || searched < page.kvs.len());
-        json!({"keys": found, "searched": searched, "next": last.map(|kv| escape(&kv.key) + "\\x00")})
-    };
-    cluster.offload(search).await
+    }
+    Ok(json!({"keys": found, "searched": searched, "next": next.as_deref().map(escape)}))
 }
 
+/// Returns up to `count` versions below the revision `before`.
 pub(super) async fn history(
     cluster: &impl Cluster,
     key: &[u8],
-    before: i64,
+    (before, count): (i64, Option<usize>),
     shows_secrets: bool,
 ) -> Result<Json, Failure> {
-    let history = query::history(cluster, key, before, VERSIONS_MAX + 1).await?;
+    let request = HistoryRequest {
+        key: escape(key),
+        before,
+        limit: count.unwrap_or(VERSIONS_MAX).clamp(1, VERSIONS_MAX) + 1,
+        is_brief: true,
+    };
+    let history = query::history(cluster, &request).await?;
     let show = move || {
-        let versions = describe(&history, shows_secrets);
+        let versions = describe(&history, shows_secrets, &Limits::CONSOLE);
         let newest = versions.first().and_then(|shown| shown.value.as_ref());
-        let is_editable =
-            newest.is_some_and(|value| matches!(value.format, Format::Text | Format::Json));
+        let is_editable = newest.is_some_and(|value| {
+            matches!(value.format, Format::Text | Format::Json)
+                && !value.is_cut
+                && !value.has_hidden_data
+        });
         let stored = history.versions.first().filter(|_| is_editable);
         json!({
             "editable_text": stored.map(|newest| String::from_utf8_lossy(&newest.value.0)),

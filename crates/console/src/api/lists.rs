@@ -1,17 +1,33 @@
 //! Calls about leases, users and roles.
 use quorate_insight::query::Failure;
-use quorate_insight::text::{escape, range_text};
+use quorate_insight::text::{escape_start, range_text};
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value as Json, json};
 
-use super::Cluster;
+use super::{Cluster, LIST_BYTES_MAX};
 
 /// Number of leases in a page, and of the keys that are named of each.
 const LEASES_MAX: usize = 50;
 const LEASE_KEYS_MAX: usize = 5;
 /// Number of users and of roles that are shown.
 const NAMES_MAX: usize = 500;
+/// Most bytes of a key or a name that are shown.
 const KEY_BYTES_MAX: usize = 512;
+/// Approximate memory of an item of a list without its text, in bytes.
+const ITEM_BYTES: usize = 64;
+
+fn name_text(name: impl AsRef<[u8]>) -> String {
+    escape_start(name.as_ref(), KEY_BYTES_MAX)
+}
+
+/// Returns the first texts, as long as they fit into the `left` bytes of a list.
+fn first_texts(texts: impl Iterator<Item = String>, left: &mut usize) -> Vec<String> {
+    let fits = |text: &String| {
+        *left = left.saturating_sub(ITEM_BYTES + text.len());
+        *left > 0
+    };
+    texts.take_while(fits).collect()
+}
 
 pub(super) async fn leases(cluster: &impl Cluster, offset: usize) -> Result<Json, Failure> {
     let all: pb::LeaseLeasesResponse = cluster
@@ -21,24 +37,19 @@ pub(super) async fn leases(cluster: &impl Cluster, offset: usize) -> Result<Json
     for lease in all.leases.iter().skip(offset).take(LEASES_MAX) {
         let request = pb::LeaseTimeToLiveRequest {
             id: lease.id,
-            keys: true,
+            keys: false,
         };
         let found: pb::LeaseTimeToLiveResponse = cluster
             .call("/etcdserverpb.Lease/LeaseTimeToLive", request)
             .await?;
-        let first_keys = Vec::from_iter(
-            found
-                .keys
-                .iter()
-                .take(LEASE_KEYS_MAX)
-                .map(|key| escape(key)),
-        );
+        let keys = cluster.lease_keys(lease.id).await?;
+        let first_keys = Vec::from_iter(keys.iter().take(LEASE_KEYS_MAX).map(name_text));
         leases.extend((found.ttl >= 0).then(|| {
             json!({
                 "id": format!("{:x}", lease.id),
                 "remaining_s": found.ttl,
                 "granted_s": found.granted_ttl,
-                "keys": found.keys.len(),
+                "keys": keys.len(),
                 "first_keys": first_keys,
             })
         }));
@@ -57,21 +68,27 @@ pub(super) async fn users(cluster: &impl Cluster) -> Result<Json, Failure> {
         .call("/etcdserverpb.Auth/RoleList", pb::AuthRoleListRequest {})
         .await?;
     let (mut users, mut roles) = (Vec::new(), Vec::new());
-    for name in all_users.users.iter().take(NAMES_MAX) {
+    let (mut names, mut left) = (all_users.users.iter().take(NAMES_MAX), LIST_BYTES_MAX);
+    while let Some(name) = names.next().filter(|_| left > 0) {
         let request = pb::AuthUserGetRequest { name: name.clone() };
         let user: pb::AuthUserGetResponse =
             cluster.call("/etcdserverpb.Auth/UserGet", request).await?;
-        users.push(json!({"name": name, "roles": user.roles}));
+        let shown = first_texts(user.roles.iter().map(name_text), &mut left);
+        users
+            .push(json!({"name": name_text(name), "roles": shown, "role_count": user.roles.len()}));
     }
-    for name in all_roles.roles.iter().take(NAMES_MAX) {
+    let (mut names, mut left) = (all_roles.roles.iter().take(NAMES_MAX), LIST_BYTES_MAX);
+    while let Some(name) = names.next().filter(|_| left > 0) {
         let request = pb::AuthRoleGetRequest { role: name.clone() };
         let role: pb::AuthRoleGetResponse =
             cluster.call("/etcdserverpb.Auth/RoleGet", request).await?;
-        let permissions = role.perm.iter().map(|permission| {
-            let keys = range_text(&permission.key, &permission.range_end, KEY_BYTES_MAX);
-            json!({"type": permission.perm_type().as_str_name().to_lowercase(), "keys": keys})
-        });
-        roles.push(json!({"name": name, "permissions": Vec::from_iter(permissions)}));
+        let ranges = role
+            .perm
+            .iter()
+            .map(|one| range_text(&one.key, &one.range_end, KEY_BYTES_MAX));
+        let shown = role.perm.iter().zip(first_texts(ranges, &mut left));
+        let shown = shown.map(|(one, keys)| json!({"type": one.perm_type().as_str_name().to_lowercase(), "keys": keys}));
+        roles.push(json!({"name": name_text(name), "permissions": Vec::from_iter(shown), "permission_count": role.perm.len()}));
     }
     Ok(json!({
         "is_enabled": status.enabled,

@@ -1,7 +1,7 @@
 //! Commands `get`, `put`, `del` and `compaction`.
 
 use quorate_client::{Deadline, RetryPolicy, with_deadline};
-use quorate_console::Value;
+use quorate_console::{Limits, Value};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, RangeStreamResponse,
 };
@@ -24,8 +24,8 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
             .await?
     };
     for kv in answer.kvs.iter_mut().filter(|_| s.flags.bool("decode")) {
-        let value = Value::new(&kv.value, s.flags.bool("show-secrets"));
-        if value.format == quorate_console::Format::Kubernetes {
+        let value = Value::new(&kv.value, s.flags.bool("show-secrets"), &Limits::NONE);
+        if value.format == quorate_console::Format::Kubernetes || value.has_hidden_data {
             kv.value = value.text.trim_end_matches('\n').to_owned().into();
         }
     }

@@ -21,6 +21,7 @@ mod on_leader;
 mod range_stream;
 mod read_metrics;
 mod reflection;
+mod route_body;
 mod snapshot;
 mod v2;
 mod watch;

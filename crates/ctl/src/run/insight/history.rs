@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use quorate_console::{Shown, ValueChange, describe};
+use quorate_console::{Limits, Shown, ValueChange, describe};
 use quorate_insight::query;
-use quorate_insight::service::History;
+use quorate_insight::service::{History, HistoryRequest};
 use quorate_insight::text::escape;
 use serde_json::json;
 
@@ -19,29 +19,32 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     }
     let s = invocation.connect().await?;
     let (wanted, cluster) = (limit(&s)?.saturating_add(1), Remote::new(&s));
+    let read = async |key: &[u8], before, limit| {
+        let request = HistoryRequest {
+            key: escape(key),
+            before,
+            limit,
+            is_brief: false,
+        };
+        query::history(&cluster, &request).await
+    };
     let (mut key, pasted) = (&s.args[0], from_printed(&s.args[0]));
-    let mut history = query::history(&cluster, key, 0, wanted).await?;
+    let mut history = read(key, 0, wanted).await?;
     if history.versions.is_empty() && pasted != *key {
         key = &pasted;
-        history = query::history(&cluster, key, 0, wanted).await?;
+        history = read(key, 0, wanted).await?;
     }
     while let Some(oldest) = history
         .versions
         .last()
         .filter(|_| history.has_more && history.versions.len() < wanted)
     {
-        let older = query::history(
-            &cluster,
-            key,
-            oldest.revision,
-            wanted - history.versions.len(),
-        )
-        .await?;
+        let older = read(key, oldest.revision, wanted - history.versions.len()).await?;
         history.has_more = older.has_more && !older.versions.is_empty();
         history.versions.extend(older.versions);
     }
     history.has_more = history.versions.len() == wanted;
-    let versions = describe(&history, s.flags.bool("show-secrets"));
+    let versions = describe(&history, s.flags.bool("show-secrets"), &Limits::NONE);
     let json = json!({
         "key": escape(key),
         "versions": versions,

@@ -4,14 +4,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message;
 use quorate_client::{CallError, Client, RetryPolicy};
-use quorate_console::{Change, Changes, Cluster};
+use quorate_console::{Change, Changes, Cluster, key_text};
 use quorate_insight::doctor::Examined;
 use quorate_insight::query::{Failure, Source, prefix_request};
 use quorate_insight::service::PATH;
-use quorate_insight::text::escape;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::time::{Instant, timeout_at};
@@ -193,18 +193,22 @@ impl Cluster for Remote<'_> {
             {
                 found.revision = kv.mod_revision;
                 found.changes.push(Change {
-                    key: escape(&kv.key),
+                    key: key_text(&kv.key),
                     revision: kv.mod_revision,
                     is_deletion: kind == EventType::Delete,
                 });
             }
-            found.has_gap |= found
-                .changes
-                .drain(..found.changes.len().saturating_sub(Changes::COUNT_MAX))
-                .len()
-                > 0;
+            found.trim();
         }
         Ok(found)
+    }
+
+    async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Failure> {
+        let request = pb::LeaseTimeToLiveRequest { id, keys: true };
+        let lease: pb::LeaseTimeToLiveResponse = self
+            .call("/etcdserverpb.Lease/LeaseTimeToLive", request)
+            .await?;
+        Ok(lease.keys)
     }
 
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {

@@ -1,31 +1,43 @@
-//! The route of the console. Its calls go to the services like those of any client, with the token and certificate of the request.
+//! The route of the console. Its calls go to the services like those of any client, with the token of the request.
+//!
+//! A request reserves memory for large responses once, for all of its calls, and keeps that of its response until it is sent.
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
-use quorate_auth::Operation;
+use quorate_auth::{Operation, Stage};
 use quorate_console::{
-    Access, BODY_BYTES_MAX, Change, Changes, Cluster, Route, Session, error_response, respond,
+    Access, BODY_BYTES_MAX, CALLS, Change, Changes, Cluster, Route, Session, error_response,
+    key_text, respond,
 };
+use quorate_core::{Submission, SubmitResult};
 use quorate_frontend::gateway::HttpBody;
 use quorate_frontend::http_route::{RouteFuture, RouteHandler, RouteRequest};
-use quorate_frontend::{Call, HttpRoute, InsightMethod, Metadata, Method, MethodLookup, Status};
+use quorate_frontend::memory_budget::MemoryPermit;
+use quorate_frontend::message_reader::PREFIX_BYTES;
+use quorate_frontend::{
+    Call, GRPC_OVERHEAD_BYTES, HttpRoute, InsightMethod, Metadata, Method, MethodLookup, Status,
+};
 use quorate_insight::doctor::Examined;
 use quorate_insight::query::{Failure, Source, prefix_request};
-use quorate_insight::text::escape;
 use quorate_mvcc::{Error, EventKind, Reader};
-use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{LeaseId, etcdserverpb as pb};
 
-use super::{ConsoleOptions, observe_unary};
+use super::{ConsoleOptions, observe_unary, reserve};
+use crate::blocking::SMALL_READ;
+use crate::raft_client::unexpected_result_status;
 use crate::service::context::Context;
+use crate::service::route_body::{PART_BYTES, large_body, to_message};
 
-/// Most revisions, and most bytes of them, that one call for changes looks through.
+/// Most revisions that one call for changes looks through, and the number and size in bytes of the steps in which it reads them.
 const REVISIONS_MAX: i64 = 2_000;
-const CHANGES_BYTES_MAX: usize = 8 << 20;
-/// Length of gRPC's prefix of a message.
-const PREFIX_BYTES: usize = 5;
+const CHANGES_STEPS: usize = 8;
+const CHANGES_STEP_BYTES: usize = 1 << 20;
+
+const TOO_LARGE: &str = "the request is too large";
 
 struct Console {
     context: Rc<Context>,
@@ -53,55 +65,98 @@ impl RouteHandler for Console {
     }
 
     fn respond<'a>(&'a self, request: RouteRequest<'a>) -> RouteFuture<'a> {
-        Box::pin(async move { self.route(request).await.map(HttpBody::full) })
+        Box::pin(async move {
+            let client = request.client;
+            let (response, permit) = self.route(request).await;
+            response.map(|bytes| match permit {
+                Some(permit) if bytes.len() > PART_BYTES => {
+                    let mut bytes = Vec::from(bytes);
+                    bytes.shrink_to_fit();
+                    large_body(client, to_message(bytes).with_permit(permit))
+                }
+                _ => HttpBody::full(bytes),
+            })
+        })
     }
 }
 
+/// A response, with the memory that is reserved for it.
+type Reserved = (Response<Bytes>, Option<MemoryPermit>);
+
+fn unavailable(status: &Status) -> Reserved {
+    (
+        error_response(StatusCode::SERVICE_UNAVAILABLE, status.message()),
+        None,
+    )
+}
+
 impl Console {
-    async fn route(&self, mut request: RouteRequest<'_>) -> Response<Bytes> {
+    async fn route(&self, mut request: RouteRequest<'_>) -> Reserved {
         let name = match self.access.route(request.head, request.client.is_tls()) {
-            Route::Done(response) => return response,
+            Route::Done(response) => return (response, None),
             Route::Api(name) => name,
         };
         let (mut body, mut permit) = (Vec::new(), request.client.requests().new_permit());
         loop {
-            match poll_fn(|cx| {
+            let next = poll_fn(|cx| {
                 request
                     .body
                     .poll_within(cx, &mut permit, body.len(), BODY_BYTES_MAX)
-            })
-            .await
-            {
+            });
+            match next.await {
                 Ok(Some(data)) if body.len() + data.len() <= BODY_BYTES_MAX => body.extend(data),
                 Ok(Some(_)) => {
-                    return error_response(
-                        StatusCode::PAYLOAD_TOO_LARGE,
-                        "the request is too large",
+                    return (
+                        error_response(StatusCode::PAYLOAD_TOO_LARGE, TOO_LARGE),
+                        None,
                     );
                 }
                 Ok(None) => break,
-                Err(status) => {
-                    return error_response(StatusCode::SERVICE_UNAVAILABLE, status.message());
-                }
+                Err(status) => return unavailable(&status),
             }
         }
-        let headers = &request.head.headers;
-        request.call.metadata = Metadata::collect(|name| Some(headers.get(name)?.as_bytes()));
+        // A small request that waits must not keep others from being read.
+        let _large_body = permit.finish();
+        let (mut call, headers) = (request.call, &request.head.headers);
+        call.metadata = Metadata::collect(|name| Some(headers.get(name)?.as_bytes()));
+        tokio::select! {
+            biased;
+            response = self.call(call, name, &body) => response,
+            () = poll_fn(|cx| request.client.poll_end(cx)) => unavailable(&Status::CONTEXT_CANCELED),
+        }
+    }
+
+    async fn call(&self, mut call: Call, name: &str, body: &[u8]) -> Reserved {
+        let context = &self.context;
+        let has_login = context.auth().is_enabled();
+        let values = CALLS
+            .iter()
+            .find(|(known, values)| *known == name && *values > 0);
+        let mut permit = None;
+        // The calls of a request without a user are refused, so it gets no memory.
+        if let Some((_, values)) = values
+            && context
+                .identity(&call)
+                .await
+                .is_ok_and(|user| !has_login || !user.is_none())
+        {
+            match reserve(context, &call, *values).await {
+                Ok(reserved) => (permit, call.has_reserved_memory) = (Some(reserved), true),
+                Err(status) => return unavailable(&status),
+            }
+        }
         let session = Session {
             source: self.options.name.clone(),
-            has_login: self.context.auth().is_enabled(),
+            has_login,
             allows_edits: self.options.allows_edits,
         };
-        respond(
-            &Caller {
-                context: &self.context,
-                call: request.call,
-            },
-            &session,
-            name,
-            &body,
-        )
-        .await
+        let caller = Caller {
+            context,
+            call,
+            permit: Arc::new(permit),
+        };
+        let response = respond(&caller, &session, name, body).await;
+        (response, Arc::into_inner(caller.permit).flatten())
     }
 }
 
@@ -109,6 +164,8 @@ impl Console {
 struct Caller<'a> {
     context: &'a Rc<Context>,
     call: Call,
+    /// Memory of the request. Work on the blocking pool keeps it, also if the client goes away.
+    permit: Arc<Option<MemoryPermit>>,
 }
 
 fn failure(status: Status) -> Failure {
@@ -124,6 +181,15 @@ impl Source for Caller<'_> {
         path: &str,
         request: Q,
     ) -> Result<A, Failure> {
+        if request.encoded_len()
+            > self
+                .context
+                .options
+                .max_request_bytes
+                .saturating_add(GRPC_OVERHEAD_BYTES)
+        {
+            return Err(Failure::invalid(TOO_LARGE));
+        }
         let mut call = self.call.clone();
         call.insight = InsightMethod::find(path.as_bytes());
         let method = match Method::find(path) {
@@ -160,11 +226,44 @@ impl Cluster for Caller<'_> {
             .authorize(&identity, &Operation::Range(&prefix_request(prefix)))
             .map_err(failure)?;
         let (reader, prefix) = (self.context.reader().clone(), prefix.to_vec());
-        self.context
-            .pool(&self.call)
-            .step(move || read_changes(&reader, &prefix, after))
-            .await
-            .map_err(failure)
+        let changes = self
+            .offload(move || read_changes(&reader, &prefix, after))
+            .await?;
+        changes.map_err(|error| failure(error.into()))
+    }
+
+    /// Takes the keys from this member's lessor. A call would copy all of them, and fetch them from the leader.
+    async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Failure> {
+        let (context, id) = (self.context, LeaseId(id));
+        let identity = context.identity(&self.call).await.map_err(failure)?;
+        let submitted = context.raft_client.submit(|token| Submission::LeaseKeys {
+            token,
+            id: Some(id),
+        });
+        let keys = match submitted.await {
+            SubmitResult::LeaseKeys(keys) => keys,
+            other => return Err(failure(unexpected_result_status(other))),
+        };
+        let operation = Operation::LeaseTimeToLive { id, keys: true };
+        let permitted = context
+            .auth()
+            .authorize(&identity, Stage::Door, &operation, |_| keys.clone());
+        permitted.map_err(|error| failure(error.into()))?;
+        Ok(keys)
+    }
+
+    /// Lowers the limit until the page is a small read, or has one key.
+    fn fit(&self, mut request: pb::RangeRequest) -> pb::RangeRequest {
+        let reader = self.context.reader();
+        while request.limit > 1
+            && matches!(
+                reader.range_within(&request, SMALL_READ),
+                Err(Error::TooLarge)
+            )
+        {
+            request.limit = (request.limit / 4).max(1);
+        }
+        request
     }
 
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
@@ -182,11 +281,12 @@ impl Cluster for Caller<'_> {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        self.context
-            .pool(&self.call)
-            .step(move || Ok(work()))
+        let (pool, permit) = (self.context.pool(&self.call), self.permit.clone());
+        let (result, _permit) = pool
+            .step(move || Ok((work(), permit)))
             .await
-            .map_err(failure)
+            .map_err(failure)?;
+        Ok(result)
     }
 }
 
@@ -195,26 +295,29 @@ fn read_changes(reader: &Reader, prefix: &[u8], after: i64) -> Result<Changes, E
     let from = after
         .max(now - REVISIONS_MAX)
         .max(reader.compact_revision());
-    let revisions = reader.history(
-        from.saturating_add(1),
-        now + 1,
-        usize::MAX,
-        CHANGES_BYTES_MAX,
-    )?;
-    let events = revisions.iter().flat_map(|revision| &revision.events);
-    let mut newest = events
-        .rev()
-        .filter(|event| event.key.starts_with(prefix))
-        .map(|event| Change {
-            key: escape(&event.key),
-            revision: event.revision.main,
-            is_deletion: event.kind == EventKind::Delete,
-        });
-    let mut changes = Vec::from_iter(newest.by_ref().take(Changes::COUNT_MAX));
-    changes.reverse();
-    Ok(Changes {
-        revision: revisions.last().map_or(now, |last| last.main),
-        changes,
-        has_gap: from > after || newest.next().is_some(),
-    })
+    let mut found = Changes {
+        revision: from.min(now),
+        changes: Vec::new(),
+        has_gap: from > after,
+    };
+    for _ in 0..CHANGES_STEPS {
+        let revisions =
+            reader.history(found.revision + 1, now + 1, usize::MAX, CHANGES_STEP_BYTES)?;
+        let events = revisions.iter().flat_map(|revision| &revision.events);
+        let newest = events.rev().filter(|event| event.key.starts_with(prefix));
+        let newest = Vec::from_iter(newest.take(Changes::COUNT_MAX + 1));
+        found
+            .changes
+            .extend(newest.into_iter().rev().map(|event| Change {
+                key: key_text(&event.key),
+                revision: event.revision.main,
+                is_deletion: event.kind == EventKind::Delete,
+            }));
+        found.trim();
+        found.revision = revisions.last().map_or(now, |last| last.main);
+        if found.revision == now {
+            break;
+        }
+    }
+    Ok(found)
 }

@@ -15,23 +15,26 @@ use quorate_insight::service::{
     ActivityRequest, Backups, Binary, History, HistoryRequest, MemberActivity, SpaceRequest,
     Version,
 };
-use quorate_insight::space::{Node, Sizes, Space, TreeBuilder};
+use quorate_insight::space::{Node, ROOT_BYTES_MAX, Sizes, Space, TreeBuilder};
 use quorate_insight::text::unescape;
-use quorate_mvcc::{KeyRange, Reader};
+use quorate_mvcc::{Error, KeyRange, Reader};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use serde::de::DeserializeOwned;
 use serde_json::to_string;
 
-use super::{ActivityCalls, MemberError, Observer};
+use super::{ActivityCalls, MemberError, Observer, reserve};
 use crate::service::context::Context;
 use crate::service::maintenance::status_of;
 
 /// Longest time that growth refers to, in milliseconds.
 const GROWTH_WINDOW_MS: u64 = 3_600_000;
-/// Most versions in a response, and the size from which it gets no further one.
+/// Most versions in a response, and the size from which it gets no further value.
 const VERSIONS_MAX: usize = 1_000;
-const VERSIONS_BYTES_MAX: usize = 4 << 20;
+const VERSIONS_BYTES_MAX: usize = 1 << 20;
+/// Memory that a call reserves, in multiples of the largest value: for versions, and for any other report.
+const HISTORY_VALUES: usize = 8;
+const REPORT_VALUES: usize = 3;
 /// Longest wait for a read index. A member without a quorum then tells what it has.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -55,20 +58,26 @@ pub(in crate::service) fn serve(
             .observer
             .get()
             .ok_or_else(|| Status::new(Code::Unimplemented, "unknown service quorate.Insight"))?;
-        if method != InsightMethod::History {
+        let admit = async || {
             context.authorize(&context.identity(&call).await?, &Operation::Maintenance)?;
-        }
-        let json = match method {
-            InsightMethod::Space => {
-                to_string(&space(&context, observer, &call, parse(body)?).await?)
-            }
-            InsightMethod::Activity => {
-                to_string(&activities(&context, observer, parse(body)?).await)
-            }
-            InsightMethod::History => to_string(&history(&context, &call, parse(body)?).await?),
-            InsightMethod::Backups => to_string(&backups(&context, observer, &call).await?),
+            reserve(&context, &call, REPORT_VALUES).await
         };
-        Ok(Message::encode(&json.unwrap_or_default()))
+        let (permit, json) = match method {
+            InsightMethod::Space => (
+                admit().await?,
+                to_string(&space(&context, observer, &call, parse(body)?).await?),
+            ),
+            InsightMethod::Activity => (
+                admit().await?,
+                to_string(&activities(&context, observer, parse(body)?).await),
+            ),
+            InsightMethod::Backups => (
+                admit().await?,
+                to_string(&backups(&context, observer, &call).await?),
+            ),
+            InsightMethod::History => return history(&context, &call, parse(body)?).await,
+        };
+        Ok(Message::encode(&json.unwrap_or_default()).with_permit(permit))
     })
 }
 
@@ -82,6 +91,13 @@ async fn space(
     call: &Call,
     request: SpaceRequest,
 ) -> Result<Space, Status> {
+    let prefix = unescape(&request.prefix);
+    if prefix.len() > ROOT_BYTES_MAX {
+        return Err(Status::new(
+            Code::InvalidArgument,
+            "the prefix is longer than 8 KiB",
+        ));
+    }
     catch_up(context).await;
     let (reader, file, now_ms) = (
         context.reader().clone(),
@@ -103,7 +119,7 @@ async fn space(
     let (before, window_ms) = since.map_or((revision, 0), |mark| {
         (mark.revision, now_ms.saturating_sub(mark.time_ms))
     });
-    let walk = move || sum_up(&reader, &unescape(&request.prefix), before, revision);
+    let walk = move || sum_up(&reader, &prefix, before, revision);
     Ok(Space {
         root: context.pool(call).hash_store(walk).await?,
         has_history: true,
@@ -138,7 +154,7 @@ async fn history(
     context: &Context,
     call: &Call,
     request: HistoryRequest,
-) -> Result<History, Status> {
+) -> Result<Message, Status> {
     let read = pb::RangeRequest {
         key: unescape(&request.key).into(),
         ..pb::RangeRequest::default()
@@ -146,47 +162,68 @@ async fn history(
     quorate_mvcc::validate::range(&read)?;
     catch_up(context).await;
     context.authorize(&context.identity(call).await?, &Operation::Range(&read))?;
+    let permit = reserve(context, call, HISTORY_VALUES).await?;
     let (reader, view) = (context.reader().clone(), context.handles.view.clone());
-    let up_to = if request.before > 0 {
-        request.before - 1
-    } else {
-        i64::MAX
-    };
     let list = move || {
-        let (changes, has_more) = reader.changes_of_key(
-            read.key,
-            up_to,
-            request.limit.min(VERSIONS_MAX),
-            VERSIONS_BYTES_MAX,
-        )?;
-        let marks = marks_of(&view);
-        let version = |(revision, record): (i64, Option<Bytes>)| {
-            let kv = record
-                .and_then(|record| KeyValue::decode(record).ok())
-                .unwrap_or_default();
-            // The first mark is that of the member's start.
-            let first =
-                Some(marks.partition_point(|mark| mark.revision < revision)).filter(|at| *at > 0);
-            let unix_ms = first
-                .and_then(|at| marks.get(at).or(marks.last()))
-                .map(|mark| mark.time_ms);
-            Version {
-                revision,
-                unix_ms,
-                version: kv.version,
-                lease: kv.lease,
-                value: Binary(kv.value.into()),
-            }
-        };
-        let versions = changes.into_iter().map(version).collect();
-        Ok(History {
-            versions,
-            has_more,
-            compact_revision: reader.compact_revision().max(0),
-            has_deletions: true,
-        })
+        let json = to_string(&versions(&reader, &marks_of(&view), &read.key, &request)?);
+        Ok(Message::encode(&json.unwrap_or_default()).with_permit(permit))
     };
     context.pool(call).step(list).await
+}
+
+fn versions(
+    reader: &Reader,
+    marks: &[TimeMark],
+    key: &Bytes,
+    request: &HistoryRequest,
+) -> Result<History, Error> {
+    let mut history = History {
+        compact_revision: reader.compact_revision().max(0),
+        has_deletions: true,
+        ..History::default()
+    };
+    let before = Some(request.before).filter(|before| *before > 0);
+    let limit = request.limit.min(VERSIONS_MAX);
+    loop {
+        let oldest = history.versions.last().map(|version| version.revision);
+        let up_to = oldest.or(before).map_or(i64::MAX, |before| before - 1);
+        let left = limit - history.versions.len();
+        let (changes, has_more) =
+            reader.changes_of_key(key.clone(), up_to, left, VERSIONS_BYTES_MAX)?;
+        let described = changes
+            .into_iter()
+            .map(|change| version(marks, change, oldest.is_some()));
+        history.versions.extend(described);
+        history.has_more = has_more;
+        if !has_more || !request.is_brief || history.versions.len() == limit {
+            return Ok(history);
+        }
+    }
+}
+
+fn version(
+    marks: &[TimeMark],
+    (revision, record): (i64, Option<Bytes>),
+    is_omitted: bool,
+) -> Version {
+    let kv = record
+        .and_then(|record| KeyValue::decode(record).ok())
+        .unwrap_or_default();
+    // The first mark is that of the member's start.
+    let first = Some(marks.partition_point(|mark| mark.revision < revision)).filter(|at| *at > 0);
+    let mark = first.and_then(|at| marks.get(at).or(marks.last()));
+    Version {
+        revision,
+        unix_ms: mark.map(|mark| mark.time_ms),
+        version: kv.version,
+        lease: kv.lease,
+        value: Binary(if is_omitted {
+            Vec::new()
+        } else {
+            kv.value.into()
+        }),
+        is_omitted: is_omitted && kv.version > 0,
+    }
 }
 
 fn marks_of(view: &MemberStatus) -> Vec<TimeMark> {

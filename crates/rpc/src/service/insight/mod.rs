@@ -21,7 +21,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_frontend::HttpRoute;
+use quorate_frontend::memory_budget::{MemoryPermit, kib};
+use quorate_frontend::{Call, HttpRoute, Status};
 use quorate_insight::Insight;
 use quorate_insight::service::Backups;
 use quorate_proto::MemberId;
@@ -33,6 +34,9 @@ pub(super) use self::methods::serve;
 pub(super) use self::observer::{Observer, amount, count_events, count_traffic};
 pub(super) use self::request::keys_in;
 use super::context::Context;
+
+/// Least size that the largest value is taken to have, in bytes. It is the default limit of a request.
+const VALUE_BYTES_MIN: usize = 1536 << 10;
 
 /// Requests of other members for this one's statistics, each with the place for its response.
 type ActivityCalls = mpsc::Receiver<(Bytes, oneshot::Sender<Bytes>)>;
@@ -84,6 +88,13 @@ pub trait InsightLink: Send + Sync {
     /// # Errors
     /// The archive cannot be listed.
     fn list_backups(&self) -> Result<Option<Backups>, String>;
+}
+
+/// Reserves memory for large responses: `count` times the largest value.
+async fn reserve(context: &Context, call: &Call, count: usize) -> Result<MemoryPermit, Status> {
+    let value_bytes = context.options.max_request_bytes.max(VALUE_BYTES_MIN);
+    let usage = context.pool(call).usage;
+    usage.reserve(kib(value_bytes.saturating_mul(count))).await
 }
 
 /// Starts the statistics of one thread. Returns the route of the console, if there is one.

@@ -7,6 +7,7 @@ use super::access::{Need, to_message};
 use super::response::{self, Reply, with_cluster_id};
 use super::{Api, Exchange, cluster_error};
 use crate::service::auth::random_bytes;
+use crate::service::route_body;
 
 /// Authorizes and answers a request for `path` below `/v2/auth`.
 pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) -> Reply {
@@ -66,7 +67,7 @@ async fn serve(
         }
         return Ok(response::json(
             plan.status,
-            response::body(exchange.client, plan.body.into()),
+            route_body::body(exchange.client, plan.body.into()),
         ));
     }
     Err(cluster_error(Status::TIMEOUT))

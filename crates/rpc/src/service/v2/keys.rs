@@ -11,9 +11,10 @@ use quorate_v2::{
 };
 
 use super::access::Need;
-use super::response::{self, Reply, key_error, key_success};
+use super::response::{Reply, key_error, key_success};
 use super::{Api, Exchange, cluster_error, watch};
 use crate::blocking::SMALL_READ;
+use crate::service::route_body;
 
 /// Bytes of memory that a listing needs for each byte that it reads: records, nodes and JSON.
 const LISTING_BYTES_PER_BYTE: usize = 4;
@@ -82,7 +83,7 @@ fn event_reply(api: &Api, client: &ClientConnection, event: &Event, omits_nodes:
         &api.context.handles.view,
         event.status(),
         event.index,
-        response::body(client, json),
+        route_body::body(client, json),
     )
 }
 
@@ -120,9 +121,9 @@ async fn list(
         match Tree::read(&shared.layout, &reader, |tree| {
             tree.get(now_ns, &path, is_recursive, limit)
         }) {
-            Ok(event) => Ok((response::to_message(event.to_json()), Ok(event.index))),
+            Ok(event) => Ok((route_body::to_message(event.to_json()), Ok(event.index))),
             Err(Error::Store(error)) => Err(error),
-            Err(error) => Ok((response::to_message(Vec::new()), Err(error))),
+            Err(error) => Ok((route_body::to_message(Vec::new()), Err(error))),
         }
     });
     let (message, index) = listing.await.map_err(cluster_error)?;
@@ -130,7 +131,7 @@ async fn list(
         &api.context.handles.view,
         200,
         index?,
-        response::large_body(exchange.client, message),
+        route_body::large_body(exchange.client, message),
     ))
 }
 

@@ -1,26 +1,18 @@
 //! Responses of the v2 API.
 use std::fmt::Arguments;
 use std::io::{Cursor, Write as _};
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
-use bytes::{Buf as _, Bytes};
-use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Response, StatusCode};
 use quorate_core::MemberStatus;
 use quorate_frontend::client_http::plain_error;
-use quorate_frontend::gateway::{BodyError, ClientConnection, HttpBody};
-use quorate_frontend::message::MessageBuilder;
-use quorate_frontend::message_reader::PREFIX_BYTES;
-use quorate_frontend::send_buffer::SendBuf;
-use quorate_frontend::{Message, http1};
+use quorate_frontend::gateway::{ClientConnection, HttpBody};
+use quorate_frontend::http1;
 use quorate_go_std::path::escape_path;
 use quorate_v2::Error;
 
-/// Size of the parts of a large body, in bytes. Smaller bodies are sent at once.
-const PART_BYTES: usize = 64 * 1024;
+use crate::service::route_body::body;
 
 /// Number of header fields that a response has at most, with those for other origins.
 const FIELDS_MAX: usize = 8;
@@ -135,53 +127,4 @@ fn number(digits: Arguments<'_>) -> HeaderValue {
         .expect("a number has at most 20 digits");
     let length = usize::try_from(text.position()).unwrap_or(0);
     HeaderValue::from_bytes(&text.get_ref()[..length]).expect("digits are valid in a header")
-}
-
-/// Turns bytes into a response body. A large one counts towards the unread responses of the connection.
-pub(super) fn body(client: &ClientConnection, bytes: Vec<u8>) -> HttpBody {
-    if bytes.len() <= PART_BYTES {
-        return HttpBody::full(bytes);
-    }
-    large_body(client, to_message(bytes))
-}
-
-/// Wraps the bytes of a v2 response in one [`Message`].
-pub(super) fn to_message(bytes: Vec<u8>) -> Message {
-    let mut message = MessageBuilder::with_capacity(0);
-    message.begin(bytes.len());
-    message.append_shared(&bytes.into());
-    message.finish()
-}
-
-/// Returns a body with the bytes of a message, which keeps its reserved memory until it is sent.
-pub(super) fn large_body(client: &ClientConnection, message: Message) -> HttpBody {
-    let mut bytes = SendBuf::new(message, client.unsent());
-    bytes.advance(PREFIX_BYTES);
-    HttpBody::Other(Box::pin(LargeBody(bytes)))
-}
-
-struct LargeBody(SendBuf);
-
-impl Body for LargeBody {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let bytes = &mut self.get_mut().0;
-        // The part is copied, so that the last ones do not keep the whole body in memory.
-        let part = Bytes::copy_from_slice(&bytes.chunk()[..bytes.chunk().len().min(PART_BYTES)]);
-        bytes.advance(part.len());
-        Poll::Ready((!part.is_empty()).then(|| Ok(Frame::data(part))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        !self.0.has_remaining()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.0.remaining() as u64)
-    }
 }

@@ -23,6 +23,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Serves the console under /console/ on the client URLs. Unless it is given, it follows --enable-grpc-gateway."),
     flag("console-edits", Kind::Bool, "false", FlagSupport::Supported,
         "Lets users of the console put and delete keys."),
+    flag("console-cert-auth", Kind::Bool, "false", FlagSupport::Supported,
+        "With --client-cert-auth, the console acts as the user of a client certificate. So do all visitors of a proxy that has one."),
 ];
 
 /// Calls that get a line in the audit log.
@@ -42,6 +44,7 @@ pub struct InsightOptions {
     /// `None` if the flag is not given.
     pub has_console: Option<bool>,
     pub allows_edits: bool,
+    pub has_cert_auth: bool,
 }
 
 impl InsightOptions {
@@ -74,6 +77,7 @@ impl InsightOptions {
             audit: path.map(|path| (path.into(), level, rotation)),
             has_console: flags.is_given("console").then(|| flags.bool("console")),
             allows_edits: flags.bool("console-edits"),
+            has_cert_auth: flags.bool("console-cert-auth"),
         })
     }
 }

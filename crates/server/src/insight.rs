@@ -49,6 +49,7 @@ pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
                 )
                 .collect(),
             allows_edits: config.insight().allows_edits,
+            has_cert_auth: config.insight().has_cert_auth,
         }),
     }
 }

@@ -119,6 +119,8 @@ impl Console {
         let _large_body = permit.finish();
         let (mut call, headers) = (request.call, &request.head.headers);
         call.metadata = Metadata::collect(|name| Some(headers.get(name)?.as_bytes()));
+        // As at the JSON gateway, the certificate may be that of a proxy.
+        call.certificate.take_if(|_| !self.options.has_cert_auth);
         tokio::select! {
             biased;
             response = self.call(call, name, &body) => response,

@@ -63,6 +63,8 @@ pub struct ConsoleOptions {
     pub hosts: Vec<String>,
     /// True if keys may be changed.
     pub allows_edits: bool,
+    /// True if a request without a token acts as the user of its client certificate.
+    pub has_cert_auth: bool,
 }
 
 /// Reason why another member has told nothing.

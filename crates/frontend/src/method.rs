@@ -174,15 +174,18 @@ pub enum InsightMethod {
 }
 
 impl InsightMethod {
+    /// All methods, with their paths.
+    pub const ALL: [(&str, Self); 4] = [
+        ("/quorate.Insight/Space", Self::Space),
+        ("/quorate.Insight/Activity", Self::Activity),
+        ("/quorate.Insight/History", Self::History),
+        ("/quorate.Insight/Backups", Self::Backups),
+    ];
+
     /// Finds the method for a path.
     pub fn find(path: &[u8]) -> Option<Self> {
-        Some(match path.strip_prefix(b"/quorate.Insight/")? {
-            b"Space" => Self::Space,
-            b"Activity" => Self::Activity,
-            b"History" => Self::History,
-            b"Backups" => Self::Backups,
-            _ => return None,
-        })
+        let found = Self::ALL.iter().find(|(known, _)| known.as_bytes() == path);
+        found.map(|(_, method)| *method)
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) use object_splitter::ObjectSplitter;
 pub(crate) use pending_responses::PendingResponses;
 pub(crate) use request_stream::JsonRequests;
 pub(crate) use routes::PREFIX;
+pub use routes::ROUTES;
 pub(crate) use websocket::WebSocket;
 
 /// Maximum number of bytes of JSON for each byte that a request message may have.

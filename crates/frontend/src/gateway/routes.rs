@@ -11,72 +11,75 @@ pub(crate) const PREFIX: &str = "/v3/";
 ///
 /// `NotFound` for an unknown path, or `Unimplemented` for another HTTP method than `POST`.
 pub(super) fn find(http_method: &str, path: &str) -> Result<Method, Status> {
-    let method = path.strip_prefix(PREFIX).and_then(method_of);
-    let method = method.ok_or(Status::fixed(Code::NotFound, "Not Found"))?;
+    let route = |path| ROUTES.iter().find(|(known, _)| *known == path);
+    let &(_, method) = path
+        .strip_prefix(PREFIX)
+        .and_then(route)
+        .ok_or(Status::fixed(Code::NotFound, "Not Found"))?;
     if http_method != "POST" {
         return Err(Status::fixed(Code::Unimplemented, "Method Not Allowed"));
     }
     Ok(method)
 }
 
-/// Returns the gRPC method for a path below [`PREFIX`].
+/// All paths below `/v3/`, with their gRPC methods.
 ///
 /// Source: etcd v3.7.1 api/etcdserverpb/rpc.proto, server/etcdserver/api/v3lock/v3lockpb/v3lock.proto,
 /// server/etcdserver/api/v3election/v3electionpb/v3election.proto, options `google.api.http`.
 #[rustfmt::skip]
-fn method_of(path: &str) -> Option<Method> {
-    Some(match path {
-        "kv/range" => Method::KvRange,
-        "kv/put" => Method::KvPut,
-        "kv/deleterange" => Method::KvDeleteRange,
-        "kv/txn" => Method::KvTxn,
-        "kv/compaction" => Method::KvCompact,
-        "watch" => Method::WatchWatch,
-        "lease/grant" => Method::LeaseGrant,
-        "lease/revoke" | "kv/lease/revoke" => Method::LeaseRevoke,
-        "lease/keepalive" => Method::LeaseKeepAlive,
-        "lease/timetolive" | "kv/lease/timetolive" => Method::LeaseTimeToLive,
-        "lease/leases" | "kv/lease/leases" => Method::LeaseLeases,
-        "cluster/member/add" => Method::ClusterMemberAdd,
-        "cluster/member/remove" => Method::ClusterMemberRemove,
-        "cluster/member/update" => Method::ClusterMemberUpdate,
-        "cluster/member/list" => Method::ClusterMemberList,
-        "cluster/member/promote" => Method::ClusterMemberPromote,
-        "maintenance/alarm" => Method::MaintenanceAlarm,
-        "maintenance/status" => Method::MaintenanceStatus,
-        "maintenance/defragment" => Method::MaintenanceDefragment,
-        "maintenance/hash" => Method::MaintenanceHash,
-        "maintenance/hashkv" => Method::MaintenanceHashKv,
-        "maintenance/snapshot" => Method::MaintenanceSnapshot,
-        "maintenance/transfer-leadership" => Method::MaintenanceMoveLeader,
-        "maintenance/downgrade" => Method::MaintenanceDowngrade,
-        "auth/enable" => Method::AuthEnable,
-        "auth/disable" => Method::AuthDisable,
-        "auth/status" => Method::AuthStatus,
-        "auth/authenticate" => Method::AuthAuthenticate,
-        "auth/user/add" => Method::AuthUserAdd,
-        "auth/user/get" => Method::AuthUserGet,
-        "auth/user/list" => Method::AuthUserList,
-        "auth/user/delete" => Method::AuthUserDelete,
-        "auth/user/changepw" => Method::AuthUserChangePassword,
-        "auth/user/grant" => Method::AuthUserGrantRole,
-        "auth/user/revoke" => Method::AuthUserRevokeRole,
-        "auth/role/add" => Method::AuthRoleAdd,
-        "auth/role/get" => Method::AuthRoleGet,
-        "auth/role/list" => Method::AuthRoleList,
-        "auth/role/delete" => Method::AuthRoleDelete,
-        "auth/role/grant" => Method::AuthRoleGrantPermission,
-        "auth/role/revoke" => Method::AuthRoleRevokePermission,
-        "election/campaign" => Method::ElectionCampaign,
-        "election/proclaim" => Method::ElectionProclaim,
-        "election/leader" => Method::ElectionLeader,
-        "election/observe" => Method::ElectionObserve,
-        "election/resign" => Method::ElectionResign,
-        "lock/lock" => Method::LockLock,
-        "lock/unlock" => Method::LockUnlock,
-        _ => return None,
-    })
-}
+pub const ROUTES: &[(&str, Method)] = &[
+    ("kv/range", Method::KvRange),
+    ("kv/put", Method::KvPut),
+    ("kv/deleterange", Method::KvDeleteRange),
+    ("kv/txn", Method::KvTxn),
+    ("kv/compaction", Method::KvCompact),
+    ("watch", Method::WatchWatch),
+    ("lease/grant", Method::LeaseGrant),
+    ("lease/revoke", Method::LeaseRevoke),
+    ("kv/lease/revoke", Method::LeaseRevoke),
+    ("lease/keepalive", Method::LeaseKeepAlive),
+    ("lease/timetolive", Method::LeaseTimeToLive),
+    ("kv/lease/timetolive", Method::LeaseTimeToLive),
+    ("lease/leases", Method::LeaseLeases),
+    ("kv/lease/leases", Method::LeaseLeases),
+    ("cluster/member/add", Method::ClusterMemberAdd),
+    ("cluster/member/remove", Method::ClusterMemberRemove),
+    ("cluster/member/update", Method::ClusterMemberUpdate),
+    ("cluster/member/list", Method::ClusterMemberList),
+    ("cluster/member/promote", Method::ClusterMemberPromote),
+    ("maintenance/alarm", Method::MaintenanceAlarm),
+    ("maintenance/status", Method::MaintenanceStatus),
+    ("maintenance/defragment", Method::MaintenanceDefragment),
+    ("maintenance/hash", Method::MaintenanceHash),
+    ("maintenance/hashkv", Method::MaintenanceHashKv),
+    ("maintenance/snapshot", Method::MaintenanceSnapshot),
+    ("maintenance/transfer-leadership", Method::MaintenanceMoveLeader),
+    ("maintenance/downgrade", Method::MaintenanceDowngrade),
+    ("auth/enable", Method::AuthEnable),
+    ("auth/disable", Method::AuthDisable),
+    ("auth/status", Method::AuthStatus),
+    ("auth/authenticate", Method::AuthAuthenticate),
+    ("auth/user/add", Method::AuthUserAdd),
+    ("auth/user/get", Method::AuthUserGet),
+    ("auth/user/list", Method::AuthUserList),
+    ("auth/user/delete", Method::AuthUserDelete),
+    ("auth/user/changepw", Method::AuthUserChangePassword),
+    ("auth/user/grant", Method::AuthUserGrantRole),
+    ("auth/user/revoke", Method::AuthUserRevokeRole),
+    ("auth/role/add", Method::AuthRoleAdd),
+    ("auth/role/get", Method::AuthRoleGet),
+    ("auth/role/list", Method::AuthRoleList),
+    ("auth/role/delete", Method::AuthRoleDelete),
+    ("auth/role/grant", Method::AuthRoleGrantPermission),
+    ("auth/role/revoke", Method::AuthRoleRevokePermission),
+    ("election/campaign", Method::ElectionCampaign),
+    ("election/proclaim", Method::ElectionProclaim),
+    ("election/leader", Method::ElectionLeader),
+    ("election/observe", Method::ElectionObserve),
+    ("election/resign", Method::ElectionResign),
+    ("lock/lock", Method::LockLock),
+    ("lock/unlock", Method::LockUnlock),
+];
 
 #[cfg(test)]
 mod tests {

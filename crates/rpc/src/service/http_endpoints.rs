@@ -14,11 +14,33 @@ use crate::alarm_text::{alarm_name, alarm_text};
 
 const PLAIN_TEXT: (&str, &str) = ("content-type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("x-content-type-options", "nosniff");
-/// Path at which a time in milliseconds since 1970 is turned into a revision. It is internal to `quoratectl`.
-const REVISION_AT: &str = "/quorate/revision-at/";
 /// Reason of a failed check. It names no key, because anybody may ask.
 const DAMAGED_VALUE: &str =
     "the value of a key is damaged; the log has its position and the remedy";
+
+/// All endpoints, with the paths at which they begin.
+pub(super) const PATHS: [(&str, Endpoint); 7] = [
+    ("/health", Endpoint::Health),
+    ("/livez", Endpoint::Checks { is_live: true }),
+    ("/readyz", Endpoint::Checks { is_live: false }),
+    ("/version", Endpoint::Version),
+    ("/metrics", Endpoint::Metrics),
+    ("/debug/vars", Endpoint::Variables),
+    ("/quorate/revision-at", Endpoint::RevisionAt),
+];
+
+#[derive(Clone, Copy)]
+pub(super) enum Endpoint {
+    Health,
+    Checks {
+        is_live: bool,
+    },
+    Version,
+    Metrics,
+    Variables,
+    /// Turns a time in milliseconds since 1970 into a revision. It is internal to `quoratectl`.
+    RevisionAt,
+}
 
 fn response(
     status: u16,
@@ -42,53 +64,51 @@ fn error(status: u16, headers: &[(&'static str, &'static str)], text: &str) -> H
     response(status, &headers, format!("{text}\n"))
 }
 
-/// Answers a request to `/health`, `/livez`, `/readyz`, `/version`, `/metrics` or `/debug/vars`. Redirects a path that
-/// is not clean, and answers any other with 404.
+/// Answers a request to one of the [`PATHS`]. Redirects a path that is not clean, and answers any other with 404.
 pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> HttpResponse {
     if let Some(redirection) = redirect(request) {
         return redirection;
     }
-    let path = &*request.path;
-    if let Some(time_ms) = path
-        .strip_prefix(REVISION_AT)
-        .and_then(|ms| ms.parse().ok())
-    {
-        return revision_at(context, time_ms);
-    }
-    let checks = match path
-        .split_once('/')
-        .map(|(_, rest)| rest.split_once('/').unwrap_or((rest, "")))
-    {
-        Some(("livez", name)) => HealthCheck::find(true, name),
-        Some(("readyz", name)) => HealthCheck::find(false, name),
-        _ => None,
+    let found =
+        PATHS
+            .iter()
+            .find_map(|(path, endpoint)| match request.path.strip_prefix(path)? {
+                "" => Some((*endpoint, "")),
+                rest => Some((
+                    *endpoint,
+                    rest.strip_prefix('/').filter(|name| !name.is_empty())?,
+                )),
+            });
+    let not_found = || error(404, &[], "404 page not found");
+    let not_allowed = || error(405, &[("allow", "GET")], "Method Not Allowed");
+    let check_not_allowed = || {
+        log_health_check(context, request, 405, None);
+        not_allowed()
     };
-    let is_known =
-        checks.is_some() || matches!(path, "/health" | "/version" | "/metrics" | "/debug/vars");
-    if !is_known || (path.ends_with('/') && path != "/") {
-        return error(404, &[], "404 page not found");
-    }
-    if &*request.method != "GET" && !matches!(path, "/metrics" | "/debug/vars") {
-        if path != "/version" {
-            log_health_check(context, request, 405, None);
-        }
-        return error(405, &[("allow", "GET")], "Method Not Allowed");
-    }
-    if let Some(checks) = checks {
-        return run_checks(context, checks, request).await;
-    }
-    match path {
-        "/version" => version(context),
-        "/debug/vars" => {
-            let json = [("content-type", "application/json; charset=utf-8")];
-            response(200, &json, context.registry.variables())
-        }
-        "/metrics" => response(
+    let is_get = &*request.method == "GET";
+    match found {
+        Some((Endpoint::Health, "")) if is_get => health(context, request).await,
+        Some((Endpoint::Health, "")) => check_not_allowed(),
+        Some((Endpoint::Checks { is_live }, name)) => match HealthCheck::find(is_live, name) {
+            Some(checks) if is_get => run_checks(context, checks, request).await,
+            Some(_) => check_not_allowed(),
+            None => not_found(),
+        },
+        Some((Endpoint::Version, "")) if is_get => version(context),
+        Some((Endpoint::Version, "")) => not_allowed(),
+        Some((Endpoint::Metrics, "")) => response(
             200,
             &[("content-type", content_type(&request.accept))],
             context.registry.scrape(),
         ),
-        _ => health(context, request).await,
+        Some((Endpoint::Variables, "")) => {
+            let json = [("content-type", "application/json; charset=utf-8")];
+            response(200, &json, context.registry.variables())
+        }
+        Some((Endpoint::RevisionAt, time_ms)) => time_ms
+            .parse()
+            .map_or_else(|_| not_found(), |time_ms| revision_at(context, time_ms)),
+        _ => not_found(),
     }
 }
 

@@ -38,9 +38,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 use quorate_core::Handles;
 use quorate_frontend::{
-    Call, ClientApiVersion, Clock, HttpRequest, HttpResponse, HttpRoute, LoadShedder,
-    LocalBoxFuture, Metadata, Method, Registry, RequestStream, ResponseSink, Service, Status,
-    UnaryResponse, V2Api,
+    Call, ClientApiVersion, Clock, HttpRequest, HttpResponse, HttpRoute, InsightMethod,
+    LoadShedder, LocalBoxFuture, Metadata, Method, Registry, RequestStream, ResponseSink, Service,
+    Status, UnaryResponse, V2Api,
 };
 
 use self::context::Context;
@@ -113,6 +113,29 @@ impl Services {
         self.routes
             .extend(insight::start(&self.context, thread, options));
         self
+    }
+
+    /// Returns the paths of all methods and routes, from the tables by which requests are dispatched. Each comes with the path of
+    /// the gRPC method that it calls, or else with itself.
+    #[doc(hidden)]
+    pub fn paths() -> Vec<(String, String)> {
+        let grpc = Method::ALL.iter().map(|method| method.path());
+        let own = grpc
+            .chain(InsightMethod::ALL.map(|(path, _)| path))
+            .chain(http_endpoints::PATHS.map(|(path, _)| path))
+            .chain(v2::PATHS.map(|(path, _)| path))
+            .chain([quorate_console::PATH])
+            .map(str::to_owned)
+            .chain(
+                quorate_console::CALLS
+                    .map(|(name, _)| format!("{}api/{name}", quorate_console::PATH)),
+            );
+        let gateway = quorate_frontend::gateway::ROUTES.iter();
+        let gateway =
+            gateway.map(|(path, method)| (format!("/v3/{path}"), method.path().to_owned()));
+        own.map(|path| (path.clone(), path))
+            .chain(gateway)
+            .collect()
     }
 }
 

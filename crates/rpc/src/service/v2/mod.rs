@@ -51,6 +51,23 @@ use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 /// Source: Go 1.12 net/http/request.go `parsePostForm`.
 const BODY_BYTES_MAX: usize = 10 << 20;
 
+/// All endpoints, with the paths at which they begin.
+pub(super) const PATHS: [(&str, Endpoint); 5] = [
+    ("/v2/keys", Endpoint::Keys),
+    ("/v2/members", Endpoint::Members),
+    ("/v2/auth", Endpoint::Auth),
+    ("/v2/stats", Endpoint::Stats),
+    ("/v2/machines", Endpoint::Machines),
+];
+
+pub(super) enum Endpoint {
+    Keys,
+    Members,
+    Auth,
+    Stats,
+    Machines,
+}
+
 /// The v2 API of one connection thread.
 struct Route(Rc<Api>);
 
@@ -137,24 +154,25 @@ impl Route {
                 body_permit: None,
             },
         );
-        let below = |prefix: &[u8]| {
-            let rest = clean.strip_prefix(prefix)?;
-            (rest.is_empty() || rest.starts_with(b"/")).then_some(rest)
-        };
-        if let Some(path) = below(b"/v2/keys") {
-            api.with_only_tree(head, || keys::respond(api, exchange, path))
-                .await
-        } else if let Some(path) = below(b"/v2/members") {
-            Box::pin(members::respond(api, exchange, path)).await
-        } else if let Some(path) = below(b"/v2/auth") {
-            api.with_only_tree(head, || Box::pin(accounts::respond(api, exchange, path)))
-                .await
-        } else if let Some(path) = below(b"/v2/stats") {
-            stats::respond(api, &exchange, path)
-        } else if clean == b"/v2/machines" {
-            members::machines(api, &exchange).await
-        } else {
-            response::not_found()
+        let endpoint = PATHS.iter().find_map(|(prefix, endpoint)| {
+            let rest = clean.strip_prefix(prefix.as_bytes())?;
+            (rest.is_empty() || rest.starts_with(b"/")).then_some((endpoint, rest))
+        });
+        match endpoint {
+            Some((Endpoint::Keys, path)) => {
+                api.with_only_tree(head, || keys::respond(api, exchange, path))
+                    .await
+            }
+            Some((Endpoint::Members, path)) => {
+                Box::pin(members::respond(api, exchange, path)).await
+            }
+            Some((Endpoint::Auth, path)) => {
+                api.with_only_tree(head, || Box::pin(accounts::respond(api, exchange, path)))
+                    .await
+            }
+            Some((Endpoint::Stats, path)) => stats::respond(api, &exchange, path),
+            Some((Endpoint::Machines, [])) => members::machines(api, &exchange).await,
+            Some((Endpoint::Machines, _)) | None => response::not_found(),
         }
     }
 }

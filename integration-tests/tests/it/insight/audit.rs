@@ -1,14 +1,18 @@
-//! Tests of the audit log, and of the warning about a large deletion.
+//! Tests of the audit log.
 
 use std::fs;
 use std::path::Path;
 
+use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, ServerSetup};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{enable_auth, json, run, start};
+use super::{base64, enable_auth, gateway, json, run, start, token};
 use crate::healing::{assert_has, ctl, wait_for};
 use crate::metrics::http_get;
+
+/// Number of calls of each kind that callers without rights make.
+const ROUNDS: u64 = 120;
 
 /// Returns each line as user, method, keys, target and result.
 fn summary(path: &Path) -> String {
@@ -122,37 +126,72 @@ fn removed_audit_log_is_created_again() {
 }
 
 #[test]
-fn large_deletion_is_logged_with_a_command_that_undoes_it() {
-    let (setup, _server) = start(&[]);
-    let (endpoint, undo) = (setup.endpoint(), "rollback '/app/' --to-revision 7");
-    run(
-        &endpoint,
-        &[
-            "put /app/a 1",
-            "put /app/b 2",
-            "put /app/c 3",
-            "put /app/d 4",
-            "put /keep 5",
-            "del /app/d",
-            "del --prefix /app/",
-        ],
+fn callers_without_rights_cannot_push_a_change_out_of_the_audit_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let file = format!("--audit-log={}", path.display());
+    let (setup, mut server) = start(&[&file, "--bcrypt-cost=4", "--enable-v2"]);
+    let endpoint = setup.endpoint();
+    run(&endpoint, &["user add idle\u{9b}:sesame"]);
+    enable_auth(&endpoint);
+    let (alice, idle) = (token(&endpoint, "alice"), token(&endpoint, "idle\u{9b}"));
+    let puts = |prefix: &str| {
+        let key = |number| base64(format!("{prefix}{number}{}", "\x01".repeat(1_024)));
+        let put = |number| json!({"request_put": {"key": key(number)}});
+        json!({"success": Vec::from_iter((0..128).map(put))})
+    };
+    gateway(&endpoint, "kv/txn", "", &puts(""));
+    let (put, empty) = (
+        json!({"key": "YQ=="}),
+        json!({"success": [{"request_txn": {}}]}),
     );
-    wait_for(undo, || setup.log());
-    let log = setup.log();
-    let lines = Vec::from_iter(
-        log.lines()
-            .filter(|line| line.contains("deleted many keys")),
+    let login = json!({"name": "\x01".repeat(2_000)});
+    for _ in 0..ROUNDS {
+        gateway(&endpoint, "kv/put", "", &put);
+        gateway(&endpoint, "kv/put", "wrong", &put);
+        gateway(&endpoint, "kv/txn", "", &empty);
+        gateway(&endpoint, "auth/authenticate", "", &login);
+        gateway(&endpoint, "kv/put", &idle, &put);
+        gateway(&endpoint, "lease/grant", &idle, &json!({"TTL": 600}));
+        Request::new("PUT /v2/keys/a").send(&endpoint).unwrap();
+    }
+    gateway(&endpoint, "kv/put", &alice, &put);
+    gateway(&endpoint, "kv/txn", &alice, &puts("/alice/"));
+    server.terminate().unwrap();
+
+    let text = fs::read_to_string(&path).unwrap();
+    let mut lines = Vec::from_iter(
+        text.lines()
+            .skip_while(|line| !line.contains("AuthEnable"))
+            .skip(1),
     );
-    assert_eq!(lines.len(), 1);
-    assert_has(
-        lines[0],
-        &[
-            r#""remote":"127.0.0.1:"#,
-            r#""range":"/app/*""#,
-            r#""count":3"#,
-            r#""revision":8"#,
-        ],
-    );
-    run(&endpoint, &[&(undo.replace('\'', "") + " --yes")]);
-    assert_has(&ctl(&endpoint, "get /app/c"), &["3"]);
+    let change = lines.iter().position(|line| line.contains("/alice/0"));
+    let change = lines.remove(change.unwrap());
+    assert!(change.len() <= 8 << 10 && change.contains(r#""more_keys":12"#));
+    assert!(lines.iter().all(|line| line.len() <= 1 << 10));
+    assert!(text.contains("permission denied") && !text.contains('\u{9b}'));
+    let lines = lines.iter().map(|line| line.parse::<Value>().unwrap());
+    let (counts, calls): (Vec<_>, Vec<_>) = lines.partition(|line| line["skipped"].is_u64());
+    assert!(calls.iter().any(|line| line["user"] == "alice"));
+    let skipped: u64 = counts
+        .iter()
+        .filter_map(|line| line["skipped"].as_u64())
+        .sum();
+    assert!(calls.len() < 300, "{}", calls.len());
+    // Beside the rounds there are two refusals, and the logins of which that of alice has its rights.
+    assert_eq!(calls.len() as u64 + skipped, 7 * ROUNDS + 4);
+}
+
+#[test]
+fn calls_without_a_user_are_not_kept_as_slow() {
+    let (setup, _server) = start(&["--bcrypt-cost=4"]);
+    let endpoint = setup.endpoint();
+    enable_auth(&endpoint);
+    // This token is newer than the log, so its call waits.
+    let request = Request::new("POST /v3/kv/range").header("Grpc-Timeout", "100m");
+    let request = request.header("Authorization", "abcdefghijklmnop.999999");
+    let body = json!({"key": base64("/stranger")}).to_string();
+    assert_eq!(request.body(body).send(&endpoint).unwrap().status, 504);
+    let slow = json(&endpoint, "--user=root:sesame slow").to_string();
+    assert!(!slow.contains("/stranger"), "{slow}");
 }

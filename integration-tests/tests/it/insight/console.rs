@@ -1,16 +1,20 @@
 //! Tests of the console's API, and the run of its tests in a browser.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::process::Command;
+use std::time::Duration;
 
-use quorate_integration_tests::Binary;
+use quorate_integration_tests::v2::Request;
+use quorate_integration_tests::{Binary, ServerSetup};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{enable_auth, run, start};
+use super::{base64, enable_auth, gateway, run, start};
 use crate::backups::quoratectl;
 use crate::healing::assert_has;
 use crate::machine::lock_machine;
+use crate::tls::Secured;
 
 /// Returns the whole response to a call of the API, with further header `fields`.
 fn post(endpoint: &str, name: &str, fields: &str, body: &Value) -> String {
@@ -139,6 +143,115 @@ fn pages_of_the_tree_have_each_entry_once() {
         ),
         &[" 409 "],
     );
+}
+
+#[test]
+fn certificate_is_a_user_only_on_request() {
+    let secured = Secured::new();
+    let root = secured.user("root");
+    for (flag, status) in [("--console", " 401 "), ("--console-cert-auth", " 200 ")] {
+        let setup = ServerSetup::new(&secured.quorate()).unwrap();
+        let setup = setup.with_args(&["--client-cert-auth", "--bcrypt-cost=4", flag]);
+        let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+        crate::tls::enable_auth(&endpoint, &root);
+        let exchange = async {
+            let socket = tokio::net::TcpStream::connect(&endpoint).await.unwrap();
+            let tls = root.client("http/1.1").unwrap();
+            let mut stream = tls.connect("localhost", socket).await.unwrap();
+            let request = "POST /console/api/keys HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}";
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            response
+        };
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let response = runtime.enable_all().build().unwrap().block_on(exchange);
+        assert_has(&response, &[status]);
+    }
+}
+
+#[test]
+fn call_ends_when_its_client_leaves() {
+    let (setup, _server) = start(&["--bcrypt-cost=4"]);
+    enable_auth(&setup.endpoint());
+    // This token is newer than the log, so its call waits.
+    let request = api("keys", &json!({})).header("Authorization", "abcdefghijklmnop.999999");
+    let mut socket = TcpStream::connect(setup.endpoint()).unwrap();
+    socket.write_all(request.encode().as_bytes()).unwrap();
+    socket.shutdown(Shutdown::Write).unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_secs(20)))
+        .unwrap();
+    socket.read_to_end(&mut Vec::new()).unwrap();
+}
+
+fn api(name: &str, body: &Value) -> Request {
+    let request = Request::new(format!("POST /console/api/{name}"));
+    let request = request.header("Content-Type", "application/json");
+    request.body(body.to_string())
+}
+
+/// Calls the API, and checks the size of the response.
+#[track_caller]
+fn bounded(endpoint: &str, name: &str, body: &Value) -> Value {
+    let response = api(name, body).send(endpoint).unwrap();
+    assert_eq!(response.status, 200, "{name}: {}", response.body);
+    assert!(
+        response.body.len() < 3 << 20,
+        "{name}: {}",
+        response.body.len()
+    );
+    response.json()
+}
+
+#[test]
+fn large_versions_are_listed_and_shown_one_by_one_and_cut() {
+    let (setup, _server) = start(&[]);
+    let endpoint = setup.endpoint();
+    for digit in ["1,", "2,", "3,"] {
+        let value = base64(format!("[{}0]", digit.repeat(300_000)));
+        gateway(
+            &endpoint,
+            "kv/put",
+            "",
+            &json!({"key": base64("list"), "value": value}),
+        );
+    }
+    let page = bounded(&endpoint, "history", &json!({"key": "list"}));
+    let (newest, oldest) = (&page["versions"][0], &page["versions"][2]);
+    assert!(newest["value"]["is_cut"] == true && newest["is_diff_cut"] == true);
+    assert!(oldest["is_omitted"] == true && oldest["change"] == "created");
+    assert!(page["editable_text"].is_null());
+    let one = bounded(
+        &endpoint,
+        "history",
+        &json!({"key": "list", "before": 3, "count": 1}),
+    );
+    let text = one["versions"][0]["value"]["text"].as_str().unwrap();
+    assert!(text.starts_with("[\n  1,\n"));
+}
+
+#[test]
+fn long_keys_are_cut_in_all_lists() {
+    let (setup, _server) = start(&[]);
+    let endpoint = setup.endpoint();
+    gateway(&endpoint, "lease/grant", "", &json!({"ID": 1, "TTL": 600}));
+    for number in 0..4 {
+        let key = base64(format!("{number}{}", "\x01".repeat(400_000)));
+        gateway(&endpoint, "kv/put", "", &json!({"key": key, "lease": 1}));
+    }
+    for (name, list) in [
+        ("keys", "/entries"),
+        ("search", "/keys"),
+        ("changes", "/changes"),
+        ("leases", "/leases/0/first_keys"),
+    ] {
+        let response = bounded(&endpoint, name, &json!({"after": 1}));
+        let list = response.pointer(list).unwrap().to_string();
+        assert_eq!(list.matches('…').count(), 4, "{name}");
+    }
+    let long = json!({"prefix": "a".repeat(100_000)});
+    assert_eq!(api("space", &long).send(&endpoint).unwrap().status, 400);
 }
 
 #[test]

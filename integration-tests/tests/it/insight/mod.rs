@@ -3,7 +3,12 @@
 mod audit;
 mod commands;
 mod console;
+mod routes;
+mod undo;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, Server, ServerSetup};
 use serde_json::Value;
 
@@ -44,4 +49,24 @@ fn enable_auth(endpoint: &str) {
         "auth enable",
     ];
     run(endpoint, &lines);
+}
+
+fn base64(bytes: impl AsRef<[u8]>) -> String {
+    STANDARD.encode(bytes)
+}
+
+/// Calls a path of the JSON gateway, with a token unless that is empty.
+fn gateway(endpoint: &str, path: &str, token: &str, body: &Value) -> Value {
+    let mut request = Request::new(format!("POST /v3/{path}")).body(body.to_string());
+    if !token.is_empty() {
+        request = request.header("Authorization", token);
+    }
+    request.send(endpoint).unwrap().json()
+}
+
+/// Logs in with the password `sesame`.
+fn token(endpoint: &str, name: &str) -> String {
+    let login = serde_json::json!({"name": name, "password": "sesame"});
+    let response = gateway(endpoint, "auth/authenticate", "", &login);
+    response["token"].as_str().unwrap().to_owned()
 }

@@ -231,7 +231,8 @@ impl Report {
                 "see whether it catches up: quoratectl top",
             );
         }
-        status.leader != 0 && lag <= LAG_ENTRIES_MAX
+        let is_behind = (status.errors.iter()).any(|error| error.contains("does not keep up"));
+        status.leader != 0 && lag <= LAG_ENTRIES_MAX && !is_behind
     }
 
     #[expect(
@@ -501,5 +502,13 @@ mod tests {
         assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), Some(0));
         members[1].status = Ok(pb::StatusResponse::default());
         assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), None);
+    }
+
+    #[test]
+    fn member_that_sends_its_clients_away_is_not_healthy() {
+        let mut members = [1, 2, 3].map(|id| member(id, ""));
+        let errors = &mut members[2].status.as_mut().unwrap().errors;
+        errors.push("the member does not keep up with its leader".to_owned());
+        assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), Some(0));
     }
 }

@@ -24,6 +24,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Gives the writes of all connections equal shares, and refuses writes early during an overload."),
     flag("batch-scheduling", Kind::Bool, "true", FlagSupport::Supported,
         "With many waiting clients, uses the scheduling policy SCHED_BATCH, and asks for a read index at most every 5 ms."),
+    flag("statistics", Kind::Bool, "true", FlagSupport::Supported,
+        "Counts the calls of keys and clients, keeps the slowest calls, and logs large deletions."),
 ];
 
 /// Switches for what a member does by default and etcd does not.
@@ -39,6 +41,7 @@ pub struct Extras {
     pub defragments: bool,
     pub controls_admission: bool,
     pub schedules_batches: bool,
+    pub keeps_statistics: bool,
 }
 
 impl Extras {
@@ -53,6 +56,7 @@ impl Extras {
             defragments: flags.bool("auto-defragment"),
             controls_admission: flags.bool("admission-control"),
             schedules_batches: flags.bool("batch-scheduling"),
+            keeps_statistics: flags.bool("statistics"),
         }
     }
 }

@@ -37,6 +37,7 @@ pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
             list_backups: node.backup_listing(),
         }),
         activity_calls: Arc::new(node.take_activity_calls().into()),
+        keeps_statistics: config.extras().keeps_statistics,
         console: has_console.then(|| ConsoleOptions {
             name: config.name.clone(),
             hosts: advertised

@@ -5,6 +5,7 @@ mod failover;
 mod joining;
 mod rejoin;
 mod repair;
+mod switches;
 mod two_damaged;
 
 use std::fs::{self, File};

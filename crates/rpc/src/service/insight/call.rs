@@ -196,10 +196,10 @@ impl ObservedCall {
             scanned: amount(self.notes.read + self.notes.deleted),
             ..Counts::default()
         };
-        let is_own = self.call.insight.is_some();
-        let weight = observer.weigh(now, &counts).filter(|_| !is_own);
+        let is_counted = observer.keeps_statistics && self.call.insight.is_none();
+        let weight = observer.weigh(now, &counts).filter(|_| is_counted);
         let (took, permit) = (now - self.begun, response.and_then(Message::permit));
-        let is_slow = !is_own
+        let is_slow = is_counted
             && self.may_be_slow(&observer.insight, took, permit.is_some())
             && !self.lacks_rights(result.err());
         let log = observer
@@ -207,7 +207,8 @@ impl ObservedCall {
             .audit
             .as_ref()
             .filter(|log| level_of(self.method) <= log.level);
-        let has_deleted = self.notes.deleted > 1 || self.found.is_some();
+        let has_deleted =
+            observer.keeps_statistics && (self.notes.deleted > 1 || self.found.is_some());
         if weight.is_none() && !is_slow && log.is_none() && !has_deleted {
             return;
         }

@@ -50,6 +50,8 @@ pub struct InsightOptions {
     pub link: Arc<dyn InsightLink>,
     /// Requests of other members. The first thread takes them.
     pub activity_calls: Arc<Mutex<Option<ActivityCalls>>>,
+    /// False if calls are observed only for the audit log.
+    pub keeps_statistics: bool,
     /// Options of the console, if it is served.
     pub console: Option<ConsoleOptions>,
 }

@@ -28,6 +28,7 @@ pub(super) const KEY_BYTES_MAX: usize = 256;
 pub(in crate::service) struct Observer {
     pub(super) insight: Arc<Insight>,
     pub(super) link: Arc<dyn InsightLink>,
+    pub(super) keeps_statistics: bool,
     thread: usize,
     sampler: RefCell<Sampler>,
     pub(super) deletion_lines: RefCell<DeletionLines>,
@@ -53,6 +54,7 @@ impl Observer {
         Self {
             insight: options.insight.clone(),
             link: options.link.clone(),
+            keeps_statistics: options.keeps_statistics,
             thread,
             sampler: RefCell::new(Sampler::new(seed, Instant::now())),
             deletion_lines: RefCell::default(),
@@ -63,6 +65,9 @@ impl Observer {
 
     /// Returns the number of calls for which one with these counts stands, if it is counted.
     pub(super) fn weigh(&self, now: Instant, counts: &Counts) -> Option<u32> {
+        if !self.keeps_statistics {
+            return None;
+        }
         match counts.bytes >= HEAVY.0 || counts.scanned >= HEAVY.1 {
             true => Some(1),
             false => self.sampler.borrow_mut().weigh(now),

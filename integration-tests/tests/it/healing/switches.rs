@@ -1,0 +1,39 @@
+//! Tests of the flags that turn off what is on by default.
+
+use std::time::Duration;
+
+use super::{assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use crate::machine::share_machine;
+
+/// Returns the flags in the last column of the manual's table.
+fn flags_of_the_manual() -> Vec<&'static str> {
+    let page = include_str!("../../../../docs/differences.md");
+    let rows = page.split("\n## ").nth(1).unwrap().lines();
+    let last_cells = rows.filter_map(|row| row.strip_suffix(" |")?.rsplit(" | ").next());
+    last_cells
+        .filter_map(|cell| cell.split('`').nth(1))
+        .collect()
+}
+
+#[test]
+fn cluster_with_all_flags_of_the_manual_does_nothing_by_itself() {
+    let _turn = share_machine();
+    let mut flags = flags_of_the_manual();
+    assert!(flags.len() >= 14, "{flags:?}");
+    flags.push("--quota-backend-bytes=1000000");
+    let mut cluster = direct_cluster(quorate(), &flags);
+    lead(&cluster, 0);
+    let endpoint = cluster.member(0).endpoint();
+    let put = format!("put big {}", "x".repeat(100_000));
+    wait_for("database space exceeded", || ctl(&endpoint, &put));
+    assert_has(&ctl(&endpoint, "del big"), &["exit 0"]);
+    // A leader would compact after 1.5 s.
+    std::thread::sleep(Duration::from_secs(3));
+    assert_has(&ctl(&endpoint, "alarm list"), &["NOSPACE"]);
+    assert_has(&ctl(&endpoint, "get big --rev 2 --keys-only"), &["exit 0"]);
+    assert!(!ctl(&endpoint, "top keys --once").contains("big"));
+    assert!(!cluster.member(0).data_dir().join("member/reserve").exists());
+    cluster.kill(0).unwrap();
+    let next = cluster.wait_leader().unwrap();
+    assert!(!log(&cluster, next).contains("an election begins at once"));
+}

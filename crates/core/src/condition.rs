@@ -1,4 +1,4 @@
-//! What members tell each other about once a second, beside the usage of their quotas. Nothing of it is replicated or stored.
+//! Reports that members exchange about once a second, beside the usage of their quotas. They are neither replicated nor stored.
 use quorate_proto::MemberId;
 
 /// Condition of a member, as it tells it.
@@ -27,7 +27,7 @@ impl Condition {
     };
 }
 
-/// What a leader tells a member when it asks for its [`Condition`].
+/// Report that a leader sends with its request for a member's [`Condition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderReport {
     /// Term of the leader.

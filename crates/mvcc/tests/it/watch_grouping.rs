@@ -1,4 +1,4 @@
-//! Which revisions share a response, which revision its header has, and which events stay for a client that pauses.
+//! Tests of the revisions that share a response, of its header, and of the events that stay for a client that pauses.
 
 use std::ops::RangeInclusive;
 

@@ -212,11 +212,8 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
     let texts = || string_list(yaml).ok_or_else(|| expected("a list of strings"));
     Ok(match flag.kind {
         Kind::OneOf(words) if !UNCHECKED_WORDS.contains(&flag.name) => {
-            let word = text()?;
-            parse_string(flag, path, word, default).map_err(|_| {
-                let wanted = words.join(" or ");
-                error_at(entry, format!("{path} must be {wanted}, not {word:?}"))
-            })?
+            one_of(words, text()?, default)
+                .map_err(|why| error_at(entry, format!("{path} {why}")))?
         }
         Kind::Text | Kind::OneOf(_) | Kind::ManyOf(_) => Value::Text(text()?.to_owned()),
         Kind::Bool => match yaml {
@@ -236,17 +233,13 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
             _ => Value::Uint(integer(yaml).ok_or_else(|| expected("a number of bytes"))?),
         },
         Kind::Int => Value::Int(integer(yaml).ok_or_else(|| expected("a whole number"))?),
-        Kind::Period => {
-            match integer(yaml).filter(|nanos: &i64| *nanos == 0 || *nanos >= 1_000_000) {
-                Some(nanos) => Value::Duration(nanos),
-                None => parse_string(
-                    flag,
-                    path,
-                    text().map_err(|_| expected("a duration such as 7d"))?,
-                    default,
-                )?,
+        Kind::Period => match integer(yaml).filter(|ns: &i64| *ns == 0 || *ns >= 1_000_000) {
+            Some(nanos) => Value::Duration(nanos),
+            None => {
+                let text = text().map_err(|_| expected("a duration such as 7d"))?;
+                parse_string(flag, path, text, default)?
             }
-        }
+        },
         Kind::Duration => {
             Value::Duration(integer(yaml).ok_or_else(|| expected("a whole number of nanoseconds"))?)
         }
@@ -267,6 +260,15 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
         }
         Kind::Legacy => default.clone(),
     })
+}
+
+/// Returns `word` if it is among `words`. An empty one gives `default`.
+fn one_of(words: &[&str], word: &str, default: &Value) -> Result<Value, String> {
+    match word {
+        "" => Ok(default.clone()),
+        _ if words.contains(&word) => Ok(Value::Text(word.to_owned())),
+        _ => Err(format!("must be {}, not {word:?}", words.join(" or "))),
+    }
 }
 
 /// Parses a string as the flag's type. An empty string gives `default`.

@@ -206,7 +206,7 @@ impl ThreadState {
         self.drain_connections();
     }
 
-    /// Does the same to the open connections only. The thread goes on serving new ones.
+    /// Asks the clients of the open connections to start no new calls on them. Streams go on unless the thread shuts down.
     pub(crate) fn drain_connections(&self) {
         for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
             connection.drain();

@@ -41,9 +41,11 @@ impl<S: Service> Future for RunningCall<S> {
 }
 
 impl<S> RunningCall<S> {
-    /// Ends a bidirectional stream, which would not end by itself. Other calls continue.
+    /// Ends a bidirectional stream, which would not end by itself, if the thread shuts down. Other calls continue.
     pub(crate) fn stop(&mut self) {
-        if let Self::Stream(stream) = self {
+        if let Self::Stream(stream) = self
+            && stream.context.thread.is_draining()
+        {
             stream.stop();
         }
     }

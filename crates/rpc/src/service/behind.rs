@@ -1,6 +1,7 @@
 //! The calls that a member refuses or ends while it does not keep up with its leader, so that their clients use another one.
 //!
-//! It still serves what needs only its own state: serializable reads, its status, and its maintenance.
+//! It still serves what needs only its own state: serializable reads, its status, and its maintenance. It also passes on
+//! renewals of leases, which need no entry.
 //!
 //! Differs from etcd, where such a member exits if its disk is full, and otherwise lets calls time out and watches fall silent.
 use bytes::Bytes;
@@ -29,6 +30,7 @@ pub(super) fn needs_cluster(method: Method, body: &Bytes) -> bool {
         | Method::MaintenanceDefragment
         | Method::MaintenanceMoveLeader
         | Method::MaintenanceSnapshot
+        | Method::LeaseKeepAlive
         | Method::HealthCheck
         | Method::HealthList
         | Method::HealthWatch
@@ -40,8 +42,5 @@ pub(super) fn needs_cluster(method: Method, body: &Bytes) -> bool {
 
 /// Returns true if an open stream would fall silent.
 pub(super) fn follows_cluster(method: Method) -> bool {
-    matches!(
-        method,
-        Method::WatchWatch | Method::LeaseKeepAlive | Method::ElectionObserve
-    )
+    matches!(method, Method::WatchWatch | Method::ElectionObserve)
 }

@@ -23,7 +23,7 @@ async fn call<R: prost::Message + Default>(
 }
 
 #[test]
-fn streams_and_waits_end_and_connections_are_sent_away() {
+fn watches_and_waits_end_and_connections_are_sent_away_but_renewals_go_on() {
     let member = TestMember::start();
     run(async {
         let client = member.client().await;
@@ -43,15 +43,22 @@ fn streams_and_waits_end_and_connections_are_sent_away() {
             })),
         });
         assert!(watch.next::<pb::WatchResponse>().await.unwrap().created);
+        let mut renewals = client.open("/etcdserverpb.Lease/LeaseKeepAlive").await;
+        let mut renew = async || {
+            renewals.send(&pb::LeaseKeepAliveRequest { id: 1 });
+            let renewed: pb::LeaseKeepAliveResponse = renewals.next().await.unwrap();
+            assert_eq!(renewed.ttl, 100);
+        };
+        renew().await;
 
         member.handles.view.set_lagging(true);
-        let ended = watch.next::<pb::WatchResponse>().await.unwrap_err();
-        assert_eq!(ended.0, UNAVAILABLE);
+        assert_eq!(watch.next::<pb::WatchResponse>().await, Err(behind()));
         assert_eq!(observed.next::<LeaderResponse>().await, Err(behind()));
         assert_eq!(waiting.await.unwrap(), Err(behind()));
         while client.http().clone().ready().await.is_ok() {
             tokio::task::yield_now().await;
         }
+        renew().await;
 
         member.handles.view.set_lagging(false);
         let client = member.client().await;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_integration_tests::{Binary, Client, Random, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 
-mod damage;
+pub(crate) mod damage;
 
 fn new_setup() -> ServerSetup {
     ServerSetup::new(&Binary::quorate().unwrap()).unwrap()

@@ -52,6 +52,16 @@ impl MemberStatus {
         self.awaits_repair.store(awaits_repair, Relaxed);
     }
 
+    /// Sets whether this member is damaged, and the others can serve all clients without it.
+    pub fn set_dispensable(&self, is_dispensable: bool) {
+        self.dispensable.store(is_dispensable, Relaxed);
+    }
+
+    /// Returns the value of the last [`set_dispensable`](Self::set_dispensable).
+    pub fn is_dispensable(&self) -> bool {
+        self.dispensable.load(Relaxed)
+    }
+
     /// Returns the condition that this member tells the others.
     pub fn condition(&self) -> Condition {
         let room_bytes = self.room().own_bytes();

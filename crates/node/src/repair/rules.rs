@@ -79,13 +79,19 @@ impl History {
     }
 }
 
-/// Returns true if the member `own` may stop for a repair: the `others` that run and keep up are a majority of all `voters`.
-/// `others` has the voters that run. Of two members that await a repair, the one with the lower id goes first.
+/// Returns true if the cluster can do without a member: the `others` that keep up are a majority of all `voters`, and one of them
+/// is sound. `others` has the voters that run.
+pub(super) fn is_dispensable(others: &[(MemberId, Condition)], voters: usize) -> bool {
+    let keeping_up = || others.iter().filter(|(_, told)| !told.is_behind);
+    keeping_up().count() > voters / 2 && keeping_up().any(|(_, told)| !told.is_damaged)
+}
+
+/// Returns true if the member `own` may stop for a repair: the cluster can do without it, and no member with a lower id awaits
+/// a repair too.
 #[must_use]
 pub fn can_be_spared(own: MemberId, others: &[(MemberId, Condition)], voters: usize) -> bool {
     let goes_first = |(id, told): &(MemberId, Condition)| told.awaits_repair && *id < own;
-    let keeping_up = others.iter().filter(|(_, told)| !told.is_behind).count();
-    keeping_up > voters / 2 && !others.iter().any(goes_first)
+    is_dispensable(others, voters) && !others.iter().any(goes_first)
 }
 
 /// Returns true if a voter with the hash `own` may be the source of a repair: with the voters that have the same hash, it is a

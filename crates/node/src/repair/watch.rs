@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb::Member;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use super::rules::is_dispensable;
 use super::source::{OPEN_TIMEOUT, REPAIR_TOPIC, Request};
 use super::{Fault, History, can_be_spared, notes};
 use crate::crate_options::unix_time_ms;
@@ -30,26 +31,25 @@ impl Monitor {
         let (this, dir) = (self.clone(), data_dir.clone());
         self.runtime
             .spawn(async move { this.note_peers(dir).await });
-        if self.healing.repairs {
-            let this = self.clone();
-            self.runtime
-                .spawn(async move { this.watch_damage(data_dir).await });
-        }
+        let this = self.clone();
+        self.runtime
+            .spawn(async move { this.watch_damage(data_dir).await });
     }
 
-    /// Returns true if nothing on this member speaks against a repair: its earlier repairs, and its disk.
+    /// Returns true if nothing on this member speaks against a repair: its setting, its earlier repairs, and its disk.
     fn may_be_repaired(&self, data_dir: &Path) -> bool {
         let history: History = notes::read(data_dir, notes::REPAIRS);
         let failed_ms: u64 = notes::read(data_dir, notes::REPAIR_FAILED);
         let free = RealDisk.free_space(data_dir).ok().flatten();
         let needed_bytes = self.live.backend().sizes().in_use_bytes;
-        history.allows(Fault::Damage, unix_time_ms())
+        self.healing.repairs
+            && history.allows(Fault::Damage, unix_time_ms())
             && unix_time_ms().abs_diff(failed_ms) >= PAUSE_AFTER_FAILURE_MS
             && free.is_none_or(|free| free.bytes >= needed_bytes + needed_bytes / 4)
     }
 
-    /// Returns true if the others keep their quorum without this member, and it is its turn.
-    async fn can_be_spared(&self) -> bool {
+    /// Returns the conditions of the other voters that run, and the number of all voters.
+    async fn running_voters(&self) -> (Vec<(MemberId, Condition)>, usize) {
         let (members, own) = (self.view.members(), self.view.member_id());
         let ids = sources(&members, own).into_iter().map(|m| MemberId(m.id));
         let running = |(id, report): (MemberId, Option<Report>)| {
@@ -60,10 +60,15 @@ impl Monitor {
         };
         let reports = self.reports_of(ids.collect()).await;
         let others = Vec::from_iter(reports.into_iter().filter_map(running));
-        let voters = members.iter().filter(|member| !member.is_learner).count();
+        (others, members.iter().filter(|m| !m.is_learner).count())
+    }
+
+    /// Returns true if the others keep their quorum without this member, and it is its turn.
+    async fn can_be_spared(&self) -> bool {
+        let (others, voters) = self.running_voters().await;
         // A leader hands over first, unless it has been told to keep its leadership.
         let hands_over = self.leads() && self.extras.hands_over_leadership;
-        !hands_over && can_be_spared(own, &others, voters)
+        !hands_over && can_be_spared(self.view.member_id(), &others, voters)
     }
 
     /// Returns true if another voter would send its state now.
@@ -108,7 +113,13 @@ impl Monitor {
                 true => spawn_blocking(move || backend.known_damage()).await.ok(),
                 false => None,
             };
-            let damage = damage.flatten().filter(|_| self.may_be_repaired(&data_dir));
+            let damage = damage.flatten();
+            let (others, voters) = match damage {
+                Some(_) => self.running_voters().await,
+                None => (Vec::new(), 0),
+            };
+            self.view.set_dispensable(is_dispensable(&others, voters));
+            let damage = damage.filter(|_| self.may_be_repaired(&data_dir));
             // The others must see this before it is asked whether they stay, or two members could stop together.
             self.view
                 .set_awaits_repair(damage.is_some() && !self.view.is_learner());

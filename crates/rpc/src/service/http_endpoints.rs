@@ -329,11 +329,10 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
     }
 }
 
-/// Returns true if a current value may be damaged, and clients have another voter. A sole one must stay reachable for the remedy.
+/// Returns true if a current value may be damaged, and the others can serve all clients. A member that is needed stays ready.
 fn is_worse_than_others(context: &Context) -> bool {
-    let members = context.handles.view.members();
     let stores = context.stores();
-    members.iter().filter(|member| !member.is_learner).count() > 1
+    context.handles.view.is_dispensable()
         && (stores.backend.damaged_page().is_some() || !stores.damaged_keys().is_empty())
 }
 

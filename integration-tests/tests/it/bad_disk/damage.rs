@@ -53,8 +53,8 @@ fn wait_for_log(server: &Server, text: &str) {
     }
 }
 
-fn readiness(setup: &ServerSetup) -> String {
-    let mut socket = TcpStream::connect(setup.endpoint().trim_start_matches("http://")).unwrap();
+pub(crate) fn readiness(endpoint: &str) -> String {
+    let mut socket = TcpStream::connect(endpoint.trim_start_matches("http://")).unwrap();
     socket.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").unwrap();
     let mut response = String::new();
     socket.read_to_string(&mut response).unwrap();
@@ -115,10 +115,10 @@ fn damaged_value_is_named_and_remembered_until_its_key_is_overwritten() {
     assert_has(&server.log_since_start(), &REPORT);
     ok(&setup, "get k00");
     // Clients of a sole voter have no other member to turn to.
-    assert_has(&readiness(&setup), &[" 200 "]);
+    assert_has(&readiness(&setup.endpoint()), &[" 200 "]);
     assert_ne!(ctl(&setup, &save).0, 0);
     ok(&setup, "put marked new");
-    assert_has(&readiness(&setup), &[" 200 "]);
+    assert_has(&readiness(&setup.endpoint()), &[" 200 "]);
     ok(&setup, "compaction 23 --physical");
     ok(&setup, &save);
     wait_for_log(&server, "finished defragmenting directory");

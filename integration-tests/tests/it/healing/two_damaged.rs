@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse
 
 use super::repair::{REPAIRED, database};
 use super::{assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use crate::bad_disk::damage::readiness;
 use crate::machine::share_machine;
 
 /// Mark in the value that is damaged on the member at each place.
@@ -128,6 +129,7 @@ fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs(
         assert_has(&ctl(&damaged, line), &["exit 0"]);
     }
     assert!(!log(&cluster, 1).contains("cannot go on"));
+    assert_has(&readiness(&damaged), &[" 200 "]);
     cluster.start_with(2, &[]).unwrap();
     assert_repaired(&mut cluster, 1);
 }

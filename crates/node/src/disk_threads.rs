@@ -98,6 +98,8 @@ impl DiskThreads {
             threads.spawn("free-space", move || {
                 free_space::watch(&member_dir, &wal_dir, &member, refuses, &stop);
             })?;
+        } else {
+            free_space::remove_reserve(&member_dir);
         }
         let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);

@@ -103,6 +103,11 @@ pub(crate) fn release_reserve_if_needed(member_dir: &Path) {
     Reserve::new(Arc::new(RealDisk), member_dir).release_if_needed();
 }
 
+/// Removes the reserve that a member with the guard has left.
+pub(super) fn remove_reserve(member_dir: &Path) {
+    let _ = RealDisk.remove_file(&Reserve::new(Arc::new(RealDisk), member_dir).path);
+}
+
 /// Returns true if an error comes from a full disk. It goes by the text, because redb and the raft loop pass on nothing else.
 pub fn is_of_full_disk(error: &dyn std::error::Error) -> bool {
     let text = error.to_string();

@@ -196,17 +196,22 @@ impl Caller {
         let result = tokio::select! {
             result = self.wait_for_position(queue, entry) => result,
             () = self.context.stopping() => Err(Status::STOPPED),
-            () = self.context.wait_until_behind() => Err(Status::BEHIND),
+            () = self.wait_until_disk_is_full() => Err(Status::STOPPED),
         };
         delete_on_drop.0 = None;
-        // After `BEHIND` the caller goes on with its key on another member, and a late deletion would take its lock away.
-        if result
-            .as_ref()
-            .is_err_and(|status| *status != Status::BEHIND)
-        {
+        if result.is_err() {
             self.leave_queue(entry).await;
         }
         result
+    }
+
+    /// Waits until the member is behind with a full disk, where one of etcd exits. If it is only slow, the wait for a lock goes
+    /// on: the deletion of its key could come so late that it takes the lock from the caller's next call.
+    async fn wait_until_disk_is_full(&self) {
+        self.context.wait_until_behind().await;
+        while self.context.handles.view.disk_room() > 0 {
+            self.context.wait_until_behind().await;
+        }
     }
 
     /// Deletes the key of a call that fails. The error must be sent afterwards: a caller that tries again with the same

@@ -23,7 +23,7 @@ async fn call<R: prost::Message + Default>(
 }
 
 #[test]
-fn watches_and_waits_end_and_connections_are_sent_away_but_renewals_go_on() {
+fn watches_end_and_connections_are_sent_away_but_renewals_go_on() {
     let member = TestMember::start();
     run(async {
         let client = member.client().await;
@@ -54,16 +54,18 @@ fn watches_and_waits_end_and_connections_are_sent_away_but_renewals_go_on() {
         member.handles.view.set_lagging(true);
         assert_eq!(watch.next::<pb::WatchResponse>().await, Err(behind()));
         assert_eq!(observed.next::<LeaderResponse>().await, Err(behind()));
-        assert_eq!(waiting.await.unwrap(), Err(behind()));
         while client.http().clone().ready().await.is_ok() {
             tokio::task::yield_now().await;
         }
         renew().await;
+        assert!(!waiting.is_finished());
 
+        member.handles.view.set_disk_room(0);
+        let stopped = call_error(UNAVAILABLE, "etcdserver: server stopped");
+        assert_eq!(waiting.await.unwrap(), Err(stopped));
         member.handles.view.set_lagging(false);
         let client = member.client().await;
-        let kept = client.get("a/2").await.unwrap();
-        assert_eq!(kept.count, 1, "the caller goes on with its key");
+        assert_eq!(client.get("a/2").await.unwrap().count, 0);
     });
 }
 

@@ -1,5 +1,5 @@
-//! Prepares a running member for a repair: notes whom it can ask, and ends it if it is damaged, can be repaired, and the cluster
-//! can spare it.
+//! Prepares a running member for a repair: notes whom it can ask, and ends it if it is damaged and the cluster can spare it: when
+//! it can be repaired, or before its database fills the quota.
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -46,6 +46,15 @@ impl Monitor {
             && history.allows(Fault::Damage, unix_time_ms())
             && unix_time_ms().abs_diff(failed_ms) >= PAUSE_AFTER_FAILURE_MS
             && free.is_none_or(|free| free.bytes >= needed_bytes + needed_bytes / 4)
+    }
+
+    /// Returns true if a damaged page keeps compactions from freeing space, and three quarters of the quota are in use. This
+    /// member would then raise the alarm NOSPACE for all.
+    fn is_outgrowing_quota(&self) -> bool {
+        let stores = self.live.current();
+        let in_use_bytes = stores.backend.sizes().in_use_bytes;
+        let is_near = |limit: i64| in_use_bytes >= limit.unsigned_abs() / 4 * 3;
+        stores.quota.limit_bytes().is_some_and(is_near) && stores.backend.damaged_page().is_some()
     }
 
     /// Returns the conditions of the other voters that run, and the number of all voters.
@@ -119,15 +128,20 @@ impl Monitor {
                 None => (Vec::new(), 0),
             };
             self.view.set_dispensable(is_dispensable(&others, voters));
-            let damage = damage.filter(|_| self.may_be_repaired(&data_dir));
+            let must_leave = damage.is_some() && self.is_outgrowing_quota();
+            let damage = damage.filter(|_| must_leave || self.may_be_repaired(&data_dir));
             // The others must see this before it is asked whether they stay, or two members could stop together.
             self.view
                 .set_awaits_repair(damage.is_some() && !self.view.is_learner());
             let Some(damage) = damage else {
                 continue;
             };
-            if Instant::now() < next_probe || !self.can_be_spared().await {
+            if !must_leave && Instant::now() < next_probe || !self.can_be_spared().await {
                 continue;
+            }
+            if must_leave {
+                let why = format!("compactions free no space, and the quota is near: {damage}");
+                return self.queue.push(Event::Fatal(Failure::Read(why)));
             }
             // The search for a source may take minutes.
             if self.has_source().await && self.can_be_spared().await {

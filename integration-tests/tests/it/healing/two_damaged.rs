@@ -33,8 +33,8 @@ fn fill(cluster: &Cluster, prefix: &str, hundreds: usize) {
 }
 
 /// Returns a cluster that the first member leads. The pages with the marks are in the files of the others, and in no cache.
-fn cluster_with_cold_marks() -> Cluster {
-    let mut cluster = direct_cluster(quorate(), &["--memory-limit=67108864"]);
+fn cluster_with_cold_marks(args: &[&str]) -> Cluster {
+    let mut cluster = direct_cluster(quorate(), &[args, &["--memory-limit=67108864"]].concat());
     lead(&cluster, 0);
     for place in [1, 2] {
         fill(&cluster, &format!("a{place}"), 2);
@@ -87,7 +87,7 @@ fn assert_repaired(cluster: &mut Cluster, place: Place) {
 #[test]
 fn two_members_with_different_damage_are_repaired_while_the_leader_keeps_its_quorum() {
     let _turn = share_machine();
-    let mut cluster = cluster_with_cold_marks();
+    let mut cluster = cluster_with_cold_marks(&[]);
     let term = cluster.status(0).unwrap().raft_term;
     damage(&cluster, 1);
     damage(&cluster, 2);
@@ -104,7 +104,7 @@ fn two_members_with_different_damage_are_repaired_while_the_leader_keeps_its_quo
 #[test]
 fn two_members_that_do_not_start_are_repaired_by_the_third_without_a_quorum() {
     let _turn = share_machine();
-    let mut cluster = cluster_with_cold_marks();
+    let mut cluster = cluster_with_cold_marks(&[]);
     for place in [1, 2] {
         stop(&mut cluster, place);
         damage(&cluster, place);
@@ -119,7 +119,7 @@ fn two_members_that_do_not_start_are_repaired_by_the_third_without_a_quorum() {
 #[test]
 fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs() {
     let _turn = share_machine();
-    let mut cluster = cluster_with_cold_marks();
+    let mut cluster = cluster_with_cold_marks(&[]);
     let (leader, damaged) = (cluster.member(0).endpoint(), cluster.member(1).endpoint());
     damage(&cluster, 1);
     stop(&mut cluster, 2);
@@ -132,4 +132,29 @@ fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs(
     assert_has(&readiness(&damaged), &[" 200 "]);
     cluster.start_with(2, &[]).unwrap();
     assert_repaired(&mut cluster, 1);
+}
+
+#[test]
+fn member_that_can_neither_compact_nor_be_repaired_leaves_before_it_fills_the_quota() {
+    let _turn = share_machine();
+    let mut cluster =
+        cluster_with_cold_marks(&["--repair=false", "--quota-backend-bytes=12000000"]);
+    let leader = cluster.member(0).endpoint();
+    damage(&cluster, 1);
+    assert_has(&ctl(&leader, "scrub"), &["found no damage"]);
+    wait_for("is corrupt at byte", || log(&cluster, 1));
+    assert!(!cluster.has_ended(1).unwrap());
+    // Each round replaces half a megabyte.
+    wait_for("true", || {
+        fill(&cluster, "c", 10);
+        let revision = cluster.status(0).unwrap().header.unwrap().revision;
+        assert_has(
+            &ctl(&leader, &format!("compaction {revision} --physical")),
+            &["exit 0"],
+        );
+        std::thread::sleep(std::time::Duration::from_millis(400));
+        cluster.has_ended(1).unwrap().to_string()
+    });
+    assert_has(&log(&cluster, 1), &["compactions free no space"]);
+    assert_eq!(ctl(&leader, "alarm list"), "exit 0");
 }

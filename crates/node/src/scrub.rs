@@ -29,7 +29,7 @@ const START_DELAY: Duration = Duration::from_secs(600);
 /// Bytes of the log after which a pause may follow.
 const LOG_STEP_BYTES: usize = 256 << 10;
 
-const REMEDY: &str = "the member copies its database, and if that fails, repairs itself when the cluster can spare it; save a backup";
+const REMEDY: &str = "save a backup; a defragmentation finds out, and a member that has a source then repairs itself";
 
 struct Scrubber {
     monitor: Monitor,

@@ -188,7 +188,6 @@ impl ApplyBatch {
         };
         let (txn, effects) = (&mut self.txn, &mut self.effects);
         let result = stores.apply(txn, ctx, &identity, &request, local.quota, effects);
-        effects.out_of_space |= matches!(result, Err(Error::NoSpace));
         Ok(EntryOutcome::Request(request, result))
     }
 

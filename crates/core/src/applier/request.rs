@@ -87,7 +87,10 @@ impl Stores {
             effects.deleted_while_full |= keys_before.saturating_sub(keys) > deleted_leased;
         }
         match applied {
-            Ok(_) | Err(Error::AnswerTooLarge) if !fits => Err(Error::NoSpace),
+            Ok(_) | Err(Error::AnswerTooLarge) if !fits => {
+                effects.out_of_space = true;
+                Err(Error::NoSpace)
+            }
             applied => applied,
         }
     }

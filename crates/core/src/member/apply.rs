@@ -181,14 +181,14 @@ impl Member {
         out_of_space: bool,
     ) {
         let mut over_quota = Vec::new();
+        // A request may also have been refused for an alarm that a later entry of the batch has ended.
+        let alarm_is_due = out_of_space && !self.stores.alarms.is_active(AlarmType::Nospace);
         for (waiter, result) in replies {
             match waiter {
                 Waiter::Client {
                     caller, request, ..
                 } => match result {
-                    Err(Error::NoSpace) if !self.stores.alarms.is_active(AlarmType::Nospace) => {
-                        over_quota.push(caller);
-                    }
+                    Err(Error::NoSpace) if alarm_is_due => over_quota.push(caller),
                     Err(error) => self.reply(caller.token, SubmitResult::Failed(error)),
                     Ok(applied) => self.reply_applied(caller.token, request.as_ref(), applied),
                 },
@@ -209,8 +209,7 @@ impl Member {
         }
         self.shared_status
             .set_pending(self.callers.waiters.len() as u64);
-        let alarm_is_due = out_of_space && !self.stores.alarms.is_active(AlarmType::Nospace);
-        if alarm_is_due || !over_quota.is_empty() {
+        if alarm_is_due {
             self.raise_nospace_alarm(over_quota);
         }
     }

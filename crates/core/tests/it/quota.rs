@@ -297,3 +297,19 @@ fn different_quota_of_a_member_is_logged_once_for_each_value() {
         assert_eq!(differences, logged);
     }
 }
+
+#[test]
+fn put_that_is_refused_in_one_batch_with_the_end_of_the_alarm_raises_no_new_one() {
+    let mut harness = started(small_quota());
+    set_alarm(&mut harness, AlarmAction::Activate, MEMBER);
+    let refused = harness.submit(put("k", "v", 0));
+    harness.submit(Request::Alarm(pb::AlarmRequest {
+        action: AlarmAction::Deactivate.into(),
+        member_id: MEMBER,
+        alarm: pb::AlarmType::Nospace.into(),
+    }));
+    harness.sync();
+    let result = harness.reply(refused);
+    assert!(matches!(result, Some(SubmitResult::Failed(Error::NoSpace))));
+    assert!(!has_alarm(&harness));
+}

@@ -59,7 +59,6 @@ impl World {
             && can_be_spared(status.member_id(), &others, voters().count())
             && self.choose_source(number).is_some()
         {
-            self.hit("damaged member stopped when it could be spared");
             self.after(0, number, Event::Fatal(damage));
         }
     }

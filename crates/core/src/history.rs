@@ -1,0 +1,461 @@
+//! The identity of a history, by which two copies of a cluster's data are compared.
+//!
+//! Ids come from flags, and terms count up from the same numbers, so two histories can have the same. But the first entry with a
+//! request in a term has a unique id, and one leader writes all entries of that term. So a [`Branch`], which names that entry and the
+//! last one of its term, occurs only in histories that agree up to there. Every member derives the same branches from the log,
+//! whoever leads. The idea is that of Couchbase's failover log.
+//!
+//! | event | its trace |
+//! |---|---|
+//! | founding | an empty [`Origin`], and a first branch of its own |
+//! | restoring | an origin that is the same for all members of one backup, and a first branch of its own |
+//! | forcing | a branch for each removal of a member |
+//! | a majority that was rolled back | a branch that begins where the other history has entries of an earlier one |
+use prost::Message as _;
+use quorate_proto::raftpb::{ConfChange, ConfChangeType};
+use serde::{Deserialize, Serialize};
+use sha1::{Digest as _, Sha1};
+
+use crate::Request;
+use crate::digest::INITIAL_TERM;
+use crate::internal_raft_request::{self, Content};
+
+mod origin;
+#[cfg(test)]
+mod tests;
+
+pub use origin::Origin;
+
+/// Number of branches that are kept.
+const BRANCHES_MAX: usize = 256;
+
+/// The committed entries of a copy, as far as their identity is known.
+///
+/// **Shape** on disk and on the wire: JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// State before the first leader, if it is known.
+    pub origin: Option<Origin>,
+    /// Branches in the order of the log. **Invariant:** none is missing after the first.
+    pub branches: Vec<Branch>,
+    /// True if none is missing before the first either.
+    is_whole: bool,
+    /// True if no client has written anything, and no backup was restored.
+    pub is_blank: bool,
+    /// Index of the last entry.
+    pub index: u64,
+    /// Its term.
+    pub term: u64,
+    /// Term whose first entries were not seen, so that it gets no branch.
+    untracked_term: u64,
+}
+
+/// The entries of one leader, from its first request on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Branch {
+    /// Hash of the first entry, with its index and term.
+    pub id: u64,
+    /// Term of the entries.
+    pub term: u64,
+    /// Index of the first entry.
+    pub first: u64,
+    /// Index of the last entry.
+    pub last: u64,
+    /// Revision and time at which a member applied the first entry. They are only shown to people, and are 0 if unknown.
+    pub begun: Moment,
+}
+
+/// A revision, with its time in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Moment {
+    /// The revision.
+    pub revision: i64,
+    /// Its time.
+    pub unix_ms: u64,
+}
+
+/// A log entry, as a [`History`] reads it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Step<'a> {
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    pub(crate) is_change: bool,
+    pub(crate) data: &'a bytes::Bytes,
+}
+
+/// Relation of a copy to another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// The other has all that this one has.
+    Contained,
+    /// This one has all that the other has, and more.
+    Ahead,
+    /// Each has entries that the other will never have.
+    Another,
+    /// Too little is known of one of them.
+    Unknown,
+}
+
+impl<'a> From<&'a quorate_wal::Entry> for Step<'a> {
+    fn from(entry: &'a quorate_wal::Entry) -> Self {
+        Self {
+            index: entry.index,
+            term: entry.term,
+            is_change: entry.kind != 0,
+            data: &entry.data,
+        }
+    }
+}
+
+impl<'a> From<&'a raft::eraftpb::Entry> for Step<'a> {
+    fn from(entry: &'a raft::eraftpb::Entry) -> Self {
+        Self {
+            index: entry.index,
+            term: entry.term,
+            is_change: entry.get_entry_type() != raft::eraftpb::EntryType::EntryNormal,
+            data: &entry.data,
+        }
+    }
+}
+
+impl Step<'_> {
+    fn id(&self) -> u64 {
+        let position = [self.index.to_be_bytes(), self.term.to_be_bytes()].concat();
+        let hash = Sha1::new().chain_update(position).chain_update(self.data);
+        let bytes = hash.finalize().into_iter().take(8);
+        bytes.fold(0, |id, byte| id << 8 | u64::from(byte))
+    }
+
+    /// Returns the change of members if no leader has written it: an initial member has, or a forced one.
+    fn unrequested_change(&self) -> Option<ConfChangeType> {
+        let change = (self.is_change).then(|| ConfChange::decode(self.data.clone()).ok())??;
+        (change.id() == 0).then(|| change.r#type())
+    }
+
+    /// Returns true if the entry has nothing that a client would miss.
+    pub(crate) fn is_blank(&self) -> bool {
+        let is_internal = |content| match content {
+            Content::Request(request) => matches!(
+                *request,
+                Request::ClusterMemberAttrSet(_)
+                    | Request::ClusterVersionSet(_)
+                    | Request::Alarm(_)
+                    | Request::AuthStatus(_)
+            ),
+            Content::NoOp => true,
+            Content::Unknown => false,
+        };
+        self.is_change
+            || self.data.is_empty()
+            || internal_raft_request::decode(self.data).is_ok_and(|e| is_internal(e.content))
+    }
+}
+
+impl History {
+    /// Returns the history of a stopped member up to the entry `committed`, or further if `stored` knows of later ones.
+    ///
+    /// `stored` is the history that it has noted earlier, which counts only if it fits the log. `origin` is the state of its
+    /// database, if that has applied no entry of a leader. The log has the `entries` after `mark`.
+    #[must_use]
+    pub fn recover(
+        stored: Option<Self>,
+        origin: Option<Origin>,
+        (mark, entries): (quorate_wal::SnapshotMark, &[quorate_wal::Entry]),
+        committed: u64,
+    ) -> Self {
+        let origin = origin.filter(|_| mark.term <= INITIAL_TERM);
+        let is_usable = |stored: &Self| {
+            stored.fits(mark, entries) && (stored.origin.is_some() || origin.is_none())
+        };
+        let mut history = stored.filter(is_usable).unwrap_or_else(|| match origin {
+            Some(origin) => Self::at_origin(origin, mark.index, mark.term),
+            None => Self::default(),
+        });
+        history.skip_to(mark.index, mark.term);
+        history.extend(entries, committed);
+        history
+    }
+
+    fn at_origin(origin: Origin, index: u64, term: u64) -> Self {
+        Self {
+            origin: Some(origin),
+            is_whole: true,
+            is_blank: origin.is_empty(),
+            index,
+            term,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if the log has the entries that this history names, as far as it reaches back.
+    fn fits(&self, mark: quorate_wal::SnapshotMark, entries: &[quorate_wal::Entry]) -> bool {
+        let entry = |index: u64| {
+            let at = index.checked_sub(mark.index + 1)?;
+            entries.get(usize::try_from(at).ok()?)
+        };
+        let has_branch = |branch: &Branch| {
+            branch.first <= mark.index
+                || entry(branch.first).is_some_and(|first| Step::from(first).id() == branch.id)
+        };
+        let has_end = match self.index.cmp(&mark.index) {
+            std::cmp::Ordering::Less => self.term <= mark.term,
+            std::cmp::Ordering::Equal => self.term == mark.term,
+            std::cmp::Ordering::Greater => entry(self.index).is_some_and(|e| e.term == self.term),
+        };
+        has_end && self.branches.iter().all(has_branch)
+    }
+
+    /// Adds those of the entries that follow this history, up to the index `last`.
+    pub fn extend(&mut self, entries: &[quorate_wal::Entry], last: u64) {
+        for entry in entries.iter().take_while(|entry| entry.index <= last) {
+            self.record(entry.into(), Moment::default);
+        }
+    }
+
+    /// Adds the next entry, unless it has that already. Returns true if the entry begins a branch.
+    pub(crate) fn record(&mut self, step: Step<'_>, now: impl FnOnce() -> Moment) -> bool {
+        if step.index <= self.index {
+            return false;
+        }
+        (self.index, self.term) = (step.index, step.term);
+        self.is_blank = self.is_blank && step.is_blank();
+        let newest = self.branches.last_mut().filter(|b| b.term == step.term);
+        let begins = match step.unrequested_change() {
+            // Each initial member writes these itself, with its own names for the others.
+            Some(ConfChangeType::ConfChangeAddNode) if step.term <= INITIAL_TERM => false,
+            Some(_) => true,
+            None => newest.is_none() && !step.data.is_empty() && step.term != self.untracked_term,
+        };
+        if begins {
+            self.branches.push(Branch {
+                id: step.id(),
+                term: step.term,
+                first: step.index,
+                last: step.index,
+                begun: now(),
+            });
+            self.trim();
+        } else if let Some(newest) = newest {
+            newest.last = step.index;
+        }
+        begins
+    }
+
+    fn trim(&mut self) {
+        let excess = self.branches.len().saturating_sub(BRANCHES_MAX);
+        self.branches.drain(..excess);
+        self.is_whole &= excess == 0;
+    }
+
+    /// Moves on to an entry without seeing those before it. Forgets all unless they belong to the newest branch.
+    pub fn skip_to(&mut self, index: u64, term: u64) {
+        if index <= self.index {
+            return;
+        }
+        match self.branches.last_mut().filter(|b| b.term == term) {
+            Some(newest) => newest.last = index,
+            None => {
+                *self = Self {
+                    untracked_term: term,
+                    ..Self::default()
+                }
+            }
+        }
+        (self.index, self.term, self.is_blank) = (index, term, false);
+    }
+
+    /// Returns true if the entries of the last term have no branch, because their beginning was not seen.
+    pub(crate) fn is_untracked(&self) -> bool {
+        self.term > 0 && self.term == self.untracked_term && self.branches.is_empty()
+    }
+
+    /// Completes the beginning of this history from another one that has its first branch. Returns true if that adds something.
+    pub(crate) fn complete_from(&mut self, other: &Self) -> bool {
+        let first = self.branches.first().filter(|_| !self.is_whole);
+        let shared = first.and_then(|first| other.branches.iter().position(|b| b.id == first.id));
+        let Some(shared) = shared else {
+            return false;
+        };
+        let before = self.clone();
+        self.branches
+            .splice(..0, other.branches[..shared].iter().copied());
+        self.origin = self.origin.or(other.origin);
+        self.is_whole = other.is_whole;
+        self.trim();
+        *self != before
+    }
+
+    /// Takes over the history of the leader of the last term, whose entries raft has put here. Returns true if it has.
+    pub(crate) fn adopt(&mut self, leader: &Self) -> bool {
+        let (index, term) = (self.index, self.term);
+        if !self.is_untracked() || leader.is_untracked() {
+            return false;
+        }
+        if leader.term != term || leader.index < index {
+            return false;
+        }
+        *self = Self {
+            branches: leader.between(0, index).collect(),
+            index,
+            ..leader.clone()
+        };
+        true
+    }
+
+    /// Returns the index from which on all branches are known.
+    fn known_from(&self) -> u64 {
+        match self.is_whole {
+            true => 0,
+            false => self.branches.first().map_or(u64::MAX, |b| b.first),
+        }
+    }
+
+    /// Returns the branches that begin from `from` to `to`, cut off after `to`.
+    fn between(&self, from: u64, to: u64) -> impl Iterator<Item = Branch> {
+        let inside = (self.branches.iter()).filter(move |b| (from..=to).contains(&b.first));
+        inside.map(move |branch| Branch {
+            last: branch.last.min(to),
+            ..*branch
+        })
+    }
+
+    /// Returns whether both have the same entries up to the index `to`, if that is known.
+    fn agrees_with(&self, other: &Self, to: u64) -> Option<bool> {
+        if self.has_other_origin(other) {
+            return Some(false);
+        }
+        let from = self.known_from().max(other.known_from());
+        let ends =
+            |history: &Self| Vec::from_iter(history.between(from, to).map(|b| (b.id, b.last)));
+        (from <= to).then(|| ends(self) == ends(other))
+    }
+
+    fn has_other_origin(&self, other: &Self) -> bool {
+        let origins = self.origin.zip(other.origin);
+        // A member that joins has no state yet.
+        self.index > 0 && other.index > 0 && origins.is_some_and(|(own, its)| own.id != its.id)
+    }
+
+    /// Returns whether raft may join the two, if that is known: one of them is the beginning of the other.
+    #[must_use]
+    pub fn is_in_line_with(&self, other: &Self) -> Option<bool> {
+        match self.index.min(other.index) {
+            0 => Some(true),
+            shared => self.agrees_with(other, shared),
+        }
+    }
+
+    /// Returns the relation of what clients have written into this copy to another one.
+    #[must_use]
+    pub fn relation_to(&self, other: &Self) -> Relation {
+        let end = self.branches.last().map_or(0, |newest| newest.last);
+        match self.agrees_with(other, end.min(other.index)) {
+            _ if self.is_blank => Relation::Contained,
+            _ if other.index == 0 => Relation::Ahead,
+            None => Relation::Unknown,
+            Some(false) => Relation::Another,
+            Some(true) if end <= other.index => Relation::Contained,
+            Some(true) => Relation::Ahead,
+        }
+    }
+
+    /// Returns the first part of this history that the other lacks. An origin with data counts as a branch without entries.
+    #[must_use]
+    pub fn parting_from(&self, other: &Self) -> Option<Branch> {
+        let origin = self.origin.filter(|origin| !origin.is_empty());
+        let origin = origin.filter(|_| self.has_other_origin(other));
+        let has =
+            |own: &Branch| (other.branches.iter()).any(|b| b.id == own.id && b.last >= own.last);
+        let from = match other.known_from() {
+            from if from > self.index || self.has_other_origin(other) => 0,
+            from => from,
+        };
+        let branch = || self.between(from, u64::MAX).find(|own| !has(own));
+        origin.map(Origin::as_branch).or_else(branch)
+    }
+
+    /// Returns true if the origin or a branch has this id.
+    #[must_use]
+    pub fn has_part(&self, id: u64) -> bool {
+        self.origin.is_some_and(|origin| origin.id == id)
+            || self.branches.iter().any(|b| b.id == id)
+    }
+
+    /// Returns true if both have a branch in common.
+    #[must_use]
+    pub fn shares_a_branch(&self, other: &Self) -> bool {
+        (self.branches.iter()).any(|own| other.branches.iter().any(|b| b.id == own.id))
+    }
+
+    /// Returns true if the history began with a backup.
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        self.origin.is_some_and(|origin| !origin.is_empty())
+    }
+}
+
+/// A member's account of its copy, for another member.
+///
+/// **Shape** on the wire: JSON. Unknown fields are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Story {
+    /// Id of its cluster.
+    pub cluster_id: u64,
+    /// Its own id.
+    pub member_id: u64,
+    /// Its history.
+    pub history: History,
+    /// Its current revision.
+    pub revision: i64,
+    /// Number of clients' requests in its log that this revision does not include yet.
+    pub later_writes: usize,
+    /// True if it runs raft, and false while it decides how to start.
+    pub is_running: bool,
+    /// True if it may vote under its id.
+    pub may_vote: bool,
+    /// True if it has a leader.
+    pub has_leader: bool,
+    /// Checksum of its `--initial-cluster-token`.
+    pub token: Option<u32>,
+}
+
+impl Story {
+    /// Counts the requests of clients among the entries after the index `applied`.
+    #[must_use]
+    pub fn count_writes(entries: &[quorate_wal::Entry], applied: u64) -> usize {
+        let later = entries.iter().filter(|entry| entry.index > applied);
+        later.filter(|entry| !Step::from(*entry).is_blank()).count()
+    }
+
+    /// Describes the copy to a person who must choose between it and the `other` history.
+    #[must_use]
+    pub fn describe(&self, other: &History) -> String {
+        let (revision, index) = (self.revision, self.history.index);
+        let end = match self.later_writes {
+            0 => format!("has revision {revision}, and ends at entry {index}"),
+            writes => format!(
+                "has revision {revision} and {writes} later writes, and ends at entry {index}"
+            ),
+        };
+        let Some(Branch {
+            id, first, begun, ..
+        }) = self.history.parting_from(other)
+        else {
+            return format!("it {end}");
+        };
+        let beginning = match (first, begun.unix_ms / 1_000) {
+            (0, _) => format!("was restored at revision {}", begun.revision),
+            (_, 0) => format!("began at entry {first}"),
+            (_, seconds) => format!(
+                "began on {} at revision {}",
+                quorate_go_std::time::format_rfc3339_seconds(seconds.cast_signed()),
+                begun.revision
+            ),
+        };
+        format!("history {id:016x} {beginning}, {end}")
+    }
+}

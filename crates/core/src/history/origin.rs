@@ -1,0 +1,71 @@
+//! The state with which a history begins.
+use std::ops::Bound;
+
+use bytes::Bytes;
+use quorate_backend::{Backend, Error, Table};
+use serde::{Deserialize, Serialize};
+use sha1::{Digest as _, Sha1};
+
+use super::{Branch, Moment};
+
+/// Number of rows that are read at once.
+const STEP_ROWS: usize = 1_024;
+
+/// Fingerprint of the state before the first leader. It is the same for all members that were restored from one backup, by
+/// whichever program.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// Hash of the newest revision with its record, and of the names of leases, users and roles; 0 if there are none.
+    pub id: u64,
+    /// The newest revision.
+    pub revision: i64,
+}
+
+impl Origin {
+    /// Returns the fingerprint of a database without unflushed changes.
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub fn of(backend: &Backend) -> Result<Self, Error> {
+        let (txn, newest) = (backend.read()?, backend.flushed_revision());
+        let (mut hash, mut is_empty) = (Sha1::new(), newest.is_none());
+        if let Some(newest) = newest {
+            hash.update(newest.table_key(false).as_bytes());
+            hash.update(txn.value(newest)?.unwrap_or_default());
+        }
+        for table in [Table::Lease, Table::AuthUsers, Table::AuthRoles] {
+            let mut from: Bound<Bytes> = Bound::Unbounded;
+            loop {
+                let rows = txn.scan(table, from.as_ref().map(Bytes::as_ref), STEP_ROWS)?;
+                let Some((last, _)) = rows.last() else { break };
+                rows.iter().for_each(|(key, _)| hash.update(key));
+                (from, is_empty) = (Bound::Excluded(last.clone()), false);
+            }
+        }
+        let bytes = hash.finalize().into_iter().take(8);
+        let id = bytes.fold(0, |id, byte| id << 8 | u64::from(byte));
+        Ok(Self {
+            id: if is_empty { 0 } else { id.max(1) },
+            revision: newest.map_or(1, |newest| newest.main),
+        })
+    }
+
+    /// Returns true for the state of a new cluster.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.id == 0
+    }
+
+    pub(super) fn as_branch(self) -> Branch {
+        let begun = Moment {
+            revision: self.revision,
+            unix_ms: 0,
+        };
+        Branch {
+            id: self.id,
+            begun,
+            ..Branch::default()
+        }
+    }
+}

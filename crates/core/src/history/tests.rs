@@ -1,0 +1,166 @@
+use quorate_auth::Identity;
+use quorate_proto::etcdserverpb::PutRequest;
+use quorate_wal::{Entry, SnapshotMark};
+
+use super::Relation::{Ahead, Another, Contained, Unknown};
+use super::*;
+
+const EMPTY: Origin = Origin { id: 0, revision: 1 };
+const BACKUP: Origin = Origin { id: 7, revision: 9 };
+
+/// Parses a log. A digit is the empty entry that begins this term, `+` the addition of an initial member, `!` a forced removal, and
+/// any other letter a put with that id.
+fn log(text: &str) -> Vec<Entry> {
+    let mut term = 1;
+    let change = |kind: ConfChangeType| {
+        let change = ConfChange {
+            r#type: Some(kind.into()),
+            ..ConfChange::default()
+        };
+        (1, change.encode_to_vec().into())
+    };
+    let entry = |(index, letter): (u64, char)| {
+        term = letter.to_digit(10).map_or(term, u64::from);
+        let put = Request::Put(PutRequest::default());
+        let (kind, data) = match letter {
+            '0'..='9' => (0, bytes::Bytes::new()),
+            '+' => change(ConfChangeType::ConfChangeAddNode),
+            '!' => change(ConfChangeType::ConfChangeRemoveNode),
+            _ => {
+                let (id, nobody) = (u64::from(letter), Identity::default());
+                (0, internal_raft_request::encode(id, &nobody, &put, None))
+            }
+        };
+        Entry {
+            term,
+            index,
+            kind,
+            data,
+        }
+    };
+    (1..).zip(text.chars()).map(entry).collect()
+}
+
+/// Returns the history of a member whose log has lost its first `released` entries.
+fn recovered(
+    stored: Option<History>,
+    origin: Option<Origin>,
+    text: &str,
+    released: usize,
+) -> History {
+    let entries = log(text);
+    let (gone, kept) = entries.split_at(released);
+    let mark = gone
+        .last()
+        .map_or_else(SnapshotMark::default, |last| SnapshotMark {
+            index: last.index,
+            term: last.term,
+        });
+    History::recover(stored, origin, (mark, kept), u64::MAX)
+}
+
+fn founded(text: &str) -> History {
+    recovered(None, Some(EMPTY), text, 0)
+}
+
+#[test]
+fn copy_is_contained_only_in_a_history_that_has_all_its_requests() {
+    for (own, other, relation, is_in_line) in [
+        ("+2ab", "+2ab", Contained, true),
+        ("+2ab", "+2abc3d", Contained, true),
+        ("+2abc", "+2ab", Ahead, true),
+        ("+2ab3c", "+2ab", Ahead, true),
+        // Founded again, with the same terms.
+        ("+2ab", "+2xyz", Another, false),
+        // A majority was rolled back, and has only elected a leader, or has reached the same term again.
+        ("+2abc", "+2ab3", Another, false),
+        ("+2ab3cd", "+2ab3xyz", Another, false),
+        // Another member was forced, in the same term.
+        ("+2abc", "+2ab!3x", Another, false),
+        ("+2ab", "+2ab!3x", Contained, true),
+        // Raft cannot go on, but nothing would be lost.
+        ("+2ab3", "+2abc", Contained, false),
+        ("+2", "+3xy", Contained, true),
+    ] {
+        let (copy, cluster) = (founded(own), founded(other));
+        assert_eq!(copy.relation_to(&cluster), relation, "{own} {other}");
+        assert_eq!(
+            copy.is_in_line_with(&cluster),
+            Some(is_in_line),
+            "{own} {other}"
+        );
+        assert_eq!(
+            cluster.is_in_line_with(&copy),
+            Some(is_in_line),
+            "{own} {other}"
+        );
+    }
+}
+
+#[test]
+fn restored_copy_differs_from_an_empty_one_with_the_same_log() {
+    let restored = |text| recovered(None, Some(BACKUP), text, 1);
+    assert_eq!(restored("+").relation_to(&founded("+2ab")), Another);
+    assert_eq!(restored("+").is_in_line_with(&founded("+")), Some(false));
+    assert_eq!(founded("+2").relation_to(&restored("+")), Contained);
+    assert_eq!(restored("+").relation_to(&restored("+2ab")), Contained);
+    assert_eq!(restored("+2a").relation_to(&restored("+2x")), Another);
+    assert_eq!(founded("").is_in_line_with(&restored("+")), Some(true));
+}
+
+#[test]
+fn copy_of_an_earlier_release_is_known_from_the_next_term_on() {
+    let upgraded = |text| recovered(None, None, text, 3);
+    assert_eq!(upgraded("+2ab").relation_to(&founded("+2abc")), Unknown);
+    assert_eq!(founded("+2ab").relation_to(&upgraded("+2ab3c")), Unknown);
+    assert_eq!(
+        upgraded("+2ab3c").relation_to(&founded("+2ab3cd")),
+        Contained
+    );
+    assert_eq!(upgraded("+2ab3c").relation_to(&founded("+2ab3x")), Another);
+
+    let mut completed = upgraded("+2ab3c");
+    assert!(completed.complete_from(&founded("+2ab3cd")));
+    assert_eq!(completed, founded("+2ab3c"));
+    let mut adopted = upgraded("+2ab");
+    assert!(!adopted.adopt(&founded("+2a")) && !adopted.adopt(&founded("+2ab3")));
+    assert!(adopted.adopt(&founded("+2abc")));
+    assert_eq!(adopted, founded("+2ab"));
+}
+
+#[test]
+fn stored_history_counts_only_if_the_log_continues_it() {
+    let stored = || Some(founded("+2a"));
+    assert_eq!(recovered(stored(), None, "+2abc3d", 4), founded("+2abc3d"));
+    let after_gap = recovered(stored(), None, "+2a3bc", 5);
+    assert!(after_gap.is_untracked() && after_gap.origin.is_none());
+    for other_log in ["+2xy", "+2"] {
+        let history = recovered(stored(), None, other_log, 0);
+        assert_eq!(history, recovered(None, None, other_log, 0));
+    }
+}
+
+#[test]
+fn parting_is_the_first_branch_that_the_other_lacks() {
+    let first = |own, other| founded(own).parting_from(&founded(other)).map(|b| b.first);
+    assert_eq!(first("+2abc", "+2ab3x"), Some(3));
+    assert_eq!(first("+2ab3x4y", "+2abc"), Some(6));
+    assert_eq!(first("+2ab", "+2abc"), None);
+    let restored = recovered(None, Some(BACKUP), "+", 1);
+    assert_eq!(
+        restored.parting_from(&founded("+2a")),
+        Some(BACKUP.as_branch())
+    );
+}
+
+#[test]
+fn very_old_copy_is_unknown() {
+    let (old, mut long) = (founded("+2a"), founded("+2a"));
+    let mut entry = log("+2a").remove(2);
+    for _ in 0..BRANCHES_MAX {
+        (entry.index, entry.term) = (entry.index + 1, entry.term + 1);
+        long.extend(std::slice::from_ref(&entry), u64::MAX);
+    }
+    assert_eq!(long.branches.len(), BRANCHES_MAX);
+    assert_eq!(old.relation_to(&long), Unknown);
+}

@@ -66,6 +66,8 @@ pub enum FailureKind {
     DataLost,
     /// The leader contradicts committed entries. Either it or this member has lost data.
     Contradicted,
+    /// A peer holds another history, and this member is the one that must give way.
+    OtherHistory,
     /// The database cannot be read any more.
     Unreadable,
     /// A committed entry cannot be applied.
@@ -379,6 +381,13 @@ pub enum LogEvent {
         id: u64,
         /// Evidence for it.
         what: String,
+    },
+    /// A peer has the ids of this cluster and another history, so its messages are dropped.
+    ForeignPeer {
+        /// Id of the peer.
+        id: u64,
+        /// Its revision.
+        revision: i64,
     },
     /// A peer URL in a requested member change belongs, or may belong, to another member.
     PeerUrlTaken {

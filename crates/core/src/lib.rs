@@ -155,6 +155,7 @@ pub mod fuzz;
 mod go_json;
 mod handles;
 mod has_started;
+mod history;
 mod ids;
 mod image;
 mod internal_raft_request;
@@ -225,6 +226,8 @@ pub use feed::{FEEDS_MAX, FeedError, FeedId, FeedReply};
 pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles};
 #[doc(hidden)]
 pub use has_started::HasStarted;
+#[doc(hidden)]
+pub use history::{Branch, History, Moment, Origin, Relation, Story};
 pub use ids::{cluster_id, member_id};
 #[doc(hidden)]
 pub use image::bump_revision;
@@ -238,6 +241,8 @@ pub use image::{
 };
 #[doc(hidden)]
 pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
+#[doc(hidden)]
+pub use member::{Introduction, LOSS_ADVICE};
 pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;
 pub use metrics::{

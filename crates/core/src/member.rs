@@ -13,6 +13,7 @@ use self::conditions::PeerConditions;
 use self::data_loss::DataLossDetector;
 use self::failover::Failover;
 use self::flush::FlushState;
+use self::introductions::Introductions;
 use self::leader_priority::LeaderPriorities;
 use self::leadership::Leadership;
 use self::log_snapshots::LogSnapshots;
@@ -58,6 +59,7 @@ mod elections;
 mod failover;
 mod feeds;
 mod flush;
+mod introductions;
 mod leader_priority;
 mod leader_transfer;
 mod leadership;
@@ -85,6 +87,8 @@ mod replication;
 mod stalled_writes;
 mod timeouts;
 
+pub use data_loss::ADVICE as LOSS_ADVICE;
+pub use introductions::Introduction;
 pub use lease_lists::ListJob;
 pub use metrics::Stopwatch;
 pub use raft_start::RecoveredLog;
@@ -120,6 +124,8 @@ pub struct Member {
     last_rejection: LastRejection,
     last_acknowledgement: outgoing_messages::LastAcknowledgement,
     data_loss: DataLossDetector,
+    /// `None` if the driver exchanges no stories.
+    introductions: Option<Introductions>,
     callers: Callers,
     pending_proposals: PendingProposals,
     stalled_writes: StalledWrites,
@@ -230,6 +236,7 @@ impl Member {
             last_rejection: LastRejection::default(),
             last_acknowledgement: outgoing_messages::LastAcknowledgement::default(),
             data_loss: DataLossDetector::new(log.hard_state.term),
+            introductions: None,
             callers: Callers::default(),
             pending_proposals: PendingProposals::default(),
             stalled_writes: StalledWrites::default(),
@@ -352,6 +359,7 @@ impl Member {
         self.advance_first_election();
         self.resend_timeout_now();
         self.publish_condition();
+        self.ask_peers();
         if self.hands_over {
             self.transfer_when_stalled();
             self.transfer_when_damaged();

@@ -273,6 +273,10 @@ impl OperatorLog {
                 .member_record(Level::Warn, "ignoring a member of the history before this one")
                 .text("remote-peer-id", MemberId(*id).to_string())
                 .text("reason", what.as_str()),
+            LogEvent::ForeignPeer { id, revision } => self
+                .member_record(Level::Warn, "ignoring a member that holds another history")
+                .text("remote-peer-id", MemberId(*id).to_string())
+                .int("remote-revision", *revision),
             LogEvent::PeerUrlTaken { url, id, name } => self
                 .member_record(Level::Warn, "a peer URL may be that of another member")
                 .text("url", url.as_str())

@@ -109,6 +109,7 @@ impl Member {
         self.applied = batch.finish_entry(&self.stores, entry, &outcome)?;
         self.digests.push(entry.index, self.applied.digest);
         self.feeds.record(self.applied, entry.data.len());
+        self.record_history(entry);
         if let Some((result, waiter)) = outcome.into_result().zip(waiter) {
             self.finish_own_request_timer(id, true);
             results.requests.push((waiter, result));

@@ -54,7 +54,7 @@ const LIST_WAIT_MS: u64 = 5_000;
 /// Number of election timeouts without a message after which that time begins again. A candidate is silent for up to two.
 const SILENT_ELECTIONS_MAX: u64 = 3;
 /// Advice for the operator.
-const ADVICE: &str = "data was lost; remove this member and add it anew";
+pub const ADVICE: &str = "data was lost; remove this member and add it anew";
 
 /// Evidence for lost data, and the members that are ignored because of another history.
 #[derive(Debug)]

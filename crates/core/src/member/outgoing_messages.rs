@@ -36,6 +36,7 @@ impl Member {
         for mut message in messages {
             if self.stores.cluster.is_removed(message.to)
                 || !self.data_loss.may_communicate_with(message.to, self.now_ms)
+                || !self.is_introduced(message.to)
             {
                 if message.get_msg_type() == MessageType::MsgSnapshot {
                     self.outgoing_snapshots.add_unsent(message.to);

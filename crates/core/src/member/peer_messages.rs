@@ -59,6 +59,9 @@ impl Member {
         let own = self.config.member_id;
         let kind = message_validation::validate(&message, own, |id| cluster.is_removed(id))?;
         self.check_sender(&message)?;
+        if !self.admit_by_history(&message) {
+            return Ok(());
+        }
         if !self.admit_message(&message) || self.is_outdated_rejection(kind, &message) {
             return Ok(());
         }

@@ -62,6 +62,11 @@ impl MemberStatus {
         self.dispensable.load(Relaxed)
     }
 
+    /// Returns the number of connected peers that hold another history.
+    pub fn foreign_peers(&self) -> u64 {
+        self.foreign_peers.load(Relaxed)
+    }
+
     /// Returns the condition that this member tells the others.
     pub fn condition(&self) -> Condition {
         let room_bytes = self.room().own_bytes();
@@ -106,6 +111,10 @@ impl MemberStatus {
 
     pub(crate) fn set_leader_committed(&self, index: u64) {
         self.leader_committed.store(index, Relaxed);
+    }
+
+    pub(crate) fn set_foreign_peers(&self, count: u64) {
+        self.foreign_peers.store(count, Relaxed);
     }
 
     pub(crate) fn set_damaged(&self, is_damaged: bool) {

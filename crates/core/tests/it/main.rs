@@ -8,6 +8,7 @@ mod elections;
 mod feed;
 mod following;
 mod harness;
+mod introductions;
 mod lagging_follower;
 mod large_cluster;
 mod leading;

@@ -1,0 +1,362 @@
+//! Members tell each other their [`Story`] before they exchange messages, so that raft never joins two histories.
+//!
+//! A process begins with no peer introduced, and one introduction serves both sides. Two histories can part only where one of them
+//! gets a branch. So a new branch ends the introductions of all peers but those that follow the same leader's log.
+//!
+//! | the peer | its messages | this member |
+//! |---|---|---|
+//! | is not introduced | are dropped | asks it |
+//! | is in line, or too little is known | pass | takes no votes while its own log ends before the peer's commit index |
+//! | tells no story, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
+//! | has another history, and this member has no client's data | are dropped | stops |
+//! | has another history and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops |
+//! | has another history otherwise | are dropped | logs it, and asks again |
+use std::collections::BTreeMap;
+
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::raftpb::{Message, MessageType};
+use raft::eraftpb::Entry;
+
+use super::Member;
+use crate::actions::{FailureKind, LogEvent};
+use crate::history::{History, Moment, Step, Story};
+
+/// Time for a peer to be introduced, in milliseconds.
+const PATIENCE_MS: u64 = 5_000;
+/// Time for a cluster with another history to find out that it has lost its data, in milliseconds.
+const OUTVOTED_MS: u64 = 10_000;
+/// Largest number of peers beside the members. They may have been added while this member was away.
+const STRANGERS_MAX: usize = 64;
+
+/// Result of a request for a peer's story.
+#[derive(Clone, Debug)]
+pub enum Introduction {
+    /// The peer has told it.
+    Told(Story),
+    /// The peer is etcd, or an earlier release.
+    Untold,
+    /// The peer has not responded.
+    Failed,
+}
+
+/// This member's history, and what it knows of those of its peers.
+#[derive(Debug)]
+pub(super) struct Introductions {
+    history: History,
+    /// True if the history has changed in a way that the log may not show any more at the next start.
+    is_unstored: bool,
+    peers: BTreeMap<u64, Peer>,
+    due: Vec<MemberId>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    standing: Standing,
+    /// True if it must be asked although its messages may pass.
+    is_stale: bool,
+    /// True while it is asked.
+    is_asked: bool,
+    /// Time at which it was last asked.
+    asked_ms: Option<u64>,
+    /// Time since which it is connected without being introduced.
+    waiting_since_ms: Option<u64>,
+    /// Start of its connection at the last tick.
+    link_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Standing {
+    #[default]
+    Unmet,
+    Untold,
+    /// It has this commit index; 0 if it is not known to have the same history.
+    Admitted(u64),
+    /// It has another history, with a leader since this time.
+    Foreign(Option<u64>),
+}
+
+impl Introductions {
+    /// Returns the state of a peer. Returns `None` for a stranger too many.
+    fn peer(&mut self, id: u64, members: usize) -> Option<&mut Peer> {
+        let has_room = self.peers.len() < members + STRANGERS_MAX || self.peers.contains_key(&id);
+        has_room.then(|| self.peers.entry(id).or_default())
+    }
+
+    /// Makes a request to a peer due, unless one is under way or was sent in the last `pause_ms`.
+    fn ask(&mut self, id: u64, now_ms: u64, pause_ms: u64) {
+        let is_free =
+            |p: &&mut Peer| !p.is_asked && p.asked_ms.is_none_or(|ms| now_ms >= ms + pause_ms);
+        if let Some(peer) = self.peers.get_mut(&id).filter(is_free) {
+            (peer.is_asked, peer.is_stale, peer.asked_ms) = (true, false, Some(now_ms));
+            self.due.push(MemberId(id));
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Member {
+    /// Announces that the caller asks the peers of [`Self::take_introductions`] for their stories. `history` reaches at least as far
+    /// as the entries that are applied. `remotes` are the members of a cluster that this one joins. Call it before the first message.
+    pub fn expect_introductions(&mut self, mut history: History, remotes: &[pb::Member]) {
+        let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
+        history.skip_to(self.applied.index, self.applied.term);
+        self.introductions = Some(Introductions {
+            history,
+            is_unstored: false,
+            peers: others.map(|m| (m.id, Peer::default())).collect(),
+            due: Vec::new(),
+        });
+        self.ask_peers();
+    }
+
+    /// Returns the peers to which the caller must send [`Self::story`]. It reports each result with [`Self::handle_introduction`].
+    pub fn take_introductions(&mut self) -> Vec<MemberId> {
+        let state = self.introductions.as_mut();
+        state.map_or_else(Vec::new, |state| std::mem::take(&mut state.due))
+    }
+
+    /// Returns the history if the caller should store it for the next start. That need not be durable at once.
+    pub fn take_unstored_history(&mut self) -> Option<History> {
+        let state = self.introductions.as_mut()?;
+        std::mem::take(&mut state.is_unstored).then(|| state.history.clone())
+    }
+
+    /// Returns what this member tells the others.
+    pub fn story(&self) -> Story {
+        let history = self.introductions.as_ref().map(|state| &state.history);
+        Story {
+            cluster_id: self.config.cluster_id.0,
+            member_id: self.config.member_id.0,
+            history: history.cloned().unwrap_or_default(),
+            revision: self.stores.kv.current_revision(),
+            later_writes: 0,
+            is_running: true,
+            may_vote: true,
+            has_leader: self.node.raft.leader_id != 0 && !self.data_loss.is_failure_scheduled(),
+            token: None,
+        }
+    }
+
+    /// Takes the result of a request to a peer of [`Self::take_introductions`].
+    pub fn handle_introduction(&mut self, id: MemberId, introduction: Introduction) {
+        let state = self.introductions.as_mut();
+        let Some(peer) = state.and_then(|state| state.peers.get_mut(&id.0)) else {
+            return;
+        };
+        peer.is_asked = false;
+        match introduction {
+            // The address may lead to another member by now.
+            Introduction::Told(story) if story.member_id == id.0 && story.is_running => {
+                self.handle_story(&story);
+            }
+            Introduction::Untold => peer.standing = Standing::Untold,
+            Introduction::Told(_) | Introduction::Failed => match peer.standing {
+                Standing::Foreign(_) => peer.standing = Standing::Foreign(None),
+                _ => peer.is_stale = true,
+            },
+        }
+    }
+
+    /// Takes the story of a running peer, from its request or its response.
+    pub fn handle_story(&mut self, story: &Story) {
+        let (id, now_ms, raft) = (story.member_id, self.now_ms, &self.node.raft);
+        let (members, is_blank) = (self.stores.cluster.members().count(), self.is_blank());
+        let counts = story.is_running && !self.stores.cluster.is_removed(id);
+        let Some(state) = self.introductions.as_mut().filter(|_| counts) else {
+            return;
+        };
+        if story.cluster_id != self.config.cluster_id.0 || id == raft.id {
+            return;
+        }
+        let history = &mut state.history;
+        if id == raft.leader_id && history.term == raft.term {
+            state.is_unstored |= history.adopt(&story.history);
+        }
+        state.is_unstored |= history.complete_from(&story.history);
+        let is_in_line = history.is_in_line_with(&story.history);
+        let Some(peer) = state.peer(id, members) else {
+            return;
+        };
+        let before = peer.standing;
+        let is_led =
+            story.has_leader && (is_blank || !story.history.is_blank) && raft.leader_id == 0;
+        let led_since_ms = match before {
+            Standing::Foreign(since_ms) => since_ms,
+            _ => None,
+        };
+        peer.waiting_since_ms = None;
+        peer.standing = match is_in_line {
+            Some(true) => Standing::Admitted(story.history.index),
+            None => Standing::Admitted(0),
+            Some(false) => Standing::Foreign(is_led.then(|| led_since_ms.unwrap_or(now_ms))),
+        };
+        if let Standing::Foreign(led_since_ms) = peer.standing {
+            let is_outvoted = led_since_ms.is_some_and(|ms| now_ms >= ms + OUTVOTED_MS);
+            self.meet_other_history(story, is_outvoted, !matches!(before, Standing::Foreign(_)));
+        }
+    }
+}
+
+impl Member {
+    fn meet_other_history(&mut self, story: &Story, is_outvoted: bool, is_first: bool) {
+        let id = MemberId(story.member_id);
+        if is_first {
+            self.actions.notices.push(LogEvent::ForeignPeer {
+                id: id.0,
+                revision: story.revision,
+            });
+        }
+        if self.has_failed() {
+            return;
+        }
+        if is_outvoted || self.is_blank() && !story.history.is_blank {
+            let why = format!("member {id} holds another history than this one");
+            self.fail_member(FailureKind::OtherHistory, why);
+        }
+    }
+
+    /// Returns true if neither the state nor the log has anything that a client has written.
+    fn is_blank(&self) -> bool {
+        let history = self.introductions.as_ref().map(|state| &state.history);
+        let mut later = self
+            .node
+            .store()
+            .entries_between(self.applied.index, u64::MAX);
+        history.is_some_and(|h| h.is_blank) && later.all(|entry| Step::from(entry).is_blank())
+    }
+
+    /// Returns true if raft may exchange messages with a peer.
+    pub(super) fn is_introduced(&self, id: u64) -> bool {
+        let is_open =
+            |peer: &Peer| matches!(peer.standing, Standing::Untold | Standing::Admitted(_));
+        let state = self.introductions.as_ref();
+        state.is_none_or(|state| state.peers.get(&id).is_some_and(is_open))
+    }
+
+    /// Returns true if a message may go to raft. Asks its sender if that is not introduced.
+    pub(super) fn admit_by_history(&mut self, message: &Message) -> bool {
+        use MessageType::{MsgPreVoteResp, MsgVoteResp};
+        let (from, now_ms) = (message.from(), self.now_ms);
+        if self.is_introduced(from) {
+            let is_vote = matches!(message.r#type(), MsgPreVoteResp | MsgVoteResp);
+            return !is_vote || message.reject() || !self.lacks_committed_entries();
+        }
+        let members = self.stores.cluster.members().count();
+        if let Some(state) = &mut self.introductions
+            && let Some(peer) = state.peer(from, members)
+        {
+            let pause_ms = match peer.standing {
+                Standing::Foreign(_) => self.config.election_timeout_ms(),
+                _ => self.config.tick_ms,
+            };
+            state.ask(from, now_ms, pause_ms);
+        }
+        false
+    }
+
+    /// Returns true if a peer has committed entries that this log lacks. Only voters that have lost them would elect this member.
+    fn lacks_committed_entries(&self) -> bool {
+        let last = self.node.raft.raft_log.last_index();
+        let mut peers = self.introductions.iter().flat_map(|s| s.peers.values());
+        peers.any(|peer| matches!(peer.standing, Standing::Admitted(index) if index > last))
+    }
+
+    /// Makes the requests due that wait for a connection or for a pause, and admits the peers that cannot be asked.
+    pub(super) fn ask_peers(&mut self) {
+        let (cluster, raft, now_ms) = (&self.stores.cluster, &self.node.raft, self.now_ms);
+        let Some(state) = &mut self.introductions else {
+            return;
+        };
+        state.peers.retain(|id, _| !cluster.is_removed(*id));
+        for member in cluster.members().filter(|m| m.id != raft.id) {
+            state.peers.entry(member.id).or_default();
+        }
+        let needs_leader = state.history.is_untracked() && state.history.term == raft.term;
+        let (mut wanted, mut foreign) = (Vec::new(), 0);
+        for (id, peer) in &mut state.peers {
+            let link_ms = self.active_peers.0.get(&MemberId(*id)).copied();
+            let is_new_link = std::mem::replace(&mut peer.link_ms, link_ms) != link_ms;
+            let is_wanted = match peer.standing {
+                Standing::Unmet => {
+                    peer.wait(now_ms, is_new_link);
+                    true
+                }
+                Standing::Foreign(_) => {
+                    foreign += u64::from(link_ms.is_some());
+                    true
+                }
+                Standing::Admitted(_) if needs_leader && *id == raft.leader_id => true,
+                Standing::Admitted(_) | Standing::Untold => {
+                    peer.is_stale |= is_new_link;
+                    peer.is_stale
+                }
+            };
+            // A member that joins has no links yet, and the others may not be able to call it.
+            let is_remote = cluster.member(raft.id).is_none();
+            if is_wanted && (link_ms.is_some() || peer.asked_ms.is_none() || is_remote) {
+                wanted.push((*id, is_new_link));
+            }
+        }
+        for (id, is_new_link) in wanted {
+            let pause_ms = u64::from(!is_new_link) * self.config.election_timeout_ms();
+            state.ask(id, now_ms, pause_ms);
+        }
+        self.shared_status.set_foreign_peers(foreign);
+    }
+
+    /// Adds an applied entry to the history.
+    pub(super) fn record_history(&mut self, entry: &Entry) {
+        let Some(state) = &mut self.introductions else {
+            return;
+        };
+        let now = || Moment {
+            revision: self.stores.kv.current_revision(),
+            unix_ms: self.config.start_unix_ms + (self.now_ms - self.started_ms),
+        };
+        state.is_unstored |= entry.term > state.history.term;
+        if state.history.record(entry.into(), now) {
+            self.renew_introductions();
+        }
+    }
+
+    /// Moves the history on to an installed snapshot.
+    pub(super) fn skip_history(&mut self) {
+        if let Some(state) = &mut self.introductions {
+            state.history.skip_to(self.applied.index, self.applied.term);
+            self.renew_introductions();
+        }
+    }
+
+    /// Asks all peers again after a new branch. Meanwhile only the leader and those that have its entries stay introduced.
+    fn renew_introductions(&mut self) {
+        let (raft, leads) = (&self.node.raft, self.is_leader());
+        let Some(state) = &mut self.introductions else {
+            return;
+        };
+        state.is_unstored = true;
+        for (id, peer) in &mut state.peers {
+            if let Standing::Admitted(_) = peer.standing {
+                let follows = leads && raft.prs().get(*id).is_some_and(|p| p.matched > 0);
+                if !follows && *id != raft.leader_id {
+                    peer.standing = Standing::Unmet;
+                }
+                (peer.is_stale, peer.asked_ms) = (true, None);
+            }
+        }
+        self.ask_peers();
+    }
+}
+
+impl Peer {
+    /// Counts the time for which a peer is connected without being introduced, and admits it at its end.
+    fn wait(&mut self, now_ms: u64, is_new_link: bool) {
+        if is_new_link || self.waiting_since_ms.is_none() {
+            self.waiting_since_ms = self.link_ms.map(|_| now_ms);
+        }
+        if (self.waiting_since_ms).is_some_and(|ms| now_ms >= ms + PATIENCE_MS) {
+            (self.standing, self.is_stale) = (Standing::Untold, true);
+            self.waiting_since_ms = None;
+        }
+    }
+}

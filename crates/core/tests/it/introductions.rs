@@ -1,0 +1,88 @@
+//! Tests of the stories that members exchange before their messages.
+use quorate_core::{FailureKind, History, Introduction, Member, Story};
+use quorate_proto::MemberId;
+use quorate_proto::raftpb::MessageType;
+
+use crate::following::{LEADER, follower, from_leader};
+use crate::harness::config;
+
+/// Returns a history with one branch.
+fn history(branch: u64, is_blank: bool) -> History {
+    let branches = format!(r#"[{{"id":{branch},"term":1,"first":1,"last":1}}]"#);
+    let text = format!(r#"{{"branches":{branches},"is_blank":{is_blank},"index":1,"term":1}}"#);
+    serde_json::from_str(&text).unwrap()
+}
+
+/// Returns a follower that is connected to the leader, and has not heard its story.
+fn stranger(history: History) -> Member {
+    let (mut member, _) = follower();
+    member.expect_introductions(history, &[]);
+    member.set_active_peers([(MemberId(LEADER), 0)].into());
+    assert!(!responds(&mut member));
+    assert_eq!(member.take_introductions(), [MemberId(LEADER)]);
+    member
+}
+
+fn responds(member: &mut Member) -> bool {
+    member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
+    !member.take_actions().send.is_empty()
+}
+
+fn hear(member: &mut Member, history: History) {
+    let story = Story {
+        cluster_id: config().cluster_id.0,
+        member_id: LEADER,
+        history,
+        is_running: true,
+        has_leader: true,
+        ..Story::default()
+    };
+    member.handle_introduction(MemberId(LEADER), Introduction::Told(story));
+}
+
+#[test]
+fn messages_pass_after_a_story_that_is_in_line_or_untold() {
+    let mut member = stranger(history(1, false));
+    hear(&mut member, history(1, false));
+    assert!(responds(&mut member));
+
+    let mut member = stranger(history(1, false));
+    member.handle_introduction(MemberId(LEADER), Introduction::Untold);
+    assert!(responds(&mut member));
+}
+
+#[test]
+fn connected_peer_that_cannot_be_asked_is_admitted_after_five_seconds() {
+    let mut member = stranger(history(1, false));
+    for (now_ms, is_admitted) in [(100, false), (5_000, false), (5_100, true)] {
+        member.handle_introduction(MemberId(LEADER), Introduction::Failed);
+        member.handle_tick(now_ms);
+        assert_eq!(responds(&mut member), is_admitted, "at {now_ms}");
+    }
+}
+
+#[test]
+fn member_with_another_history_ignores_the_leader_and_stops_when_it_stays_outvoted() {
+    let mut member = stranger(history(1, false));
+    hear(&mut member, history(2, false));
+    member.handle_tick(9_900);
+    hear(&mut member, history(2, false));
+    assert!(!responds(&mut member) && member.failure_kind().is_none());
+    member.handle_tick(10_000);
+    hear(&mut member, history(2, false));
+    assert_eq!(member.failure_kind(), Some(FailureKind::OtherHistory));
+}
+
+#[test]
+fn only_a_member_without_writes_gives_way_at_once() {
+    let mut member = stranger(history(1, true));
+    hear(&mut member, history(2, false));
+    assert_eq!(member.failure_kind(), Some(FailureKind::OtherHistory));
+
+    let mut member = stranger(history(1, false));
+    for now_ms in [100, 60_000] {
+        member.handle_tick(now_ms);
+        hear(&mut member, history(2, true));
+    }
+    assert_eq!(member.failure_kind(), None);
+}

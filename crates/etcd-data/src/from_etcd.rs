@@ -173,6 +173,48 @@ pub fn take_over_if(
     }))
 }
 
+/// Returns true if [`take_over`] has work to do, or a reason to fail.
+#[doc(hidden)]
+pub fn needs_take_over(disk: &dyn Disk, dirs: &Directories) -> bool {
+    let has = |path: &std::path::Path| exists(disk, path).unwrap_or(true);
+    has(&Journal::path(dirs))
+        || has(&dirs.database(Format::Etcd))
+        || !matches!(find_format(disk, dirs), Ok(None | Some(Format::Quorate)))
+}
+
+/// Makes the checks of [`take_over_if`] without changing anything or keeping a lock, so that etcd may still run. Returns the member
+/// and the estimated size of the new files; `None` if there is nothing to convert.
+///
+/// # Errors
+/// Those of the conversion. Beside a running etcd, a file may also have changed while it was read.
+#[doc(hidden)]
+pub fn check_take_over(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    options: &Options,
+    check: &Check<'_>,
+) -> Result<Option<(MemberState, u64)>, Error> {
+    if exists(disk, &Journal::path(dirs))? || find_format(disk, dirs)? != Some(Format::Etcd) {
+        return Ok(None);
+    }
+    let Some(mut plan) = Plan::read(disk, dirs, options.new_cluster.as_ref())? else {
+        return Ok(None);
+    };
+    check(plan.state.identity.member_id, &plan.final_members(disk)?).map_err(Error::Refused)?;
+    plan.keep_v2_keys(disk, options)?;
+    let needed = plan.check(disk, dirs, options)?;
+    Ok(Some((plan.state, needed.total_bytes())))
+}
+
+/// Returns true if etcd or Quorate runs on a directory.
+#[doc(hidden)]
+pub fn is_in_use(disk: &dyn Disk, dirs: &Directories) -> bool {
+    matches!(
+        dirs.lock_existing(disk, OpenMode::Read),
+        Err(Error::InUse(_))
+    )
+}
+
 /// Completes a conversion that was committed. Returns the format from which it converted, if there was one. Calls
 /// `on_start` before it moves any file.
 pub(crate) fn complete_interrupted(

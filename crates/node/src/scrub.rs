@@ -1,4 +1,4 @@
-//! The thread `scrub`: reads the database and the closed segments of the log past all caches, so that damage is found early.
+//! The thread `scrub`: reads the database and the synced part of the log past all caches, so that damage is found early.
 //!
 //! | finding | reaction |
 //! |---|---|
@@ -19,9 +19,9 @@ use quorate_wal::LogReader;
 
 use crate::config::Config;
 use crate::crate_options::{ms, unix_time_ms};
+use crate::data_dir::notes;
 use crate::peers::Monitor;
 use crate::queue::Event;
-use crate::repair::notes;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Shortest time from the start to a round that is due. Members add up to as much again, so that they do not read together.
@@ -46,7 +46,7 @@ struct Stopped;
 /// Starts the thread. It ends when the result is dropped.
 pub(crate) fn start(config: &Config, monitor: &Monitor) -> io::Result<SyncSender<()>> {
     let (guard, stop) = sync_channel(0);
-    monitor.view.scrub().ended_ms = notes::read(&config.data_dir, notes::SCRUBBED);
+    monitor.view.scrub().ended_ms = notes::read(&RealDisk, &config.data_dir, notes::SCRUBBED);
     let mut scrubber = Scrubber {
         monitor: monitor.clone(),
         data_dir: config.data_dir.clone(),
@@ -84,7 +84,7 @@ impl Scrubber {
             let findings = self.round()?;
             let ended_ms = unix_time_ms();
             // Without the note, the next start only scrubs earlier.
-            let _ = notes::write(&self.data_dir, notes::SCRUBBED, &ended_ms);
+            let _ = notes::write(&RealDisk, &self.data_dir, notes::SCRUBBED, &ended_ms);
             if self.monitor.leads() {
                 view.request_comparison();
             }
@@ -127,7 +127,8 @@ impl Scrubber {
 
     fn scrub_log(&mut self) -> Vec<String> {
         let (reader, mut step_bytes) = (LogReader::new(Arc::new(RealDisk), &self.wal_dir), 0);
-        let damage = reader.scrub(&mut |bytes| {
+        let synced = self.monitor.view.applied();
+        let damage = reader.scrub(synced, &mut |bytes| {
             step_bytes += bytes;
             step_bytes < LOG_STEP_BYTES
                 || self.pause(std::mem::take(&mut step_bytes) as u64).is_ok()

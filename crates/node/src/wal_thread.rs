@@ -35,6 +35,7 @@ const SLOW_BYTES_PER_S: f64 = 500e3;
 pub(crate) enum WalCommand {
     Append(Vec<Batch>),
     Release(u64),
+    Cut,
     Prepared(PreparedSegment),
     Stop,
 }
@@ -218,6 +219,7 @@ pub(crate) fn run_wal_thread(
                 }
                 WalCommand::Release(index) => release = Some(index),
                 WalCommand::Prepared(segment) => writer_guard.wal.accept_prepared(segment),
+                WalCommand::Cut => writer_guard.wal.cut(),
                 WalCommand::Stop => stop = true,
             }
             next = if bytes < MAX_GROUP_COMMIT_BYTES {

@@ -96,31 +96,50 @@ impl LogReader {
         })
     }
 
-    /// Checks all records of the segments that are closed, and returns the damage. Calls `pause` with the size of each
-    /// payload, and ends early if it returns false.
+    /// Checks the records of the closed segments, and those of the open one up to the entry `synced`, and returns the damage. Calls
+    /// `pause` with the size of each payload, and ends early if it returns false.
     ///
     /// # Errors
     /// The directory cannot be listed.
     #[doc(hidden)]
-    pub fn scrub(&self, pause: &mut dyn FnMut(usize) -> bool) -> Result<Vec<Error>, Error> {
+    pub fn scrub(
+        &self,
+        synced: u64,
+        pause: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<Vec<Error>, Error> {
         let listing = Listing::read(&*self.disk, &self.dir)?;
         let paths = Vec::from_iter(listing.segments.into_iter().map(|(_, path)| path));
-        let mut check = |path: &Path, next: &Path| {
+        let mut check = |path: &Path, next: Option<&PathBuf>| {
             let mut segment = SegmentFile::open(&*self.disk, path)?;
             let mut position = segment.start();
-            while let Some(header) = segment.header_at(position)? {
+            // Beyond that entry, or the mark that has replaced it, the writer may be at work.
+            let mut is_done = next.is_none() && segment.next_index() > synced;
+            while !is_done && let Some(header) = segment.header_at(position)? {
                 if !pause(segment.read_payload(position, &header)?.len()) {
                     return Ok(());
                 }
                 position = position.after(&header);
+                let is_synced =
+                    header.record_type != RecordType::HardState && header.index >= synced;
+                is_done = next.is_none() && is_synced;
             }
-            let next = SegmentFile::open(&*self.disk, next)?;
-            next.check_follows(path, position, next.next_index())
+            match next {
+                Some(next) => {
+                    let next = SegmentFile::open(&*self.disk, next)?;
+                    next.check_follows(path, position, next.next_index())
+                }
+                None if is_done => Ok(()),
+                None => Err(position.corrupt(
+                    path,
+                    synced,
+                    "log ends before a committed entry",
+                    synced,
+                    0,
+                )),
+            }
         };
-        let errors = paths
-            .iter()
-            .zip(paths.iter().skip(1))
-            .filter_map(|(path, next)| check(path, next).err());
+        let nexts = paths.iter().skip(1).map(Some).chain([None]);
+        let errors = (paths.iter().zip(nexts)).filter_map(|(path, next)| check(path, next).err());
         Ok(errors.filter(|error| !self.is_released(error)).collect())
     }
 

@@ -262,6 +262,12 @@ impl Wal {
         })
     }
 
+    /// Makes the next append begin a new segment, so that the open one can be released.
+    #[doc(hidden)]
+    pub fn cut(&mut self) {
+        self.active.capacity = self.active.position;
+    }
+
     /// Removes the oldest segments whose entries are all covered by both `index` and the newest snapshot mark. Keeps one removed
     /// segment under another name, to reuse it as the next segment.
     ///

@@ -17,8 +17,9 @@ impl World {
             return;
         };
         let backend = member.stores().backend.clone();
-        let in_log =
-            LogReader::new(Arc::new(disk.clone()), &Machine::wal_dir()).scrub(&mut |_| true);
+        let synced = member.status().applied();
+        let in_log = LogReader::new(Arc::new(disk.clone()), &Machine::wal_dir())
+            .scrub(synced, &mut |_| true);
         let in_log = in_log.unwrap_or_else(|error| vec![error]);
         let (mut position, mut has_suspects) = (Some(0), false);
         while let Some(step) = position.and_then(|from| backend.scrub_step(&disk, from).ok()) {
@@ -32,6 +33,7 @@ impl World {
             }
             self.hit("scrub found damage in the log");
             if let Some(running) = self.running(number) {
+                running.wal.cut();
                 running.member.force_snapshot();
             }
         }

@@ -207,3 +207,19 @@ fn real_files_are_read_while_another_thread_appends() {
         }
     });
 }
+
+#[test]
+fn scrub_reads_the_open_segment_up_to_the_synced_entry() {
+    let disk = sim_disk(1);
+    let mut wal = create(&disk, &options(1 << 20)).unwrap();
+    append(&mut wal, 1, 1..=3);
+    let damage = |synced| reader(&disk).scrub(synced, &mut |_| true).unwrap().len();
+    assert_eq!(damage(3), 0);
+
+    let (path, second) = (&segments(&disk)[0], &entries(1, 2..=2)[0].data[..32]);
+    let mut bytes = disk.peek(path).unwrap();
+    let at = bytes.windows(32).position(|part| part == second).unwrap();
+    bytes[at] ^= 1;
+    disk.poke(path, bytes).unwrap();
+    assert_eq!([damage(1), damage(2), damage(3)], [0, 1, 1]);
+}

@@ -16,6 +16,7 @@ const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
 const BACKUP_LAG_S_MAX: f64 = 60.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
+const FOREIGN_REMEDY: &str = "keep clients away from the wrong one, and stop it; the logs name it. See \"Two histories\" in the manual";
 /// Histograms with the bound in seconds below which 99 % of their observations should lie, their check, and what they measure.
 const LATENCIES: [(&str, f64, &str, &str); 2] = [
     (
@@ -128,6 +129,7 @@ impl Report {
                 None => {}
             }
         }
+        report.check_cluster_ids(members);
         report.check_settings(members);
         report.check_backup(members);
         report
@@ -288,11 +290,33 @@ impl Report {
         }
     }
 
+    /// Finds client URLs that lead into different clusters.
+    fn check_cluster_ids(&mut self, members: &[Examined]) {
+        let id_of =
+            |examined: &Examined| Some(examined.status.as_ref().ok()?.header.as_ref()?.cluster_id);
+        if BTreeSet::from_iter(members.iter().filter_map(id_of)).len() > 1 {
+            let describe = |m: &Examined| Some(format!("{:x} at {}", id_of(m)?, m.endpoint));
+            let ids = Vec::from_iter(members.iter().filter_map(describe)).join(", ");
+            let problem = format!("the URLs of its members lead into different clusters: {ids}");
+            self.add("foreign", None, problem, FOREIGN_REMEDY);
+        }
+    }
+
     fn check_healing(&mut self, examined: &Examined, metrics: &Metrics, now_s: f64) {
         let (who, label) = (Some(examined), examined.label());
         let scrub = format!("quoratectl --endpoints {} scrub", examined.endpoint);
         if metrics.value("quorate_repair_sending") > Some(0.0) {
             self.notes.push(format!("A repair is under way: {label} sends its state to a member that is stopped meanwhile."));
+        }
+        for (kind, _) in metrics
+            .series("quorate_foreign_peers")
+            .filter(|(_, count)| *count > 0.0)
+        {
+            let problem = match kind.concat().as_str() {
+                "history" => "a member that holds another history is connected to it",
+                _ => "a member of another cluster calls it, or has the address of one of its peers",
+            };
+            self.add("foreign", who, problem.to_owned(), FOREIGN_REMEDY);
         }
         for (fault, at_s) in metrics.series("quorate_repair_last_time_seconds") {
             if now_s - at_s < DAY_S {

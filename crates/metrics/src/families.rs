@@ -197,6 +197,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_backup_writer", Gauge, &[], "Whether this member writes the archive. 1 if it does, 0 otherwise.").note(BACKUP),
     own("quorate_certificate_expiry_days", Gauge, &["file"], "Days until the first certificate in the file expires."),
     own("quorate_disk_free_bytes", Gauge, &["dir"], "Free space of the disk with the data directory or the log, in bytes."),
+    own("quorate_foreign_peers", Gauge, &["kind"], "For history, the number of connected members that hold another one. For cluster, 1 while a member of another one calls this member or has the address of its peer."),
     own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has on members.").note("Only on `grpc-proxy`."),
     own("quorate_refused_writes_total", Counter, &["client", "reason"], "The total number of writes that were not admitted, by client and reason."),
     own("quorate_repair_last_time_seconds", Gauge, &["fault"], "Time of the last repair of this member since unix epoch in seconds; 0 if there was none."),

@@ -152,6 +152,12 @@ impl Monitor {
             }
             result => result.map(drop),
         };
+        // This member has not applied its promotion yet.
+        let not_learner = RejectReason::NotLearner.to_string();
+        let result = match result {
+            Err(error) if error.to_string().ends_with(&not_learner) => Ok(()),
+            result => result,
+        };
         result.map_err(|error| error.to_string())
     }
 }

@@ -79,11 +79,14 @@ impl Monitor {
         let response = self
             .transport
             .exchange(id, DIGEST_TOPIC, Bytes::new(), TIMEOUT);
-        let differs_at = match DigestAt::decode(&response.await.ok()?) {
-            Some(theirs) => own_digest_at(&self.local_client, theirs.index)
+        let theirs = DigestAt::decode(&response.await.ok()?);
+        let applied = self.view.applied();
+        let differs_at = match theirs.zip(own_digest_at(&self.local_client, 0).await) {
+            Some((theirs, _)) => own_digest_at(&self.local_client, theirs.index)
                 .await
                 .and_then(|own| (own != theirs).then_some(theirs.index)),
-            None => None,
+            // A digest is unknown after a restore or a take-over, and only the states can show that the two are alike.
+            None => Some(applied),
         };
         Some(DigestResponse { id, differs_at })
     }

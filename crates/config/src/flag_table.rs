@@ -100,6 +100,9 @@ const PROGRAM: &[Flag] = &[
     flag("config-file", Kind::Text, "", FlagSupport::Supported,
         "Path to a YAML file with the configuration; flags and environment are then ignored. Durations in it are integers of nanoseconds.")
         .with_yaml_key(YamlKey::Absent),
+    flag("check", Kind::Bool, "false", FlagSupport::Supported,
+        "Prints how the member would start with the other flags, changes nothing, and exits. The exit code is 1 if it would not start.")
+        .with_yaml_key(YamlKey::Absent),
     flag("version", Kind::Bool, "false", FlagSupport::Supported,
         "Prints the version and exits.")
         .with_yaml_key(YamlKey::Absent),

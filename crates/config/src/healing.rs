@@ -1,7 +1,8 @@
 //! Options with which members look after themselves. etcd has no such flags.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crate::error::Error;
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
 use crate::member_config::{Config, duration};
@@ -15,6 +16,12 @@ pub(crate) const FLAGS: &[Flag] = &[
         "A member that has lost its disk or its log has its old id removed, and joins under a new one. Set it on all members."),
     flag("follow-initial-cluster", Kind::Bool, "false", FlagSupport::Supported,
         "With --rejoin, a member that --initial-cluster names adds itself to the running cluster of the others, also after its removal."),
+    flag("rejoin-interval", Kind::Period, "5m", FlagSupport::Supported,
+        "Time after the replacement of one member in which this voter removes no other one for a rejoin; may be none."),
+    flag("survivor", Kind::Text, "", FlagSupport::Supported,
+        "After the loss of a majority, the member with this name goes on alone, and the others join it. Each value acts once; use NAME:TAG for a later loss."),
+    flag("set-aside", Kind::Text, "", FlagSupport::Supported,
+        "Id of a history, as a refused start prints it. A member that holds it against its cluster moves its files aside, and joins again."),
     flag("auto-promote", Kind::Bool, "false", FlagSupport::Supported,
         "A learner asks for its promotion once it has caught up. --join and --rejoin make it the default, unless --read-replica is set."),
     flag("read-replica", Kind::Bool, "false", FlagSupport::Supported,
@@ -31,35 +38,63 @@ pub(crate) const FLAGS: &[Flag] = &[
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct HealingOptions {
+    /// True if the program only prints how the member would start.
+    pub checks: bool,
     pub join: Vec<Url>,
     pub rejoins: bool,
+    pub rejoin_interval: Duration,
     pub follows_initial_cluster: bool,
-    /// No flag: true if an earlier start in this process has shown that the member must rejoin.
-    pub has_lost_data: bool,
+    pub survivor: Option<String>,
+    pub set_aside: Option<u64>,
     pub promotes_itself: bool,
     pub is_read_replica: bool,
     pub leader_priority: i64,
     pub repairs: bool,
+    is_repair_given: bool,
     pub scrub_interval: Option<Duration>,
+}
+
+/// Returns the id of `--set-aside`.
+fn set_aside(flags: &FlagSet) -> Option<u64> {
+    u64::from_str_radix(flags.text("set-aside"), 16).ok()
+}
+
+/// Rejects values that have no meaning.
+pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
+    if !flags.text("set-aside").is_empty() && set_aside(flags).is_none() {
+        let text = "--set-aside takes the id of a history: 16 hexadecimal digits";
+        return Err(Error::Invalid(text.to_owned()));
+    }
+    if !flags.text("survivor").is_empty() && flags.bool("force-new-cluster") {
+        let text = "--survivor replaces --force-new-cluster; give only one of them";
+        return Err(Error::Invalid(text.to_owned()));
+    }
+    Ok(())
 }
 
 impl HealingOptions {
     pub(crate) fn from_flags(flags: &FlagSet) -> Self {
         let (join, is_read_replica) = (flags.urls("join").to_vec(), flags.bool("read-replica"));
-        let rejoins = flags.bool("rejoin");
+        let survivor = Some(flags.text("survivor").to_owned()).filter(|name| !name.is_empty());
+        let set_aside = set_aside(flags);
+        let rejoins = flags.bool("rejoin") || survivor.is_some() || set_aside.is_some();
         let adds_itself = rejoins || !join.is_empty();
         Self {
+            checks: flags.bool("check"),
             promotes_itself: match flags.is_given("auto-promote") {
                 true => flags.bool("auto-promote"),
                 false => adds_itself && !is_read_replica,
             },
             rejoins,
-            has_lost_data: false,
+            rejoin_interval: duration(flags, "rejoin-interval"),
             join,
             follows_initial_cluster: rejoins && flags.bool("follow-initial-cluster"),
+            survivor,
+            set_aside,
             is_read_replica,
             leader_priority: flags.int("leader-priority"),
             repairs: flags.bool("repair"),
+            is_repair_given: flags.is_given("repair"),
             scrub_interval: Some(duration(flags, "scrub-interval")).filter(|time| !time.is_zero()),
         }
     }
@@ -72,31 +107,10 @@ impl Config {
         &self.observability.healing
     }
 
-    /// Sets whether the next start is a rejoin.
+    /// Turns repairs off, unless a flag asks for them. That is the default of a member inside another program.
     #[doc(hidden)]
-    pub fn set_lost_data(&mut self, has_lost_data: bool) {
-        self.observability.healing.has_lost_data = has_lost_data;
-    }
-
-    /// Returns true if the member adds itself to a cluster that does not list it, because its initial cluster does.
-    #[doc(hidden)]
-    pub fn is_wanted(&self) -> bool {
-        self.healing().follows_initial_cluster && self.parse_initial_cluster(Instant::now()).is_ok()
-    }
-
-    /// Makes the next start join the other members of the initial cluster.
-    #[doc(hidden)]
-    pub fn join_initial_cluster(&mut self) {
-        if let Ok(mut initial) = self.parse_initial_cluster(Instant::now()) {
-            initial.members.remove(&self.name);
-            self.observability.healing.join = initial.members.into_values().flatten().collect();
-        }
-    }
-
-    /// Turns repairs and rejoins off, for a member that nothing starts again.
-    #[doc(hidden)]
-    pub fn disable_repairs(&mut self) {
-        self.observability.healing.repairs = false;
-        self.observability.healing.rejoins = false;
+    pub fn repair_only_on_request(&mut self) {
+        let healing = &mut self.observability.healing;
+        healing.repairs &= healing.is_repair_given;
     }
 }

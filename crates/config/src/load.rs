@@ -160,6 +160,8 @@ fn read(
     if flags.bool("version") {
         return Ok(Outcome::Version);
     }
+    // A variable that is meant for something else must not keep a member from starting.
+    variables.retain(|(key, _)| key != "ETCD_CHECK");
     let path = match flags.text("config-file") {
         "" => variables
             .iter()
@@ -171,6 +173,7 @@ fn read(
     if !path.is_empty() {
         let given = std::mem::replace(flags, FlagSet::new());
         peer_connections::copy_from_args(&given, flags);
+        flags.put("check", Value::Bool(given.bool("check")));
         let bytes =
             read_file(&path).map_err(|error| Error::Invalid(format!("open {path}: {error}")))?;
         yaml::read(&bytes, flags, notices)?;
@@ -274,6 +277,7 @@ fn check(
     old_flags::translate(flags, notices)?;
     *log = log_options::read(flags)?;
     validate::check(flags, from_file, notices)?;
+    crate::healing::check(flags)?;
     ignored_flags::warn_about_deprecated(flags, notices);
     ignored_flags::warn_about_ignored(flags, notices);
     advertise_default_host(flags, notices);

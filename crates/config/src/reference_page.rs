@@ -40,7 +40,7 @@ fn page() -> String {
 
 fn row(flag: &Flag) -> String {
     let variable = match flag.name {
-        "version" => String::new(),
+        "check" | "version" => String::new(),
         name => code(&variable_name(name)),
     };
     let mut meaning = prose(flag.help);

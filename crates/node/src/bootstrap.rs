@@ -29,8 +29,7 @@ pub use crate::snapshot::SnapshotDir;
 pub use error::Error;
 pub(crate) use error::disk_error;
 pub use identity::Start;
-pub(crate) use repair::move_old_database;
-pub use repair::{InstallError, REPLACED_FILE, Repair};
+pub use repair::{InstallError, Repair};
 
 /// Options for [`open`].
 #[derive(Clone, Debug)]
@@ -87,10 +86,10 @@ pub struct Opened {
 
 /// Term of the entries that add the initial members. Source: etcd v3.7.1 raft Bootstrap.
 pub(crate) const INITIAL_TERM: u64 = 1;
-const LOCK_FILE: &str = "lock";
+pub(crate) const LOCK_FILE: &str = "lock";
 const ETCD_BACKEND_FILE: &str = "db";
 /// Entry type of a configuration change.
-const CONF_CHANGE: u8 = 1;
+pub(crate) const CONF_CHANGE: u8 = 1;
 
 /// Opens a data directory. An empty one starts a new cluster or joins one, as [`Options::start`] says.
 ///
@@ -100,6 +99,16 @@ const CONF_CHANGE: u8 = 1;
 /// # Durability
 /// The log's header and the entries of the initial members are on stable storage when it returns.
 pub fn open(disk: &Arc<dyn Disk>, options: &Options, restore: Restore) -> Result<Opened, Error> {
+    open_with_lock(disk, options, restore, None)
+}
+
+/// Does the same as [`open`] with the lock of the directory, if the caller holds that already.
+pub(crate) fn open_with_lock(
+    disk: &Arc<dyn Disk>,
+    options: &Options,
+    restore: Restore,
+    lock: Option<Box<dyn File>>,
+) -> Result<Opened, Error> {
     let member_dir = options.data_dir.join("member");
     let snap_dir = member_dir.join("snap");
     let wal_dir = options.wal_dir();
@@ -113,7 +122,7 @@ pub fn open(disk: &Arc<dyn Disk>, options: &Options, restore: Restore) -> Result
             make_directory(disk, dir)?;
         }
     }
-    let lock = lock_directory(disk, &options.data_dir)?;
+    let lock = lock.map_or_else(|| lock_directory(disk, &options.data_dir), Ok)?;
     // Files that a killed start left behind may not be a log yet.
     let has_log = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
     let backend_path = snap_dir.join(BACKEND_FILE);
@@ -245,7 +254,7 @@ fn make_directory(disk: &Arc<dyn Disk>, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn exists(disk: &Arc<dyn Disk>, path: &Path) -> Result<bool, Error> {
+pub(crate) fn exists(disk: &Arc<dyn Disk>, path: &Path) -> Result<bool, Error> {
     disk.exists(path).map_err(disk_error("look for", path))
 }
 

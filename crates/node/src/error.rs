@@ -35,15 +35,12 @@ pub enum StartError {
         "--join needs a voter that runs this release of Quorate; use `member add` and --initial-cluster instead"
     )]
     NobodyEnrols,
-    /// The member has lost its data, and gets no new id.
-    #[error("this member cannot rejoin: {0}")]
-    Rejoin(#[from] crate::rejoin::RejoinError),
+    /// The start is refused, as the text says.
+    #[error("{0}")]
+    Refused(String),
     /// The runtime for the questions to other members cannot be started.
     #[error("cannot ask other members: {0}")]
     Runtime(io::Error),
-    /// The directory of the log cannot be read.
-    #[error("{0}")]
-    FindLog(quorate_wal::Error),
     /// The data directory cannot be opened.
     #[error("{0}")]
     Open(bootstrap::Error),

@@ -184,6 +184,7 @@ mod tests {
 
     use super::*;
     use crate::config::{self, Loaded, MemoryBudgets};
+    use crate::start::{Host, Means, Plan, Starter};
     use crate::{ExitReason, Node, Options, recovery};
 
     const TIMEOUT: Duration = Duration::from_secs(60);
@@ -200,6 +201,18 @@ mod tests {
         fn published(&mut self) {}
     }
 
+    struct Portless;
+
+    impl Host for Portless {
+        fn peer_listeners(&mut self) -> Result<Vec<quorate_net::Listener>, String> {
+            Ok(Vec::new())
+        }
+
+        fn announce(&mut self, _: Plan, _: &str) -> bool {
+            true
+        }
+    }
+
     /// Starts a node that keeps few entries in memory, and waits until it is ready.
     fn start(dir: &Path) -> (Node, Receiver<SubmitResult>) {
         let data_dir = format!("--data-dir={}", dir.display());
@@ -208,19 +221,31 @@ mod tests {
             panic!("bad flags");
         };
         let ((results, taken), (events, event)) = (mpsc::channel(), mpsc::channel());
-        let node = crate::start(Options {
+        let budgets = MemoryBudgets::new(64 << 20, 1 << 20);
+        let peer_tls = ClientTls::new(&TlsOptions::default(), &[]).unwrap();
+        let means = Means {
             config: &config,
-            budgets: MemoryBudgets::new(64 << 20, 1 << 20),
-            logger: &crate::log::Logger::for_tracing(),
-            peer_listeners: Vec::new(),
-            peer_tls: ClientTls::new(&TlsOptions::default(), &[]).unwrap(),
-            peer_connections_max: 1,
-            waits_for_data_dir: false,
-            hurries: true,
+            budgets: &budgets,
+            peer_tls: &peer_tls,
             restore: recovery::restore,
-            replies: Results(results),
-            on_event: Arc::new(move |event| events.send(event).unwrap_or_default()),
-        });
+            waits_for_data_dir: false,
+        };
+        let opened = Starter::default().open(means, &mut Portless).unwrap();
+        let node = Node::start(
+            opened,
+            Options {
+                config: &config,
+                budgets,
+                logger: &crate::log::Logger::for_tracing(),
+                peer_listeners: Vec::new(),
+                peer_tls,
+                peer_connections_max: 1,
+                hurries: true,
+                restore: recovery::restore,
+                replies: Results(results),
+                on_event: Arc::new(move |event| events.send(event).unwrap_or_default()),
+            },
+        );
         let node = node.unwrap();
         assert_eq!(event.recv_timeout(TIMEOUT), Ok(crate::NodeEvent::Ready));
         (node, taken)

@@ -7,18 +7,18 @@ mod running_cluster;
 
 use std::time::{Duration, Instant};
 
-use quorate_net::Listener;
-use quorate_tls::ClientTls;
-use quorate_transport::{PeerClient, serve_while_starting};
+use quorate_transport::PeerClient;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
 use crate::bootstrap::Start;
-use crate::config::{self, Config, InitialClusterConfig, Url};
+use crate::config::{self, InitialClusterConfig, Url};
 use crate::crate_options::ms;
 use crate::error::StartError;
+use crate::start::Asker;
 use crate::startup_log::url_texts;
 
+pub(crate) use enrolment::enrol;
 pub use error::JoinError;
 pub use first_start::{FirstStart, Question, Response, Settings, Step};
 pub use running_cluster::{RunningCluster, SameAddresses};
@@ -30,32 +30,15 @@ pub(crate) fn new_cluster(name: &str, initial: &InitialClusterConfig) -> Start {
     Start::new_cluster(members, &initial.token, name)
 }
 
-/// Returns the `Start` of a member without data, after asking the other members whether it may found or join the
-/// cluster. Meanwhile it answers their requests on `listeners` at once, saying that it has not started. Without an
-/// initial cluster, it first has itself added to that of `--join`.
+/// Returns the `Start` of a member without data, after asking the other members whether it may found or join the cluster.
 ///
 /// # Errors
 /// Returns an error if the member has run before, or cannot join.
-pub(crate) fn bootstrap_without_wal(
-    config: &Config,
-    tls: &ClientTls,
-    initial: Option<InitialClusterConfig>,
-    listeners: &[Listener],
+pub(crate) fn ask_others(
+    asker: &Asker<'_>,
+    initial: &InitialClusterConfig,
 ) -> Result<Start, StartError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(StartError::Runtime)?;
-    for listener in listeners.iter().filter_map(|l| l.try_clone().ok()) {
-        runtime.spawn(serve_while_starting(
-            listener,
-            config.platform().version.server,
-        ));
-    }
-    let initial = &match initial {
-        Some(initial) => initial,
-        None => runtime.block_on(enrolment::enrol(config, tls))?,
-    };
+    let config = asker.config;
     let settings = Settings {
         name: config.name.clone(),
         initial: initial.clone(),
@@ -67,9 +50,7 @@ pub(crate) fn bootstrap_without_wal(
         true => FirstStart::join(settings),
         false => FirstStart::found(settings, new_cluster(&config.name, initial), 0),
     };
-    let start = runtime.block_on(drive(first_start, config, tls));
-    // Resolving a host name may take long, and nothing waits for the result.
-    runtime.shutdown_background();
+    let start = asker.block_on(drive(first_start, asker));
     if let Err(JoinError::AlreadyBootstrapped {
         member_id,
         cluster_id,
@@ -85,11 +66,7 @@ pub(crate) fn bootstrap_without_wal(
 }
 
 /// Sends the questions of `first_start`, whose clock begins now, until it has decided.
-async fn drive(
-    mut first_start: FirstStart,
-    config: &Config,
-    tls: &ClientTls,
-) -> Result<Start, JoinError> {
+async fn drive(mut first_start: FirstStart, asker: &Asker<'_>) -> Result<Start, JoinError> {
     let zero = Instant::now();
     let same_addresses =
         |a: &[Url], b: &[Url]| config::same_addresses(a, b, zero + config::LOOKUP_TIMEOUT);
@@ -103,9 +80,7 @@ async fn drive(
             },
             Step::Ask(question, timeout_ms) => {
                 let timeout = Duration::from_millis(timeout_ms);
-                let client =
-                    PeerClient::with_tls(timeout, config.links.local_address, Some(tls.clone()));
-                requests.spawn(ask(client, question, timeout));
+                requests.spawn(ask(asker.client(timeout), question, timeout));
                 continue;
             }
             Step::Wait(None) => requests.join_next().await,

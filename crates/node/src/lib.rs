@@ -2,7 +2,7 @@
 //!
 //! **This crate is not offered**, and may change with any release. Programs start a member with `quorate_server::start`.
 //!
-//! [`start`] opens the data directory ([`bootstrap`]) and starts the threads. [`Node::stop`] ends them, and the node can then be
+//! A [`start::Starter`] decides how the member starts, and opens its data directory. [`Node::start`] starts the threads. [`Node::stop`] ends them, and the node can then be
 //! started again. A node handles no signal, ends no process, and changes no setting of the process.
 //!
 //! | thread | work |
@@ -16,6 +16,7 @@
 //! | `peers` | connections to other members, and their requests |
 //! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
 //! | `backup`, `backup-base` | write segments and bases to the archive, if there is one |
+//! | `starting` | responds to other members while this one decides how to start |
 //! | `scrub` | reads all files once a day |
 //! | `repair` | encodes the state for a member that repairs itself; it exists only while needed |
 //! | `summary` | reads all keys for a comparison of states; it exists only while needed |
@@ -23,8 +24,7 @@
 mod backup;
 pub mod bootstrap;
 mod crate_options;
-mod data_dir;
-mod data_dir_lock;
+pub mod data_dir;
 mod defragment;
 mod disk_threads;
 mod error;
@@ -48,6 +48,7 @@ mod root_user;
 mod runtime_thread;
 mod scrub;
 mod snapshot;
+pub mod start;
 mod startup_log;
 mod wal_thread;
 mod workers;
@@ -57,17 +58,19 @@ pub(crate) use quorate_config::version;
 pub(crate) use quorate_log as log;
 
 pub use crate_options::{ms, unix_time_ns};
-pub use data_dir::{has_database, inspect as inspect_data_dir};
+pub use data_dir::checks::{
+    check_names as check_data_dir_names, has_database, inspect as inspect_data_dir,
+};
 pub use defragment::{
     log_finished as log_defragment_finished, log_started as log_defragment_started,
 };
-pub use disk_threads::free_space::{is_of_full_disk, wait_for_room};
+pub(crate) use disk_threads::free_space::is_of_full_disk;
 pub use error::{ExitReason, Failure, StartError};
 #[doc(hidden)]
 pub use feed::{Feed, Feeds};
 #[doc(hidden)]
 pub use insight::ActivityCall;
-pub use node::{Node, NodeEvent, Options, start};
+pub use node::{Node, NodeEvent, Options};
 pub use peers::{Capabilities, CatchUp};
 pub use root_user::RootUser;
 pub use runtime_thread::RuntimeThread;

@@ -38,14 +38,11 @@ use crate::raft_loop::{RaftLoop, SharedRaftLoop};
 use crate::recovery::Restore;
 use crate::runtime_thread::RuntimeThread;
 use crate::snapshot::SnapshotReceiver;
+use crate::start::OpenedDir;
 use crate::workers::Workers;
 use crate::{repair, scrub, startup_log};
 
-mod open;
-
-use open::open_data_dir;
-
-/// Options for [`start`].
+/// Options for [`Node::start`].
 pub struct Options<'a, R> {
     /// Settings of the member.
     pub config: &'a Config,
@@ -59,8 +56,6 @@ pub struct Options<'a, R> {
     pub peer_tls: ClientTls,
     /// Largest number of connections from other members.
     pub peer_connections_max: usize,
-    /// True if the start waits while the data directory is in use, and false if it fails.
-    pub waits_for_data_dir: bool,
     /// True if a sole voter is ready without waiting for a tick. Members of a cluster that it has forgotten then have no time to
     /// show it that it has lost its data, before it serves.
     pub hurries: bool,
@@ -108,41 +103,47 @@ pub struct Node {
     _lock: Box<dyn File>,
 }
 
-/// Opens the data directory and starts the threads of a node. Entries of the log are applied on the calling thread, which
-/// needs a stack of [`TXN_STACK_BYTES`], and must not belong to a tokio runtime.
-///
-/// # Errors
-/// Returns the reason why the node did not start.
-pub fn start<R: ReplySink + Send + 'static>(options: Options<'_, R>) -> Result<Node, StartError> {
-    let (config, budgets) = (options.config, options.budgets);
-    let Some(archive) = OpenArchive::open(config)? else {
-        return start_without_backup(options).map(|(node, _)| node);
-    };
-    backup::restore_if_empty(config, &archive)?;
-    let (mut node, monitor) = start_without_backup(options)?;
-    node.archive = Some(archive.location());
-    node.backup = Some(archive.start(backup::StartArgs {
-        config,
-        budgets: &budgets,
-        handles: &node.handles,
-        feeds: &node.feeds,
-        monitor,
-    })?);
-    Ok(node)
+impl Node {
+    /// Starts the threads of a node on its opened directory. Entries of the log are applied on the calling thread, which needs a
+    /// stack of [`TXN_STACK_BYTES`], and must not belong to a tokio runtime.
+    ///
+    /// # Errors
+    /// Returns the reason why the node did not start.
+    pub fn start<R: ReplySink + Send + 'static>(
+        dir: OpenedDir,
+        options: Options<'_, R>,
+    ) -> Result<Self, StartError> {
+        let (config, budgets, is_forced) = (options.config, options.budgets, dir.is_forced);
+        let archive = OpenArchive::open(config)?;
+        let (mut node, monitor) = start_without_backup(dir, options)?;
+        if let Some(archive) = archive {
+            node.archive = Some(archive.location());
+            node.backup = Some(archive.start(backup::StartArgs {
+                config,
+                budgets: &budgets,
+                handles: &node.handles,
+                feeds: &node.feeds,
+                monitor,
+                is_forced,
+            })?);
+        }
+        Ok(node)
+    }
 }
 
 fn start_without_backup<R: ReplySink + Send + 'static>(
+    data_dir: OpenedDir,
     mut options: Options<'_, R>,
 ) -> Result<(Node, Monitor), StartError> {
-    let (config, logger, metrics) = (options.config, options.logger, Metrics::new());
-    let data_dir = open_data_dir(&options, &metrics).inspect_err(open::log_failure)?;
-    let opened = data_dir.opened;
+    let (config, logger) = (options.config, options.logger);
+    let (opened, metrics) = (data_dir.opened, data_dir.metrics);
     startup_log::log_data_dir(config, logger, &opened);
     startup_log::log_serving(config, logger, &opened);
     let operator_log = startup_log::operator_log(config, logger, &opened);
     let member_config = member_config(config, &options.budgets, &opened);
     let clock = Clock::start();
-    let member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
+    let mut member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
+    member.expect_introductions(data_dir.history, &data_dir.remotes);
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
     let (place, recovery, restore) = (opened.place, data_dir.recovery, options.restore);
@@ -411,16 +412,15 @@ impl Node {
         peers::metrics_source(self.transport.clone(), self.handles.view.member_id())
     }
 
-    /// Returns the source of the metrics of scrubs and repairs.
+    /// Returns the source of the metrics of foreign peers, repairs and scrubs.
     pub fn healing_metrics(
         &self,
         config: &Config,
     ) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-        let (repairs, view) = (
-            repair::metrics(config, self.transfers.clone()),
-            self.handles.view.clone(),
-        );
+        let repairs = repair::metrics(config, self.transfers.clone());
+        let (view, transport) = (self.handles.view.clone(), self.transport.clone());
         move |text| {
+            peers::render_foreign_peers(&view, &transport, text);
             repairs(text);
             scrub::render_metrics(&view, text);
         }

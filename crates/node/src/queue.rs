@@ -87,11 +87,15 @@ pub(crate) enum Event {
         /// True if a linearizable read of this member has succeeded since.
         is_read_since: bool,
     },
+    /// Another member asks for the story of this one.
+    StoryRequest(Box<crate::peers::StoryRequest>),
+    /// The request for the story of another member has ended.
+    Introduced(MemberId, Box<quorate_core::Introduction>),
     /// The database of a received snapshot is installed and restored.
     SnapshotInstalled(Box<Stores>),
     /// Batches of linearizable reads must start at least this many milliseconds apart.
     ReadInterval(u64),
-    /// A closed segment of the log is damaged.
+    /// A segment of the log is damaged.
     LogDamaged,
     /// The reader of a feed has sent a command.
     FeedCommand,

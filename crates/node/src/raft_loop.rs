@@ -289,6 +289,8 @@ impl<O: ReplySink> RaftLoop<O> {
             } => self
                 .member
                 .handle_member_list(from, &members, is_read_since),
+            Event::StoryRequest(ask) => self.peers.monitor.tell_story(&mut self.member, *ask),
+            Event::Introduced(id, told) => self.member.handle_introduction(id, *told),
             Event::SnapshotInstalled(stores) => {
                 let old = self.member.handle_installed(*stores);
                 self.snapshot_receiver.finish_install(old);
@@ -296,7 +298,10 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Removed => {
                 self.rejected_at_ms.get_or_insert(self.clock.now_ms());
             }
-            Event::LogDamaged => self.member.force_snapshot(),
+            Event::LogDamaged => {
+                self.disk_threads.wal.send(WalCommand::Cut);
+                self.member.force_snapshot();
+            }
             Event::FeedCommand => self.feeds.handle_commands(&mut self.member),
             Event::Fatal(why) => return Some(ExitReason::Fatal(why)),
             Event::ReadInterval(interval_ms) => {
@@ -381,6 +386,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 let run = move || queue.push(Event::Listed(Box::new(job.run())));
                 self.peers.monitor.runtime.spawn_blocking(run);
             }
+            self.peers.monitor.ask_for_stories(&mut self.member);
             let mut actions = self.member.take_actions();
             if let Some(why) = actions.fatal.take() {
                 self.perform(actions);

@@ -6,7 +6,7 @@ use quorate_core::{Handles, Proposal, Request, Submission};
 use quorate_proto::etcdserverpb as pb;
 
 use crate::config::{Config, Password};
-use crate::data_dir::has_database;
+use crate::data_dir::checks::has_database;
 use crate::local_client::LocalClient;
 
 const ROOT: &str = "root";

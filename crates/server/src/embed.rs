@@ -12,8 +12,9 @@ use tempfile::TempDir;
 use crate::bound_urls::ANY_PORT_URL;
 use crate::config::{self, Config, Loaded};
 use crate::error::{Cause, Error, StartError};
+use crate::lifetime::{self, Program, Stage};
 use crate::log::Logger;
-use crate::member::{Host, MainEvent, RunningMember};
+use crate::member::{Host, MainEvent};
 
 /// Value of `--data-dir` that stands for a new temporary directory.
 const TEMPORARY: &str = "<temporary>";
@@ -80,6 +81,7 @@ impl Progress {
 /// - It logs through [`tracing`], and ignores the format and the outputs of the log.
 /// - It handles no signals and changes no setting of the process, so `--memory-mlock` is an error, and it serves no profiles.
 /// - A data directory that is in use is an error.
+/// - It heals only on request: with `--repair` or `--rejoin` it starts again by itself, on the same ports, and is not ready meanwhile.
 /// - Each member divides the whole memory limit for itself. Give several busy ones a share each, with `--memory-limit`.
 ///
 /// This function returns once the data directory is open. A member without data first asks the other initial members.
@@ -136,12 +138,15 @@ fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
         Loaded::Start { config, .. } if config.memory_mlock => {
             Err("--memory-mlock would lock the memory of the whole program".to_owned())
         }
+        Loaded::Start { config, .. } if config.healing().checks => {
+            Err("these flags start no member".to_owned())
+        }
         Loaded::Start {
             mut config,
             notices,
         } => {
             config.observability.has_profiles = false;
-            config.disable_repairs();
+            config.repair_only_on_request();
             notices.iter().for_each(|notice| logger.write(notice));
             Ok(*config)
         }
@@ -181,26 +186,39 @@ struct MemberThread {
 
 impl MemberThread {
     fn run(self) {
-        let started = quorate_node::inspect_data_dir(&self.config.data_dir, &self.logger)
+        let mut started = Some(self.started);
+        let mut on_stage = |stage: Stage<'_>| {
+            match stage {
+                Stage::Started(ports) => {
+                    let peer_urls = url_texts(&ports.config.initial_advertise_peer_urls);
+                    if let Some(started) = started.take() {
+                        // The caller of `start` waits for this.
+                        let _ = started.send(Ok([ports.client_urls.clone(), peer_urls]));
+                    }
+                }
+                Stage::Ready => self.progress.set(Phase::Ready),
+                Stage::Interrupted => self.progress.set(Phase::Starting),
+            }
+            Ok(())
+        };
+        let mut program = Program {
+            host: Host::Other,
+            logger: &self.logger,
+            events: self.events,
+            event_receiver: &self.event_receiver,
+            on_stage: &mut on_stage,
+        };
+        let ended = quorate_node::inspect_data_dir(&self.config.data_dir, &self.logger)
             .map_err(StartError::from)
-            .and_then(|()| {
-                RunningMember::start(self.config, &self.logger, Host::Other, self.events)
-            });
-        // The caller of `start` waits for either result.
-        let mut member = match started {
-            Ok(member) => member,
-            Err(error) => return drop(self.started.send(Err(error))),
+            .and_then(|()| lifetime::run(self.config, &mut program));
+        let cause = match (ended, started) {
+            (Err(error), Some(started)) => return drop(started.send(Err(error))),
+            (Err(error), None) => Some(Cause::Start(error)),
+            (Ok(ExitReason::Stopped), _) => None,
+            (Ok(ExitReason::Removed), _) => Some(Cause::Removed),
+            (Ok(ExitReason::Fatal(failure)), _) => Some(Cause::Failed(failure)),
         };
-        let peer_urls = url_texts(&member.config.initial_advertise_peer_urls);
-        let _ = self
-            .started
-            .send(Ok([member.client_urls.clone(), peer_urls]));
-        let result = match member.run(&self.event_receiver, || self.progress.set(Phase::Ready)) {
-            ExitReason::Stopped => Ok(()),
-            ExitReason::Removed => Err(Error::new(Cause::Removed)),
-            ExitReason::Fatal(failure) => Err(Error::new(Cause::Failed(failure))),
-        };
-        self.progress.set(Phase::Ended(result));
+        (self.progress).set(Phase::Ended(cause.map(Error::new).map_or(Ok(()), Err)));
     }
 }
 

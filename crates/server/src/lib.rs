@@ -17,7 +17,7 @@
 //! |---|---|
 //! | `start` | starts and stops the others; in the program it also chooses their scheduling policy |
 //! | `conn-N` | client connections: framing, decoding, reads, watches, encoding |
-//! | `metrics` | the metrics listeners, if there are any |
+//! | `metrics` | the metrics listeners, if there are any; between two runs it responds only to probes |
 //! | `tls-client-N`, `tls-peer-0`, `tls-metrics-0` | TLS handshakes of accepted connections |
 //! | `credentials` | follows the files of certificates and keys, if there are any |
 //! | `log` | writes log lines |
@@ -32,6 +32,7 @@ mod api_options;
 pub mod bootstrap;
 mod bound_urls;
 mod certificate_reload;
+mod check;
 mod connection_limits;
 mod connection_threads;
 mod discovery;
@@ -40,15 +41,16 @@ mod error;
 mod insight;
 mod jwt_keys;
 mod leader_client;
+mod lifetime;
 mod listen;
 mod member;
 mod memory_lock;
 mod metrics;
 mod observability;
 mod platform_check;
+mod ports;
 mod proxies;
 pub mod recovery;
-mod remedy;
 mod renamed;
 mod run;
 mod sd_notify;

@@ -1,7 +1,8 @@
 //! Listeners for clients, peers and metrics.
 //!
 //! Source: etcd v3.7.1 server/embed/etcd.go `configurePeerListeners`, `configureClientListeners`, `createMetricsListener`.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use quorate_net::{Listener, SocketOptions, TlsAcceptor};
@@ -12,17 +13,20 @@ use crate::config::{Config, TlsConfig, Url};
 use crate::startup_log::listen_error;
 use crate::tls::Acceptors;
 
-/// The open listeners of a member.
+/// Listeners of a member. Each kind is open or closed as a whole.
+#[derive(Default)]
 pub(crate) struct Listeners {
     pub(crate) clients: Vec<(Listener, Traffic)>,
     pub(crate) metrics: Vec<Listener>,
     pub(crate) peers: Vec<Listener>,
     pub(crate) socket_files: SocketFiles,
+    /// Ports that the system has chosen, by the kind and the address of their listeners. These get them again.
+    chosen_ports: BTreeMap<(&'static str, String), u16>,
 }
 
 /// Files of Unix sockets. They are removed when this is dropped.
 #[derive(Default)]
-pub(crate) struct SocketFiles(Vec<PathBuf>);
+pub(crate) struct SocketFiles(BTreeSet<PathBuf>);
 
 impl Drop for SocketFiles {
     fn drop(&mut self) {
@@ -43,34 +47,102 @@ impl Listeners {
         check_urls(config)?;
         warn_about_plain_peer_urls(&config.listen_peer_urls, &config.peer_tls);
         warn_about_plain_client_urls(grpc_urls.iter().chain(http_urls), &config.client_tls);
-        let mut options = SocketOptions::default();
-        options.reuse_port = config.socket_reuse_port;
-        let mut socket_files = SocketFiles::default();
-        let mut open =
-            |urls, tls: &Option<_>| listen(urls, tls.as_ref(), options, &mut socket_files);
-        let peers = open(&config.listen_peer_urls, &acceptors.peers)?;
+        let mut listeners = Self::default();
+        listeners.open_peers(config, acceptors)?;
+        listeners.open_clients(config, acceptors)?;
+        listeners.metrics = listeners.listen(
+            config,
+            "metrics",
+            &config.listen_metrics_urls,
+            acceptors.metrics.as_ref(),
+        )?;
+        Ok(listeners)
+    }
+
+    /// Opens the listeners for other members, unless they are open.
+    pub(crate) fn open_peers(
+        &mut self,
+        config: &Config,
+        acceptors: &Acceptors,
+    ) -> Result<(), String> {
+        if self.peers.is_empty() {
+            self.peers = self.listen(
+                config,
+                "peers",
+                &config.listen_peer_urls,
+                acceptors.peers.as_ref(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Opens the listeners for clients, unless they are open.
+    pub(crate) fn open_clients(
+        &mut self,
+        config: &Config,
+        acceptors: &Acceptors,
+    ) -> Result<(), String> {
+        if !self.clients.is_empty() {
+            return Ok(());
+        }
+        let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
         let traffic = if http_urls.is_empty() {
             Traffic::GrpcAndHttp
         } else {
             Traffic::Grpc
         };
-        let mut clients = Vec::new();
-        for (urls, traffic) in [(grpc_urls, traffic), (http_urls, Traffic::Http)] {
-            let listeners = open(urls, &acceptors.clients)?;
-            clients.extend(listeners.into_iter().map(|listener| (listener, traffic)));
+        for (kind, urls, traffic) in [
+            ("grpc", grpc_urls, traffic),
+            ("http", http_urls, Traffic::Http),
+        ] {
+            let listeners = self.listen(config, kind, urls, acceptors.clients.as_ref())?;
+            (self.clients).extend(listeners.into_iter().map(|listener| (listener, traffic)));
         }
-        Ok(Self {
-            metrics: open(&config.listen_metrics_urls, &acceptors.metrics)?,
-            clients,
-            peers,
-            socket_files,
-        })
+        Ok(())
     }
+
+    /// Opens one listener for each distinct address in `urls`. An address that occurs with and without TLS accepts both.
+    fn listen(
+        &mut self,
+        config: &Config,
+        kind: &'static str,
+        urls: &[Url],
+        acceptor: Option<&TlsAcceptor>,
+    ) -> Result<Vec<Listener>, String> {
+        let mut options = SocketOptions::default();
+        options.reuse_port = config.socket_reuse_port;
+        let mut by_address: BTreeMap<String, Vec<&Url>> = BTreeMap::new();
+        for url in urls {
+            by_address.entry(address(url)).or_default().push(url);
+        }
+        let open = |(address, urls): (String, Vec<&Url>)| {
+            let chosen = self.chosen_ports.get(&(kind, address.clone())).copied();
+            let listener = bind(urls[0], chosen, options, &mut self.socket_files)?;
+            if let Ok(bound) = listener.address().parse::<SocketAddr>() {
+                self.chosen_ports.insert((kind, address), bound.port());
+            }
+            let acceptor = || acceptor.cloned().expect("URLs with TLS have a certificate");
+            Ok(match urls.iter().filter(|url| url.is_tls()).count() {
+                0 => listener,
+                all if all == urls.len() => listener.with_tls(acceptor()),
+                _ => listener.with_optional_tls(acceptor()),
+            })
+        };
+        by_address.into_iter().map(open).collect()
+    }
+}
+
+/// Returns further handles of the same sockets.
+pub(crate) fn clones(listeners: &[Listener]) -> Result<Vec<Listener>, String> {
+    let clones = listeners.iter().map(Listener::try_clone);
+    clones
+        .collect::<Result<_, _>>()
+        .map_err(|error| format!("cannot share a listener: {error}"))
 }
 
 /// Checks that URLs with TLS have a certificate, and that no address is in both `--listen-client-urls` and
 /// `--listen-client-http-urls`.
-fn check_urls(config: &Config) -> Result<(), String> {
+pub(crate) fn check_urls(config: &Config) -> Result<(), String> {
     let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
     let lacks = |tls: &TlsConfig, url: &&Url| url.is_tls() && tls.options.is_empty();
     let (client, peer) = (&config.client_tls, &config.peer_tls);
@@ -126,39 +198,21 @@ fn warn_about_plain_client_urls<'a>(urls: impl Iterator<Item = &'a Url>, tls: &T
     }
 }
 
-/// Opens one listener for each distinct address in `urls`. An address that occurs with and without TLS accepts both.
-fn listen(
-    urls: &[Url],
-    acceptor: Option<&TlsAcceptor>,
+/// Binds the TCP or Unix socket of a URL, at the `chosen` port if there is one. Adds the path of a Unix socket to `files`, for its later removal.
+fn bind(
+    url: &Url,
+    chosen: Option<u16>,
     options: SocketOptions,
-    socket_files: &mut SocketFiles,
-) -> Result<Vec<Listener>, String> {
-    let mut by_address: BTreeMap<String, Vec<&Url>> = BTreeMap::new();
-    for url in urls {
-        by_address.entry(address(url)).or_default().push(url);
-    }
-    let open = |urls: Vec<&Url>| {
-        let listener = bind(urls[0], options, socket_files)?;
-        let acceptor = || acceptor.cloned().expect("URLs with TLS have a certificate");
-        Ok(match urls.iter().filter(|url| url.is_tls()).count() {
-            0 => listener,
-            all if all == urls.len() => listener.with_tls(acceptor()),
-            _ => listener.with_optional_tls(acceptor()),
-        })
-    };
-    by_address.into_values().map(open).collect()
-}
-
-/// Binds the TCP or Unix socket of a URL. Adds the path of a Unix socket to `files`, for its later removal.
-fn bind(url: &Url, options: SocketOptions, files: &mut SocketFiles) -> Result<Listener, String> {
+    files: &mut SocketFiles,
+) -> Result<Listener, String> {
     if url.is_unix() {
         let listener = Listener::bind_unix(Path::new(url.host()))
             .map_err(|error| listen_error("unix", url.host(), &error))?;
-        files.0.push(url.host().into());
+        files.0.insert(url.host().into());
         return Ok(listener);
     }
     let port = (url.usable_port()).map_err(|error| format!("listen tcp: {error}"))?;
-    Listener::bind_tcp(url.host(), port, options)
+    Listener::bind_tcp(url.host(), chosen.unwrap_or(port), options)
         .map_err(|error| listen_error("tcp", &address(url), &error))
 }
 
@@ -180,7 +234,12 @@ mod tests {
 
     fn open(text: &str) -> Result<Listener, String> {
         let url = Url::parse(text).unwrap();
-        bind(&url, SocketOptions::default(), &mut SocketFiles::default())
+        bind(
+            &url,
+            None,
+            SocketOptions::default(),
+            &mut SocketFiles::default(),
+        )
     }
 
     #[test]
@@ -194,7 +253,7 @@ mod tests {
         let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
         for text in ["http://0.0.0.0:0", "http://[::]:0"] {
             let listener = open(text).unwrap();
-            let address: std::net::SocketAddr = listener.address().parse().unwrap();
+            let address: SocketAddr = listener.address().parse().unwrap();
             let port = address.port();
             TcpStream::connect(("127.0.0.1", port)).unwrap();
             if has_ipv6 {

@@ -4,6 +4,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use quorate_background::{SAMPLE_INTERVAL, Scheduling};
+use quorate_disk::RealDisk;
+use quorate_node::data_dir::Note;
+use quorate_node::start::{OpenedDir, Starter, Stop};
 use quorate_node::{ExitReason, Node, NodeEvent, RootUser};
 use quorate_rpc::Mailboxes;
 use quorate_trace::Exporter;
@@ -18,15 +21,10 @@ use crate::connection_threads::{
 use crate::error::{REMOVED_MESSAGE, StartError};
 use crate::insight::{self, AuditWriter};
 use crate::leader_client::PeerLeaderClient;
-use crate::listen::{Listeners, SocketFiles};
 use crate::log::Logger;
 use crate::metrics::{self, MetricsServer};
-use crate::remedy::Remedy;
-use crate::tls::{self, Acceptors};
-use crate::{bound_urls, discovery, observability, recovery, startup_log, v2_options};
-
-/// Largest `--max-request-bytes`. The log accepts larger entries than that.
-const REQUEST_BYTES_MAX: usize = 256 << 20;
+use crate::ports::Ports;
+use crate::{recovery, startup_log, v2_options};
 
 /// Time between two attempts to turn authentication on.
 const ROOT_PAUSE: Duration = Duration::from_secs(1);
@@ -50,12 +48,11 @@ pub(crate) enum Host {
 
 /// A member that has started. Dropping it ends all its threads, in the order of the fields.
 pub(crate) struct RunningMember {
-    /// Configuration with the ports that were bound, and the members that were discovered.
-    pub(crate) config: Config,
-    /// Addresses of the listeners for gRPC.
-    pub(crate) client_urls: Vec<String>,
+    config: Config,
     logger: Logger,
     host: Host,
+    /// True once it was asked to stop.
+    is_stopping: bool,
     root: Option<RootUser>,
     /// The API server until the member is ready, and from then on.
     bound_server: Option<BoundServer>,
@@ -64,52 +61,58 @@ pub(crate) struct RunningMember {
     parts: ServiceParts,
     _credential_thread: Option<CredentialThread>,
     node: Node,
-    _acceptors: Acceptors,
-    socket_files: SocketFiles,
     /// Exporter of traces, which must outlive all calls.
     exporter: Option<Exporter>,
     audit_writer: Option<AuditWriter>,
+}
+
+/// Parts of a member that are made before its data directory is opened, so that a wrong setting changes nothing.
+pub(crate) struct Prepared {
+    pub(crate) root: Option<RootUser>,
+    pub(crate) exporter: Option<Exporter>,
+    pub(crate) credentials: Credentials,
+    pub(crate) audit_file: Option<quorate_log::RotatingFile>,
 }
 
 impl RunningMember {
     /// Starts all parts of a member, except for the threads that serve clients. The node reports to `events`. The calling
     /// thread needs a stack of `TXN_STACK_BYTES`, because it applies entries.
     pub(crate) fn start(
-        mut config: Config,
+        (dir, prepared): (OpenedDir, Prepared),
+        (ports, resources): (&mut Ports, &Resources),
         logger: &Logger,
         host: Host,
         events: Sender<MainEvent>,
     ) -> Result<Self, StartError> {
-        let _span = tracing::info_span!("start", name = config.name).entered();
-        check_request_limit(&config)?;
-        let root = RootUser::of(&config).map_err(StartError::Setup)?;
-        let exporter = observability::start_exporter(&config)?;
-        let resources = Resources::detect(&config);
-        resources.log();
-        let (threads, budgets) = (resources.threads, resources.budgets);
-        let (acceptors, listeners) = open_listeners(&mut config, logger, host, threads)?;
-        let credentials = Credentials::open(&config, &acceptors).map_err(StartError::Setup)?;
-        let client_urls = bound_urls::client_urls(&listeners);
+        let Prepared {
+            root,
+            exporter,
+            credentials,
+            audit_file,
+        } = prepared;
+        ports.reopen()?;
+        let (config, threads, budgets) =
+            (ports.config.clone(), resources.threads, resources.budgets);
         // The additional mailbox is for the metrics listeners.
         let mailboxes = Mailboxes::new(threads + 1)
             .with_waiting_bytes_max(budgets.waiting_writes)
             .with_admission(config.extras().controls_admission);
-        let audit_file = insight::open_audit_log(&config).map_err(StartError::Setup)?;
-        let mut node = quorate_node::start(quorate_node::Options {
-            config: &config,
-            budgets,
-            logger,
-            peer_listeners: listeners.peers,
-            peer_tls: credentials.peer_client.clone(),
-            peer_connections_max: ConnectionLimits::of_process(threads).peers,
-            waits_for_data_dir: host == Host::Own,
-            // Data that is not synced is that of a test.
-            hurries: host == Host::Other || config.unsafe_no_fsync,
-            restore: recovery::restore_with_index,
-            replies: mailboxes.clone(),
-            on_event: Arc::new(move |event| drop(events.send(MainEvent::Node(event)))),
-        })?;
-        config.set_lost_data(false);
+        let mut node = Node::start(
+            dir,
+            quorate_node::Options {
+                config: &config,
+                budgets,
+                logger,
+                peer_listeners: std::mem::take(&mut ports.listeners.peers),
+                peer_tls: credentials.peer_client.clone(),
+                peer_connections_max: ConnectionLimits::of_process(threads).peers,
+                // Data that is not synced is that of a test.
+                hurries: host == Host::Other || config.unsafe_no_fsync,
+                restore: recovery::restore_with_index,
+                replies: mailboxes.clone(),
+                on_event: Arc::new(move |event| drop(events.send(MainEvent::Node(event)))),
+            },
+        )?;
         let mut registry = metrics::registry(&config, logger, &node, threads + 1);
         registry.add_source(credentials.metrics_source());
         let credential_thread = credentials.follow(node.handles().auth.clone(), node.clock())?;
@@ -129,23 +132,22 @@ impl RunningMember {
             v2: v2_options::options(&config, node.transport()),
         };
         let metrics_server =
-            MetricsServer::start(listeners.metrics, &parts, service_options(&config))
+            MetricsServer::start(ports.take_metrics()?, &parts, service_options(&config))
                 .map_err(StartError::ServeMetrics)?;
         let tracer = exporter.as_ref().map(Exporter::tracer);
+        let clients = std::mem::take(&mut ports.listeners.clients);
         Ok(Self {
-            bound_server: Some(BoundServer::new(&config, listeners.clients, &parts, tracer)),
+            bound_server: Some(BoundServer::new(&config, clients, &parts, tracer)),
             config,
-            client_urls,
             logger: logger.clone(),
             host,
+            is_stopping: false,
             root,
             server: None,
             metrics_server,
             parts,
             _credential_thread: credential_thread,
             node,
-            _acceptors: acceptors,
-            socket_files: listeners.socket_files,
             exporter,
             audit_writer: audit_writer.transpose().map_err(StartError::Setup)?,
         })
@@ -190,13 +192,14 @@ impl RunningMember {
                         continue;
                     }
                     tracing::info!("ready to serve client requests");
-                    quorate_node::rejoin::finish(&self.config);
+                    Note::remove(&RealDisk, &self.config.data_dir);
                     let serve =
                         |server| start_connection_threads(&self.config, server, &self.parts);
                     self.server = self.bound_server.take().map(serve);
                     on_ready();
                 }
                 Ok(MainEvent::Stop) => {
+                    self.is_stopping = true;
                     startup_log::log_closing(&self.config, &self.logger, "closing etcd server");
                     if let Some(server) = self.server.take() {
                         server.close(|| self.node.transfer_leadership());
@@ -213,17 +216,20 @@ impl RunningMember {
         exit_reason
     }
 
-    /// Returns the remedy for the member's end, if there is one.
-    pub(crate) fn remedy(&self, exit_reason: &ExitReason) -> Option<Remedy> {
-        match exit_reason {
-            ExitReason::Fatal(failure) => {
-                Remedy::of_failure(&self.config, self.node.handles(), failure)
-            }
-            ExitReason::Removed if self.bound_server.is_some() => {
-                Remedy::of_early_removal(&self.config, self.node.handles())
-            }
-            ExitReason::Removed | ExitReason::Stopped => None,
+    /// Tells the starter of the member's end. Returns the reason if that is final.
+    pub(crate) fn report_exit(
+        &self,
+        starter: &mut Starter,
+        exit_reason: ExitReason,
+    ) -> Option<Stop> {
+        if self.is_stopping {
+            return Some(Stop::Exit(exit_reason));
         }
+        starter.handle_exit(
+            exit_reason,
+            self.node.handles(),
+            self.bound_server.is_none(),
+        )
     }
 
     /// Takes a sample of the load, and returns the time until the next.
@@ -240,10 +246,7 @@ impl RunningMember {
     fn log_exit(&self, exit_reason: &ExitReason) {
         match exit_reason {
             ExitReason::Stopped => {}
-            ExitReason::Removed => {
-                tracing::warn!(error = REMOVED_MESSAGE, "server error");
-                tracing::warn!("data-dir" = %self.config.data_dir.display(), "data-dir used by this member must be removed");
-            }
+            ExitReason::Removed => tracing::warn!(error = REMOVED_MESSAGE, "server error"),
             ExitReason::Fatal(error) => tracing::error!(%error, "the member cannot go on"),
         }
     }
@@ -252,37 +255,8 @@ impl RunningMember {
     /// delay the restart that recovers the member.
     pub(crate) fn abandon(mut self) {
         drop(self.metrics_server.take());
-        drop(std::mem::take(&mut self.socket_files));
         drop(self.exporter.take());
         drop(self.audit_writer.take());
         std::mem::forget(self);
     }
-}
-
-/// Opens the listeners with their certificates. Completes the configuration with self-signed certificates and discovered members.
-fn open_listeners(
-    config: &mut Config,
-    logger: &Logger,
-    host: Host,
-    threads: usize,
-) -> Result<(Acceptors, Listeners), StartError> {
-    startup_log::log_listeners(config, logger);
-    tls::add_self_signed(config).map_err(StartError::Setup)?;
-    let acceptors = Acceptors::start(config, logger, threads).map_err(StartError::Setup)?;
-    let listeners = Listeners::open(config, &acceptors).map_err(StartError::Setup)?;
-    if host == Host::Other {
-        bound_urls::advertise(&listeners, config);
-    }
-    // Discovery comes after binding, so that a member registers only addresses that it has. It comes before the
-    // credentials, because DNS may set the name that the certificates of peers must have.
-    discovery::find_initial_cluster(config).map_err(StartError::Discovery)?;
-    Ok((acceptors, listeners))
-}
-
-fn check_request_limit(config: &Config) -> Result<(), StartError> {
-    if config.max_request_bytes > REQUEST_BYTES_MAX {
-        let why = format!("--max-request-bytes may be at most {REQUEST_BYTES_MAX}");
-        return Err(StartError::Setup(why));
-    }
-    Ok(())
 }

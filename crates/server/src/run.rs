@@ -2,30 +2,34 @@
 use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::thread;
-use std::time::Instant;
 
-use quorate_node::rejoin::RejoinError;
-use quorate_node::{ExitReason, StartError as NodeError};
+use quorate_node::ExitReason;
 use quorate_proto::TXN_STACK_BYTES;
 
 use crate::config::Config;
 use crate::connection_limits::raise_open_file_limit;
 use crate::error::StartError;
+use crate::lifetime::{self, Program, Stage};
 use crate::log::{Level, Logger, Record};
-use crate::member::{Host, MainEvent, RunningMember};
-use crate::remedy::Remedy;
+use crate::member::{Host, MainEvent};
 use crate::sd_notify::{self, StartProgress};
-use crate::{memory_lock, observability, platform_check, signals, startup_log};
+use crate::{check, memory_lock, observability, platform_check, signals, startup_log};
 
 /// Runs a member until it is stopped or cannot continue.
 ///
 /// Returns the exit code of the process: 0 after the member's removal, 1 if it did not start or has failed. After a stop by
-/// a signal it ends the process by that signal, or returns 0 if the process has PID 1.
+/// a signal it ends the process by that signal, or returns 0 if the process has PID 1. With `--check` it only prints how the
+/// member would start.
 pub fn run(config: &Config, logger: &Logger) -> ExitCode {
+    if config.healing().checks {
+        let code = on_large_stack(|| Ok(check::run(config, logger)));
+        logger.flush();
+        return code.unwrap_or(ExitCode::from(1));
+    }
     let started = platform_check::check(config)
         .map_err(StartError::Setup)
         .and_then(|()| Ok(quorate_node::inspect_data_dir(&config.data_dir, logger)?))
-        .and_then(|()| start_on_large_stack(config, logger));
+        .and_then(|()| on_large_stack(|| start(config, logger)));
     let code = match started {
         Ok(code) => {
             startup_log::log_closing(config, logger, "closed etcd server");
@@ -45,14 +49,16 @@ pub fn run(config: &Config, logger: &Logger) -> ExitCode {
     code
 }
 
-/// Runs `start` on a thread with a large stack, and waits until the member has ended. Entries of the log are applied
+/// Runs `work` on a thread with a large stack, and waits for it. Entries of the log are applied
 /// there, and the process' first thread has too small a stack for the deepest transactions.
-fn start_on_large_stack(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
+fn on_large_stack(
+    work: impl FnOnce() -> Result<ExitCode, StartError> + Send,
+) -> Result<ExitCode, StartError> {
     thread::scope(|scope| {
         thread::Builder::new()
             .name("start".to_owned())
             .stack_size(TXN_STACK_BYTES)
-            .spawn_scoped(scope, || start(config, logger))
+            .spawn_scoped(scope, work)
             .map_err(StartError::Thread)?
             .join()
             .unwrap_or_else(|_| Err(StartError::Panic))
@@ -70,56 +76,33 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     let signal_events = events.clone();
     signals::watch(logger, move || drop(signal_events.send(MainEvent::Stop)))
         .map_err(StartError::Signals)?;
-    let (mut config, mut has_run, mut is_removed) = (config.clone(), false, false);
-    let mut first_error = None;
-    // Each further turn follows a remedy.
-    loop {
-        let started = Instant::now();
-        let mut member =
-            match RunningMember::start(config.clone(), logger, Host::Own, events.clone()) {
-                Err(StartError::Node(NodeError::Rejoin(RejoinError::NotListed))) if is_removed => {
-                    return Ok(ExitCode::SUCCESS);
+    let mut has_run = false;
+    let mut on_stage = |stage: Stage<'_>| {
+        match stage {
+            Stage::Started(ports) => {
+                // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
+                signals::set_started(true);
+                if !std::mem::replace(&mut has_run, true) {
+                    memory_lock::lock_database(&ports.config).map_err(StartError::Thread)?;
                 }
-                // The cause of the rejoin has the remedies of a single member.
-                Err(StartError::Node(error @ NodeError::Rejoin(RejoinError::NoPeers))) => {
-                    return Err(first_error.unwrap_or(error).into());
-                }
-                Err(StartError::Node(error)) => {
-                    let remedy = Remedy::of_start(&config, &error, has_run);
-                    if remedy.is_some_and(|remedy| remedy.apply(&mut config, started)) {
-                        first_error = config.healing().has_lost_data.then_some(error);
-                        continue;
-                    }
-                    return Err(error.into());
-                }
-                started => started?,
-            };
-        // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
-        signals::set_started(true);
-        if !std::mem::replace(&mut has_run, true) {
-            memory_lock::lock_database(&config).map_err(StartError::Thread)?;
+            }
+            Stage::Ready => {
+                drop(start_progress.take());
+                sd_notify::notify_systemd();
+            }
+            Stage::Interrupted => signals::set_started(false),
         }
-        let exit_reason = member.run(&event_receiver, || {
-            drop(start_progress.take());
-            sd_notify::notify_systemd();
-        });
-        let remedy = member.remedy(&exit_reason);
-        signals::set_started(remedy.is_none());
-        let Some(remedy) = remedy.filter(|_| !signals::has_received()) else {
-            member.abandon();
-            return Ok(match exit_reason {
-                ExitReason::Stopped | ExitReason::Removed => ExitCode::SUCCESS,
-                ExitReason::Fatal(_) => ExitCode::from(1),
-            });
-        };
-        drop(member);
-        is_removed = matches!(exit_reason, ExitReason::Removed);
-        config.set_lost_data(false);
-        event_receiver.try_iter().for_each(drop);
-        // Its cluster may have grown since.
-        config.force_new_cluster = false;
-        if !remedy.apply(&mut config, started) {
-            return Ok(ExitCode::from(1));
-        }
-    }
+        Ok(())
+    };
+    let mut program = Program {
+        host: Host::Own,
+        logger,
+        events,
+        event_receiver: &event_receiver,
+        on_stage: &mut on_stage,
+    };
+    Ok(match lifetime::run(config.clone(), &mut program)? {
+        ExitReason::Stopped | ExitReason::Removed => ExitCode::SUCCESS,
+        ExitReason::Fatal(_) => ExitCode::from(1),
+    })
 }

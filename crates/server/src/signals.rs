@@ -61,11 +61,6 @@ pub(crate) fn set_started(is_started: bool) {
     IS_STARTED.store(is_started, Ordering::SeqCst);
 }
 
-/// Returns true if a signal has requested the stop.
-pub(crate) fn has_received() -> bool {
-    RECEIVED.load(Ordering::SeqCst) != 0
-}
-
 /// Ends the process by the signal that it received. Returns if there was none, or if the process has PID 1, which
 /// signals do not end.
 pub(crate) fn exit_by_received_signal() {

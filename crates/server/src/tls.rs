@@ -15,6 +15,15 @@ const HANDSHAKE_THREADS_MAX: usize = 8;
 const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
+/// Returns true if the configuration asks for self-signed certificates.
+pub(crate) fn wants_self_signed(config: &Config) -> bool {
+    (config
+        .peer_tls
+        .self_signed_years
+        .or(config.client_tls.self_signed_years))
+    .is_some()
+}
+
 /// Creates the self-signed certificates that the configuration asks for, and puts their files into it.
 ///
 /// Source: etcd v3.7.1 server/embed/config.go `ClientSelfCert`, `PeerSelfCert`.

@@ -149,7 +149,9 @@ pub use config::Config;
 pub use error::{Error, RejectReason};
 #[doc(hidden)]
 pub use image_directory::ImageDirectory;
-pub use inbound::{Newcomer, answer_while_starting, serve_as_newcomer, serve_while_starting};
+pub use inbound::{
+    Newcomer, answer_while_starting, serve_as_newcomer, serve_probes, serve_while_starting,
+};
 pub use metrics::{Histogram, PeerMetrics};
 pub use outbound::PeerClient;
 pub use renamed::*;

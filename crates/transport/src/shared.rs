@@ -2,8 +2,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Instant;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_proto::MemberId;
 use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
@@ -51,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) snapshot_permits: Semaphore,
     /// True after the transport was stopped. Connections and listeners watch this value.
     pub(crate) stopped: watch::Sender<bool>,
+    /// Time at which a member of another cluster last called this one, or responded at the address of a peer.
+    pub(crate) met_other_cluster: Mutex<Option<Instant>>,
     removed: AtomicBool,
 }
 
@@ -79,6 +82,7 @@ impl Shared {
             lease_request_permits: Semaphore::new(LEASE_REQUESTS_MAX),
             snapshot_permits: Semaphore::new(INCOMING_SNAPSHOTS_MAX),
             stopped: watch::Sender::new(false),
+            met_other_cluster: Mutex::new(None),
             removed: AtomicBool::new(false),
             config,
             identity,

@@ -241,6 +241,13 @@ impl Transport {
         peers.get(&id).and_then(|peer| peer.state.active_since())
     }
 
+    /// Returns the time at which a member of another cluster last called this one, or responded at the address of a peer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn met_other_cluster(&self) -> Option<Instant> {
+        *self.shared.met_other_cluster.lock()
+    }
+
     /// Returns the number of peers with a working connection.
     #[must_use]
     pub fn active_peers(&self) -> usize {

@@ -1,56 +1,42 @@
 //! `--backup-restore`: fills the empty data directory of a single member from the end of the archive.
-//!
-//! | found | cause | action |
-//! |---|---|---|
-//! | a database | the member has data | nothing |
-//! | a log, and `restoring/data/member` | a crash before the last step | moves that into place |
-//! | a log | the member has lost its database | nothing; the start fails |
-//! | neither | the directory is new, or a restore was interrupted | restores |
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 use quorate_archive::{Catalog, Error, Replay, ReplayOptions, Scope, Target};
-use quorate_core::{
-    InitialMember, RestoreConfig, backend_path, cluster_id, member_id, restore_backup,
-};
+use quorate_core::{InitialMember, RestoreConfig, cluster_id, member_id, restore_backup};
 use quorate_disk::{Disk, NoSyncDisk, RealDisk, create_dir_durable};
 
 use super::OpenArchive;
-use crate::config::{Config, LOOKUP_TIMEOUT};
-use crate::data_dir::has_database;
+use crate::config::{Config, InitialClusterConfig};
+use crate::data_dir::{Content, Facts, RESTORING_DIR};
 use crate::error::StartError;
 use crate::startup_log::url_texts;
 
-/// Directory of the temporary files, in the data directory.
-const TEMP_DIR: &str = "restoring";
 /// Number by which the revision is raised above the end of the archive.
 const REVISION_BUMP: u64 = 1_000_000_000;
 
-/// Restores the member, if it is told to, has no data, and is alone. Leaves it empty if the archive is empty.
-pub(crate) fn restore_if_empty(config: &Config, archive: &OpenArchive) -> Result<(), StartError> {
-    if !archive.options.restores
-        || has_database(&config.data_dir)
-        || !config.healing().join.is_empty()
-    {
-        return Ok(());
-    }
-    let temp = config.data_dir.join(TEMP_DIR);
+/// Restores the only member of the `initial` cluster, or makes the last step of a restore that a crash has interrupted. Returns false
+/// if the archive is empty.
+pub(crate) fn restore(
+    config: &Config,
+    facts: &Facts,
+    initial: Option<&InitialClusterConfig>,
+) -> Result<bool, StartError> {
+    let temp = config.data_dir.join(RESTORING_DIR);
     let local = |error| StartError::Restore(Error::Local(error));
-    if quorate_wal::Wal::exists(&RealDisk, &config.wal_dir()).map_err(StartError::FindLog)? {
-        return match backend_path(&temp.join("data")).exists() {
-            true => move_into_place(&temp, &config.data_dir).map_err(local),
-            false => Ok(()),
-        };
+    let finish = || {
+        move_into_place(&temp, &config.data_dir)
+            .map(|()| true)
+            .map_err(local)
+    };
+    if facts.content == Content::Restoring {
+        return finish();
     }
-    let initial = config.parse_initial_cluster(Instant::now() + LOOKUP_TIMEOUT);
-    let initial = initial.map_err(StartError::InitialCluster)?;
-    if initial.joins || initial.members.len() > 1 {
-        tracing::warn!("ignoring --backup-restore: a member with peers never restores itself");
-        return Ok(());
-    }
+    let Some((archive, initial)) = OpenArchive::open(config)?.zip(initial) else {
+        return Ok(false);
+    };
     // A volume that is not mounted would otherwise look like an empty archive.
     if let Some(dir) =
         quorate_bucket::directory_of(&archive.options.url).filter(|dir| !dir.exists())
@@ -66,18 +52,18 @@ pub(crate) fn restore_if_empty(config: &Config, archive: &OpenArchive) -> Result
             name: config.name.clone(),
             peer_urls: url_texts(&initial.members[&config.name]),
         }],
-        token: initial.token,
+        token: initial.token.clone(),
         ..RestoreConfig::default()
     };
     let _ = fs::remove_dir_all(&temp);
     create_dir_durable(&RealDisk, &temp).map_err(local)?;
-    match restore_to_temp(archive, &temp, &restore) {
-        Ok(()) => move_into_place(&temp, &config.data_dir).map_err(local),
+    match restore_to_temp(&archive, &temp, &restore) {
+        Ok(()) => finish(),
         Err(error) => {
             let _ = fs::remove_dir_all(&temp);
             if let StartError::Restore(Error::Empty) = error {
                 tracing::warn!("the archive is empty; starting without data");
-                return Ok(());
+                return Ok(false);
             }
             Err(error)
         }

@@ -22,7 +22,7 @@ use crate::error::StartError;
 use crate::feed::Feeds;
 use crate::peers::Monitor;
 
-pub(crate) use first_start::restore_if_empty;
+pub(crate) use first_start::restore;
 pub(crate) use rounds::{BACKUP_TOPIC, OwnReport};
 use source::MemberSource;
 
@@ -53,6 +53,8 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) handles: &'a Handles,
     pub(crate) feeds: &'a Feeds,
     pub(crate) monitor: Monitor,
+    /// True if the member has just begun to go on alone.
+    pub(crate) is_forced: bool,
 }
 
 struct Shared {
@@ -127,7 +129,7 @@ impl OpenArchive {
             retention_ms: self.options.retention.map(ms),
             segment_bytes: SEGMENT_BYTES.min(args.budgets.cache),
             base_log_bytes_min: BASE_LOG_BYTES_MIN,
-            is_new_history: config.force_new_cluster,
+            is_new_history: args.is_forced,
             settings: ApplySettings {
                 min_ttl_s: min_ttl_s(ms(config.heartbeat_interval), config.election_ticks.into()),
                 lease_checkpoint: config.feature_gates.is_enabled(Gate::LeaseCheckpoint),

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use quorate_core::{ClusterMember, humanized};
 use quorate_disk::{Disk, RealDisk};
 use quorate_etcd_data::{
-    Directories, Format, MemberState, NewCluster, Progress, TakeOver, drop_etcd_files, kept_files,
-    take_over_if,
+    Directories, Format, MemberState, NewCluster, Progress, TakeOver, check_take_over,
+    drop_etcd_files, kept_files, take_over_if,
 };
 use quorate_proto::{ClusterId, MemberId, Version};
 
@@ -19,13 +19,11 @@ use crate::crate_options::unix_time_ns;
 /// Shortest time between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-fn directories(options: &Options) -> Directories {
+pub(crate) fn directories(options: &Options) -> Directories {
     Directories::new(&options.data_dir, options.wal_dir.as_deref())
 }
 
-/// Converts the data directory if it is one of etcd, unless the member could not use TLS with the others. Syncs the
-/// new files even with `--unsafe-no-fsync`.
-pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error> {
+fn conversion_options(options: &Options, config: &Config) -> quorate_etcd_data::Options {
     let mut conversion = quorate_etcd_data::Options::default();
     conversion.wal = options.wal.clone();
     conversion.drop_v2_keys = config.migration.drops_v2_keys;
@@ -33,6 +31,23 @@ pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error>
     conversion.version_max = Version::parse(config.platform().version.cluster);
     conversion.now_ns = Some(unix_time_ns());
     conversion.new_cluster = new_cluster(options);
+    conversion
+}
+
+/// Makes the checks of [`take_over`] that need no lock. Returns the member and the room that it needs, if there is one.
+pub(crate) fn check(
+    options: &Options,
+    config: &Config,
+) -> Result<Option<(MemberState, u64)>, Error> {
+    let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
+    let (dirs, conversion) = (directories(options), conversion_options(options, config));
+    check_take_over(&RealDisk, &dirs, &conversion, &check).map_err(Error::TakeOver)
+}
+
+/// Converts the data directory if it is one of etcd, unless the member could not use TLS with the others. Syncs the
+/// new files even with `--unsafe-no-fsync`.
+pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error> {
+    let conversion = conversion_options(options, config);
     let data_dir = options.data_dir.display();
     let started = Instant::now();
     let mut logged_at = started;

@@ -7,17 +7,15 @@
 //! | the old database is moved away | installs the new database |
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use quorate_backend::Applied;
 use quorate_core::{BACKEND_FILE, BulkLoad, ImageError, RowDecoder, is_received_file};
-use quorate_disk::{Disk, File, OpenMode};
 use quorate_wal::{Batch, HardState, Identity, Recovered, SnapshotMark, Wal};
 
-use super::{Error, Options, SnapshotDir, disk_error, exists, lock_directory};
+use super::{Error, SnapshotDir, disk_error};
+use crate::data_dir::{DataDir, Facts};
+use crate::start::Decision;
 
-/// Name in `member` under which the last replaced database is kept.
-pub const REPLACED_FILE: &str = "quorate.db.replaced";
 /// Errors that say nothing about the content of a file.
 const IO_KINDS_OF_THE_HOST: [io::ErrorKind; 5] = [
     io::ErrorKind::OutOfMemory,
@@ -29,12 +27,11 @@ const IO_KINDS_OF_THE_HOST: [io::ErrorKind; 5] = [
 const READ_BYTES: usize = 256 << 10;
 
 /// A data directory whose log is intact, and whose database may be replaced.
-pub struct Repair {
+pub struct Repair<'a> {
     wal: Wal,
     log: Recovered,
     place: SnapshotDir,
-    member_dir: PathBuf,
-    _lock: Box<dyn File>,
+    dir: &'a DataDir,
 }
 
 /// Reason why a state was not installed.
@@ -71,14 +68,15 @@ impl Error {
     }
 }
 
-impl Repair {
+impl<'a> Repair<'a> {
     /// Locks the data directory, and reads the log.
     ///
     /// # Errors
     /// The directory is in use, or its log is missing or damaged.
-    pub fn begin(disk: &Arc<dyn Disk>, options: &Options) -> Result<Self, Error> {
-        let member_dir = options.data_dir.join("member");
-        let (wal_dir, lock) = (options.wal_dir(), lock_directory(disk, &options.data_dir)?);
+    pub fn begin(dir: &'a mut DataDir) -> Result<Self, Error> {
+        dir.lock_for_change()?;
+        let (disk, options) = (dir.disk(), dir.options());
+        let wal_dir = options.wal_dir();
         let (wal, log) =
             Wal::open(disk.clone(), &wal_dir, options.wal.clone()).map_err(Error::Wal)?;
         let backend_options = quorate_backend::Options {
@@ -88,7 +86,7 @@ impl Repair {
             }),
             ..options.backend
         };
-        let snap_dir = member_dir.join("snap");
+        let snap_dir = dir.snap_dir();
         Ok(Self {
             place: SnapshotDir::new(
                 disk,
@@ -98,8 +96,7 @@ impl Repair {
             ),
             wal,
             log,
-            member_dir,
-            _lock: lock,
+            dir,
         })
     }
 
@@ -110,7 +107,10 @@ impl Repair {
     }
 
     /// Fails if the log may have replaced a lost one. A state would hide that from the checks of a start.
-    pub(crate) fn check_log(&self) -> Result<(), String> {
+    ///
+    /// # Errors
+    /// The reason in words.
+    pub fn check_log(&self) -> Result<(), String> {
         match self.log.hard_state.term > super::INITIAL_TERM {
             true => Ok(()),
             false => {
@@ -120,13 +120,19 @@ impl Repair {
     }
 
     /// Loads a state in the row format, and prepares the directory so that the next start uses it. Returns its index.
+    /// The `decision` that was made by the `facts` says what becomes of the old files.
     ///
     /// # Errors
     /// See [`InstallError`]. The old database is still in its place, unless the error is `Directory`.
     ///
     /// # Durability
     /// All of it is durable when this returns.
-    pub fn install(mut self, rows: &mut dyn Read) -> Result<u64, InstallError> {
+    pub fn install(
+        mut self,
+        rows: &mut dyn Read,
+        facts: &Facts,
+        decision: &Decision,
+    ) -> Result<u64, InstallError> {
         self.check_log().map_err(InstallError::Unfit)?;
         let (path, applied) = self.load(rows)?;
         if let Err(why) = self.check(&path, applied) {
@@ -134,8 +140,10 @@ impl Repair {
             let _ = self.place.disk.remove_file(&path);
             return Err(InstallError::Unfit(why));
         }
+        let fate = decision.plan.fate();
+        self.dir.prepare_repair(facts, fate, decision.keeps_log)?;
         self.mark(applied)?;
-        move_old_database(&self.place.disk, &self.place.backend_path, &self.member_dir)?;
+        self.dir.move_database(facts, fate)?;
         Ok(applied.index)
     }
 
@@ -215,26 +223,4 @@ impl Repair {
         };
         self.wal.append(&[batch]).map(drop).map_err(Error::Wal)
     }
-}
-
-/// Keeps the database `old` as evidence if the disk has twice its size free, and removes it otherwise.
-pub(crate) fn move_old_database(
-    disk: &Arc<dyn Disk>,
-    old: &Path,
-    member_dir: &Path,
-) -> Result<(), Error> {
-    if !exists(disk, old)? {
-        return Ok(());
-    }
-    let snap_dir = member_dir.join("snap");
-    let bytes = disk.open(old, OpenMode::Read).and_then(|file| file.len());
-    let free = disk.free_space(&snap_dir).ok().flatten();
-    let moved = match free.is_none_or(|free| bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes)) {
-        true => disk.rename(old, &member_dir.join(REPLACED_FILE)),
-        false => disk.remove_file(old),
-    };
-    let synced = moved.and_then(|()| disk.sync_dir(member_dir));
-    synced
-        .and_then(|()| disk.sync_dir(&snap_dir))
-        .map_err(disk_error("move", old))
 }

@@ -109,23 +109,17 @@ pub(super) fn remove_reserve(member_dir: &Path) {
 }
 
 /// Returns true if an error comes from a full disk. It goes by the text, because redb and the raft loop pass on nothing else.
-pub fn is_of_full_disk(error: &dyn std::error::Error) -> bool {
+pub(crate) fn is_of_full_disk(error: &dyn std::error::Error) -> bool {
     let text = error.to_string();
     let is_named = |code| text.contains(&std::io::Error::from_raw_os_error(code).to_string());
     FULL_DISK_CODES.into_iter().any(is_named)
 }
 
-/// Releases the reserve of a stopped member, and waits until its disks have room for a start.
-pub fn wait_for_room(config: &Config) {
+/// Releases the reserve of a stopped member, and returns true if its disks have room for a start.
+pub(crate) fn has_room_to_start(config: &Config) -> bool {
     let dirs = [config.data_dir.join("member"), config.wal_dir()];
-    tracing::error!(
-        "a write has failed on a full disk; this member starts again when there is free space"
-    );
     release_reserve_if_needed(&dirs[0]);
-    let is_full = |dir: &PathBuf| free_bytes(&RealDisk, dir) < LOG_BYTES_MIN;
-    while dirs.iter().any(is_full) {
-        std::thread::sleep(CHECK_INTERVAL);
-    }
+    (dirs.iter()).all(|dir| free_bytes(&RealDisk, dir) >= LOG_BYTES_MIN)
 }
 
 /// Returns the bytes that puts may still take on the disks. `unused_bytes` is free space inside the database file, of which half

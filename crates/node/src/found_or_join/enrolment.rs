@@ -5,16 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
-use quorate_tls::ClientTls;
-use quorate_transport::PeerClient;
 
 use crate::StartError;
-use crate::config::{Config, InitialClusterConfig, Url};
+use crate::config::{InitialClusterConfig, Url};
 use crate::peers::JOIN_TOPIC;
+use crate::start::Asker;
 use crate::startup_log::url_texts;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Result of one attempt.
 enum Attempt {
@@ -25,38 +23,26 @@ enum Attempt {
     Unsupported,
 }
 
-/// Waits until the cluster at the URLs of `--join` lists this member. Whether it may take that place is decided afterwards.
-pub(super) async fn enrol(
-    config: &Config,
-    tls: &ClientTls,
-) -> Result<InitialClusterConfig, StartError> {
-    let client = PeerClient::with_tls(
-        config.election_timeout(),
-        config.links.local_address,
-        Some(tls.clone()),
-    );
-    let mut logged = String::new();
-    loop {
-        match attempt(config, &client).await {
-            Attempt::Listed(initial) => return Ok(initial),
-            Attempt::Unsupported => return Err(StartError::NobodyEnrols),
-            Attempt::Added => tracing::info!("the cluster has added this member as a learner"),
-            Attempt::Failed(error) if error == logged => {}
-            Attempt::Failed(error) => {
-                tracing::warn!(error, "cannot join the cluster yet; trying again");
-                logged = error;
-            }
+/// Makes one attempt to be added to the cluster at `urls`. Returns the initial cluster once that lists this member, or else the reason
+/// to try again. Whether the member may take its place is decided afterwards.
+pub(crate) fn enrol(
+    asker: &Asker<'_>,
+    urls: &[String],
+) -> Result<Result<InitialClusterConfig, String>, StartError> {
+    match asker.block_on(attempt(asker, urls)) {
+        Attempt::Listed(initial) => Ok(Ok(initial)),
+        Attempt::Unsupported => Err(StartError::NobodyEnrols),
+        Attempt::Added => {
+            tracing::info!("the cluster has added this member as a learner");
+            Ok(Err(String::new()))
         }
-        // The other members also get this time to apply the addition.
-        tokio::time::sleep(RETRY_PAUSE).await;
+        Attempt::Failed(error) => Ok(Err(format!("cannot join the cluster yet: {error}"))),
     }
 }
 
-async fn attempt(config: &Config, client: &PeerClient) -> Attempt {
-    let (cluster_id, members) = match client
-        .members(&url_texts(&config.healing().join), TIMEOUT)
-        .await
-    {
+async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
+    let (config, client) = (asker.config, asker.client(asker.config.election_timeout()));
+    let (cluster_id, members) = match client.members(urls, TIMEOUT).await {
         Ok((_, members)) if members.is_empty() => {
             return Attempt::Failed("the member has not started".to_owned());
         }
@@ -72,10 +58,7 @@ async fn attempt(config: &Config, client: &PeerClient) -> Attempt {
             joins: true,
         });
     }
-    let sender = quorate_transport::Config {
-        server_version: config.platform().version.server.to_owned(),
-        ..quorate_transport::Config::new(MemberId(0), cluster_id)
-    };
+    let sender = asker.sender(MemberId(0), cluster_id);
     let body = Bytes::from(serde_json::to_vec(&url_texts(own)).unwrap_or_default());
     let mut result = Attempt::Unsupported;
     for voter in members.iter().filter(|member| !member.is_learner) {

@@ -89,7 +89,7 @@ impl RunningCluster {
 
     /// Returns true if the id of a member was computed from its peer URLs and this cluster token. This shows that the
     /// cluster was founded with the token.
-    pub(super) fn has_initial_member_of(&self, token: &str) -> bool {
+    pub(crate) fn has_initial_member_of(&self, token: &str) -> bool {
         let id_of = |member: &pb::Member| quorate_core::member_id(&member.peer_ur_ls, token, None);
         self.members
             .iter()

@@ -17,13 +17,14 @@ use crate::version;
 pub(super) const CAPABILITIES_TOPIC: &str = "capabilities";
 
 /// Capabilities of this release. A later one may add names, but keeps the meaning of each.
-const OWN: [&str; 6] = [
+const OWN: [&str; 7] = [
     "backup",
     "join",
     "quota",
     "repair",
     "running-digest",
     "state",
+    "story",
 ];
 /// Time between two looks for new connections.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -7,10 +7,12 @@ mod learners;
 mod member_list_probe;
 mod message_handler;
 mod metrics;
+mod monitor;
 mod quotas;
 mod service;
 mod start;
 mod states;
+mod stories;
 mod version_and_hash_checks;
 
 use std::collections::BTreeMap;
@@ -29,9 +31,12 @@ pub(crate) use capabilities::PeerCapabilities;
 pub use learners::CatchUp;
 pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;
+pub(crate) use monitor::Monitor;
 pub(crate) use quotas::{Report, pass_reports};
 pub(crate) use start::{StartArgs, start};
-pub(crate) use version_and_hash_checks::Monitor;
+pub(crate) use stories::{
+    STORY_TOPIC, StoryRequest, decode_story, encode_story, render_foreign_peers,
+};
 
 /// Parts of the peer connections that the raft loop uses.
 pub(crate) struct PeerConnections {

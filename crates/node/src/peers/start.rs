@@ -99,6 +99,9 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         max_learners: args.config.max_learners,
         allows_rejoins: args.config.healing().rejoins || authenticates_peers(args.config),
         rejoin_turn: Arc::default(),
+        replacements: Arc::default(),
+        stories: super::stories::Stories::new(args.config),
+        clock: args.clock,
     };
     // This cannot fail, because nothing else sets the cell.
     let _ = shared_monitor.set(monitor.clone());
@@ -168,6 +171,8 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
         monitor.watch_lag(ms(config.election_timeout()));
     }
     monitor.collect_capabilities();
+    monitor.store_histories();
+    monitor.watch_members();
     if config.healing().promotes_itself {
         monitor.promote_when_caught_up();
     }

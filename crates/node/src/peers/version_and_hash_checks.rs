@@ -4,53 +4,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_auth::{AuthReader, Identity};
-use quorate_core::{CurrentStores, MemberStatus, Proposal, Request, Submission, SubmitResult};
+use quorate_auth::Identity;
+use quorate_core::{Proposal, Request, Submission, SubmitResult};
 use quorate_mvcc::CompactionHash;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
-use quorate_transport::{Error, HashKv, Transport};
-use tokio::runtime::Handle;
+use quorate_transport::{Error, HashKv};
 
-use super::PeerCapabilities;
-use super::states::LastSummary;
-use crate::backup::OwnReport;
+use super::Monitor;
 use crate::config::GoDuration;
 use crate::error::StartError;
-use crate::local_client::LocalClient;
-use crate::queue::{Event, Queue};
-use crate::workers::Workers;
+use crate::queue::Event;
 
 /// Longest time for a member to respond with its version. Source: etcd v3.7.1 monitorVersionInterval, less a second.
 const VERSIONS_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Sends these requests, and passes the results to the raft loop. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Monitor {
-    pub(crate) transport: Transport,
-    pub(crate) runtime: Handle,
-    pub(crate) view: Arc<MemberStatus>,
-    pub(crate) live: CurrentStores,
-    pub(crate) auth: AuthReader,
-    pub(crate) local_client: LocalClient,
-    pub(crate) queue: Queue,
-    /// Longest time for the response to a hash request.
-    pub(crate) timeout: Duration,
-    pub(crate) unanswered: UnansweredRequests,
-    pub(crate) last_summary: LastSummary,
-    pub(crate) capabilities: PeerCapabilities,
-    pub(crate) backup_report: OwnReport,
-    pub(crate) workers: Workers,
-    pub(crate) healing: crate::config::HealingOptions,
-    pub(crate) extras: crate::config::Extras,
-    pub(crate) transfers: crate::repair::source::Transfers,
-    pub(crate) insight: crate::insight::SharedInsight,
-    pub(crate) max_learners: usize,
-    /// True if members may have their old ids removed here.
-    pub(crate) allows_rejoins: bool,
-    /// Held while a request to rejoin is handled.
-    pub(crate) rejoin_turn: Arc<tokio::sync::Mutex<()>>,
-}
 
 /// Time between two warnings about a member that does not respond.
 const REPEAT_WARNING_INTERVAL: Duration = Duration::from_secs(600);

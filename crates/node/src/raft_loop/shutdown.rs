@@ -16,6 +16,9 @@ impl<O: ReplySink> RaftLoop<O> {
             self.disk_threads.join();
             return exit_reason;
         }
+        if let ExitReason::Fatal(Failure::Member(FailureKind::DataLost, evidence)) = &exit_reason {
+            self.peers.monitor.store_loss(evidence);
+        }
         self.member.stop();
         self.perform_all(true);
         self.peers.transport.stop();
@@ -48,7 +51,10 @@ fn with_damage(failure: Failure, backend: &Backend) -> Failure {
         _ if matches!(
             failure,
             Failure::AwaitsRepair(_)
-                | Failure::Member(FailureKind::DataLost | FailureKind::Contradicted, _)
+                | Failure::Member(
+                    FailureKind::DataLost | FailureKind::Contradicted | FailureKind::OtherHistory,
+                    _
+                )
         ) =>
         {
             failure

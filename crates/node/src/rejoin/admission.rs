@@ -36,6 +36,8 @@ pub struct Findings<'a> {
     pub is_at_its_place: bool,
     /// True if neither this voter nor another one that responds has heard the member at that place for a while.
     pub is_absent: bool,
+    /// True if a voter has lately seen the replacement of another member.
+    pub has_replaced_another: bool,
     /// True if the cluster has removed the id that the applicant has [noted](Request::noted_id).
     pub has_removed_it: bool,
 }
@@ -57,8 +59,16 @@ pub enum Verdict {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// See [`Findings::is_allowed`].
-    #[error("the voter has neither --rejoin nor certificates for peers")]
-    NotAllowed,
+    #[error(
+        "the voter has neither --rejoin nor certificates for peers, and does not remove member {0} unasked"
+    )]
+    NotAllowed(MemberId),
+    /// See [`Findings::has_replaced_another`].
+    #[error(
+        "another member has lost its data within --rejoin-interval; if that was a missing volume, stop the rollout, and otherwise \
+         wait, or consent with `quoratectl member remove {0}`"
+    )]
+    TooSoon(MemberId),
     /// See [`Findings::is_at_its_place`].
     #[error("its peer URLs do not lead to this process; another one may run there")]
     Elsewhere,
@@ -96,10 +106,13 @@ pub fn judge(request: &Request, findings: &Findings<'_>) -> Result<Verdict, Refu
         None if !is_noted => Ok(Verdict::NotListed),
         _ if !findings.is_at_its_place => Err(Refusal::Elsewhere),
         Some(old) if !request.has_run && !old.has_started() => Ok(Verdict::Take(MemberId(old.id))),
-        _ if !findings.is_allowed => Err(Refusal::NotAllowed),
+        Some(old) if !findings.is_allowed => Err(Refusal::NotAllowed(MemberId(old.id))),
         Some(_) if !findings.is_absent => Err(Refusal::Heard),
         _ if learners >= findings.max_learners => Err(Refusal::NoRoom),
         _ if !is_noted => Ok(Verdict::Lost),
+        Some(old) if old.has_started() && findings.has_replaced_another => {
+            Err(Refusal::TooSoon(MemberId(old.id)))
+        }
         None if !findings.has_removed_it => Err(Refusal::Stranger),
         _ => Ok(Verdict::Replace(
             old.map(|old| MemberId(old.id)),
@@ -132,6 +145,7 @@ mod tests {
             is_allowed: true,
             is_at_its_place: true,
             is_absent: true,
+            has_replaced_another: false,
             has_removed_it: true,
         };
         change(&mut findings);
@@ -158,7 +172,11 @@ mod tests {
     fn each_doubt_keeps_the_old_id() {
         assert_eq!(
             verdict("ABC", 9, |f| f.is_allowed = false),
-            Err(Refusal::NotAllowed)
+            Err(Refusal::NotAllowed(MemberId(1)))
+        );
+        assert_eq!(
+            verdict("ABC", 9, |f| f.has_replaced_another = true),
+            Err(Refusal::TooSoon(MemberId(1)))
         );
         assert_eq!(
             verdict("ABC", 9, |f| f.is_at_its_place = false),

@@ -1,14 +1,13 @@
 //! Conclusions of a member without usable data from the lists of the others.
-use std::collections::BTreeSet;
-
 use quorate_core::HasStarted as _;
 use quorate_proto::{ClusterId, MemberId};
 
-use super::{Note, Request};
+use super::Request;
+use crate::data_dir::Note;
 use crate::found_or_join::RunningCluster;
 
 /// Election timeouts in which the members of a running cluster contact one that they miss.
-const LISTEN_ELECTIONS: u64 = 2;
+pub(crate) const LISTEN_ELECTIONS: u64 = 2;
 
 /// A member without usable data.
 #[derive(Clone, Debug)]
@@ -19,6 +18,8 @@ pub struct Applicant {
     pub founder_id: Option<MemberId>,
     /// True if it knows by itself that it has run before.
     pub has_run: bool,
+    /// True if its flags may let it add itself to a running cluster that does not list it.
+    pub adds_itself: bool,
     /// Its election timeout in milliseconds.
     pub election_ms: u64,
 }
@@ -68,16 +69,11 @@ impl Applicant {
     }
 
     /// Returns why it must wait if no voter can judge it: its usual start would found a second cluster.
-    pub(super) fn reason_not_to_found(&self, replies: &[Reply]) -> Option<&'static str> {
+    pub(crate) fn reason_not_to_found(&self, replies: &[Reply]) -> Option<&'static str> {
         let has_place =
             |reply: &Reply| matches!(reply, Reply::Members(list) if self.has_place(list));
         let would_found = self.founder_id.is_some() && !replies.iter().any(has_place);
         would_found.then_some("an initial member runs in a cluster that does not list this one, and has no voter with Quorate")
-    }
-
-    /// Returns true if it may add itself to the cluster of these voters, when its initial cluster has the `named` peer URLs.
-    pub(super) fn may_add_itself(&self, voters: &[Voter], named: &BTreeSet<Vec<String>>) -> bool {
-        !self.has_run && voters.iter().all(|voter| named.contains(&voter.peer_urls))
     }
 
     /// Returns its request to a voter. `token` is what it shows at its peer URLs.
@@ -107,7 +103,7 @@ impl Applicant {
         let is_lost = self.has_run || places.iter().any(|m| m.has_started());
         let have_all_replied = !replies.iter().any(|reply| matches!(reply, Reply::Silent));
         let is_usual = match self.founder_id {
-            _ if is_lost => false,
+            _ if is_lost || self.adds_itself && !running.is_empty() && places.is_empty() => false,
             // A silent member may be the only one that has the data.
             Some(id) => {
                 let is_expected = running.is_empty() || !places.is_empty();
@@ -155,13 +151,13 @@ impl Applicant {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use quorate_proto::etcdserverpb as pb;
 
     use super::*;
 
     /// Returns members with the ids 1, 2 and so on, whose URL is their letter. Those with a capital letter have run.
-    pub(in crate::rejoin) fn members(names: &str) -> Vec<pb::Member> {
+    pub(crate) fn members(names: &str) -> Vec<pb::Member> {
         let member = |(id, name): (u64, char)| pb::Member {
             id,
             peer_ur_ls: vec![name.to_ascii_lowercase().into()],
@@ -177,6 +173,7 @@ pub(super) mod tests {
             peer_urls: vec!["a".to_owned()],
             founder_id: founder_id.map(MemberId),
             has_run,
+            adds_itself: false,
             election_ms: 1,
         }
     }
@@ -238,21 +235,6 @@ pub(super) mod tests {
         assert!(waits(Some(1), "BC ?"));
         assert!(!waits(Some(1), "BC aBC"));
         assert!(!waits(None, "BC"));
-    }
-
-    #[test]
-    fn only_a_new_member_that_names_all_voters_adds_itself() {
-        let urls = |name: char| vec![name.to_string()];
-        let voters = ['b', 'c'].map(|name| Voter {
-            cluster_id: ClusterId(9),
-            peer_urls: urls(name),
-        });
-        let adds = |has_run, named: &str| {
-            applicant(Some(1), has_run).may_add_itself(&voters, &named.chars().map(urls).collect())
-        };
-        assert!(adds(false, "abcd"));
-        assert!(!adds(false, "abd"));
-        assert!(!adds(true, "abcd"));
     }
 
     #[test]

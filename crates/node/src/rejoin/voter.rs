@@ -11,20 +11,74 @@ use tokio::task::JoinSet;
 
 use super::{Findings, Request, Verdict, judge};
 use crate::config::Url;
+use crate::crate_options::ms;
 use crate::peers::Monitor;
 
 /// Topic of a [`Request`]. The response is a `MemberListResponse`, whose header has the applicant's id. That is 0 for
 /// [`Verdict::Lost`], which lists only the old member. The header is missing for [`Verdict::NotListed`].
 pub(crate) const REJOIN_TOPIC: &str = "rejoin";
-/// Topic of the question whether a member is absent. The body has its id: 8 bytes, big endian. The response is one byte, 1 for yes.
+/// Topic of the question whether a member is absent. The body has its id: 8 bytes, big endian. The response is one byte:
+/// [`HEARD`], [`ABSENT`] or [`ABSENT_TOO_SOON`].
 pub(crate) const ABSENT_TOPIC: &str = "absent";
+const HEARD: u8 = 0;
+const ABSENT: u8 = 1;
+/// The member is absent, and another one was replaced lately.
+const ABSENT_TOO_SOON: u8 = 2;
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a learner is taken to stay one.
+const LEARNER_STAY: Duration = Duration::from_secs(30);
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Monitor {
     pub(crate) fn handle_absent_request(&self, body: &[u8]) -> Bytes {
         let id = body.try_into().map(u64::from_be_bytes);
-        let is_absent = id.is_ok_and(|id| self.view.is_absent(MemberId(id)));
-        Bytes::from(vec![u8::from(is_absent)])
+        Bytes::from(vec![id.map_or(HEARD, |id| self.absence(MemberId(id)))])
+    }
+
+    /// Starts the task that notes replacements, and warns while lasting learners leave no room for a rejoin.
+    pub(crate) fn watch_members(&self) {
+        let this = self.clone();
+        self.runtime.spawn(async move {
+            let mut full_for = Duration::ZERO;
+            loop {
+                this.observe_replacements();
+                let learners = this.view.members().iter().filter(|m| m.is_learner).count();
+                let is_full = this.healing.rejoins && learners >= this.max_learners;
+                full_for = if is_full {
+                    full_for + WATCH_INTERVAL
+                } else {
+                    Duration::ZERO
+                };
+                if full_for == LEARNER_STAY {
+                    tracing::warn!(
+                        learners,
+                        "no member can rejoin, because --max-learners has no room for it; raise it"
+                    );
+                }
+                tokio::time::sleep(WATCH_INTERVAL).await;
+            }
+        });
+    }
+
+    fn observe_replacements(&self) {
+        let mut replacements = self.replacements.lock();
+        replacements.observe(&self.view.members(), self.clock.now_ms());
+    }
+
+    fn absence(&self, id: MemberId) -> u8 {
+        self.observe_replacements();
+        let (now_ms, interval_ms) = (self.clock.now_ms(), ms(self.healing.rejoin_interval));
+        match self.view.is_absent(id) {
+            false => HEARD,
+            true if self
+                .replacements
+                .lock()
+                .has_other(id.0, now_ms, interval_ms) =>
+            {
+                ABSENT_TOO_SOON
+            }
+            true => ABSENT,
+        }
     }
 
     pub(crate) async fn handle_rejoin_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
@@ -42,17 +96,21 @@ impl Monitor {
             .local_client
             .request(|token| Submission::ReadIndex { token });
         if !matches!(read.await, SubmitResult::ReadReady) {
-            return Err(refusal("the others have no majority without it"));
+            return Err(refusal(
+                "the others have no majority without it; if most members are lost for good, use --survivor",
+            ));
         }
         let members = self.view.members();
         let (old, urls) = request.place(&members);
+        let absences = self.absences(old, &members).await;
         let findings = Findings {
             cluster_id: self.view.cluster_id(),
             members: &members,
             max_learners: self.max_learners,
             is_allowed: self.allows_rejoins,
             is_at_its_place: self.shows_token(urls, request.token).await,
-            is_absent: self.is_absent_everywhere(old, &members).await,
+            is_absent: !absences.contains(&HEARD),
+            has_replaced_another: absences.contains(&ABSENT_TOO_SOON),
             has_removed_it: request
                 .noted_id
                 .is_some_and(|id| self.view.is_removed(MemberId(id))),
@@ -89,13 +147,13 @@ impl Monitor {
         false
     }
 
-    /// A voter that does not respond has no say: it may be lost too, or be etcd.
-    async fn is_absent_everywhere(&self, old: Option<&Member>, members: &[Member]) -> bool {
+    /// Returns what the voters say about the member `old`. One that does not respond has no say: it may be lost too, or be etcd.
+    async fn absences(&self, old: Option<&Member>, members: &[Member]) -> Vec<u8> {
         let Some(old) = old
             .map(|old| MemberId(old.id))
             .filter(|id| self.view.is_absent(*id))
         else {
-            return false;
+            return vec![HEARD];
         };
         let mut questions = JoinSet::new();
         for voter in members.iter().filter(|m| !m.is_learner && m.id != old.0) {
@@ -108,11 +166,12 @@ impl Monitor {
             });
         }
         let responses = questions.join_all().await;
-        responses
-            .iter()
-            .flatten()
-            .all(|response| response[..] == [1])
-            && self.view.is_absent(old)
+        let told = |response: &Bytes| match response[..] {
+            [absence @ (ABSENT | ABSENT_TOO_SOON)] => absence,
+            _ => HEARD,
+        };
+        let told = responses.iter().flatten().map(told);
+        told.chain([self.absence(old)]).collect()
     }
 
     async fn replace(

@@ -2,192 +2,110 @@
 //!
 //! | step | code |
 //! |---|---|
-//! | a start fails, or the member ends, for a [`Cause`] | here; `watch.rs` ends a damaged member when the cluster can spare it |
-//! | the member asks the other voters in turn | `fetch.rs` |
-//! | one of them checks that a majority has its state, and sends it | `source.rs`, with `rules.rs` |
-//! | the member stores it, and starts again | `bootstrap/repair.rs`, `server/src/run.rs` |
+//! | a start fails, or the member ends | `watch.rs` ends a damaged member when the cluster can spare it |
+//! | the start chooses a source that has the member's history | `start/planner.rs` |
+//! | the member asks for its state | here, `fetch.rs` |
+//! | the source checks that a majority has its state, and sends it | `source.rs`, with `rules.rs` |
+//! | the member stores it, and starts again | `bootstrap/repair.rs` |
 mod fetch;
-pub(crate) mod notes;
 mod rules;
 pub(crate) mod source;
 pub(crate) mod watch;
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use quorate_core::{FailureKind, Handles};
-use quorate_disk::{Disk, RealDisk};
+use quorate_disk::RealDisk;
 use quorate_metrics::TextEncoder;
-use quorate_tls::ClientTls;
 
-use self::fetch::Fetcher;
-pub use self::rules::{Fault, History, can_be_spared, may_be_source};
-use crate::bootstrap::{self, InstallError, Repair, Start};
-use crate::config::{Config, Resources};
-use crate::crate_options::{bootstrap_options, unix_time_ms};
-use crate::{Failure, StartError};
+pub use self::rules::{Fault, Repairs, can_be_spared, may_be_source};
+use crate::bootstrap::{self, InstallError, Repair};
+use crate::config::Config;
+use crate::crate_options::unix_time_ms;
+use crate::data_dir::{DataDir, Facts, notes};
+use crate::start::{Asker, Decision};
 
-/// Time for which the other voters are asked again, and the pause between two rounds.
-const PATIENCE: Duration = Duration::from_secs(20);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
-
-/// Reason for a repair.
-#[derive(Clone, Debug)]
-pub struct Cause {
-    fault: Fault,
-    text: String,
-    /// True if the member can go on without the repair.
-    pub is_bearable: bool,
-}
-
-/// Reason why a member was not repaired.
+/// Reason why an attempt has failed.
 #[derive(Debug, thiserror::Error)]
-pub enum RepairError {
-    /// The limit of repairs is reached.
-    #[error(
-        "it was repaired for the same kind of fault too often within a day; replace it, or remove member/{}",
-        notes::REPAIRS
-    )]
-    TooOften,
-    /// No other voter has sent its state; the text has the last reason.
-    #[error("no other member has sent the state of a majority: {0}")]
-    NoSource(String),
+pub(crate) enum RepairError {
+    /// The source does not send its state.
+    #[error("{0}")]
+    Source(#[from] quorate_transport::Error),
     /// The log has never had a leader.
     #[error("{0}")]
     NewLog(String),
-    /// The log is damaged too, or the directory cannot be changed.
     #[error("{0}")]
-    Directory(#[from] bootstrap::Error),
+    Install(#[from] InstallError),
 }
 
-impl Cause {
-    /// Returns the cause if a start has failed for its database, and the member has peers that may repair it.
-    #[must_use]
-    pub fn of_start(config: &Config, error: &StartError) -> Option<Self> {
-        let is_damage = matches!(error, StartError::Open(error) if error.is_of_database());
-        // The others may have gone on with the history that a forced start leaves.
-        let may_ask = !config.force_new_cluster && has_sources(config);
-        (is_damage && may_ask).then(|| Self {
-            fault: Fault::Damage,
-            text: error.to_string(),
-            is_bearable: false,
-        })
+impl RepairError {
+    /// Returns true if the log is damaged too.
+    pub(crate) fn is_of_log(&self) -> bool {
+        matches!(self, Self::Install(InstallError::Directory(error)) if bootstrap::Error::is_of_log(error))
     }
 
-    /// Does the same for the failure with which a member has ended.
-    #[must_use]
-    pub fn of_failure(config: &Config, handles: &Handles, failure: &Failure) -> Option<Self> {
-        let backend = handles.live.backend();
-        let is_damaged = backend.read_failure().is_some() || backend.known_damage().is_some();
-        let fault = match failure {
-            Failure::Diverged(_) => Fault::Divergence,
-            Failure::Panic
-            | Failure::Member(FailureKind::DataLost | FailureKind::Contradicted, _) => return None,
-            // After a write without space, all reads fail too.
-            _ if is_damaged && handles.view.disk_room() > 0 => Fault::Damage,
-            _ => return None,
-        };
-        has_sources(config).then(|| Self {
-            fault,
-            text: failure.to_string(),
-            is_bearable: matches!(failure, Failure::AwaitsRepair(_)),
-        })
+    /// Returns true if a later attempt with the same source may succeed.
+    pub(crate) fn may_recover(&self) -> bool {
+        match self {
+            Self::Source(error) => !error.is_unknown_topic(),
+            Self::NewLog(_) | Self::Install(InstallError::Directory(_)) => false,
+            Self::Install(_) => true,
+        }
     }
-}
-
-fn has_sources(config: &Config) -> bool {
-    config.healing().repairs && !sources(config).is_empty()
-}
-
-fn sources(config: &Config) -> Vec<Vec<String>> {
-    notes::read(&config.data_dir, notes::PEERS)
 }
 
 /// Replaces the database of a stopped member with the state of a majority. The next start installs it.
-///
-/// # Errors
-/// See [`RepairError`].
-pub fn run(config: &Config, tls: &ClientTls, cause: &Cause) -> Result<(), RepairError> {
-    let mut history: History = notes::read(&config.data_dir, notes::REPAIRS);
-    if !history.allows(cause.fault, unix_time_ms()) {
-        return Err(RepairError::TooOften);
-    }
-    tracing::error!(
-        cause = cause.text,
-        "repairing this member: it serves nobody until it has the state of a majority"
-    );
+pub(crate) fn run(
+    asker: &Asker<'_>,
+    dir: &mut DataDir,
+    facts: &Facts,
+    decision: &Decision,
+    (fault, cause): (Fault, &str),
+) -> Result<(), RepairError> {
     let begun = Instant::now();
-    let (index, source) = fetch_and_install(config, tls, cause.fault).inspect_err(|_| {
-        // Without the note, the next attempt only comes earlier.
-        let _ = notes::write(&config.data_dir, notes::REPAIR_FAILED, &unix_time_ms());
-    })?;
-    history.add(cause.fault, &cause.text, unix_time_ms());
-    if let Err(error) = notes::write(&config.data_dir, notes::REPAIRS, &history) {
-        tracing::warn!(%error, "cannot note the repair");
-    }
-    let evidence = config
-        .data_dir
-        .join("member")
-        .join(bootstrap::REPLACED_FILE);
+    let repair = Repair::begin(dir).map_err(InstallError::from)?;
+    repair.check_log().map_err(RepairError::NewLog)?;
+    let mut rows = fetch::Rows::open(asker, repair.identity(), &decision.source, fault)?;
+    let index = repair.install(&mut rows, facts, decision)?;
+    let mut repairs = facts.repairs.clone();
+    repairs.add(fault, cause, unix_time_ms());
+    dir.note_repairs(&repairs);
+    let old = dir.replaced_database();
     tracing::warn!(
         index,
-        source,
+        source = decision.source.join(","),
         took = ?begun.elapsed(),
-        "old-database" = evidence.exists().then(|| evidence.display().to_string()),
+        "old-database" = old.exists().then(|| old.display().to_string()),
         "repaired this member; check its disk and memory"
     );
     Ok(())
 }
 
-/// Asks the other voters in turn. Returns the index of the installed state, and the URLs of its source.
-fn fetch_and_install(
-    config: &Config,
-    tls: &ClientTls,
-    fault: Fault,
-) -> Result<(u64, String), RepairError> {
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let options = bootstrap_options(config, &Resources::detect(config).budgets, Start::Restart);
-    let mut repair = Repair::begin(&disk, &options)?;
-    repair.check_log().map_err(RepairError::NewLog)?;
-    let fetcher = Fetcher::new(config, tls, repair.identity());
-    let fetcher = fetcher.map_err(|error| RepairError::NoSource(error.to_string()))?;
-    let (mut sources, deadline) = (sources(config), Instant::now() + PATIENCE);
-    let mut last_reason = String::new();
-    while !sources.is_empty() && Instant::now() < deadline {
-        let urls = sources.remove(0);
-        let (reason, may_recover) = match fetcher.open(&urls, fault) {
-            Ok(mut rows) => match repair.install(&mut rows) {
-                Ok(index) => return Ok((index, urls.join(","))),
-                Err(InstallError::Directory(error)) => return Err(error.into()),
-                Err(error) => {
-                    repair = Repair::begin(&disk, &options)?;
-                    (error.to_string(), true)
-                }
-            },
-            Err(error) => (error.to_string(), !error.is_unknown_topic()),
-        };
-        if reason != last_reason {
-            tracing::warn!(
-                source = urls.join(","),
-                error = reason,
-                "cannot repair from this member"
-            );
-        }
-        last_reason = reason;
-        if may_recover {
-            sources.push(urls);
-            std::thread::sleep(RETRY_PAUSE);
-        }
-    }
-    Err(RepairError::NoSource(last_reason))
+/// Logs why no repair comes, and notes the time. `last_error` is that of the last attempt, if there was one.
+pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &str) {
+    let error = match last_error {
+        _ if !facts.repairs.allows(fault, unix_time_ms()) => format!(
+            "it was repaired for the same kind of fault too often within a day; replace it, or remove member/{}",
+            notes::REPAIRS
+        ),
+        "" => "repairs are off, or no other member can send the state of a majority".to_owned(),
+        error => format!("no other member has sent the state of a majority: {error}"),
+    };
+    tracing::error!(error, "cannot repair this member");
+    // Without the note, the next attempt only comes earlier.
+    let _ = notes::write(
+        &**dir.disk(),
+        dir.path(),
+        notes::REPAIR_FAILED,
+        &unix_time_ms(),
+    );
 }
 
-/// Returns the source of the metrics of repairs.
+/// Returns the source of the metrics of repairs. It leaves out those that a wrong clock has put into the future.
 pub(crate) fn metrics(
     config: &Config,
     transfers: source::Transfers,
 ) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-    let history: History = notes::read(&config.data_dir, notes::REPAIRS);
+    let repairs: Repairs = notes::read(&RealDisk, &config.data_dir, notes::REPAIRS);
     move |text| {
         text.own_metric("quorate_repair_sending")
             .sample(&[], transfers.is_sending().into());
@@ -197,11 +115,8 @@ pub(crate) fn metrics(
             (Fault::Divergence, "divergence"),
             (Fault::Loss, "loss"),
         ] {
-            let last = history.0.iter().rfind(|repaired| repaired.fault == fault);
-            text.labelled_sample(
-                &[name],
-                last.map_or(0, |repaired| repaired.unix_time_ms / 1_000),
-            );
+            let last_ms = repairs.last_ms(fault, unix_time_ms());
+            text.labelled_sample(&[name], last_ms.unwrap_or(0) / 1_000);
         }
     }
 }

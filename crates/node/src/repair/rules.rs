@@ -22,12 +22,12 @@ pub enum Fault {
 
 /// The last repairs of a member, the oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct History(pub(super) Vec<Repaired>);
+pub struct Repairs(Vec<Repaired>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Repaired {
-    pub(super) unix_time_ms: u64,
-    pub(super) fault: Fault,
+struct Repaired {
+    unix_time_ms: u64,
+    fault: Fault,
     cause: String,
     /// Id that the member has left in a rejoin.
     old_id: Option<u64>,
@@ -44,13 +44,23 @@ impl Fault {
     }
 }
 
-impl History {
+impl Repairs {
     /// Returns true if a fault may be repaired now. A repair in the future counts too, because the clock may have been set back.
     #[must_use]
     pub fn allows(&self, fault: Fault, unix_time_ms: u64) -> bool {
         let is_recent =
             |r: &&Repaired| r.fault == fault && r.unix_time_ms.abs_diff(unix_time_ms) < DAY_MS;
         self.0.iter().filter(is_recent).count() < fault.repairs_per_day_max()
+    }
+
+    /// Returns the time of the last repair of a fault that is not in the future.
+    pub(super) fn last_ms(&self, fault: Fault, unix_time_ms: u64) -> Option<u64> {
+        let times = self
+            .0
+            .iter()
+            .filter(|r| r.fault == fault)
+            .map(|r| r.unix_time_ms);
+        times.filter(|ms| *ms <= unix_time_ms).max()
     }
 
     /// Adds a repair.
@@ -131,8 +141,16 @@ mod tests {
     }
 
     #[test]
+    fn repair_in_the_future_is_not_the_last_one() {
+        let mut repairs = Repairs::default();
+        repairs.add_rejoin(None, 5);
+        repairs.add_rejoin(None, 400 * DAY_MS);
+        assert_eq!(repairs.last_ms(Fault::Loss, DAY_MS), Some(5));
+    }
+
+    #[test]
     fn second_divergence_and_fourth_damage_of_a_day_are_not_repaired() {
-        let mut history = History::default();
+        let mut history = Repairs::default();
         history.add(Fault::Divergence, "", DAY_MS);
         assert!(!history.allows(Fault::Divergence, 2 * DAY_MS - 1));
         assert!(history.allows(Fault::Divergence, 2 * DAY_MS));

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep};
 
 use super::rules::is_dispensable;
 use super::source::{OPEN_TIMEOUT, REPAIR_TOPIC, Request};
-use super::{Fault, History, can_be_spared, notes};
+use super::{Fault, Repairs, can_be_spared};
 use crate::crate_options::unix_time_ms;
+use crate::data_dir::{notes, store_sources};
 use crate::error::Failure;
 use crate::peers::{Monitor, Report};
 use crate::queue::Event;
@@ -38,12 +39,12 @@ impl Monitor {
 
     /// Returns true if nothing on this member speaks against a repair: its setting, its earlier repairs, and its disk.
     fn may_be_repaired(&self, data_dir: &Path) -> bool {
-        let history: History = notes::read(data_dir, notes::REPAIRS);
-        let failed_ms: u64 = notes::read(data_dir, notes::REPAIR_FAILED);
+        let repairs: Repairs = notes::read(&RealDisk, data_dir, notes::REPAIRS);
+        let failed_ms: u64 = notes::read(&RealDisk, data_dir, notes::REPAIR_FAILED);
         let free = RealDisk.free_space(data_dir).ok().flatten();
         let needed_bytes = self.live.backend().sizes().in_use_bytes;
         self.healing.repairs
-            && history.allows(Fault::Damage, unix_time_ms())
+            && repairs.allows(Fault::Damage, unix_time_ms())
             && unix_time_ms().abs_diff(failed_ms) >= PAUSE_AFTER_FAILURE_MS
             && free.is_none_or(|free| free.bytes >= needed_bytes + needed_bytes / 4)
     }
@@ -97,14 +98,14 @@ impl Monitor {
 
     /// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
     async fn note_peers(&self, data_dir: PathBuf) {
-        let mut noted: Vec<Vec<String>> = notes::read(&data_dir, notes::PEERS);
+        let mut noted: Vec<Vec<String>> = notes::read(&RealDisk, &data_dir, notes::PEERS);
         loop {
             let members = self.view.members();
             let voters = sources(&members, self.view.member_id());
             let urls = Vec::from_iter(voters.iter().map(|voter| voter.peer_ur_ls.clone()));
             if urls != noted {
                 let (dir, list) = (data_dir.clone(), urls.clone());
-                let written = spawn_blocking(move || notes::write(&dir, notes::PEERS, &list));
+                let written = spawn_blocking(move || store_sources(&RealDisk, &dir, &list));
                 if let Ok(Ok(())) = written.await {
                     noted = urls;
                 }

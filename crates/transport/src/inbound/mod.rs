@@ -11,7 +11,9 @@ mod starting;
 
 pub(crate) use connection_slots::ConnectionSlots;
 pub(crate) use snapshot::{INCOMING_SNAPSHOTS_MAX, has_valid_checksum};
-pub use starting::{Newcomer, answer_while_starting, serve_as_newcomer, serve_while_starting};
+pub use starting::{
+    Newcomer, answer_while_starting, serve_as_newcomer, serve_probes, serve_while_starting,
+};
 
 use std::convert::Infallible;
 use std::sync::Arc;

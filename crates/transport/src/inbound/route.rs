@@ -1,6 +1,6 @@
 //! Routing of requests to their handlers.
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, HeaderValue};
@@ -104,6 +104,10 @@ pub(super) fn check_sender(
         };
         let (from, cluster) = (text(SERVER_FROM), text(CLUSTER_ID));
         let id = id_in(request.headers(), SERVER_FROM).map_or(0, |id| id.0);
+        // A member that decides how to start has no ids yet.
+        if matches!(refusal, Error::ClusterMismatch) && id != 0 {
+            *shared.met_other_cluster.lock() = Some(Instant::now());
+        }
         if !shared.log_limiter.allow("refused sender", id) {
             // The sender repeats its requests, so the log is rate-limited.
         } else if matches!(refusal, Error::ClusterMismatch) {

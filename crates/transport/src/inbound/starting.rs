@@ -3,11 +3,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::header::{CONNECTION, HeaderValue};
+use http::request::Parts;
 use http::{Request, Response, StatusCode};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -17,10 +19,13 @@ use quorate_net::Listener;
 
 use super::ACCEPT_PAUSE;
 use crate::Error;
-use crate::headers::{PEER_URLS, SERVER_VERSION};
+use crate::headers::{CHECKSUM, PEER_URLS, SERVER_VERSION, checksum_of};
+use crate::outbound::EXTENSION_PREFIX;
 
 /// Maximum time for receiving the headers of a request.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
+/// Largest body that is read before the response, in bytes. A connection that is closed with unread bytes is reset.
+const SKIPPED_BYTES_MAX: usize = 256 << 10;
 const NOT_STARTED: &str = "the member has not started";
 const EMPTY: &str = "empty";
 /// Largest number of callers that are remembered.
@@ -32,19 +37,26 @@ const CALLERS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub struct Newcomer {
     token: Option<u64>,
-    is_empty: bool,
+    is_empty: AtomicBool,
+    /// The one topic to which it responds, with the response.
+    told: Mutex<Option<(&'static str, Bytes)>>,
     callers: Mutex<BTreeSet<Vec<String>>>,
 }
 
 impl Newcomer {
-    /// `is_empty` is true if it has no data, and has never had any as far as it knows.
+    /// Creates one that shows this token.
     #[must_use]
-    pub fn new(token: u64, is_empty: bool) -> Self {
+    pub fn new(token: u64) -> Self {
         Self {
             token: Some(token),
-            is_empty,
             ..Self::default()
         }
+    }
+
+    /// Sets whether it has no data, and has never had any as far as it knows. Sets the topic to which it responds, with the response.
+    pub fn show(&self, is_empty: bool, told: Option<(&'static str, Bytes)>) {
+        self.is_empty.store(is_empty, Ordering::Relaxed);
+        *self.told.lock() = told;
     }
 
     /// Returns the peer URLs of each member that has contacted it.
@@ -68,21 +80,32 @@ impl Newcomer {
         words.next()?.parse().ok()
     }
 
-    fn respond_to(&self, request: &Request<Incoming>) -> Bytes {
-        let urls = request
-            .headers()
-            .get(PEER_URLS)
-            .and_then(|urls| urls.to_str().ok());
+    fn respond_to(&self, request: &Parts) -> Response<Bytes> {
+        let urls = request.headers.get(PEER_URLS);
+        let urls = urls.and_then(|urls| urls.to_str().ok());
         let mut callers = self.callers.lock();
         if let Some(urls) = urls.filter(|urls| !urls.is_empty() && callers.len() < CALLERS_MAX) {
             callers.insert(urls.split(',').map(str::to_owned).collect());
         }
+        let topic = request.uri.path().strip_prefix(EXTENSION_PREFIX);
+        if let Some((_, body)) = (self.told.lock().as_ref()).filter(|(own, _)| topic == Some(own)) {
+            let mut response = Response::new(body.clone());
+            response.headers_mut().insert(CHECKSUM, checksum_of(body));
+            return response;
+        }
         let token = self
             .token
             .map_or_else(String::new, |token| format!("{token}\n"));
-        let empty = if self.is_empty { EMPTY } else { "" };
-        format!("{NOT_STARTED}\n{token}{empty}").into()
+        let is_empty = self.is_empty.load(Ordering::Relaxed);
+        let empty = if is_empty { EMPTY } else { "" };
+        unavailable(format!("{NOT_STARTED}\n{token}{empty}"))
     }
+}
+
+fn unavailable(text: String) -> Response<Bytes> {
+    let mut response = Response::new(text.into());
+    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    response
 }
 
 /// Responds to every request on a listener with status 503, which says that this member has not started yet. Members that
@@ -130,21 +153,51 @@ pub async fn serve_as_newcomer(
 ) -> Result<Infallible, Error> {
     let version = HeaderValue::from_str(server_version)
         .map_err(|_| Error::Malformed("setting fits no header"))?;
-    let listener = listener.register()?;
+    serve(listener, move |request| {
+        let mut response = newcomer.respond_to(request);
+        // A response without a version would look like that of a member that is too old.
+        let headers = response.headers_mut();
+        headers.insert(SERVER_VERSION, version.clone());
+        response
+    })
+    .await
+}
+
+/// Responds to the probes of a member that has not started: `/livez` succeeds, and all else fails with the text of `reason`.
+#[doc(hidden)]
+pub async fn serve_probes(
+    listener: Listener,
+    reason: Arc<Mutex<String>>,
+) -> Result<Infallible, Error> {
+    serve(listener, move |request| match request.uri.path() {
+        path if path == "/livez" || path.starts_with("/livez/") => Response::new("ok\n".into()),
+        _ => unavailable(format!("{NOT_STARTED}: {}\n", reason.lock())),
+    })
+    .await
+}
+
+/// Serves one request on each connection.
+async fn serve(
+    listener: Listener,
+    respond: impl Fn(&Parts) -> Response<Bytes> + Send + Sync + 'static,
+) -> Result<Infallible, Error> {
+    let (listener, respond) = (listener.register()?, Arc::new(respond));
     loop {
         let Ok(incoming) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (version, newcomer) = (version.clone(), newcomer.clone());
+        let respond = respond.clone();
         let answer = service_fn(move |request: Request<Incoming>| {
-            let mut answer = Response::new(Full::new(newcomer.respond_to(&request)));
-            *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            let (head, body) = request.into_parts();
+            let mut answer = respond(&head).map(Full::new);
             let headers = answer.headers_mut();
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
-            // A response without a version would look like that of a member that is too old.
-            headers.insert(SERVER_VERSION, version.clone());
-            async move { Ok::<_, Infallible>(answer) }
+            async move {
+                let skipped = Limited::new(body, SKIPPED_BYTES_MAX).collect();
+                let _ = tokio::time::timeout(REQUEST_TIME_MAX, skipped).await;
+                Ok::<_, Infallible>(answer)
+            }
         });
         let mut serving = http1::Builder::new();
         serving

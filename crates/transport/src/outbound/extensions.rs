@@ -1,4 +1,4 @@
-//! Requests that only Quorate members support. They are never sent to members of etcd.
+//! Requests that only Quorate members support.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,6 +84,21 @@ pub(crate) async fn exchange(
         let text = "the member does not know this request".to_owned();
         return Err(RejectReason::Other(text).into());
     }
+    exchange_with_any(shared, peer, topic, body, timeout).await
+}
+
+/// Does the same as [`exchange`] with a peer that may be etcd, which responds with status 404.
+///
+/// # Cancel safety
+///
+/// If cancelled, the request may or may not have had its effect.
+pub(crate) async fn exchange_with_any(
+    shared: &Shared,
+    peer: &PeerState,
+    topic: &str,
+    body: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, Error> {
     let call = request(shared.identity.request_headers(), topic, body, timeout);
     read_response(&shared.pool.call(&peer.picker.pick(), &call).await?)
 }

@@ -16,7 +16,7 @@ pub use client::PeerClient;
 pub(crate) use client::run_on_runtime;
 pub(crate) use extensions::{
     BODY_BYTES_MAX, EXTENSION_PREFIX, LEASE_TOPIC, LeaseRequest, LeaseTtl, PendingLeaseRequest,
-    decode_requests, encode_responses, exchange, lease_queue, run_lease_batches,
+    decode_requests, encode_responses, exchange, exchange_with_any, lease_queue, run_lease_batches,
 };
 pub(crate) use identify::member_at;
 pub(crate) use pipeline::{PIPELINE_CONNECTIONS, Pipeline, run_pipeline};

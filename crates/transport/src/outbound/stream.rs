@@ -99,7 +99,10 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
             Err(error) => {
                 let why = match error {
                     Error::IncompatibleVersion => Some("server version incompatibility"),
-                    Error::ClusterMismatch => Some("cluster ID mismatch"),
+                    Error::ClusterMismatch => {
+                        *shared.met_other_cluster.lock() = Some(std::time::Instant::now());
+                        Some("cluster ID mismatch")
+                    }
                     _ => None,
                 };
                 if let Some(why) = why

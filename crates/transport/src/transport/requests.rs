@@ -7,7 +7,9 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{LeaseId, MemberId, Version};
 
 use super::Transport;
-use crate::outbound::{LeaseRequest, PeerClient, exchange, member_at, run_on_runtime};
+use crate::outbound::{
+    LeaseRequest, PeerClient, exchange, exchange_with_any, member_at, run_on_runtime,
+};
 use crate::peer::Peer;
 use crate::shared::Shared;
 use crate::{Error, HashKv, RejectReason, TimeToLive, Versions};
@@ -231,6 +233,31 @@ impl Transport {
         };
         let shared = Arc::clone(&self.shared);
         let request = async move { exchange(&shared, &peer.state, topic, body, timeout).await };
+        run_on_runtime(&self.shared.handle, request).await
+    }
+
+    /// Does the same as [`Self::exchange`] before it is known whether the member runs Quorate, and also with a remote.
+    ///
+    /// # Errors
+    ///
+    /// The same; for a member of etcd, one that [`Error::is_unknown_topic`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the request may or may not have had its effect.
+    #[doc(hidden)]
+    pub async fn exchange_with_any(
+        &self,
+        id: MemberId,
+        topic: &'static str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        let shared = Arc::clone(&self.shared);
+        let peer = shared.peers.read().get(&id).map(|peer| peer.state.clone());
+        let remote = || shared.remotes.read().get(&id).map(|r| r.state.clone());
+        let state = peer.or_else(remote).ok_or(RejectReason::MemberNotFound)?;
+        let request = async move { exchange_with_any(&shared, &state, topic, body, timeout).await };
         run_on_runtime(&self.shared.handle, request).await
     }
 }

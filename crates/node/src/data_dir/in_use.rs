@@ -2,16 +2,14 @@
 //! exit.
 //!
 //! Source: etcd v3.7.1 server/storage/backend.go OpenBackend.
-use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_core::BACKEND_FILE;
-use quorate_disk::Disk;
+use quorate_core::backend_path;
 
-use crate::bootstrap::{self, Error, Opened, Options, etcd_files};
-use crate::config::{Config, GoDuration};
-use crate::recovery::Restore;
+use super::DataDir;
+use crate::bootstrap::{self, Error};
+use crate::config::GoDuration;
 
 /// Time between two checks of the directory's lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,35 +20,31 @@ const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// Time after which etcd logs that it waits.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
-/// Opens a data directory like [`bootstrap::open`], but takes over one of etcd first, and waits while another process
-/// uses it if `waits` is true.
+/// Runs `attempt`, and repeats it while another process uses the directory: for ever if `waits` is true, and otherwise for a moment.
 ///
 /// # Errors
-/// The same as for [`bootstrap::open`]. If another process holds only a file, this retries for some seconds first.
-pub(crate) fn open_when_unlocked(
-    disk: &Arc<dyn Disk>,
-    options: &Options,
-    config: &Config,
-    restore: Restore,
+/// Those of `attempt`. If another process holds only a file, this retries for some seconds first.
+pub(crate) fn when_unused<T>(
+    dir: &mut DataDir,
     waits: bool,
-) -> Result<Opened, Error> {
-    let path = options.data_dir.join("member/snap").join(BACKEND_FILE);
+    mut attempt: impl FnMut(&mut DataDir) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let path = backend_path(dir.path());
     let started = Instant::now();
     let (mut is_logged, mut is_long_wait_logged) = (false, false);
     let mut retries_left = FILE_IN_USE_RETRIES;
-    let opened = loop {
-        let converted = etcd_files::take_over(options, config);
-        let error = match converted.and_then(|()| bootstrap::open(disk, options, restore)) {
+    loop {
+        let error = match attempt(dir) {
             Err(error @ Error::InUse(_)) if waits || started.elapsed() < SHORT_WAIT => error,
             Err(error) if error.is_file_in_use() && retries_left > 0 => {
                 retries_left -= 1;
                 error
             }
-            other => break other?,
+            other => return other,
         };
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(
-                "data-dir" = %options.data_dir.display(),
+                "data-dir" = %dir.path().display(),
                 error = %error,
                 "another process uses the data directory; waiting until it ends"
             );
@@ -66,12 +60,9 @@ pub(crate) fn open_when_unlocked(
                     "db file is flocked by another process, or taking too long"
                 );
             }
-            if !waits || !bootstrap::is_locked(disk, &options.data_dir)? {
+            if !waits || !bootstrap::is_locked(dir.disk(), dir.path())? {
                 break;
             }
         }
-    };
-    tracing::info!(path = %path.display(), took = %GoDuration::from(started.elapsed()), "opened backend db");
-    etcd_files::handle_kept_files(options, config.migration.drops_etcd_files);
-    Ok(opened)
+    }
 }

@@ -26,7 +26,7 @@ pub fn has_database(dir: &Path) -> bool {
     has_database_of(dir, Format::Quorate) || has_database_of(dir, Format::Etcd)
 }
 
-pub(crate) fn has_database_of(dir: &Path, format: Format) -> bool {
+fn has_database_of(dir: &Path, format: Format) -> bool {
     Directories::new(dir, None).database(format).exists()
 }
 
@@ -38,15 +38,7 @@ pub(crate) fn has_database_of(dir: &Path, format: Format) -> bool {
 /// Returns an error if the directory cannot be listed, or if a server of this version cannot start with its contents.
 pub fn inspect(dir: &Path, logger: &Logger) -> Result<(), StartError> {
     let shown = || dir.to_string_lossy().into_owned();
-    let names: Vec<String> = match RealDisk.read_dir(dir) {
-        Ok(names) => names
-            .iter()
-            .filter(|name| !is_volume_metadata(name))
-            .map(|name| name.to_string_lossy().into_owned())
-            .collect(),
-        Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
-        Err(e) => return Err(StartError::ListDataDir(dir.to_owned(), e)),
-    };
+    let names = names(dir)?;
     let has = |name: &str| names.iter().any(|known| known == name);
     let others = names
         .iter()
@@ -58,13 +50,7 @@ pub fn inspect(dir: &Path, logger: &Logger) -> Result<(), StartError> {
                 .text("data-dir", shown()),
         );
     }
-    if has("proxy") {
-        return Err(if has("member") {
-            StartError::MemberAndProxyDir
-        } else {
-            StartError::ProxyDir
-        });
-    }
+    check_names(dir)?;
     let (message, kind) = if has("member") {
         ("server has already been initialized", "member")
     } else {
@@ -82,6 +68,32 @@ pub fn inspect(dir: &Path, logger: &Logger) -> Result<(), StartError> {
         }
     }
     Ok(())
+}
+
+fn names(dir: &Path) -> Result<Vec<String>, StartError> {
+    match RealDisk.read_dir(dir) {
+        Ok(names) => Ok(names
+            .iter()
+            .filter(|name| !is_volume_metadata(name))
+            .map(|name| name.to_string_lossy().into_owned())
+            .collect()),
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(e) => Err(StartError::ListDataDir(dir.to_owned(), e)),
+    }
+}
+
+/// Makes the checks of [`inspect`] without its effects.
+///
+/// # Errors
+/// The same.
+pub fn check_names(dir: &Path) -> Result<(), StartError> {
+    let names = names(dir)?;
+    let has = |name: &str| names.iter().any(|known| known == name);
+    match (has("proxy"), has("member")) {
+        (true, true) => Err(StartError::MemberAndProxyDir),
+        (true, false) => Err(StartError::ProxyDir),
+        (false, _) => Ok(()),
+    }
 }
 
 /// Checks that files can be created in the directories of log and snapshots. Otherwise the problem would show only when

@@ -1,0 +1,214 @@
+//! The data directory of a stopped member: its lock, the [`Facts`] that a start decides by, and all changes that a start makes.
+pub(crate) mod checks;
+mod copy;
+pub(crate) mod in_use;
+pub(crate) mod notes;
+mod set_aside;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_core::{History, backend_path};
+use quorate_disk::{Disk, File, create_dir_durable};
+use quorate_wal::Wal;
+
+pub use self::copy::{DataCopy, Peer};
+pub use self::notes::{Forced, store_history, store_loss, store_sources};
+pub use self::set_aside::{Fate, Note, REPLACED_FILE};
+use crate::bootstrap::{
+    self, Error, LOCK_FILE, Opened, Options, Start, disk_error, etcd_files, exists, lock_directory,
+};
+use crate::recovery::Restore;
+use crate::repair::Repairs;
+
+/// Directory of the temporary files of `--backup-restore`, in the data directory.
+pub(crate) const RESTORING_DIR: &str = "restoring";
+
+/// A data directory, with its lock once that is taken.
+pub struct DataDir {
+    disk: Arc<dyn Disk>,
+    /// Paths and options of the files. The kind of start in them means nothing.
+    options: Options,
+    lock: Option<Box<dyn File>>,
+}
+
+/// Kind of what a data directory has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Content {
+    /// No log, and no database with entries.
+    #[default]
+    Empty,
+    /// Files of etcd, or an interrupted conversion.
+    Etcd,
+    /// The rest of files that were being set aside.
+    Moving,
+    /// The files of a restore that has ended before its last step.
+    Restoring,
+    /// A log that has never had a leader or a backup in it.
+    Unused,
+    /// Any other log, sound or not.
+    Data,
+    /// A database without a log.
+    Database,
+}
+
+/// All that a start knows of its directory.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// Kind of the files.
+    pub content: Content,
+    /// Their history. It is missing if there are none, and for a member without peers that was read in haste.
+    pub copy: Option<DataCopy>,
+    /// Evidence that the member has lost data under its current id.
+    pub loss: Option<String>,
+    /// The rejoin that is under way.
+    pub note: Option<Note>,
+    /// Earlier repairs and rejoins.
+    pub repairs: Repairs,
+    /// Peer URLs of the voters that can repair it.
+    pub sources: Vec<Vec<String>>,
+    /// Flags that have had their effect.
+    pub forced: Forced,
+    /// True if the disk has room for a second database.
+    pub has_room: bool,
+}
+
+impl DataDir {
+    /// Creates the handle. Reads and locks nothing yet.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, options: Options) -> Self {
+        Self {
+            disk,
+            options,
+            lock: None,
+        }
+    }
+
+    /// Takes the lock if a member has ever run here. Creates nothing.
+    ///
+    /// # Errors
+    /// [`Error::InUse`], or an error of the disk.
+    pub fn lock(&mut self) -> Result<(), Error> {
+        if self.lock.is_none() && exists(&self.disk, &self.member_dir().join(LOCK_FILE))? {
+            self.lock = Some(lock_directory(&self.disk, self.path())?);
+        }
+        Ok(())
+    }
+
+    /// Takes the lock, and creates its file if that is needed.
+    pub(crate) fn lock_for_change(&mut self) -> Result<(), Error> {
+        if self.lock.is_none() {
+            let dir = self.member_dir();
+            create_dir_durable(&*self.disk, &dir).map_err(disk_error("create", &dir))?;
+            self.lock = Some(lock_directory(&self.disk, self.path())?);
+        }
+        Ok(())
+    }
+
+    /// Releases the lock, for a conversion or a restore, which replace the files.
+    pub(crate) fn unlock(&mut self) {
+        self.lock = None;
+    }
+
+    /// Reads what is there, and changes nothing. `in_haste` leaves the log of a member without peers unread.
+    ///
+    /// # Errors
+    /// The directories cannot be listed. Damaged files are no error.
+    pub fn read(&self, in_haste: bool) -> Result<Facts, Error> {
+        let (disk, path) = (&*self.disk, self.path());
+        let mut facts = Facts {
+            note: notes::read(disk, path, notes::REJOIN),
+            repairs: notes::read(disk, path, notes::REPAIRS),
+            sources: notes::read(disk, path, notes::PEERS),
+            forced: notes::read(disk, path, notes::FORCED),
+            has_room: true,
+            ..Facts::default()
+        };
+        let has_log = Wal::exists(disk, &self.options.wal_dir()).map_err(Error::Wal)?;
+        let has_database = exists(&self.disk, &backend_path(path))?;
+        let restored = backend_path(&path.join(RESTORING_DIR).join("data"));
+        facts.content = if facts.note.as_ref().is_some_and(|note| note.is_replaced) {
+            Content::Moving
+        } else if quorate_etcd_data::needs_take_over(disk, &etcd_files::directories(&self.options))
+        {
+            Content::Etcd
+        } else if has_log && !has_database && exists(&self.disk, &restored)? {
+            Content::Restoring
+        } else if has_log || has_database {
+            let has_lost = exists(&self.disk, &self.member_dir().join(notes::LOST))?;
+            let in_haste = in_haste && facts.sources.is_empty() && !has_lost;
+            self.read_copy(&mut facts, has_log, in_haste)
+        } else {
+            Content::Empty
+        };
+        Ok(facts)
+    }
+
+    /// Opens the directory on `disk` for a member, and hands the lock on to it. `alone` forces a new cluster. Returns the member's
+    /// history too.
+    ///
+    /// # Errors
+    /// Those of [`bootstrap::open`].
+    pub fn open(
+        &mut self,
+        disk: &Arc<dyn Disk>,
+        (start, alone): (Start, bool),
+        restore: Restore,
+    ) -> Result<(Opened, History), Error> {
+        if start.identity().is_some() {
+            self.remove_unused_database()?;
+        }
+        let options = Options {
+            start,
+            alone,
+            ..self.options.clone()
+        };
+        let opened = bootstrap::open_with_lock(disk, &options, restore, self.lock.take())?;
+        if alone {
+            notes::remove(&*self.disk, self.path(), notes::LOST)?;
+        }
+        if opened.is_new {
+            Note::remove(&*self.disk, self.path());
+        }
+        let history = self.recover_history(&opened);
+        Ok((opened, history))
+    }
+
+    /// Stores which flags have had their effect, unless that is stored already.
+    ///
+    /// # Errors
+    /// The directory cannot be changed.
+    pub fn note_forced(&self, facts: &Facts, forced: &Forced) -> Result<(), Error> {
+        match facts.forced == *forced {
+            true => Ok(()),
+            false => notes::write(&*self.disk, self.path(), notes::FORCED, forced),
+        }
+    }
+
+    /// Stores the list of repairs. If that fails, the limits only come later.
+    pub fn note_repairs(&self, repairs: &Repairs) {
+        if let Err(error) = notes::write(&*self.disk, self.path(), notes::REPAIRS, repairs) {
+            tracing::warn!(%error, "cannot note the repair");
+        }
+    }
+
+    pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.options
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.options.data_dir
+    }
+
+    pub(crate) fn member_dir(&self) -> PathBuf {
+        self.path().join("member")
+    }
+
+    pub(crate) fn snap_dir(&self) -> PathBuf {
+        self.member_dir().join("snap")
+    }
+}

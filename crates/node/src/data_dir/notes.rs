@@ -1,0 +1,170 @@
+//! Small JSON files in `member`, outside the database. One that is missing or unreadable counts as empty. Earlier releases ignore
+//! those that they do not know.
+use std::path::Path;
+
+use quorate_core::History;
+use quorate_disk::{Disk, OpenMode, read_exact_at, replace_atomic};
+use quorate_wal::Identity;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::bootstrap::{Error, disk_error};
+
+/// The [`Forced`] starts.
+pub(crate) const FORCED: &str = "forced.json";
+/// The member's [`History`], with its ids and a checksum.
+pub(crate) const HISTORY: &str = "history";
+/// Evidence that the member has lost data, with its ids.
+pub(crate) const LOST: &str = "lost.json";
+/// Peer URLs of the other voters, if they can be a majority without this member.
+pub(crate) const PEERS: &str = "peers.json";
+/// The [`Note`](super::Note) of a rejoin.
+pub(crate) const REJOIN: &str = "rejoin.json";
+/// The [`Repairs`](crate::repair::Repairs).
+pub(crate) const REPAIRS: &str = "repairs.json";
+/// End of the last repair that has failed, in milliseconds since 1970.
+pub(crate) const REPAIR_FAILED: &str = "repair-failed.json";
+/// End of the last scrub, in milliseconds since 1970.
+pub(crate) const SCRUBBED: &str = "scrubbed.json";
+/// Largest note that is read, in bytes.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Flags that have had their effect on this directory, and have none at a later start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Forced {
+    /// Last value of `--survivor` with which the member has run.
+    pub survivor: Option<String>,
+    /// True if `--force-new-cluster` has been set ever since the member had no data.
+    pub has_joined_with_flag: bool,
+}
+
+/// A note that holds only for the member with these ids.
+#[derive(Debug, Serialize, Deserialize)]
+struct Owned<T> {
+    cluster_id: u64,
+    member_id: u64,
+    value: T,
+}
+
+fn read_bytes(disk: &dyn Disk, path: &Path) -> Option<Vec<u8>> {
+    let file = disk.open(path, OpenMode::Read).ok()?;
+    let mut bytes = vec![0; usize::try_from(file.len().ok()?.min(BYTES_MAX)).ok()?];
+    read_exact_at(&*file, &mut bytes, 0).ok()?;
+    Some(bytes)
+}
+
+pub(crate) fn read<T: DeserializeOwned + Default>(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    name: &str,
+) -> T {
+    let bytes = read_bytes(disk, &data_dir.join("member").join(name));
+    serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()
+}
+
+pub(crate) fn write(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    name: &str,
+    value: &impl Serialize,
+) -> Result<(), Error> {
+    let path = data_dir.join("member").join(name);
+    let bytes = serde_json::to_vec(value).unwrap_or_default();
+    replace_atomic(disk, &path, &bytes).map_err(disk_error("write", &path))
+}
+
+/// Reads a file that decides about data, and so must not have a wrong digit. **Shape**: JSON, and a line with its CRC-32C.
+pub(super) fn read_checked<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Option<T> {
+    let text = String::from_utf8(read_bytes(disk, path)?).ok()?;
+    let (json, crc) = text.trim_end().rsplit_once('\n')?;
+    (crc.parse() == Ok(crc32c::crc32c(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
+}
+
+/// Writes a file for [`read_checked`].
+pub(super) fn write_checked(
+    disk: &dyn Disk,
+    path: &Path,
+    value: &impl Serialize,
+) -> std::io::Result<()> {
+    let json = serde_json::to_string(value).unwrap_or_default();
+    let text = format!("{json}\n{}\n", crc32c::crc32c(json.as_bytes()));
+    replace_atomic(disk, path, text.as_bytes())
+}
+
+/// Removes a note durably, if it exists.
+pub(crate) fn remove(disk: &dyn Disk, data_dir: &Path, name: &str) -> Result<(), Error> {
+    let dir = data_dir.join("member");
+    let path = dir.join(name);
+    match disk.remove_file(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => {
+            (removed.and_then(|()| disk.sync_dir(&dir))).map_err(disk_error("remove", &path))
+        }
+    }
+}
+
+impl<T> Owned<T> {
+    fn of(self, owner: Identity) -> Option<T> {
+        ((self.cluster_id, self.member_id) == (owner.cluster_id, owner.member_id))
+            .then_some(self.value)
+    }
+}
+
+/// Returns the stored history if it is that of `owner`.
+pub(super) fn read_history(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<History> {
+    read_checked::<Owned<_>>(disk, &data_dir.join("member").join(HISTORY))?.of(owner)
+}
+
+/// Returns the evidence of a loss, unless it is that of another member than `owner`. A damaged note counts.
+pub(super) fn read_loss(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<String> {
+    let bytes = read_bytes(disk, &data_dir.join("member").join(LOST))?;
+    let note: Result<Owned<String>, _> = serde_json::from_slice(&bytes);
+    note.map_or_else(
+        |_| Some(quorate_core::LOSS_ADVICE.to_owned()),
+        |note| note.of(owner),
+    )
+}
+
+fn owned<T>(owner: Identity, value: T) -> Owned<T> {
+    Owned {
+        cluster_id: owner.cluster_id,
+        member_id: owner.member_id,
+        value,
+    }
+}
+
+/// Stores the history of a member for its next start.
+///
+/// # Errors
+/// The directory cannot be changed. The next start then knows less.
+pub fn store_history(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    owner: Identity,
+    history: &History,
+) -> Result<(), Error> {
+    let path = data_dir.join("member").join(HISTORY);
+    write_checked(disk, &path, &owned(owner, history)).map_err(disk_error("write", &path))
+}
+
+/// Stores that a member has lost data, so that it never votes again under its id.
+///
+/// # Errors
+/// The directory cannot be changed.
+pub fn store_loss(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    owner: Identity,
+    evidence: &str,
+) -> Result<(), Error> {
+    write(disk, data_dir, LOST, &owned(owner, evidence))
+}
+
+/// Stores the peer URLs of the voters that can repair a member.
+///
+/// # Errors
+/// The directory cannot be changed.
+pub fn store_sources(disk: &dyn Disk, data_dir: &Path, urls: &[Vec<String>]) -> Result<(), Error> {
+    write(disk, data_dir, PEERS, &urls)
+}

@@ -1,0 +1,319 @@
+//! Moves the files of a copy that a member gives up. This is the only place where a start removes a database or a log.
+//!
+//! The database becomes `member/quorate.db.replaced`, and the segments go to `replaced` in the log's directory, which may be a mount
+//! point. Before that, the files that are there make way:
+//!
+//! | they | what happens to them |
+//! |---|---|
+//! | have a mark with their history, and the cluster is now proven to have all of it | they are removed |
+//! | are any others, also those of an earlier release | they get the next free number: `quorate.db.replaced.1`, `replaced.1` |
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_core::{History, Relation, backend_path, unmark_new_history};
+use quorate_disk::{Disk, OpenMode, create_dir_durable, read_exact_at};
+use quorate_proto::{ClusterId, MemberId};
+use quorate_wal::Wal;
+use serde::{Deserialize, Serialize};
+
+use super::{DataDir, Facts, notes};
+use crate::bootstrap::{Error, disk_error};
+use crate::rejoin::Voter;
+
+/// Name in `member` of the last replaced database.
+pub const REPLACED_FILE: &str = "quorate.db.replaced";
+/// Subdirectory of the log's directory with the last replaced log.
+const REPLACED_DIR: &str = "replaced";
+/// Extension of the mark, which lies beside the file or directory.
+const MARK: &str = "history";
+/// Size of the pieces in which a log is copied, in bytes.
+const COPY_BYTES: u64 = 1 << 20;
+
+/// Fate of the files of a copy that is given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// They stay until a person removes them.
+    Kept,
+    /// The cluster has all their data. They stay as evidence until the next such event, and the database only if there is room for two more.
+    Evidence,
+}
+
+/// The file `member/rejoin.json`. It exists from before the removal of the old id until the new one has a log.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Note {
+    /// Cluster that may add this member although it does not list it, because the old id may be removed already.
+    pub(crate) cluster_id: u64,
+    /// Id that is removed.
+    pub(crate) old_id: Option<u64>,
+    /// Peer URLs of its voters. There are none if the files are only set aside, and the member goes on like an empty one.
+    pub voters: Vec<Vec<String>>,
+    /// True while the old files are moved away. What is left of them must not be opened.
+    pub is_replaced: bool,
+    /// True if somebody else has removed the old id.
+    pub(crate) was_removed: bool,
+}
+
+impl Note {
+    /// Creates the note of a member that is about to be replaced in a cluster with these voters.
+    #[must_use]
+    pub fn new(cluster_id: ClusterId, old_id: Option<MemberId>, voters: &[Voter]) -> Self {
+        Self {
+            cluster_id: cluster_id.0,
+            old_id: old_id.map(|id| id.0),
+            voters: voters.iter().map(|voter| voter.peer_urls.clone()).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Removes the note, if there is one. If that fails, the next start does it.
+    pub fn remove(disk: &dyn Disk, data_dir: &Path) {
+        let _ = notes::remove(disk, data_dir, notes::REJOIN);
+    }
+}
+
+impl DataDir {
+    /// Stores the note of a rejoin durably.
+    ///
+    /// # Errors
+    /// The directory is in use, or cannot be changed.
+    pub fn note_rejoin(&mut self, note: &Note) -> Result<(), Error> {
+        self.lock_for_change()?;
+        notes::write(&*self.disk, self.path(), notes::REJOIN, note)
+    }
+
+    /// Empties the directories of a member. `facts` are those that `fate` was decided by. If they have the note of an interrupted
+    /// call, this finishes its work.
+    ///
+    /// # Errors
+    /// The directory is in use, or cannot be changed.
+    ///
+    /// # Durability
+    /// All of it is durable when this returns. After a crash in it, the note says so.
+    pub fn set_aside(&mut self, facts: &Facts, fate: Fate) -> Result<(), Error> {
+        let interrupted = facts.note.clone().filter(|note| note.is_replaced);
+        self.empty(facts, interrupted.unwrap_or_default(), fate)
+    }
+
+    fn empty(&mut self, facts: &Facts, mut note: Note, fate: Fate) -> Result<(), Error> {
+        self.lock_for_change()?;
+        let (wal_dir, snap_dir, proof) =
+            (self.options.wal_dir(), self.snap_dir(), proof(facts, fate));
+        if !note.is_replaced {
+            let has_log = Wal::exists(&*self.disk, &wal_dir).unwrap_or(true);
+            if has_log || (self.disk.exists(&backend_path(self.path()))).unwrap_or(true) {
+                self.make_way(proof)?;
+            }
+            note.is_replaced = true;
+            self.note_rejoin(&note)?;
+        }
+        let (disk, path) = (&*self.disk, self.path());
+        move_log(disk, &wal_dir, proof).map_err(disk_error("move the log in", &wal_dir))?;
+        self.move_database(facts, fate)?;
+        remove_snapshots(disk, &snap_dir).map_err(disk_error("empty", &snap_dir))?;
+        unmark_new_history(disk, path).map_err(disk_error("write into", path))?;
+        notes::remove(disk, path, notes::HISTORY)?;
+        notes::remove(disk, path, notes::LOST)?;
+        note.is_replaced = false;
+        match note.voters.is_empty() {
+            true => notes::remove(disk, path, notes::REJOIN),
+            false => self.note_rejoin(&note),
+        }
+    }
+
+    /// Empties the directories of a member whose old id is removed, and counts the rejoin.
+    ///
+    /// # Errors
+    /// The same as for [`Self::set_aside`].
+    pub fn leave_old_id(
+        &mut self,
+        facts: &Facts,
+        note: Note,
+        fate: Fate,
+        unix_ms: u64,
+    ) -> Result<(), Error> {
+        // The member may have waited for long, and somebody may have put other files here.
+        let is_unchanged = self.read(false).is_ok_and(|now| now.copy == facts.copy);
+        let (old_id, was_removed) = (note.old_id, note.was_removed);
+        self.empty(facts, note, if is_unchanged { fate } else { Fate::Kept })?;
+        if !was_removed {
+            let mut repairs = facts.repairs.clone();
+            repairs.add_rejoin(old_id, unix_ms);
+            self.note_repairs(&repairs);
+        }
+        Ok(())
+    }
+
+    /// Prepares a repair, after which the log goes on. It is copied if it may have entries that the cluster lacks.
+    pub(crate) fn prepare_repair(
+        &self,
+        facts: &Facts,
+        fate: Fate,
+        copies_log: bool,
+    ) -> Result<(), Error> {
+        self.make_way(proof(facts, fate))?;
+        let wal_dir = self.options.wal_dir();
+        if copies_log && let Err(error) = copy_log(&*self.disk, &wal_dir) {
+            // The original is still there.
+            let _ = remove(&*self.disk, &wal_dir.join(REPLACED_DIR));
+            return Err(disk_error("keep a copy of the log in", &wal_dir)(error));
+        }
+        Ok(())
+    }
+
+    /// Returns the path of the last replaced database.
+    pub(crate) fn replaced_database(&self) -> PathBuf {
+        self.member_dir().join(REPLACED_FILE)
+    }
+
+    fn make_way(&self, proof: Option<&History>) -> Result<(), Error> {
+        let places = [
+            self.options.wal_dir().join(REPLACED_DIR),
+            self.replaced_database(),
+        ];
+        make_way(&*self.disk, &places, proof)
+            .map_err(disk_error("keep the replaced files in", self.path()))
+    }
+
+    /// Moves the database to its free place, or removes it.
+    pub(crate) fn move_database(&self, facts: &Facts, fate: Fate) -> Result<(), Error> {
+        let (disk, old) = (&*self.disk, backend_path(self.path()));
+        let moved = || {
+            if !disk.exists(&old)? {
+                return Ok(());
+            }
+            let bytes = disk.open(&old, OpenMode::Read).and_then(|file| file.len());
+            let free = disk.free_space(&self.snap_dir()).ok().flatten();
+            let has_room = free.is_none_or(|free| bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes));
+            if fate == Fate::Evidence && !has_room {
+                disk.remove_file(&old)?;
+            } else {
+                disk.rename(&old, &self.replaced_database())?;
+                disk.sync_dir(&self.member_dir())?;
+                mark(disk, &self.replaced_database(), proof(facts, fate))?;
+            }
+            disk.sync_dir(&self.snap_dir())
+        };
+        moved().map_err(disk_error("move", &old))
+    }
+}
+
+/// Returns the history of the files if the cluster has all of it.
+fn proof(facts: &Facts, fate: Fate) -> Option<&History> {
+    (facts.copy.as_ref()?.whole.as_ref()).filter(|_| fate == Fate::Evidence)
+}
+
+fn mark(disk: &dyn Disk, place: &Path, proof: Option<&History>) -> io::Result<()> {
+    let path = place.with_added_extension(MARK);
+    proof.map_or(Ok(()), |history| notes::write_checked(disk, &path, history))
+}
+
+/// Frees the places of the log and of the database. Files that were replaced together get the same number.
+fn make_way(disk: &dyn Disk, places: &[PathBuf; 2], proof: Option<&History>) -> io::Result<()> {
+    let mut kept = Vec::new();
+    for place in places {
+        let (mark, parent) = (place.with_added_extension(MARK), place.with_file_name(""));
+        let marked: Option<History> = notes::read_checked(disk, &mark);
+        // No mark may be left for the files that come next.
+        if disk.exists(&mark)? {
+            disk.remove_file(&mark)?;
+            disk.sync_dir(&parent)?;
+        }
+        // The cluster that had them may be gone.
+        if marked
+            .zip(proof)
+            .is_some_and(|(old, new)| old.relation_to(new) == Relation::Contained)
+        {
+            remove(disk, place)?;
+            disk.sync_dir(&parent)?;
+        } else if disk.exists(place)? {
+            kept.push((place, parent));
+        }
+    }
+    let numbered = |place: &Path, number: u64| place.with_added_extension(number.to_string());
+    let mut number = 1;
+    while disk.exists(&numbered(&places[0], number))?
+        || disk.exists(&numbered(&places[1], number))?
+    {
+        number += 1;
+    }
+    for (place, parent) in kept {
+        disk.rename(place, &numbered(place, number))?;
+        disk.sync_dir(&parent)?;
+    }
+    Ok(())
+}
+
+/// Removes a replaced database, or a directory of replaced segments.
+fn remove(disk: &dyn Disk, place: &Path) -> io::Result<()> {
+    if !disk.exists(place)? {
+        return Ok(());
+    }
+    if place.ends_with(REPLACED_FILE) {
+        return disk.remove_file(place);
+    }
+    for name in disk.read_dir(place)? {
+        disk.remove_file(&place.join(name))?;
+    }
+    disk.remove_dir(place)
+}
+
+fn move_log(disk: &dyn Disk, wal_dir: &Path, proof: Option<&History>) -> io::Result<()> {
+    let segments = files_of_kind(disk, wal_dir, "wal")?;
+    if segments.is_empty() {
+        return Ok(());
+    }
+    let replaced = wal_dir.join(REPLACED_DIR);
+    create_dir_durable(disk, &replaced)?;
+    for name in segments {
+        disk.rename(&wal_dir.join(&name), &replaced.join(&name))?;
+    }
+    disk.sync_dir(&replaced)?;
+    disk.sync_dir(wal_dir)?;
+    mark(disk, &replaced, proof)
+}
+
+fn copy_log(disk: &dyn Disk, wal_dir: &Path) -> io::Result<()> {
+    let replaced = wal_dir.join(REPLACED_DIR);
+    create_dir_durable(disk, &replaced)?;
+    for name in files_of_kind(disk, wal_dir, "wal")? {
+        let from = disk.open(&wal_dir.join(&name), OpenMode::Read)?;
+        let (to, len) = (
+            disk.open(&replaced.join(&name), OpenMode::Create)?,
+            from.len()?,
+        );
+        to.set_len(len)?;
+        for offset in (0..len.div_ceil(COPY_BYTES)).map(|piece| piece * COPY_BYTES) {
+            let mut piece = vec![0; usize::try_from(COPY_BYTES.min(len - offset)).unwrap_or(0)];
+            read_exact_at(&*from, &mut piece, offset)?;
+            // The unused end of a segment takes no room.
+            if piece.iter().any(|byte| *byte != 0) {
+                to.write_all_at(&piece, offset)?;
+            }
+        }
+        to.sync_all()?;
+    }
+    disk.sync_dir(&replaced)
+}
+
+/// They belong to the old id, and hold no data. A start removes all other files that a member leaves there.
+fn remove_snapshots(disk: &dyn Disk, snap_dir: &Path) -> io::Result<()> {
+    create_dir_durable(disk, snap_dir)?;
+    for name in files_of_kind(disk, snap_dir, "snap")? {
+        disk.remove_file(&snap_dir.join(name))?;
+    }
+    disk.sync_dir(snap_dir)
+}
+
+fn files_of_kind(disk: &dyn Disk, dir: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
+    if !disk.exists(dir)? {
+        return Ok(Vec::new());
+    }
+    let names = disk.read_dir(dir)?.into_iter().map(PathBuf::from);
+    Ok(names
+        .filter(|name| name.extension().is_some_and(|found| found == extension))
+        .collect())
+}
+
+#[cfg(test)]
+mod tests;

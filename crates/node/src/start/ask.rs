@@ -1,0 +1,182 @@
+//! The questions of a member that starts, and its own responses meanwhile.
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Story;
+use quorate_net::Listener;
+use quorate_proto::{ClusterId, MemberId};
+use quorate_tls::ClientTls;
+use quorate_transport::{Newcomer, PeerClient, serve_as_newcomer};
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+
+use super::Answer;
+use crate::RuntimeThread;
+use crate::config::Config;
+use crate::crate_options::unix_time_ms;
+use crate::found_or_join::RunningCluster;
+use crate::peers::{STORY_TOPIC, decode_story, encode_story};
+use crate::rejoin::Reply;
+
+/// Longest time for an answer, and the time that a member with data gives the others before it starts anyway.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const HASTY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The connections of a member that starts.
+pub(crate) struct Asker<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) tls: &'a ClientTls,
+    /// Number that this process shows at its peer URLs.
+    pub(crate) token: u64,
+    newcomer: Arc<Newcomer>,
+    /// Thread that responds on the listeners, also while this one works on files.
+    responder: Option<RuntimeThread>,
+    runtime: Option<Runtime>,
+}
+
+impl<'a> Asker<'a> {
+    pub(super) fn new(config: &'a Config, tls: &'a ClientTls) -> io::Result<Self> {
+        let token = RandomState::new().hash_one(unix_time_ms());
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        Ok(Self {
+            config,
+            tls,
+            token,
+            newcomer: Arc::new(Newcomer::new(token)),
+            responder: None,
+            runtime: Some(runtime),
+        })
+    }
+
+    /// Waits for a request to another member.
+    pub(crate) fn block_on<T>(&self, request: impl Future<Output = T>) -> T {
+        let runtime = self.runtime.as_ref().expect("only the drop takes it");
+        runtime.block_on(request)
+    }
+
+    /// Returns a client whose connections take at most `timeout`.
+    pub(crate) fn client(&self, timeout: Duration) -> PeerClient {
+        PeerClient::with_tls(
+            timeout,
+            self.config.links.local_address,
+            Some(self.tls.clone()),
+        )
+    }
+
+    /// Returns the sender of requests in the name of a member, or of none with the id 0.
+    pub(crate) fn sender(&self, id: MemberId, cluster_id: ClusterId) -> quorate_transport::Config {
+        quorate_transport::Config {
+            server_version: self.config.platform().version.server.to_owned(),
+            ..quorate_transport::Config::new(id, cluster_id)
+        }
+    }
+
+    pub(super) fn is_listening(&self) -> bool {
+        self.responder.is_some()
+    }
+
+    /// Responds on the listeners from now on.
+    pub(super) fn listen(&mut self, listeners: Vec<Listener>) -> io::Result<()> {
+        let responder = RuntimeThread::start("starting".to_owned())?;
+        for listener in listeners {
+            let version = self.config.platform().version.server;
+            let serving = serve_as_newcomer(listener, version, self.newcomer.clone());
+            responder.handle().spawn(serving);
+        }
+        self.responder = Some(responder);
+        Ok(())
+    }
+
+    /// Leaves further connections to the member, which responds once its directory is open.
+    pub(super) fn stop_listening(&mut self) {
+        self.responder = None;
+    }
+
+    /// Sets the responses.
+    pub(super) fn show(&self, is_empty: bool, story: Option<&Story>) {
+        let told = story.map(|story| (STORY_TOPIC, encode_story(story)));
+        self.newcomer.show(is_empty, told);
+    }
+
+    /// Returns the peer URLs of each member that has called.
+    pub(super) fn callers(&self) -> BTreeSet<Vec<String>> {
+        self.newcomer.callers()
+    }
+
+    /// Asks all members at once. Ends early with an answer that `is_enough`. The answers are ordered by their URLs.
+    pub(super) fn ask(
+        &self,
+        members: impl Iterator<Item = (Vec<String>, bool)>,
+        timeout: Duration,
+        is_enough: impl Fn(&Answer) -> bool,
+    ) -> Vec<Answer> {
+        let (client, sender) = (self.client(timeout), self.sender(MemberId(0), ClusterId(0)));
+        let mut answers = self.block_on(async {
+            let (mut requests, mut answers) = (JoinSet::new(), Vec::new());
+            for (urls, is_caller) in members {
+                let (client, sender) = (client.clone(), sender.clone());
+                requests.spawn(async move {
+                    let asked = tokio::time::timeout(timeout, ask(&client, sender, &urls, timeout));
+                    let (reply, story) = asked.await.unwrap_or((Reply::Silent, None));
+                    Answer {
+                        urls,
+                        is_caller,
+                        reply,
+                        story,
+                    }
+                });
+            }
+            while !answers.last().is_some_and(&is_enough)
+                && let Some(answer) = requests.join_next().await
+            {
+                answers.extend(answer);
+            }
+            answers
+        });
+        answers.sort_by(|a, b| a.urls.cmp(&b.urls));
+        answers
+    }
+}
+
+impl Drop for Asker<'_> {
+    fn drop(&mut self) {
+        // Resolving a host name may take long, and nothing waits for the result.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Asks for the list, which has the cluster id that a running member demands, and then for the story.
+async fn ask(
+    client: &PeerClient,
+    mut sender: quorate_transport::Config,
+    urls: &[String],
+    timeout: Duration,
+) -> (Reply, Option<Story>) {
+    let reply = match client.members(urls, timeout).await {
+        Ok((cluster_id, members)) => {
+            sender.cluster_id = cluster_id;
+            Reply::Members(RunningCluster {
+                cluster_id,
+                members,
+            })
+        }
+        Err(error) if Newcomer::is_empty_in(&error) => return (Reply::NotStarted, None),
+        Err(error) if Newcomer::token_in(&error).is_some() => Reply::Silent,
+        Err(_) => return (Reply::Silent, None),
+    };
+    let told = client.exchange(urls, &sender, STORY_TOPIC, Bytes::new(), timeout);
+    match told.await {
+        Ok(body) => (reply, decode_story(&body)),
+        Err(error) if error.is_unknown_topic() => (reply, None),
+        // It must not count as a member that tells no story.
+        Err(_) => (Reply::Silent, None),
+    }
+}

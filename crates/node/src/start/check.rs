@@ -1,0 +1,205 @@
+//! `--check`: the plan of a start, without its effect.
+use std::sync::Arc;
+
+use quorate_core::humanized;
+use quorate_disk::{CopyOnWriteDisk, Disk, RealDisk};
+use quorate_proto::{ClusterId, MemberId};
+
+use super::ask::ANSWER_TIMEOUT;
+use super::starter::lookup_time;
+use super::{Asker, Decision, Flags, Last, Means, Now, Plan, Planner, Refusal};
+use crate::backup::OpenArchive;
+use crate::bootstrap::{self, Start, etcd_files};
+use crate::crate_options::{bootstrap_options, unix_time_ms};
+use crate::data_dir::{Content, DataDir, Facts, checks};
+use crate::rejoin::LISTEN_ELECTIONS;
+use crate::{StartError, found_or_join};
+
+/// Number of times that the files of a running etcd are read, since they may change meanwhile.
+const LIVE_READS: usize = 3;
+
+/// Result of a check.
+#[derive(Debug, Default)]
+pub struct Check {
+    /// Findings and plans, in their order.
+    pub lines: Vec<String>,
+    /// Things that could not be checked.
+    pub unchecked: Vec<&'static str>,
+    /// Reason why the member would not start.
+    pub failure: Option<String>,
+}
+
+/// Finds out how a member would start. It changes no file and opens no port.
+#[must_use]
+pub fn check(means: Means<'_>) -> Check {
+    let mut check = Check::default();
+    if let Err(error) = check.run(means) {
+        check.failure = Some(error.to_string());
+    }
+    check
+}
+
+impl Check {
+    fn run(&mut self, means: Means<'_>) -> Result<(), StartError> {
+        let config = means.config;
+        OpenArchive::open(config)?;
+        let options = bootstrap_options(config, means.budgets, Start::Restart);
+        let is_in_use = quorate_etcd_data::is_in_use(&RealDisk, &etcd_files::directories(&options));
+        let mut dir = DataDir::new(Arc::new(RealDisk), options);
+        checks::check_writable([&config.wal_dir(), &dir.snap_dir()])?;
+        let is_of_etcd =
+            quorate_etcd_data::needs_take_over(&RealDisk, &etcd_files::directories(dir.options()));
+        if is_in_use && !is_of_etcd {
+            self.lines.push(
+                "A member runs on this directory. A start would wait until it has ended."
+                    .to_owned(),
+            );
+            self.unchecked.push("the files, and so the plan");
+            return Ok(());
+        }
+        if !is_of_etcd {
+            dir.lock().map_err(StartError::Open)?;
+        }
+        let facts = dir.read(false).map_err(StartError::Open)?;
+        let (flags, initial) = Flags::of(config, lookup_time(config, &facts).min(ANSWER_TIMEOUT));
+        let asker = Asker::new(config, means.peer_tls).map_err(StartError::Runtime)?;
+        let (mut planner, mut cause) = (Planner::default(), None);
+        loop {
+            let decision = decide(&mut planner, &asker, &flags, &facts);
+            self.lines.push(format!(
+                "Plan: {}, because {}.",
+                decision.plan.describe(),
+                decision.reason
+            ));
+            let failure = match decision.plan {
+                Plan::Exit | Plan::Leave | Plan::GiveUpRepair => return cause.map_or(Ok(()), Err),
+                Plan::Refuse(Refusal::InvalidFlags) => {
+                    return initial.map(drop).map_err(StartError::InitialCluster);
+                }
+                Plan::Refuse(_) => return Err(StartError::Refused(decision.detail)),
+                Plan::TakeOver => return self.take_over(means, decision.start, is_in_use),
+                Plan::Restart | Plan::Force => self.open(&mut dir, means, &decision).err(),
+                Plan::Found | Plan::Join => {
+                    let initial = initial.clone().map_err(StartError::InitialCluster)?;
+                    found_or_join::ask_others(&asker, &initial).err()
+                }
+                _ => None,
+            };
+            let Some(failure) = failure else {
+                self.finish(&decision, &facts);
+                return Ok(());
+            };
+            planner.fail(Last::of_start(&failure, &facts.repairs, false), []);
+            if planner.last() == Last::Fatal {
+                return Err(failure);
+            }
+            self.lines.push(format!("That fails: {failure}"));
+            cause = Some(failure);
+        }
+    }
+
+    fn finish(&mut self, decision: &Decision, facts: &Facts) {
+        if !decision.detail.is_empty() {
+            self.lines
+                .push(format!("It waits, because {}.", decision.detail));
+        }
+        match decision.plan {
+            Plan::Restore => self
+                .unchecked
+                .push("the archive; see `quoratectl backup verify`"),
+            Plan::Repair(_) | Plan::Rejoin(_) | Plan::AddItself => {
+                self.unchecked.push("whether the other members consent");
+            }
+            _ => {}
+        }
+        if facts.content == Content::Empty {
+            self.unchecked
+                .push("whether a cluster that no flag names calls at the peer URLs");
+        }
+    }
+
+    /// Opens the directory in memory.
+    fn open(
+        &mut self,
+        dir: &mut DataDir,
+        means: Means<'_>,
+        decision: &Decision,
+    ) -> Result<(), StartError> {
+        let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
+        let options = bootstrap::Options {
+            start: decision.start.clone(),
+            alone: false,
+            ..dir.options().clone()
+        };
+        dir.unlock();
+        let read_only = std::io::Error::from(std::io::ErrorKind::ReadOnlyFilesystem).to_string();
+        match bootstrap::open(&view, &options, means.restore) {
+            Ok(opened) => {
+                self.lines.push(format!(
+                    "The files open: member {} of cluster {}, revision {}.",
+                    opened.member_id,
+                    opened.cluster_id,
+                    opened.stores.kv.current_revision()
+                ));
+            }
+            Err(bootstrap::Error::LogMissing { .. }) if decision.plan == Plan::Force => {
+                self.unchecked
+                    .push("the keys of the database, which gets a new log");
+            }
+            Err(error) if error.to_string().contains(&read_only) => {
+                self.unchecked
+                    .push("whether the files open, because that would create one");
+            }
+            Err(error) => return Err(StartError::Open(error)),
+        }
+        Ok(())
+    }
+
+    fn take_over(
+        &mut self,
+        means: Means<'_>,
+        start: Start,
+        is_in_use: bool,
+    ) -> Result<(), StartError> {
+        let options = bootstrap_options(means.config, means.budgets, start);
+        let check = || etcd_files::check(&options, means.config);
+        let reads = if is_in_use { LIVE_READS } else { 1 };
+        let checked = (1..reads).fold(check(), |checked, _| checked.or_else(|_| check()));
+        if is_in_use {
+            self.lines
+                .push("etcd runs on this directory, and must be stopped first.".to_owned());
+            self.unchecked.push("what etcd writes from now on");
+        }
+        self.lines.push(match checked.map_err(StartError::Open)? {
+            None => "There is nothing left to convert.".to_owned(),
+            Some((state, needed_bytes)) => format!(
+                "The checks of the take-over pass: member {} of cluster {}, version {}, revision {}. The new files need {}.",
+                MemberId(state.identity.member_id),
+                ClusterId(state.identity.cluster_id),
+                state.cluster_version,
+                state.revision,
+                humanized(needed_bytes)
+            ),
+        });
+        Ok(())
+    }
+}
+
+/// Asks the others if that is needed, and returns the plan of a member that has listened for long enough.
+fn decide(planner: &mut Planner, asker: &Asker<'_>, flags: &Flags, facts: &Facts) -> Decision {
+    let now = |ms| Now {
+        ms,
+        unix_ms: unix_time_ms(),
+    };
+    let decision = planner.decide(flags, facts, now(0));
+    if decision.plan != Plan::Ask {
+        return decision;
+    }
+    let members = planner
+        .targets(flags, facts)
+        .into_iter()
+        .map(|urls| (urls, false));
+    planner.hear(asker.ask(members, ANSWER_TIMEOUT, |_| false));
+    let listened_ms = (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1);
+    planner.decide(flags, facts, now(listened_ms))
+}

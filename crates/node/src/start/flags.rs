@@ -1,0 +1,120 @@
+//! The settings that a start decides by.
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use super::{Initial, mounts};
+use crate::bootstrap::Start;
+use crate::config::{self, Config, InitialClusterConfig};
+use crate::crate_options::ms;
+use crate::found_or_join::new_cluster;
+use crate::startup_log::url_texts;
+
+/// Time for which a member looks for the source of a repair.
+const REPAIR_PATIENCE: Duration = Duration::from_secs(20);
+
+/// Settings of a member, as far as they concern its start.
+#[derive(Clone, Debug, Default)]
+pub struct Flags {
+    /// Its name.
+    pub name: String,
+    /// Its peer URLs.
+    pub peer_urls: Vec<String>,
+    /// Kind of its initial cluster.
+    pub initial: Initial,
+    /// The start that founds that cluster, if it is a new one.
+    pub founding: Option<Start>,
+    /// Peer URLs of each member that `--initial-cluster` or `--join` names.
+    pub named: BTreeSet<Vec<String>>,
+    /// `--initial-cluster-token`.
+    pub token: String,
+    /// `--force-new-cluster`.
+    pub forces: bool,
+    /// `--survivor`.
+    pub survivor: Option<String>,
+    /// `--set-aside`.
+    pub set_aside: Option<u64>,
+    /// `--rejoin`, or a flag that implies it.
+    pub rejoins: bool,
+    /// `--follow-initial-cluster`.
+    pub follows: bool,
+    /// `--repair`.
+    pub repairs: bool,
+    /// `--backup-restore`.
+    pub restores: bool,
+    /// Volume of its directories that should be mounted and is not.
+    pub missing_volume: Option<PathBuf>,
+    /// Its election timeout in milliseconds.
+    pub election_ms: u64,
+    /// Time for which it looks for the source of a repair, in milliseconds.
+    pub repair_patience_ms: u64,
+}
+
+impl Flags {
+    /// Reads the settings, with the initial cluster or the reason why that is invalid. Looks host names up for at most `lookup`.
+    pub(super) fn of(
+        config: &Config,
+        lookup: Duration,
+    ) -> (Self, Result<InitialClusterConfig, config::Error>) {
+        let healing = config.healing();
+        let joins = !healing.join.is_empty();
+        let until = Instant::now() + if joins { Duration::ZERO } else { lookup };
+        let parsed = config.parse_initial_cluster(until);
+        let initial = parsed.as_ref().ok().filter(|_| !joins);
+        let mut peer_urls = url_texts(&config.initial_advertise_peer_urls);
+        peer_urls.extend(
+            initial
+                .iter()
+                .flat_map(|i| url_texts(&i.members[&config.name])),
+        );
+        peer_urls.sort();
+        peer_urls.dedup();
+        let members = initial.iter().flat_map(|initial| initial.members.values());
+        let named = members.map(|urls| url_texts(urls));
+        let dirs = [config.data_dir.clone(), config.wal_dir()];
+        let flags = Self {
+            name: config.name.clone(),
+            peer_urls,
+            initial: match initial {
+                _ if joins => Initial::Join,
+                None => Initial::Invalid,
+                Some(initial) if initial.joins => Initial::Existing,
+                Some(initial) if initial.members.len() == 1 => Initial::Alone,
+                Some(_) => Initial::New,
+            },
+            founding: (initial.filter(|i| !i.joins)).map(|i| new_cluster(&config.name, i)),
+            named: named.chain(healing.join.chunks(1).map(url_texts)).collect(),
+            token: config.initial_cluster_token.clone(),
+            forces: config.force_new_cluster,
+            survivor: healing.survivor.clone(),
+            set_aside: healing.set_aside,
+            rejoins: healing.rejoins,
+            follows: healing.follows_initial_cluster && initial.is_some(),
+            repairs: healing.repairs,
+            restores: config.backup().is_some_and(|backup| backup.restores),
+            missing_volume: (dirs.iter().filter(|_| healing.rejoins))
+                .find_map(|dir| mounts::missing_volume(dir)),
+            election_ms: ms(config.election_timeout()),
+            repair_patience_ms: ms(REPAIR_PATIENCE),
+        };
+        (flags, parsed)
+    }
+
+    /// Returns true if `--survivor` names this member.
+    #[must_use]
+    pub fn is_survivor(&self) -> bool {
+        self.names_survivor(&self.name)
+    }
+
+    /// Returns true if `--survivor` has this name, with or without a tag.
+    pub(super) fn names_survivor(&self, name: &str) -> bool {
+        let rest = (self.survivor.as_ref()).and_then(|value| value.strip_prefix(name));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+    }
+
+    /// Returns the checksum by which members compare their tokens.
+    #[must_use]
+    pub fn token_checksum(token: &str) -> u32 {
+        crc32c::crc32c(token.as_bytes())
+    }
+}

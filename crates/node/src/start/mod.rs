@@ -1,0 +1,35 @@
+//! The start of a member: one table decides, and one loop carries its plans out.
+//!
+//! ```text
+//! Flags + Facts + last failure + Answers -> Situation -> table -> Plan -> its effect, or an opened directory
+//! ```
+//!
+//! | step | code |
+//! |---|---|
+//! | lock the directory, and read it | `data_dir/mod.rs` |
+//! | ask the other members for their lists and stories | `ask.rs` |
+//! | sum that up | `survey.rs`, with `rejoin/applicant.rs` |
+//! | decide | `table.rs`; `planner.rs` keeps the state between two decisions |
+//! | carry the plan out, and decide again | `starter.rs` and `starter/plans.rs`, with `repair/`, `rejoin/` and `found_or_join.rs` |
+//!
+//! Reading, summing up and deciding use no clock and no socket, and run in the simulator too.
+mod ask;
+mod check;
+mod flags;
+mod mounts;
+mod planner;
+mod refusal;
+mod situation;
+mod starter;
+mod survey;
+mod table;
+
+pub(crate) use ask::Asker;
+pub use check::{Check, check};
+pub use flags::Flags;
+pub use planner::{Decision, Now, Planner, VoterReply};
+pub use situation::{Force, Initial, Last, Others, Place, Rejoin, Repair, Situation, Standing};
+pub(crate) use starter::plain_disk;
+pub use starter::{Host, Means, OpenedDir, Starter, Stop};
+pub use survey::Answer;
+pub use table::{Plan, Refusal, Row, decide};

@@ -1,0 +1,432 @@
+//! The state of a start between two decisions: the last failure, the answers, and what has been tried.
+use std::collections::BTreeSet;
+
+use quorate_core::{Relation, Story};
+use quorate_proto::{ClusterId, MemberId};
+
+use super::survey::Survey;
+use super::{
+    Answer, Flags, Force, Initial, Last, Others, Place, Plan, Rejoin, Repair, Situation, Standing,
+    decide, refusal,
+};
+use crate::bootstrap::Start;
+use crate::data_dir::{Content, Facts, Forced, Note};
+use crate::rejoin::{Applicant, LISTEN_ELECTIONS, Request, Step, Voter};
+use crate::repair::Fault;
+
+/// Advice for a member that waits for a majority.
+const WITHOUT_MAJORITY: &str = "the others have no majority without it. If it has run on another directory meanwhile, start it on \
+    that one again, and then change one member at a time. If most members are lost for good, use --survivor";
+
+/// The time of a decision, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// On a clock that never goes back.
+    pub ms: u64,
+    /// Since 1970.
+    pub unix_ms: u64,
+}
+
+/// A plan, with all that is needed to carry it out.
+#[derive(Clone, Debug)]
+pub struct Decision {
+    /// The plan.
+    pub plan: Plan,
+    /// The reason of its row.
+    pub reason: &'static str,
+    /// The cause of a wait, or the text of a refusal. It may be empty.
+    pub detail: String,
+    /// The voters for [`Plan::Rejoin`] and [`Plan::AddItself`].
+    pub voters: Vec<Voter>,
+    /// Peer URLs of the source for [`Plan::Repair`].
+    pub source: Vec<String>,
+    /// True if the log may have committed entries that this source will never have.
+    pub keeps_log: bool,
+    /// The start for [`Plan::TakeState`], and for a directory whose first start has ended before it had written anything.
+    pub start: Start,
+}
+
+/// Outcome of a [`Plan::Rejoin`] that has brought no id, and is no mere refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VoterReply {
+    /// The cluster has no member with the peer URLs.
+    NotListed,
+    /// All voters are etcd, or earlier releases.
+    Unsupported,
+}
+
+/// The deciding side of all starts of one process.
+#[derive(Clone, Debug, Default)]
+pub struct Planner {
+    last: Last,
+    has_run: bool,
+    is_forcing: bool,
+    is_archive_empty: bool,
+    /// True if a flag lets the member add itself to any running cluster that is its own.
+    is_sent: bool,
+    /// Peer URLs of the members that the last run has known.
+    peers: BTreeSet<Vec<String>>,
+    attempt: Attempt,
+}
+
+/// The state since the last failure.
+#[derive(Clone, Debug, Default)]
+struct Attempt {
+    /// Time of its first decision.
+    since_ms: Option<u64>,
+    answers: Option<Vec<Answer>>,
+    voter_reply: Option<VoterReply>,
+    /// True if the cluster has removed the id of the copy, and the flags let the member add itself again.
+    is_wanted: bool,
+    /// Number of repairs that have failed.
+    repairs: usize,
+    /// Sources that will never send a state.
+    useless_sources: BTreeSet<Vec<String>>,
+}
+
+impl Planner {
+    /// Returns the last failure.
+    #[must_use]
+    pub fn last(&self) -> Last {
+        self.last
+    }
+
+    /// Returns true if a member has run in this process.
+    #[must_use]
+    pub fn has_run(&self) -> bool {
+        self.has_run
+    }
+
+    /// Takes in a failure, with the peer URLs of the members if it is that of a run. A forced start is not mended, because the
+    /// others may have gone on with the history that it leaves.
+    pub fn fail(&mut self, last: Last, peers: impl IntoIterator<Item = Vec<String>>) {
+        self.last = if self.is_forcing { Last::Fatal } else { last };
+        self.peers.extend(peers);
+        self.attempt = Attempt::default();
+    }
+
+    /// Takes in that the last failure is mended, or that the files have changed in another way.
+    pub fn begin_again(&mut self) {
+        (self.last, self.attempt) = (Last::Nothing, Attempt::default());
+    }
+
+    /// Returns the flags that have had their effect once the directory with these `facts` is open. `is_new` is true if it has got a
+    /// new log.
+    #[must_use]
+    pub fn forced(flags: &Flags, facts: &Facts, is_new: bool) -> Forced {
+        let had_no_data = matches!(facts.content, Content::Empty | Content::Unused);
+        // Any other member may still have to join the survivor.
+        let survivor = flags
+            .survivor
+            .clone()
+            .filter(|_| is_new || flags.is_survivor());
+        Forced {
+            survivor: survivor.or(facts.forced.survivor.clone()),
+            has_joined_with_flag: flags.forces
+                && flags.follows
+                && (had_no_data || facts.forced.has_joined_with_flag),
+        }
+    }
+
+    /// Takes in that the directory is open, and the member runs.
+    pub fn run(&mut self) {
+        *self = Self {
+            has_run: true,
+            is_sent: self.is_sent,
+            ..Self::default()
+        };
+    }
+
+    /// Takes in the answers to a [`Plan::Ask`].
+    pub fn hear(&mut self, answers: Vec<Answer>) {
+        (self.attempt.answers, self.attempt.voter_reply) = (Some(answers), None);
+    }
+
+    /// Makes the next decision begin with new answers.
+    pub fn ask_again(&mut self) {
+        self.attempt.answers = None;
+    }
+
+    /// Takes in the reply of the voters to a [`Plan::Rejoin`].
+    pub fn hear_voters(&mut self, reply: VoterReply) {
+        self.attempt.voter_reply = Some(reply);
+    }
+
+    /// Takes in that a [`Plan::Restore`] has found nothing.
+    pub fn hear_empty_archive(&mut self) {
+        self.is_archive_empty = true;
+    }
+
+    /// Takes in that a [`Plan::Repair`] from a source has failed, and whether that source may ever succeed.
+    pub fn fail_repair(&mut self, source: &[String], may_recover: bool) {
+        self.attempt.repairs += 1;
+        if !may_recover {
+            self.attempt.useless_sources.insert(source.to_vec());
+        }
+        self.ask_again();
+    }
+
+    /// Carries out a [`Plan::GiveUpRepair`].
+    pub fn give_up_repair(&mut self) {
+        match self.last {
+            Last::BearableDamage => self.begin_again(),
+            _ => self.fail(Last::Fatal, []),
+        }
+    }
+
+    /// Returns the fault that a repair mends.
+    #[must_use]
+    pub fn fault(&self) -> Fault {
+        match self.last {
+            Last::Divergence => Fault::Divergence,
+            _ => Fault::Damage,
+        }
+    }
+
+    /// Returns true if the member knows that it has run before, and cannot go on as that member.
+    fn has_lost_id(&self, facts: &Facts) -> bool {
+        let is_failed = matches!(self.last, Last::LostLog | Last::Unopenable | Last::Removed);
+        is_failed || facts.loss.is_some() || facts.note.is_some()
+    }
+
+    /// Returns true if the member has no data, and has never had any as far as it knows.
+    #[must_use]
+    pub fn is_new(&self, facts: &Facts) -> bool {
+        facts.content == Content::Empty && !self.has_lost_id(facts)
+    }
+
+    /// Returns true if the member would simply restart, unless its cluster has another history.
+    #[must_use]
+    pub fn is_plain_restart(&self, flags: &Flags, facts: &Facts) -> bool {
+        let has_log = matches!(facts.content, Content::Data | Content::Unused);
+        has_log
+            && self.last == Last::Nothing
+            && facts.loss.is_none()
+            && !Self::has_new_survivor(flags, facts)
+    }
+
+    /// Returns the story that the member tells while it starts.
+    #[must_use]
+    pub fn story(&self, facts: &Facts) -> Option<Story> {
+        let mut story = facts.copy.as_ref()?.story.clone();
+        story.may_vote &= !self.has_lost_id(facts);
+        Some(story)
+    }
+
+    /// Returns the peer URLs of each other member that the files or the flags name. A member that restarts ignores the flags.
+    #[must_use]
+    pub fn targets(&self, flags: &Flags, facts: &Facts) -> BTreeSet<Vec<String>> {
+        let listed = facts.copy.iter().flat_map(|copy| {
+            let others = copy
+                .members
+                .iter()
+                .filter(|(id, _)| **id != copy.story.member_id);
+            others.map(|(_, peer)| peer.urls.clone())
+        });
+        let mut known = BTreeSet::from_iter(listed.chain(facts.sources.iter().cloned()));
+        if !self.is_plain_restart(flags, facts) {
+            known.extend(flags.named.iter().chain(&self.peers).cloned());
+            known.extend(facts.note.iter().flat_map(|note| note.voters.clone()));
+        }
+        known.retain(|urls| {
+            !urls.is_empty() && !urls.iter().any(|url| flags.peer_urls.contains(url))
+        });
+        known
+    }
+
+    /// Returns the note that a rejoin goes by: the stored one, or that of a removed member which may add itself again.
+    #[must_use]
+    pub fn note(&self, facts: &Facts, voters: &[Voter]) -> Option<Note> {
+        let removed = facts.copy.as_ref().filter(|_| self.attempt.is_wanted);
+        let removed = removed.map(|copy| {
+            let (cluster, id) = (copy.story.cluster_id, copy.story.member_id);
+            let mut note = Note::new(ClusterId(cluster), Some(MemberId(id)), voters);
+            note.was_removed = true;
+            note
+        });
+        facts.note.clone().or(removed)
+    }
+
+    /// Returns the request of a [`Plan::Rejoin`]. `token` is what the process shows at its peer URLs.
+    #[must_use]
+    pub fn request(&self, flags: &Flags, facts: &Facts, token: u64) -> Request {
+        let note = self.note(facts, &[]);
+        self.applicant(flags, facts).request(token, note.as_ref())
+    }
+
+    /// Decides what comes next.
+    pub fn decide(&mut self, flags: &Flags, facts: &Facts, now: Now) -> Decision {
+        self.is_sent |= flags.set_aside.is_some()
+            || Self::has_new_survivor(flags, facts)
+            || flags.survivor.is_some() && facts.copy.is_none();
+        let waited_ms = now.ms - *self.attempt.since_ms.get_or_insert(now.ms);
+        let answers = self.attempt.answers.as_deref();
+        let survey = Survey {
+            flags,
+            facts,
+            answers: answers.unwrap_or_default(),
+        };
+        let is_first = self.last == Last::Nothing && facts.loss.is_none();
+        let (place, voters, wait) = self.place(survey, waited_ms);
+        let (repair, source) = self.repair(survey, waited_ms, now);
+        let is_barred =
+            flags.missing_volume.is_some() || !facts.repairs.allows(Fault::Loss, now.unix_ms);
+        let situation = Situation {
+            last: self.last,
+            content: facts.content,
+            is_lost: facts.loss.is_some(),
+            has_room: facts.has_room,
+            initial: flags.initial,
+            restores: flags.restores && !self.is_archive_empty,
+            force: self.force(survey, waited_ms),
+            repair,
+            rejoin: match (flags.rejoins, is_barred) {
+                (false, _) => Rejoin::Off,
+                (true, false) => Rejoin::On,
+                (true, true) => Rejoin::Barred,
+            },
+            others: answers.map_or(Others::Unasked, |_| survey.others()),
+            standing: match (
+                survey.standing(is_first),
+                source.map(|s| survey.relation_to(s)),
+            ) {
+                (standing @ (Standing::Another | Standing::Disowned), _) | (standing, None) => {
+                    standing
+                }
+                // The log keeps the entries that the source lacks.
+                (_, Some(Relation::Contained | Relation::Ahead)) => Standing::Contained,
+                (_, Some(_)) => Standing::Unknown,
+            },
+            place,
+        };
+        let row = decide(&situation);
+        let is_about_place =
+            situation.applies() && !situation.needs_repair() && situation.force != Force::Listening;
+        let decision = Decision {
+            plan: row.plan,
+            reason: row.reason,
+            detail: match row.plan {
+                Plan::Refuse(why) => refusal::describe(why, survey, is_first),
+                Plan::Wait | Plan::Exit if is_about_place => wait,
+                _ => String::new(),
+            },
+            voters,
+            source: source.map(|answer| answer.urls.clone()).unwrap_or_default(),
+            keeps_log: source.is_some_and(|source| !survey.is_in_line_with(source)),
+            start: (survey
+                .restored_start()
+                .filter(|_| row.plan == Plan::TakeState))
+            .or_else(|| flags.founding.clone())
+            .unwrap_or(Start::Restart),
+        };
+        self.is_forcing = row.plan == Plan::Force;
+        self.attempt.is_wanted |= place == Place::Wanted && facts.copy.is_some();
+        decision
+    }
+
+    /// Returns true if `--survivor` has not had its effect on this member yet.
+    fn has_new_survivor(flags: &Flags, facts: &Facts) -> bool {
+        flags.survivor.is_some() && flags.survivor != facts.forced.survivor
+    }
+
+    fn force(&self, survey: Survey<'_>, waited_ms: u64) -> Force {
+        let Survey { flags, facts, .. } = survey;
+        if flags.forces && !self.has_run && !facts.forced.has_joined_with_flag {
+            return Force::Flag;
+        }
+        let is_named = flags.is_survivor() && Self::has_new_survivor(flags, facts) && !self.has_run;
+        let is_needed = is_named && !survey.has_leader() && !survey.has_majority();
+        let named = facts.copy.as_ref().zip(flags.set_aside);
+        let is_yielding = named.is_some_and(|(copy, id)| copy.story.history.has_part(id))
+            && Self::has_new_survivor(flags, facts)
+            && !flags.is_survivor();
+        match facts.content {
+            _ if flags.survivor.is_none() => Force::No,
+            Content::Data | Content::Database if is_needed => match survey.ahead() {
+                Some(_) => Force::Behind,
+                None if waited_ms < LISTEN_ELECTIONS * flags.election_ms => Force::Listening,
+                None => Force::Due,
+            },
+            _ if is_yielding => Force::Yielding,
+            _ => Force::Other,
+        }
+    }
+
+    /// Returns the state of a repair, and the source whose turn it is.
+    fn repair<'a>(
+        &self,
+        survey: Survey<'a>,
+        waited_ms: u64,
+        now: Now,
+    ) -> (Repair, Option<&'a Answer>) {
+        let (Survey { flags, facts, .. }, attempt) = (survey, &self.attempt);
+        let is_of_use = |urls: &Vec<String>| {
+            facts.sources.contains(urls) && !attempt.useless_sources.contains(urls)
+        };
+        let is_possible =
+            flags.repairs && facts.sources.iter().any(is_of_use) && !survey.is_removed();
+        if !self.last.needs_repair() || facts.loss.is_some() || !is_possible {
+            return (Repair::Off, None);
+        }
+        if waited_ms >= flags.repair_patience_ms || !facts.repairs.allows(self.fault(), now.unix_ms)
+        {
+            return (Repair::Failed, None);
+        }
+        let is_source =
+            |a: &&Answer| is_of_use(&a.urls) && survey.relation_to(a) != Relation::Another;
+        let sources = Vec::from_iter(survey.running().filter(is_source));
+        match sources.get(attempt.repairs % sources.len().max(1)) {
+            Some(source) => (Repair::Source, Some(source)),
+            None => (Repair::Waiting, None),
+        }
+    }
+
+    fn applicant(&self, flags: &Flags, facts: &Facts) -> Applicant {
+        let founder = flags.founding.as_ref().and_then(Start::identity);
+        Applicant {
+            peer_urls: flags.peer_urls.clone(),
+            founder_id: founder.map(|identity| MemberId(identity.member_id)),
+            has_run: self.has_lost_id(facts),
+            adds_itself: flags.initial != Initial::Join && (flags.follows || self.is_sent),
+            election_ms: flags.election_ms,
+        }
+    }
+
+    /// Returns the place of a member without usable data, the voters that it can ask, and what it would wait for.
+    fn place(&self, survey: Survey<'_>, waited_ms: u64) -> (Place, Vec<Voter>, String) {
+        let Survey { flags, facts, .. } = survey;
+        let (applicant, (replies, stranger)) = (self.applicant(flags, facts), survey.replies());
+        let without_voters = |place, reason: &str| (place, Vec::new(), reason.to_owned());
+        let voters = match applicant.next_step(&replies, waited_ms) {
+            Step::StartAsUsual => return without_voters(Place::Free, ""),
+            Step::GiveUp => return without_voters(Place::Nobody, ""),
+            Step::Wait(reason) => {
+                return without_voters(Place::Unclear, stranger.as_deref().unwrap_or(reason));
+            }
+            Step::Ask(voters) => voters,
+        };
+        let names_all = || {
+            voters
+                .iter()
+                .all(|voter| flags.named.contains(&voter.peer_urls))
+        };
+        let may_add_itself = self.is_sent || flags.follows && names_all();
+        let place = match self.attempt.voter_reply {
+            None => Place::Voters,
+            Some(VoterReply::NotListed) if may_add_itself && !self.attempt.is_wanted => {
+                Place::Wanted
+            }
+            Some(VoterReply::NotListed) => Place::NotListed,
+            Some(VoterReply::Unsupported) => {
+                return match applicant.reason_not_to_found(&replies) {
+                    Some(reason) => without_voters(Place::Unclear, reason),
+                    None => without_voters(
+                        Place::Nobody,
+                        "no other voter runs this release of Quorate; use `member replace`",
+                    ),
+                };
+            }
+        };
+        (place, voters, WITHOUT_MAJORITY.to_owned())
+    }
+}

@@ -1,0 +1,63 @@
+//! The words with which a start is refused.
+use super::Refusal;
+use super::survey::Survey;
+use crate::data_dir::{REPLACED_FILE, notes};
+
+/// Returns the text of a refusal. That of invalid flags is the caller's.
+pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> String {
+    let Survey { flags, facts, .. } = survey;
+    match refusal {
+        Refusal::AnotherHistory => both_stories(survey, is_first).unwrap_or_default(),
+        Refusal::Behind => {
+            let ahead = survey.ahead();
+            let (urls, revision) = ahead.map_or_else(Default::default, |(a, s)| (a.urls.join(","), s.revision));
+            format!(
+                "refusing --survivor: the member at {urls} has more data than this one, up to revision {revision}; name that \
+                 member, or stop it to go on without its data"
+            )
+        }
+        Refusal::NoRoom => format!(
+            "this member must give up its copy, which may have data that the cluster lacks, and the disk has no room to keep it as \
+             member/{REPLACED_FILE} beside a new one; enlarge the disk, or move the directory to a safe place"
+        ),
+        Refusal::Lost => format!(
+            "{}; it never votes again under its id, and needs --rejoin or `member replace`. If most members have lost data, use \
+             --survivor; if the cluster was founded anew on purpose, remove member/{}",
+            facts.loss.as_deref().unwrap_or_default(),
+            notes::LOST
+        ),
+        Refusal::Barred => match &flags.missing_volume {
+            Some(volume) => format!(
+                "this member cannot rejoin: {} is in /etc/fstab, and is not mounted",
+                volume.display()
+            ),
+            None => format!(
+                "this member cannot rejoin: it has lost its log too often within a day; check its disk, and remove member/{}",
+                notes::REPAIRS
+            ),
+        },
+        Refusal::NotListed => "this member cannot rejoin: its cluster has no member with its peer URLs; compare with `member \
+                               list`, or empty its directories and use --join"
+            .to_owned(),
+        Refusal::InvalidFlags => String::new(),
+    }
+}
+
+fn both_stories(survey: Survey<'_>, is_first: bool) -> Option<String> {
+    let (own, (answer, rival)) = (&survey.facts.copy.as_ref()?.story, survey.rival(is_first)?);
+    let id = |of: &quorate_core::Story, other: &quorate_core::Story| {
+        let parting = of.history.parting_from(&other.history);
+        parting.map(|branch| format!("{:016x}", branch.id))
+    };
+    let (own_id, name) = (id(own, rival)?, &survey.flags.name);
+    let others = id(rival, own).map_or_else(String::new, |id| format!(" --set-aside={id}"));
+    Some(format!(
+        "this member holds another history than its cluster {:x}, and keeps its files. Here, {}. At {}, {}. To keep the \
+         cluster's data, start this member with `--set-aside={own_id}`, which keeps its files too. To keep this member's data, \
+         stop the others, and start all with `--survivor={name}:{own_id}{others}`",
+        own.cluster_id,
+        own.describe(&rival.history),
+        answer.urls.join(","),
+        rival.describe(&own.history),
+    ))
+}

@@ -1,0 +1,245 @@
+//! The inputs of the table. Each has few values, so that a test can go through all combinations.
+use quorate_core::FailureKind;
+
+use crate::data_dir::Content;
+use crate::found_or_join::JoinError;
+use crate::repair::Repairs;
+use crate::{Failure, StartError, bootstrap};
+
+/// All that the table decides by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Situation {
+    /// The last failure in this process.
+    pub last: Last,
+    /// The files.
+    pub content: Content,
+    /// True if they have the note that the member has lost data.
+    pub is_lost: bool,
+    /// True if the disk has room for a second database.
+    pub has_room: bool,
+    /// The cluster that the flags name.
+    pub initial: Initial,
+    /// True with `--backup-restore`, unless the archive was found empty.
+    pub restores: bool,
+    /// The state of `--force-new-cluster` and `--survivor`.
+    pub force: Force,
+    /// The state of `--repair`.
+    pub repair: Repair,
+    /// The state of `--rejoin`.
+    pub rejoin: Rejoin,
+    /// The other members.
+    pub others: Others,
+    /// The copy, beside the history of the cluster or of the source of a repair.
+    pub standing: Standing,
+    /// The place that the cluster has for a member without usable data.
+    pub place: Place,
+}
+
+/// Failure that has ended the last start or run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Last {
+    /// None.
+    #[default]
+    Nothing,
+    /// One that no start can mend.
+    Fatal,
+    /// A write to a full disk, after the member had run.
+    FullDisk,
+    /// The database does not open.
+    Unopenable,
+    /// The member has needed a damaged page.
+    Damage,
+    /// The member has stopped for a repair, and could go on without it.
+    BearableDamage,
+    /// Its state differs from that of a majority.
+    Divergence,
+    /// Its log is missing, damaged or too old, or the others know of data that it no longer has.
+    LostLog,
+    /// It has given way to a peer with another history.
+    OtherHistory,
+    /// It was told of its removal before it served.
+    Removed,
+}
+
+/// Cluster that the flags name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Initial {
+    /// A new one of this member alone.
+    #[default]
+    Alone,
+    /// A new one of several members.
+    New,
+    /// A running one that lists this member.
+    Existing,
+    /// The one of `--join`.
+    Join,
+    /// None, because the flags contradict each other.
+    Invalid,
+}
+
+/// State of the flags that make a member go on alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Force {
+    /// None is set, or has an effect any more.
+    No,
+    /// `--force-new-cluster` is set.
+    Flag,
+    /// `--survivor` is set, and this member need not or cannot be the one.
+    Other,
+    /// It names another member, and `--set-aside` names a part of this one's history.
+    Yielding,
+    /// It names this member, which still listens for the others.
+    Listening,
+    /// It names this member, and another one has more.
+    Behind,
+    /// It names this member, and the others are no majority with it.
+    Due,
+}
+
+/// State of a repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repair {
+    /// The flag is off, or no member can ever be the source.
+    Off,
+    /// No source responds yet.
+    Waiting,
+    /// A source responds.
+    Source,
+    /// The time is over, or the limit of a day is reached.
+    Failed,
+}
+
+/// State of `--rejoin`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rejoin {
+    /// The flag is off.
+    Off,
+    /// It is on.
+    On,
+    /// It is on, and a volume is not mounted or the limit of a day is reached.
+    Barred,
+}
+
+/// Summary of the answers of the other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Others {
+    /// They have not been asked since the last plan.
+    Unasked,
+    /// None has a leader.
+    Leaderless,
+    /// One has a leader, or runs and tells no story.
+    Led,
+    /// One was restored from a backup, and awaits this member, which has no client's data.
+    Restored,
+}
+
+/// Standing of a copy beside the history of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// The cluster has all that it has, or there is no copy.
+    Contained,
+    /// Too little is known.
+    Unknown,
+    /// It is another history.
+    Another,
+    /// It is another history, and `--set-aside` names it.
+    Disowned,
+}
+
+/// Place of a member without usable data in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// It may found or join the cluster like any new member.
+    Free,
+    /// It must wait for more answers.
+    Unclear,
+    /// Voters can give it an id.
+    Voters,
+    /// The cluster does not list it, and its flags let it add itself.
+    Wanted,
+    /// The cluster does not list it.
+    NotListed,
+    /// It knows no other member, or none that can give it an id.
+    Nobody,
+}
+
+impl Last {
+    /// Classifies the error of a start. A full disk ends the first one, so that the operator sees it.
+    #[must_use]
+    pub fn of_start(error: &StartError, repairs: &Repairs, has_run: bool) -> Self {
+        match error {
+            error if crate::is_of_full_disk(error) && has_run => Self::FullDisk,
+            error if crate::is_of_full_disk(error) => Self::Fatal,
+            StartError::Open(error) => Self::of_opening(error, repairs),
+            StartError::Join(JoinError::AlreadyBootstrapped { .. }) => Self::LostLog,
+            _ => Self::Fatal,
+        }
+    }
+
+    /// Classifies the error of a directory that does not open.
+    #[must_use]
+    pub fn of_opening(error: &bootstrap::Error, repairs: &Repairs) -> Self {
+        use quorate_backend::Error::ForeignIdentity;
+        match error {
+            // The volume of the log is back after a rejoin. Any other foreign log may be that of another member.
+            bootstrap::Error::Backend(ForeignIdentity { expected, .. })
+                if repairs.has_left(expected.member_id) =>
+            {
+                Self::LostLog
+            }
+            error if error.is_of_database() => Self::Unopenable,
+            error if error.is_of_log() => Self::LostLog,
+            _ => Self::Fatal,
+        }
+    }
+
+    /// Classifies the failure of a member that has run. `is_damaged` is true if a read of its database has failed.
+    #[must_use]
+    pub fn of_failure(failure: &Failure, is_damaged: bool, has_room: bool) -> Self {
+        // After a write without space, the database refuses all others without that reason, and all reads fail too.
+        let is_of_database = matches!(failure, Failure::Flush(_) | Failure::Unreadable(..));
+        match failure {
+            _ if crate::is_of_full_disk(failure) || is_of_database && !has_room => Self::FullDisk,
+            Failure::Member(FailureKind::DataLost, _) => Self::LostLog,
+            Failure::Member(FailureKind::OtherHistory, _) => Self::OtherHistory,
+            Failure::Diverged(_) => Self::Divergence,
+            Failure::AwaitsRepair(_) if has_room => Self::BearableDamage,
+            Failure::Panic | Failure::Member(FailureKind::Contradicted, _) => Self::Fatal,
+            _ if is_damaged && has_room => Self::Damage,
+            _ => Self::Fatal,
+        }
+    }
+
+    /// Returns true if a new database would mend it.
+    #[must_use]
+    pub fn needs_repair(self) -> bool {
+        use Last::{BearableDamage, Damage, Divergence, Unopenable};
+        matches!(self, Unopenable | Damage | BearableDamage | Divergence)
+    }
+}
+
+impl Situation {
+    /// Returns true if the member has files that a forced start can go on with.
+    pub(super) fn has_data(&self) -> bool {
+        matches!(self.content, Content::Data | Content::Database)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.content == Content::Empty
+    }
+
+    /// Returns true if a new database would mend the member.
+    pub(super) fn needs_repair(&self) -> bool {
+        self.last.needs_repair() && !self.is_lost && !self.is_empty()
+    }
+
+    /// Returns true if the member cannot go on under its id.
+    pub(super) fn needs_id(&self) -> bool {
+        self.is_lost || matches!(self.last, Last::LostLog | Last::Unopenable | Last::Removed)
+    }
+
+    /// Returns true if the member asks the cluster for its place.
+    pub(super) fn applies(&self) -> bool {
+        self.needs_id() || self.is_empty() && self.rejoin != Rejoin::Off
+    }
+}

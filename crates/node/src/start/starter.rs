@@ -1,0 +1,323 @@
+//! The loop that carries out plans until the data directory is open, or the member must end.
+mod plans;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::{Handles, History};
+use quorate_disk::{Disk, NoSyncDisk, RealDisk};
+use quorate_net::Listener;
+use quorate_proto::etcdserverpb as pb;
+use quorate_tls::ClientTls;
+
+use super::{Asker, Decision, Flags, Last, Now, Plan, Planner};
+use crate::backup::OpenArchive;
+use crate::bootstrap::{Opened, Start};
+use crate::config::{self, Config, InitialClusterConfig, LOOKUP_TIMEOUT, MemoryBudgets};
+use crate::crate_options::{bootstrap_options, ms, unix_time_ms};
+use crate::data_dir::in_use::when_unused;
+use crate::data_dir::{Content, DataDir, Facts, checks};
+use crate::metrics::Metrics;
+use crate::recovery::{self, Restore};
+use crate::{ExitReason, StartError};
+
+/// Time between two rounds of a start that waits.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Number of plans and reasons that are not logged again.
+const LOGGED_MAX: usize = 16;
+
+/// The program that starts a member, and owns its ports.
+pub trait Host {
+    /// Returns listeners for the other members. It opens them if they are closed.
+    ///
+    /// # Errors
+    /// The reason why an address cannot be used.
+    fn peer_listeners(&mut self) -> Result<Vec<Listener>, String>;
+
+    /// Hears of a plan and its reason before it is carried out. Returns false if the member was asked to stop.
+    fn announce(&mut self, plan: Plan, reason: &str) -> bool;
+}
+
+/// Settings and parts with which a [`Starter`] works.
+#[derive(Clone, Copy)]
+pub struct Means<'a> {
+    /// Settings of the member.
+    pub config: &'a Config,
+    /// Its shares of the memory.
+    pub budgets: &'a MemoryBudgets,
+    /// TLS of the connections to other members.
+    pub peer_tls: &'a ClientTls,
+    /// Restores the state.
+    pub restore: Restore,
+    /// True if the start waits while the data directory is in use, and false if it fails.
+    pub waits_for_data_dir: bool,
+}
+
+/// A data directory that is ready for [`Node::start`](crate::Node::start).
+pub struct OpenedDir {
+    pub(crate) opened: Opened,
+    pub(crate) history: History,
+    pub(crate) recovery: recovery::Options,
+    /// Members of the cluster that this one joins; empty for other starts.
+    pub(crate) remotes: Vec<pb::Member>,
+    pub(crate) is_forced: bool,
+    pub(crate) metrics: Metrics,
+}
+
+/// Reason why a member ends for good.
+#[derive(Debug)]
+pub enum Stop {
+    /// It did not start.
+    Start(StartError),
+    /// It has run, and has ended for this reason. It may also have been stopped between two runs.
+    Exit(ExitReason),
+}
+
+/// All starts of one member in one process.
+pub struct Starter {
+    planner: Planner,
+    /// The last failure.
+    cause: Option<Stop>,
+    zero: Instant,
+    opened_at: Instant,
+    logged: BTreeSet<String>,
+}
+
+/// One call of [`Starter::open`].
+struct Round<'a> {
+    starter: &'a mut Starter,
+    host: &'a mut dyn Host,
+    means: Means<'a>,
+    asker: Asker<'a>,
+    dir: DataDir,
+    /// Reason why the last repair has failed.
+    repair_error: String,
+}
+
+/// The inputs that a round has read, and decides by until a plan changes the files.
+struct Reading {
+    flags: Flags,
+    initial: Result<InitialClusterConfig, config::Error>,
+    facts: Facts,
+}
+
+/// Outcome of a plan.
+enum Next {
+    /// The planner knows more.
+    Decide,
+    /// The files may have changed.
+    Read,
+    /// Ask again after a pause, for this reason.
+    Wait(String),
+    Run(Box<OpenedDir>),
+    Stop(Stop),
+}
+
+impl Default for Starter {
+    fn default() -> Self {
+        Self {
+            planner: Planner::default(),
+            cause: None,
+            zero: Instant::now(),
+            opened_at: Instant::now(),
+            logged: BTreeSet::new(),
+        }
+    }
+}
+
+impl Starter {
+    /// Carries out plans until the data directory is open. The calling thread needs a stack of `TXN_STACK_BYTES`, and must not
+    /// belong to a tokio runtime.
+    ///
+    /// # Errors
+    /// The reason why the member ends.
+    pub fn open(&mut self, means: Means<'_>, host: &mut dyn Host) -> Result<OpenedDir, Stop> {
+        let config = means.config;
+        OpenArchive::open(config).map_err(Stop::Start)?;
+        let asker =
+            Asker::new(config, means.peer_tls).map_err(|e| Stop::Start(StartError::Runtime(e)))?;
+        let options = bootstrap_options(config, means.budgets, Start::Restart);
+        let round = Round {
+            starter: self,
+            host,
+            means,
+            asker,
+            dir: DataDir::new(plain_disk(config), options),
+            repair_error: String::new(),
+        };
+        round.run()
+    }
+
+    /// Takes in the end of a member that has run. Returns the reason if that is final, and `None` if [`Self::open`] comes next.
+    pub fn handle_exit(
+        &mut self,
+        reason: ExitReason,
+        handles: &Handles,
+        has_served: bool,
+    ) -> Option<Stop> {
+        let last = match &reason {
+            ExitReason::Fatal(failure) => {
+                let backend = handles.live.backend();
+                let is_damaged =
+                    backend.read_failure().is_some() || backend.known_damage().is_some();
+                Last::of_failure(failure, is_damaged, handles.view.disk_room() > 0)
+            }
+            // Its files may be those of an earlier id.
+            ExitReason::Removed if !has_served => Last::Removed,
+            ExitReason::Removed | ExitReason::Stopped => Last::Fatal,
+        };
+        let members = handles.view.members();
+        self.fail(
+            last,
+            Stop::Exit(reason),
+            members.iter().map(|m| m.peer_ur_ls.clone()),
+        )
+    }
+
+    /// Does the same for a member whose directory was open, and that did not start all the same.
+    pub fn handle_failed_start(&mut self, error: StartError, has_run: bool) -> Option<Stop> {
+        let last = Last::of_start(&error, &Default::default(), has_run);
+        self.fail(last, Stop::Start(error), [])
+    }
+
+    fn fail(
+        &mut self,
+        last: Last,
+        cause: Stop,
+        peers: impl IntoIterator<Item = Vec<String>>,
+    ) -> Option<Stop> {
+        self.planner.fail(last, peers);
+        self.cause = Some(cause);
+        self.cause.take_if(|_| self.planner.last() == Last::Fatal)
+    }
+
+    fn cause_text(&self) -> String {
+        match &self.cause {
+            Some(Stop::Start(error)) => error.to_string(),
+            Some(Stop::Exit(ExitReason::Fatal(failure))) => failure.to_string(),
+            Some(Stop::Exit(_)) => {
+                "the member has been permanently removed from the cluster".to_owned()
+            }
+            None => String::new(),
+        }
+    }
+
+    /// Returns true if a line is due, because it was not logged lately.
+    fn is_news(&mut self, line: &str) -> bool {
+        if self.logged.len() == LOGGED_MAX {
+            self.logged.clear();
+        }
+        self.logged.insert(line.to_owned())
+    }
+}
+
+impl Round<'_> {
+    fn run(mut self) -> Result<OpenedDir, Stop> {
+        let mut reading = self.read()?;
+        loop {
+            let now = Now {
+                ms: ms(self.starter.zero.elapsed()),
+                unix_ms: unix_time_ms(),
+            };
+            let decision = (self.starter.planner).decide(&reading.flags, &reading.facts, now);
+            self.log(&decision, &reading.facts);
+            if !self.host.announce(decision.plan, decision.reason) {
+                return Err(Stop::Exit(ExitReason::Stopped));
+            }
+            let next = self
+                .perform(decision, &mut reading)
+                .unwrap_or_else(|error| {
+                    tracing::error!(%error, "bootstrap failed");
+                    let has_run = self.starter.planner.has_run();
+                    let last = Last::of_start(&error, &reading.facts.repairs, has_run);
+                    (self.starter.fail(last, Stop::Start(error), [])).map_or(Next::Read, Next::Stop)
+                });
+            match next {
+                Next::Decide => {}
+                Next::Read => reading = self.read()?,
+                Next::Wait(reason) => {
+                    self.wait(&reason);
+                    // Nothing locks an empty directory, and a volume may be mounted there.
+                    if reading.facts.content == Content::Empty {
+                        reading = self.read()?;
+                    }
+                }
+                Next::Run(opened) => return Ok(*opened),
+                Next::Stop(stop) => return Err(stop),
+            }
+        }
+    }
+
+    fn read(&mut self) -> Result<Reading, Stop> {
+        let (config, planner) = (self.means.config, &self.starter.planner);
+        let is_forced = config.force_new_cluster || config.healing().survivor.is_some();
+        let in_haste = planner.last() == Last::Nothing && !is_forced;
+        let read = |dir: &mut DataDir| dir.lock().and_then(|()| dir.read(in_haste));
+        let facts = checks::check_writable([&config.wal_dir(), &self.dir.snap_dir()])
+            .and_then(|()| {
+                when_unused(&mut self.dir, self.means.waits_for_data_dir, read)
+                    .map_err(StartError::Open)
+            })
+            .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))
+            .map_err(Stop::Start)?;
+        let (flags, initial) = Flags::of(config, lookup_time(config, &facts));
+        Ok(Reading {
+            flags,
+            initial,
+            facts,
+        })
+    }
+
+    fn log(&mut self, decision: &Decision, facts: &Facts) {
+        let (plan, reason) = (decision.plan.describe(), decision.reason);
+        if matches!(decision.plan, Plan::Ask | Plan::Wait) || !self.starter.is_news(reason) {
+            return;
+        }
+        tracing::info!(plan, reason, "decided how to start");
+        let cause = facts
+            .loss
+            .clone()
+            .unwrap_or_else(|| self.starter.cause_text());
+        match decision.plan {
+            Plan::Repair(_) => tracing::error!(
+                cause,
+                "repairing this member: it serves nobody until it has the state of a majority"
+            ),
+            Plan::Rejoin(_) if !cause.is_empty() => {
+                tracing::error!(cause, "this member cannot go on under its id")
+            }
+            Plan::WaitForRoom => tracing::error!(
+                "a write has failed on a full disk; this member starts again when there is free space"
+            ),
+            _ => {}
+        }
+    }
+
+    fn wait(&mut self, reason: &str) {
+        if !reason.is_empty() && self.starter.is_news(reason) {
+            tracing::warn!(reason, "this member waits for its cluster");
+        }
+        self.host.announce(Plan::Wait, reason);
+        std::thread::sleep(PAUSE);
+        self.starter.planner.ask_again();
+    }
+}
+
+/// Returns the time for which the names of the initial cluster are looked up. A member with a log ignores them, as in etcd.
+pub(super) fn lookup_time(config: &Config, facts: &Facts) -> Duration {
+    let has_log = || quorate_wal::Wal::exists(&RealDisk, &config.wal_dir()).unwrap_or(true);
+    match facts.content {
+        Content::Empty if facts.note.is_none() => LOOKUP_TIMEOUT,
+        Content::Etcd if !has_log() => LOOKUP_TIMEOUT,
+        _ => Duration::ZERO,
+    }
+}
+
+/// Returns the real disk, without syncs if `--unsafe-no-fsync` is set.
+pub(crate) fn plain_disk(config: &Config) -> Arc<dyn Disk> {
+    match config.unsafe_no_fsync {
+        true => Arc::new(NoSyncDisk),
+        false => Arc::new(RealDisk),
+    }
+}

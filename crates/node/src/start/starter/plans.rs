@@ -1,0 +1,308 @@
+//! The effect of each plan.
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::backend_path;
+use quorate_disk::{Disk, RealDisk};
+
+use super::{Means, Next, OpenedDir, Reading, Round, Stop, plain_disk};
+use crate::bootstrap::{self, Start, etcd_files};
+use crate::config::GoDuration;
+use crate::crate_options::{bootstrap_options, unix_time_ms};
+use crate::data_dir::in_use::when_unused;
+use crate::data_dir::{Content, DataDir, Facts, Fate, checks, store_loss};
+use crate::disk_threads::free_space::has_room_to_start;
+use crate::metrics::{MeteredDisk, Metrics};
+use crate::start::ask::{ANSWER_TIMEOUT, HASTY_TIMEOUT};
+use crate::start::{Answer, Decision, Initial, Last, Plan, Planner, Refusal};
+use crate::startup_log::url_texts;
+use crate::{ExitReason, Failure, StartError, backup, defragment, found_or_join, rejoin, repair};
+
+/// Shortest time between two starts after a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
+
+impl Round<'_> {
+    pub(super) fn perform(
+        &mut self,
+        decision: Decision,
+        reading: &mut Reading,
+    ) -> Result<Next, StartError> {
+        let (config, planner) = (self.means.config, &mut self.starter.planner);
+        let Decision { plan, detail, .. } = &decision;
+        match *plan {
+            Plan::Exit | Plan::Leave => Ok(self.exit(detail)),
+            Plan::Refuse(Refusal::InvalidFlags) => Err(invalid_flags(reading)),
+            Plan::Refuse(_) => Err(StartError::Refused(decision.detail)),
+            Plan::Ask => self.ask(reading),
+            Plan::Wait if detail.is_empty() => Ok(Next::Wait(decision.reason.to_owned())),
+            Plan::Wait => Ok(Next::Wait(decision.detail)),
+            Plan::WaitForRoom => {
+                if has_room_to_start(config) && self.starter.opened_at.elapsed() >= FULL_DISK_PAUSE
+                {
+                    planner.begin_again();
+                    return Ok(Next::Read);
+                }
+                Ok(Next::Wait(String::new()))
+            }
+            Plan::TakeOver => self.take_over(decision.start),
+            Plan::Restore => {
+                self.dir.unlock();
+                if !backup::restore(config, &reading.facts, reading.initial.as_ref().ok())? {
+                    planner.hear_empty_archive();
+                }
+                Ok(Next::Read)
+            }
+            Plan::NoteLoss => self.note_loss(&reading.facts),
+            Plan::SetAside(fate) => self.set_aside(fate, &reading.facts),
+            Plan::Repair(_) => Ok(self.repair(&decision, &reading.facts)),
+            Plan::GiveUpRepair => {
+                repair::give_up(
+                    &self.dir,
+                    &reading.facts,
+                    planner.fault(),
+                    &self.repair_error,
+                );
+                planner.give_up_repair();
+                Ok(Next::Decide)
+            }
+            Plan::Rejoin(fate) => self.rejoin(&decision, fate, reading),
+            Plan::AddItself => self.add_itself(&decision, reading),
+            Plan::Force => self.open(decision.start, true, reading),
+            Plan::Restart | Plan::TakeState => self.open(decision.start, false, reading),
+            Plan::Join | Plan::Found => {
+                if reading.flags.restores && reading.flags.initial != Initial::Alone {
+                    tracing::warn!(
+                        "ignoring --backup-restore: a member with peers never restores itself"
+                    );
+                }
+                let Ok(initial) = reading.initial.clone() else {
+                    return Err(invalid_flags(reading));
+                };
+                let start = found_or_join::ask_others(&self.asker, &initial)?;
+                self.open(start, false, reading)
+            }
+        }
+    }
+
+    fn exit(&mut self, detail: &str) -> Next {
+        if !detail.is_empty() {
+            tracing::error!(reason = detail, "this member cannot rejoin");
+        }
+        Next::Stop(
+            self.starter
+                .cause
+                .take()
+                .unwrap_or(Stop::Exit(ExitReason::Fatal(Failure::Panic))),
+        )
+    }
+
+    fn ask(&mut self, Reading { flags, facts, .. }: &Reading) -> Result<Next, StartError> {
+        let planner = &mut self.starter.planner;
+        let (targets, is_plain) = (
+            planner.targets(flags, facts),
+            planner.is_plain_restart(flags, facts),
+        );
+        self.asker
+            .show(planner.is_new(facts), planner.story(facts).as_ref());
+        if !self.asker.is_listening() && (!is_plain || !targets.is_empty()) {
+            let listeners = self.host.peer_listeners().map_err(StartError::Refused)?;
+            self.asker.listen(listeners).map_err(StartError::Thread)?;
+        }
+        let is_unknown = |urls: &Vec<String>| {
+            !targets.contains(urls) && !urls.iter().any(|url| flags.peer_urls.contains(url))
+        };
+        let callers = self.asker.callers().into_iter().filter(is_unknown);
+        let members = targets.iter().map(|urls| (urls.clone(), false));
+        let members = members.chain(callers.map(|urls| (urls, true)));
+        let is_hasty = is_plain || facts.content == Content::Empty && !flags.rejoins;
+        let timeout = if is_hasty {
+            HASTY_TIMEOUT
+        } else {
+            ANSWER_TIMEOUT
+        };
+        let own = facts.copy.as_ref().filter(|_| is_plain);
+        let leads_own_history = |answer: &Answer| {
+            let stories = own.zip(answer.story.as_ref().filter(|story| story.has_leader));
+            stories.is_some_and(|(own, its)| {
+                own.story.history.is_in_line_with(&its.history) == Some(true)
+            })
+        };
+        planner.hear(self.asker.ask(members, timeout, leads_own_history));
+        Ok(Next::Decide)
+    }
+
+    fn take_over(&mut self, start: Start) -> Result<Next, StartError> {
+        let config = self.means.config;
+        let options = bootstrap_options(config, self.means.budgets, start);
+        self.dir.unlock();
+        let convert = |_: &mut DataDir| etcd_files::take_over(&options, config);
+        when_unused(&mut self.dir, self.means.waits_for_data_dir, convert)
+            .map_err(StartError::Open)?;
+        if quorate_etcd_data::needs_take_over(&RealDisk, &etcd_files::directories(&options)) {
+            return Err(StartError::Open(bootstrap::Error::Etcd(options.data_dir)));
+        }
+        Ok(Next::Read)
+    }
+
+    fn note_loss(&mut self, facts: &Facts) -> Result<Next, StartError> {
+        let evidence = format!(
+            "{}: {}",
+            self.starter.cause_text(),
+            quorate_core::LOSS_ADVICE
+        );
+        if let Some(copy) = &facts.copy {
+            store_loss(
+                &**self.dir.disk(),
+                self.dir.path(),
+                copy.identity(),
+                &evidence,
+            )
+            .map_err(StartError::Open)?;
+        }
+        self.starter.planner.begin_again();
+        Ok(Next::Read)
+    }
+
+    fn set_aside(&mut self, fate: Fate, facts: &Facts) -> Result<Next, StartError> {
+        self.dir.set_aside(facts, fate).map_err(StartError::Open)?;
+        let path = self.dir.replaced_database();
+        tracing::warn!("old-database" = %path.display(), "moved the files of this member aside");
+        self.starter.planner.begin_again();
+        Ok(Next::Read)
+    }
+
+    fn repair(&mut self, decision: &Decision, facts: &Facts) -> Next {
+        let (cause, planner) = (self.starter.cause_text(), &mut self.starter.planner);
+        let (source, cause) = (&decision.source, (planner.fault(), &cause[..]));
+        let Err(error) = repair::run(&self.asker, &mut self.dir, facts, decision, cause) else {
+            planner.begin_again();
+            return Next::Read;
+        };
+        if error.is_of_log() {
+            tracing::error!(%error, "cannot repair this member");
+            planner.fail(Last::LostLog, []);
+            return Next::Read;
+        }
+        planner.fail_repair(source, error.may_recover());
+        let error = error.to_string();
+        if std::mem::replace(&mut self.repair_error, error.clone()) != error {
+            tracing::warn!(
+                source = source.join(","),
+                error,
+                "cannot repair from this member"
+            );
+        }
+        Next::Wait(String::new())
+    }
+
+    fn rejoin(
+        &mut self,
+        decision: &Decision,
+        fate: Fate,
+        reading: &mut Reading,
+    ) -> Result<Next, StartError> {
+        let (planner, voters) = (&mut self.starter.planner, &decision.voters);
+        let request = planner.request(&reading.flags, &reading.facts, self.asker.token);
+        match rejoin::ask_voters(&self.asker, voters, &request) {
+            rejoin::Outcome::Refused(reason) => Ok(Next::Wait(reason)),
+            rejoin::Outcome::Replied(reply) => {
+                planner.hear_voters(reply);
+                Ok(Next::Decide)
+            }
+            rejoin::Outcome::Lost(note) => {
+                self.dir.note_rejoin(&note).map_err(StartError::Open)?;
+                reading.facts.note = Some(note);
+                Ok(Next::Wait(
+                    "it has lost its data, and asks for the removal of its old id".to_owned(),
+                ))
+            }
+            rejoin::Outcome::Join(start) => {
+                if let Some(note) = planner.note(&reading.facts, voters) {
+                    let was_removed = note.was_removed;
+                    (self
+                        .dir
+                        .leave_old_id(&reading.facts, note, fate, unix_time_ms()))
+                    .map_err(StartError::Open)?;
+                    rejoin::log_new_id(&start, was_removed);
+                }
+                self.open(start, false, reading)
+            }
+        }
+    }
+
+    fn add_itself(&mut self, decision: &Decision, reading: &Reading) -> Result<Next, StartError> {
+        let mut urls = url_texts(&self.means.config.healing().join);
+        urls.extend(
+            decision
+                .voters
+                .iter()
+                .flat_map(|voter| voter.peer_urls.clone()),
+        );
+        match found_or_join::enrol(&self.asker, &urls)? {
+            Ok(initial) => {
+                let start = found_or_join::ask_others(&self.asker, &initial)?;
+                self.open(start, false, reading)
+            }
+            Err(reason) => Ok(Next::Wait(reason)),
+        }
+    }
+
+    /// Opens the directory, and defragments the database as configured.
+    fn open(
+        &mut self,
+        start: Start,
+        is_forced: bool,
+        reading: &Reading,
+    ) -> Result<Next, StartError> {
+        let Means {
+            config, restore, ..
+        } = self.means;
+        self.asker.stop_listening();
+        self.starter.opened_at = Instant::now();
+        let metrics = Metrics::new();
+        let disk: Arc<dyn Disk> = Arc::new(MeteredDisk::new(
+            plain_disk(config),
+            metrics.clone(),
+            config.wal_dir(),
+        ));
+        let open = |dir: &mut DataDir| dir.open(&disk, (start.clone(), is_forced), restore);
+        let (opened, history) = when_unused(&mut self.dir, self.means.waits_for_data_dir, open)
+            .map_err(StartError::Open)?;
+        let (path, took) = (
+            backend_path(&config.data_dir),
+            self.starter.opened_at.elapsed(),
+        );
+        tracing::info!(path = %path.display(), took = %GoDuration::from(took), "opened backend db");
+        let forced = Planner::forced(&reading.flags, &reading.facts, opened.is_new);
+        (self.dir.note_forced(&reading.facts, &forced)).map_err(StartError::Open)?;
+        etcd_files::handle_kept_files(self.dir.options(), config.migration.drops_etcd_files);
+        if !config.unsafe_no_fsync {
+            checks::warn_if_dirs_cannot_sync([&opened.wal_dir, &opened.place.snap_dir]);
+        }
+        if config.bootstrap_defragment_bytes > 0 {
+            defragment::defragment_at_start(config, &opened.stores.backend)
+                .map_err(StartError::Defragment)?;
+        }
+        self.starter.planner.run();
+        self.starter.cause = None;
+        self.starter.logged.clear();
+        Ok(Next::Run(Box::new(OpenedDir {
+            opened,
+            history,
+            recovery: self.dir.options().recovery.clone(),
+            remotes: match start {
+                Start::Join { members, .. } => members,
+                Start::Restart | Start::Found { .. } => Vec::new(),
+            },
+            is_forced,
+            metrics,
+        })))
+    }
+}
+
+fn invalid_flags(reading: &Reading) -> StartError {
+    match &reading.initial {
+        Err(error) => StartError::InitialCluster(error.clone()),
+        Ok(_) => StartError::Open(bootstrap::Error::NothingToStart),
+    }
+}

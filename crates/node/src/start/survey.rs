@@ -1,0 +1,337 @@
+//! Conclusions from the answers of the other members.
+use quorate_core::{HasStarted as _, History, Relation, Story};
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{ClusterId, MemberId};
+
+use super::{Flags, Others, Standing};
+use crate::bootstrap::{INITIAL_TERM, Start};
+use crate::data_dir::{DataCopy, Facts};
+use crate::found_or_join::RunningCluster;
+use crate::rejoin::Reply;
+
+/// Answer of another member to one that starts.
+#[derive(Clone, Debug)]
+pub struct Answer {
+    /// Peer URLs at which it was asked.
+    pub urls: Vec<String>,
+    /// True if no flag or file names these, and it has called from there.
+    pub is_caller: bool,
+    /// Its list of members.
+    pub reply: Reply,
+    /// Its story, unless it is etcd, an earlier release, or has no copy.
+    pub story: Option<Story>,
+}
+
+/// The answers, beside the flags and the facts.
+#[derive(Clone, Copy)]
+pub(super) struct Survey<'a> {
+    pub(super) flags: &'a Flags,
+    pub(super) facts: &'a Facts,
+    pub(super) answers: &'a [Answer],
+}
+
+impl Answer {
+    fn list(&self) -> Option<&RunningCluster> {
+        match &self.reply {
+            Reply::Members(list) => Some(list),
+            Reply::Silent | Reply::NotStarted => None,
+        }
+    }
+
+    fn member(&self, id: u64) -> Option<&pb::Member> {
+        self.list()?.members.iter().find(|m| m.id == id)
+    }
+
+    fn has_started(&self, id: u64) -> bool {
+        self.member(id).is_some_and(|m| m.has_started())
+    }
+
+    /// Returns true if it is etcd or an earlier release, in a cluster that has had a leader.
+    fn is_untold(&self) -> bool {
+        let has_run = |list: &RunningCluster| list.members.iter().any(|m| m.has_started());
+        self.story.is_none() && self.list().is_some_and(has_run)
+    }
+}
+
+impl<'a> Survey<'a> {
+    fn copy(self) -> Option<&'a DataCopy> {
+        self.facts.copy.as_ref()
+    }
+
+    /// Returns true if the member has nothing that a client has written.
+    fn is_blank(self) -> bool {
+        let is_blank = |copy: &DataCopy| copy.whole.as_ref().is_some_and(|whole| whole.is_blank);
+        self.copy().is_none_or(is_blank)
+    }
+
+    /// Returns the id of the cluster that the files name.
+    fn stored_cluster(self) -> Option<u64> {
+        let noted = self.facts.note.as_ref().map(|note| note.cluster_id);
+        let own = self.copy().map(|copy| copy.story.cluster_id);
+        own.into_iter().chain(noted).find(|id| *id != 0)
+    }
+
+    fn founded_cluster(self) -> Option<u64> {
+        Some(self.flags.founding.as_ref()?.identity()?.cluster_id)
+    }
+
+    /// Returns true unless a list has a member of another name at this one's peer URLs.
+    fn has_own_name(self, list: &RunningCluster) -> bool {
+        let is_there = |m: &&pb::Member| {
+            m.peer_ur_ls
+                .iter()
+                .any(|u| self.flags.peer_urls.contains(u))
+        };
+        let mut there = list.members.iter().filter(is_there);
+        there.all(|m| !m.has_started() || m.name == self.flags.name)
+    }
+
+    /// Returns true if a running member belongs to the cluster that the files or the flags mean. An address alone proves nothing.
+    fn is_own(self, answer: &Answer, list: &RunningCluster) -> bool {
+        let (id, token) = (Some(list.cluster_id.0), &self.flags.token);
+        if self.stored_cluster().is_some() {
+            return id == self.stored_cluster();
+        }
+        if answer.is_caller {
+            return id == self.founded_cluster() && self.has_own_name(list);
+        }
+        let told = answer.story.as_ref().and_then(|story| story.token);
+        let has_token = told.is_none_or(|told| told == Flags::token_checksum(token))
+            || list.has_initial_member_of(token);
+        self.founded_cluster().is_none()
+            || id == self.founded_cluster()
+            || self.has_own_name(list) && has_token
+    }
+
+    /// Returns the answers of the running members of its own cluster.
+    pub(super) fn running(self) -> impl Iterator<Item = &'a Answer> {
+        let is_own = move |a: &&Answer| a.list().is_some_and(|list| self.is_own(a, list));
+        self.answers.iter().filter(is_own)
+    }
+
+    /// Returns the lists for the applicant, and the reason if a member of another cluster keeps this one from founding or joining.
+    pub(super) fn replies(self) -> (Vec<Reply>, Option<String>) {
+        let (mut replies, mut reason) = (Vec::new(), None);
+        let lacks_survivor = |list: &RunningCluster| {
+            let mut names = list.members.iter().map(|m| &m.name);
+            self.flags.survivor.is_some()
+                && !self.flags.is_survivor()
+                && !names.any(|name| self.flags.names_survivor(name))
+        };
+        for answer in self.answers {
+            let urls = answer.urls.join(",");
+            reason = Some(match answer.list() {
+                // Another member has had this address before. Its cluster means nothing to this one.
+                Some(list)
+                    if !self.is_own(answer, list)
+                        && answer.is_caller
+                        && !self.has_own_name(list) =>
+                {
+                    continue;
+                }
+                Some(list) if !self.is_own(answer, list) => format!(
+                    "{urls} is in cluster {}, which the flags and files of this member do not name; use --join if it is the right one",
+                    list.cluster_id
+                ),
+                Some(list) if lacks_survivor(list) => {
+                    format!("{urls} is in a cluster without the member of --survivor")
+                }
+                _ => {
+                    replies.push(answer.reply.clone());
+                    continue;
+                }
+            });
+            replies.push(Reply::Silent);
+        }
+        (replies, reason)
+    }
+
+    /// Returns the stories of all members with the cluster id of the copy, also of those that do not run.
+    fn stories(self) -> impl Iterator<Item = (&'a Answer, &'a Story)> {
+        let told = self
+            .answers
+            .iter()
+            .filter_map(|a| Some((a, a.story.as_ref()?)));
+        let cluster = self.stored_cluster().or(self.founded_cluster());
+        told.filter(move |(_, story)| Some(story.cluster_id) == cluster)
+    }
+
+    /// Returns the stories of the members that have a leader. Leaves out those that will give way when this member calls them.
+    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a Story)> {
+        let gives_way = move |answer: &Answer, story: &Story| {
+            let calls_apart = |DataCopy { story: own, .. }: &DataCopy| {
+                answer.member(own.member_id).is_some()
+                    && own.history.is_in_line_with(&story.history) == Some(false)
+            };
+            story.history.is_blank && !self.is_blank() && self.copy().is_some_and(calls_apart)
+        };
+        let told = self.running().filter_map(|a| Some((a, a.story.as_ref()?)));
+        told.filter(move |(answer, story)| story.has_leader && !gives_way(answer, story))
+    }
+
+    pub(super) fn others(self) -> Others {
+        if self.restored_start().is_some() {
+            Others::Restored
+        } else if self.led().next().is_some() || self.running().any(Answer::is_untold) {
+            Others::Led
+        } else {
+            Others::Leaderless
+        }
+    }
+
+    /// Returns true if a member is known to have a leader.
+    pub(super) fn has_leader(self) -> bool {
+        self.led().next().is_some()
+    }
+
+    /// Returns true if the members that have a leader no longer list the id of the copy.
+    pub(super) fn is_removed(self) -> bool {
+        let own = self.copy().map_or(0, |copy| copy.story.member_id);
+        self.has_leader() && self.led().all(|(answer, _)| answer.member(own).is_none())
+    }
+
+    /// Returns the start with which this member takes the state of a restored one that awaits it.
+    pub(super) fn restored_start(self) -> Option<Start> {
+        let Start::Found { member_id, members } = self.flags.founding.as_ref()? else {
+            return None;
+        };
+        // A member that has joined already must not forget its vote.
+        let is_founder = |copy: &DataCopy| {
+            copy.story.member_id == member_id.0
+                && copy.story.history.origin.is_some_and(|o| o.is_empty())
+                && copy.story.history.index > 0
+        };
+        let has_other_data =
+            |(_, story): (_, &Story)| !story.history.is_blank && !story.history.is_restored();
+        if !self.is_blank() || !self.copy().is_none_or(is_founder) || self.facts.note.is_some() {
+            return None;
+        }
+        if self.led().any(has_other_data) {
+            return None;
+        }
+        let restored = Vec::from_iter(self.stories().filter(|(_, s)| s.history.is_restored()));
+        let awaits = |(answer, story): &(&Answer, &Story)| match answer.list() {
+            Some(list) => list
+                .members
+                .iter()
+                .any(|m| m.id == member_id.0 && !m.has_started()),
+            None => story.history.term <= INITIAL_TERM,
+        };
+        let (answer, story) = restored.first().filter(|_| restored.iter().all(awaits))?;
+        let initial = members.iter().map(|member| pb::Member {
+            id: member.id,
+            peer_ur_ls: member.peer_urls.clone(),
+            ..pb::Member::default()
+        });
+        Some(Start::Join {
+            member_id: MemberId(member_id.0),
+            cluster_id: ClusterId(story.cluster_id),
+            members: answer
+                .list()
+                .map_or_else(|| initial.collect(), |list| list.members.clone()),
+        })
+    }
+
+    /// Returns a member whose cluster has a leader and another history, unless one with a leader has this member's.
+    ///
+    /// At the `first` start this leaves out a cluster that members without data have founded again without this one. They stop
+    /// when they hear of it.
+    pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a Story)> {
+        let DataCopy {
+            story: own, whole, ..
+        } = self.copy()?;
+        let is_another = |other: &History| {
+            // The first write of a history may not be known as committed yet.
+            let history = whole.as_ref().unwrap_or(&own.history);
+            own.history.is_in_line_with(other) == Some(false)
+                && history.relation_to(other) == Relation::Another
+        };
+        let has_forgotten = |answer: &Answer, other: &History| {
+            let is_founded = other.origin.is_some_and(|origin| origin.is_empty());
+            let has_run = own.history.term > INITIAL_TERM;
+            is_founded
+                && has_run
+                && !other.shares_a_branch(&own.history)
+                && !answer.has_started(own.member_id)
+        };
+        if self.led().any(|(answer, _)| self.is_in_line_with(answer)) {
+            return None;
+        }
+        self.led().find(|(answer, story)| {
+            is_another(&story.history) && !(is_first && has_forgotten(answer, &story.history))
+        })
+    }
+
+    /// Returns the relation of all that the files have to the copy of another member.
+    pub(super) fn relation_to(self, answer: &Answer) -> Relation {
+        let Some((copy, story)) = self.copy().zip(answer.story.as_ref()) else {
+            return Relation::Unknown;
+        };
+        let relation = |history: &History| history.relation_to(&story.history);
+        match (
+            relation(&copy.story.history),
+            copy.whole.as_ref().map(relation),
+        ) {
+            (Relation::Another, _) => Relation::Another,
+            // Entries that are not known as committed may have been acknowledged all the same.
+            (_, Some(Relation::Another) | None) => Relation::Unknown,
+            (_, Some(relation)) => relation,
+        }
+    }
+
+    /// Returns true if the committed entries are known to be the beginning of another member's, or the other way round.
+    pub(super) fn is_in_line_with(self, answer: &Answer) -> bool {
+        let stories = self.copy().zip(answer.story.as_ref());
+        stories
+            .is_some_and(|(own, its)| own.story.history.is_in_line_with(&its.history) == Some(true))
+    }
+
+    pub(super) fn standing(self, is_first: bool) -> Standing {
+        if let Some((copy, (_, rival))) = self.copy().zip(self.rival(is_first)) {
+            let parting = copy.story.history.parting_from(&rival.history);
+            return match parting.is_some_and(|own| Some(own.id) == self.flags.set_aside) {
+                true => Standing::Disowned,
+                false => Standing::Another,
+            };
+        }
+        let contains = |(answer, _): (&Answer, _)| self.relation_to(answer) == Relation::Contained;
+        match self.is_blank() || self.led().any(contains) {
+            true => Standing::Contained,
+            false => Standing::Unknown,
+        }
+    }
+
+    /// Returns a member that has committed all that this one has in its log, and more.
+    pub(super) fn ahead(self) -> Option<(&'a Answer, &'a Story)> {
+        let copy = self.copy()?;
+        let own = copy.whole.as_ref().unwrap_or(&copy.story.history);
+        (self.stories()).find(|(_, story)| story.history.relation_to(own) == Relation::Ahead)
+    }
+
+    /// Returns true if the voters that respond with this member's history are a majority with it.
+    pub(super) fn has_majority(self) -> bool {
+        let Some(copy) = self.copy() else {
+            return false;
+        };
+        let own = &copy.story;
+        let votes = |answer: &Answer, id: u64| match &answer.story {
+            None => answer.is_untold(),
+            Some(story) => {
+                let has_log = story.history.term > INITIAL_TERM || story.history.is_restored();
+                (story.cluster_id, story.member_id) == (own.cluster_id, id)
+                    && story.may_vote
+                    && has_log
+                    && (answer.list().is_none() || answer.member(own.member_id).is_some())
+                    && own.history.is_in_line_with(&story.history) != Some(false)
+            }
+        };
+        let voters = Vec::from_iter(copy.members.iter().filter(|(_, peer)| !peer.is_learner));
+        let present = voters
+            .iter()
+            .filter(|(id, peer)| match **id == own.member_id {
+                true => own.may_vote,
+                false => (self.answers.iter()).any(|a| a.urls == peer.urls && votes(a, **id)),
+            });
+        present.count() > voters.len() / 2
+    }
+}

@@ -1,0 +1,233 @@
+//! The decision of a start. The first row that applies has the plan.
+use super::{Force, Initial, Last, Others, Place, Rejoin, Repair, Situation, Standing};
+use crate::data_dir::{Content, Fate};
+
+#[cfg(test)]
+mod tests;
+
+/// Next step of a start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// End with the last failure.
+    Exit,
+    /// End without an error, as a member that was removed.
+    Leave,
+    /// End with an error of its own, and change nothing.
+    Refuse(Refusal),
+    /// Ask the other members for their lists and stories.
+    Ask,
+    /// Ask again after a pause.
+    Wait,
+    /// Wait until the disk has room.
+    WaitForRoom,
+    /// Convert the files of etcd.
+    TakeOver,
+    /// Fill the directory from the archive.
+    Restore,
+    /// Store that the member has lost data.
+    NoteLoss,
+    /// Move the files away, and go on without any.
+    SetAside(Fate),
+    /// Replace the database with that of a source.
+    Repair(Fate),
+    /// Go on as if there were no repairs.
+    GiveUpRepair,
+    /// Ask the voters for an id, move the files away, and join.
+    Rejoin(Fate),
+    /// Have a voter add this member as a learner, and join.
+    AddItself,
+    /// Open the files, and go on as the only member.
+    Force,
+    /// Open the files.
+    Restart,
+    /// Join under the id of an initial member, without a log, so that the state comes from the leader.
+    TakeState,
+    /// Join the running cluster of the flags.
+    Join,
+    /// Found the cluster of the flags.
+    Found,
+}
+
+/// Reason of a [`Plan::Refuse`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// See [`Standing::Another`].
+    AnotherHistory,
+    /// See [`Force::Behind`].
+    Behind,
+    /// The copy must be kept, and the disk has no room for it.
+    NoRoom,
+    /// The member has the note of a loss, and gets no new id.
+    Lost,
+    /// See [`Rejoin::Barred`].
+    Barred,
+    /// See [`Place::NotListed`].
+    NotListed,
+    /// See [`Initial::Invalid`].
+    InvalidFlags,
+}
+
+/// Row of the table.
+#[derive(Debug)]
+pub struct Row {
+    applies: fn(&Situation) -> bool,
+    /// The plan.
+    pub plan: Plan,
+    /// The condition in words, given that no earlier row applies. It is logged with the plan.
+    pub reason: &'static str,
+}
+
+const fn row(applies: fn(&Situation) -> bool, plan: Plan, reason: &'static str) -> Row {
+    Row {
+        applies,
+        plan,
+        reason,
+    }
+}
+
+/// Returns the row that applies.
+#[must_use]
+pub fn decide(situation: &Situation) -> &'static Row {
+    let mut rows = ROWS.iter();
+    rows.find(|row| (row.applies)(situation))
+        .unwrap_or(&LAST_ROW)
+}
+
+fn is_contained(situation: &Situation) -> bool {
+    situation.standing == Standing::Contained
+}
+
+#[rustfmt::skip]
+static ROWS: &[Row] = &[
+    row(|s| s.last == Last::Fatal, Plan::Exit,
+        "the last failure has no remedy"),
+    row(|s| s.last == Last::FullDisk, Plan::WaitForRoom,
+        "a write has failed on a full disk"),
+    row(|s| s.content == Content::Moving, Plan::SetAside(Fate::Kept),
+        "a crash has interrupted the move of old files"),
+    row(|s| s.content == Content::Etcd, Plan::TakeOver,
+        "the directory has files of etcd"),
+    row(|s| s.content == Content::Restoring && s.restores, Plan::Restore,
+        "a crash has interrupted the last step of --backup-restore"),
+    row(|s| s.force == Force::Flag && s.has_data(), Plan::Force,
+        "--force-new-cluster is set, and the member has data"),
+    row(|s| s.others == Others::Unasked, Plan::Ask,
+        "the other members have not been asked yet"),
+
+    row(|s| s.force == Force::Behind && s.has_data(), Plan::Refuse(Refusal::Behind),
+        "--survivor names this member, and another one has more"),
+    row(|s| s.force == Force::Listening && s.has_data(), Plan::Wait,
+        "--survivor names this member, which listens for two election timeouts whether the others come"),
+    row(|s| s.force == Force::Due && s.has_data(), Plan::Force,
+        "--survivor names this member, and it finds neither a leader nor a majority"),
+
+    row(|s| s.others == Others::Restored && s.is_empty(), Plan::TakeState,
+        "another initial member was restored from a backup, and this one is empty"),
+    row(|s| s.others == Others::Restored && is_contained(s), Plan::SetAside(Fate::Evidence),
+        "another initial member was restored from a backup, and no client has written to this one"),
+    row(|s| s.standing == Standing::Disowned && s.has_room, Plan::SetAside(Fate::Kept),
+        "the cluster has another history, and --set-aside names this member's"),
+    row(|s| s.standing == Standing::Disowned, Plan::Refuse(Refusal::NoRoom),
+        "--set-aside names this member's history, and the disk has no room to keep it"),
+    row(|s| s.force == Force::Yielding && s.others != Others::Led, Plan::Wait,
+        "--set-aside names this member's history, and the member of --survivor has no leader yet"),
+    row(|s| s.standing == Standing::Another, Plan::Refuse(Refusal::AnotherHistory),
+        "the cluster has a leader, and another history"),
+    row(|s| s.last == Last::OtherHistory && !s.is_lost && !s.is_empty() && (is_contained(s) || s.others == Others::Led), Plan::NoteLoss,
+        "the member has given way to another history, and is not known to have anything that this lacks"),
+
+    row(|s| s.needs_repair() && s.repair == Repair::Source && is_contained(s) && s.last != Last::Divergence, Plan::Repair(Fate::Evidence),
+        "the database is damaged, and a source has its history"),
+    row(|s| s.needs_repair() && s.repair == Repair::Source && s.has_room, Plan::Repair(Fate::Kept),
+        "the database differs from a majority, or is damaged and its history is unknown"),
+    row(|s| s.needs_repair() && s.repair == Repair::Source && s.last != Last::BearableDamage, Plan::Refuse(Refusal::NoRoom),
+        "the database must be replaced and kept, and the disk has no room for that"),
+    row(|s| s.needs_repair() && s.repair == Repair::Waiting, Plan::Wait,
+        "the database must be replaced, and no source responds yet"),
+    row(|s| s.needs_repair() && (s.repair != Repair::Off || s.last != Last::Unopenable), Plan::GiveUpRepair,
+        "the database should be replaced, and no repair comes"),
+
+    row(|s| s.last == Last::Removed && (s.rejoin == Rejoin::Off || s.place == Place::NotListed), Plan::Leave,
+        "the member was removed, and has no place under another id"),
+    row(|s| s.is_lost && (s.rejoin == Rejoin::Off || s.place == Place::Nobody), Plan::Refuse(Refusal::Lost),
+        "the member has noted that it has lost data, and cannot rejoin"),
+    row(|s| s.needs_id() && (s.rejoin == Rejoin::Off || s.place == Place::Nobody), Plan::Exit,
+        "the member cannot go on under its id, and cannot rejoin"),
+    row(|s| s.applies() && s.rejoin == Rejoin::Barred, Plan::Refuse(Refusal::Barred),
+        "the member has no usable data, and a volume is not mounted or it has rejoined too often"),
+    row(|s| s.applies() && s.place == Place::NotListed, Plan::Refuse(Refusal::NotListed),
+        "the member has no usable data, and its cluster does not list it"),
+    row(|s| s.applies() && s.place == Place::Unclear || s.needs_id() && s.place == Place::Free, Plan::Wait,
+        "the member has no usable data, and its place is not clear yet"),
+    row(|s| s.is_empty() && s.applies() && s.place == Place::Wanted, Plan::AddItself,
+        "the member is empty and not listed, and its flags let it add itself"),
+    row(|s| s.is_empty() && s.applies() && s.place == Place::Voters, Plan::Rejoin(Fate::Kept),
+        "the member is empty, and its cluster runs"),
+    row(|s| s.needs_id() && s.others != Others::Led, Plan::Wait,
+        "the member cannot go on under its id, and the others have no majority without it"),
+    row(|s| s.needs_id() && is_contained(s), Plan::Rejoin(Fate::Evidence),
+        "the member cannot go on under its id, and the cluster has all its data"),
+    row(|s| s.needs_id() && s.has_room, Plan::Rejoin(Fate::Kept),
+        "the member cannot go on under its id, and it is unknown whether the cluster has all its data"),
+    row(|s| s.needs_id(), Plan::Refuse(Refusal::NoRoom),
+        "the member must give up its copy and keep it, and the disk has no room for that"),
+
+    row(|s| !s.is_empty(), Plan::Restart,
+        "the member has a log or a database"),
+    row(|s| s.initial == Initial::Join, Plan::AddItself,
+        "the member is empty, and --join is set"),
+    row(|s| s.initial == Initial::Existing, Plan::Join,
+        "the member is empty, and the initial cluster exists"),
+    row(|s| s.initial == Initial::Invalid, Plan::Refuse(Refusal::InvalidFlags),
+        "the member is empty, and its initial cluster is invalid"),
+    row(|s| s.force == Force::Other && s.others != Others::Led, Plan::Wait,
+        "the member is empty, and founds no cluster while --survivor is set"),
+    row(|s| s.initial == Initial::Alone && s.restores, Plan::Restore,
+        "the member is empty and alone, and --backup-restore is set"),
+];
+
+static LAST_ROW: Row = row(
+    |_| true,
+    Plan::Found,
+    "the member is empty, and the initial cluster is new",
+);
+
+impl Plan {
+    /// Returns the fate of the files that the plan replaces.
+    #[must_use]
+    pub fn fate(self) -> Fate {
+        match self {
+            Self::SetAside(fate) | Self::Repair(fate) | Self::Rejoin(fate) => fate,
+            _ => Fate::Kept,
+        }
+    }
+
+    /// Returns the plan in words.
+    #[must_use]
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Exit => "exit with that failure",
+            Self::Leave => "exit as a removed member",
+            Self::Refuse(_) => "exit, and change nothing",
+            Self::Ask => "ask them",
+            Self::Wait => "wait",
+            Self::WaitForRoom => "wait for room",
+            Self::TakeOver => "take the files over",
+            Self::Restore => "restore from the archive",
+            Self::NoteLoss => "note the loss",
+            Self::SetAside(Fate::Kept) => "move the files aside, and keep them",
+            Self::SetAside(Fate::Evidence) => "move the files aside",
+            Self::Repair(Fate::Kept) => "repair, and keep the old database",
+            Self::Repair(Fate::Evidence) => "repair",
+            Self::GiveUpRepair => "restart if the damage is bearable, and otherwise exit",
+            Self::Rejoin(Fate::Kept) => "rejoin, and keep any old files",
+            Self::Rejoin(Fate::Evidence) => "rejoin",
+            Self::AddItself => "add itself as a learner, and join",
+            Self::Force => "go on as the only member",
+            Self::Restart => "restart",
+            Self::TakeState => "join, and take the restored state",
+            Self::Join => "join",
+            Self::Found => "found the cluster",
+        }
+    }
+}

@@ -1,0 +1,196 @@
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::*;
+
+/// Calls `visit` with every combination of the inputs.
+#[rustfmt::skip]
+fn for_all(mut visit: impl FnMut(&Situation)) {
+    use {Content as C, Force as F, Initial as I, Last as L, Place as P};
+    let lasts = [L::Nothing, L::Fatal, L::FullDisk, L::Unopenable, L::Damage, L::BearableDamage, L::Divergence, L::LostLog, L::OtherHistory, L::Removed];
+    let contents = [C::Empty, C::Etcd, C::Moving, C::Restoring, C::Unused, C::Data, C::Database];
+    let initials = [I::Alone, I::New, I::Existing, I::Join, I::Invalid];
+    let forces = [F::No, F::Flag, F::Other, F::Yielding, F::Listening, F::Behind, F::Due];
+    let repairs = [Repair::Off, Repair::Waiting, Repair::Source, Repair::Failed];
+    let rejoins = [Rejoin::Off, Rejoin::On, Rejoin::Barred];
+    let others = [Others::Unasked, Others::Leaderless, Others::Led, Others::Restored];
+    let standings = [Standing::Contained, Standing::Unknown, Standing::Another, Standing::Disowned];
+    let places = [P::Free, P::Unclear, P::Voters, P::Wanted, P::NotListed, P::Nobody];
+    fn take<T: Copy>(number: &mut usize, values: &[T]) -> T {
+        let value = values[*number % values.len()];
+        *number /= values.len();
+        value
+    }
+    for mut number in 0.. {
+        let (n, flag) = (&mut number, [false, true]);
+        let situation = Situation {
+            last: take(n, &lasts), content: take(n, &contents), is_lost: take(n, &flag), has_room: take(n, &flag),
+            initial: take(n, &initials), restores: take(n, &flag), force: take(n, &forces), repair: take(n, &repairs),
+            rejoin: take(n, &rejoins), others: take(n, &others), standing: take(n, &standings), place: take(n, &places),
+        };
+        if number > 0 {
+            return;
+        }
+        visit(&situation);
+    }
+}
+
+/// Fails if a plan does something that its situation does not allow.
+fn check_safety(s: &Situation, plan: Plan) {
+    let is_finishing = s.content == Content::Moving;
+    let is_allowed = match plan {
+        Plan::SetAside(Fate::Evidence) | Plan::Rejoin(Fate::Evidence) => is_contained(s),
+        Plan::Repair(Fate::Evidence) => is_contained(s) && s.last != Last::Divergence,
+        Plan::SetAside(Fate::Kept) => {
+            is_finishing || s.standing == Standing::Disowned && s.has_room
+        }
+        Plan::Repair(Fate::Kept) => s.has_room,
+        Plan::Rejoin(Fate::Kept) => s.has_room || s.is_empty(),
+        Plan::Force => s.has_data() && matches!(s.force, Force::Flag | Force::Due),
+        Plan::Restart => !s.is_lost && !s.is_empty(),
+        Plan::Found => {
+            s.is_empty()
+                && !s.needs_id()
+                && s.others != Others::Restored
+                && (s.force != Force::Other || s.others == Others::Led)
+        }
+        Plan::Restore => {
+            s.restores
+                && (s.content == Content::Restoring || s.is_empty() && s.initial == Initial::Alone)
+        }
+        Plan::TakeState | Plan::Join | Plan::AddItself => s.is_empty(),
+        _ => true,
+    };
+    let changes_files = !matches!(
+        plan,
+        Plan::Exit | Plan::Leave | Plan::Refuse(_) | Plan::Ask | Plan::Wait | Plan::WaitForRoom
+    );
+    let is_own_work = matches!(
+        s.content,
+        Content::Moving | Content::Etcd | Content::Restoring
+    );
+    let keeps_other_history =
+        s.standing != Standing::Another || s.is_empty() || is_own_work || plan == Plan::Force;
+    let is_wanted = !matches!(plan, Plan::Rejoin(_)) || s.rejoin == Rejoin::On;
+    assert!(
+        is_allowed && is_wanted && (keeps_other_history || !changes_files),
+        "{plan:?} in {s:?}"
+    );
+}
+
+/// Returns the outcome of commit 01413906, which knew no histories, if the situation existed there.
+fn released_outcome(s: &Situation) -> Option<Plan> {
+    let is_new = s.is_lost
+        || s.last == Last::OtherHistory
+        || !matches!(s.force, Force::No | Force::Flag)
+        || s.others != Others::Led
+        || !is_contained(s)
+        || !s.has_room;
+    let is_odd = s.is_empty() && !matches!(s.last, Last::Nothing | Last::LostLog)
+        || !s.is_empty() && s.place == Place::Free && s.last != Last::Nothing
+        || s.force == Force::Flag && s.last != Last::Nothing;
+    let has_copy = matches!(
+        s.content,
+        Content::Data | Content::Database | Content::Unused
+    );
+    if is_new || is_odd || !has_copy && !s.is_empty() {
+        return None;
+    }
+    let rejoin = match (s.rejoin, s.place) {
+        (Rejoin::Off, _) | (_, Place::NotListed) if s.last == Last::Removed => Plan::Leave,
+        (Rejoin::Off, _) | (_, Place::Nobody) if s.last != Last::Nothing => Plan::Exit,
+        (Rejoin::Barred, _) => Plan::Refuse(Refusal::Barred),
+        (_, Place::NotListed) => Plan::Refuse(Refusal::NotListed),
+        (_, Place::Unclear | Place::Free) => Plan::Wait,
+        (_, Place::Wanted) if s.is_empty() => Plan::AddItself,
+        _ if s.is_empty() => Plan::Rejoin(Fate::Kept),
+        _ => Plan::Rejoin(Fate::Evidence),
+    };
+    let is_usual = s.rejoin == Rejoin::Off
+        || s.rejoin == Rejoin::On && matches!(s.place, Place::Free | Place::Nobody);
+    Some(match (s.last, s.repair, s.initial) {
+        (Last::Fatal, ..) => Plan::Exit,
+        (Last::FullDisk, ..) => Plan::WaitForRoom,
+        (Last::LostLog | Last::Removed, ..) | (Last::Unopenable, Repair::Off, _) => rejoin,
+        (Last::Nothing, ..) if has_copy && s.force == Force::Flag => Plan::Force,
+        (Last::Nothing, ..) if has_copy => Plan::Restart,
+        (Last::Nothing, _, Initial::Alone) if s.restores => Plan::Restore,
+        (Last::Nothing, ..) if !is_usual && s.force == Force::No => rejoin,
+        (Last::Nothing, _, Initial::Join) => Plan::AddItself,
+        (Last::Nothing, _, Initial::Existing) => Plan::Join,
+        (Last::Nothing, _, Initial::Invalid) => Plan::Refuse(Refusal::InvalidFlags),
+        (Last::Nothing, ..) => Plan::Found,
+        (_, Repair::Source, _) => Plan::Repair(Fate::Evidence),
+        (_, Repair::Waiting, _) => Plan::Wait,
+        _ => Plan::GiveUpRepair,
+    })
+}
+
+/// Returns why the plan differs from the released one, if that is meant.
+fn purpose_of_change(s: &Situation, released: Plan) -> Option<&'static str> {
+    match released {
+        Plan::Repair(_) if s.last == Last::Divergence => Some("a database that differs is kept"),
+        Plan::Force if s.content == Content::Unused => {
+            Some("a member that never had data does not force itself")
+        }
+        _ if s.force == Force::Flag && s.applies() => {
+            Some("--force-new-cluster leaves --rejoin on for an empty member")
+        }
+        Plan::Restore if s.applies() => Some("--rejoin comes before --backup-restore"),
+        _ => None,
+    }
+}
+
+#[test]
+fn every_combination_has_a_safe_plan_that_changes_only_on_purpose() {
+    let (mut reached, mut changes) = (BTreeSet::new(), BTreeSet::new());
+    for_all(|situation| {
+        let row = decide(situation);
+        reached.insert(std::ptr::from_ref(row));
+        check_safety(situation, row.plan);
+        if let Some(released) = released_outcome(situation).filter(|plan| *plan != row.plan) {
+            let purpose = purpose_of_change(situation, released);
+            assert!(
+                purpose.is_some(),
+                "{:?} for {released:?} in {situation:?}",
+                row.plan
+            );
+            changes.insert(purpose);
+        }
+    });
+    assert_eq!((reached.len(), changes.len()), (ROWS.len() + 1, 4));
+}
+
+#[test]
+fn architecture_and_manual_show_the_table() {
+    const HEAD: &str = "| the first that holds | plan |\n|---|---|\n";
+    let code = |word: &str| match word.trim_end_matches(',') {
+        flag if flag.starts_with("--") => word.replace(flag, &format!("`{flag}`")),
+        _ => word.to_owned(),
+    };
+    let line = |row: &Row| {
+        let reason = Vec::from_iter(row.reason.split(' ').map(code)).join(" ");
+        format!("| {reason} | {} |\n", row.plan.describe())
+    };
+    let table = String::from_iter(ROWS.iter().chain([&LAST_ROW]).map(line));
+    for page in ["ARCHITECTURE.md", "docs/start.md"] {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../..")
+            .join(page);
+        let text = std::fs::read_to_string(&path).unwrap();
+        let (before, rest) = text.split_once(HEAD).unwrap();
+        let after = rest
+            .split_inclusive('\n')
+            .skip_while(|line| line.starts_with('|'));
+        let expected = format!("{before}{HEAD}{table}{}", String::from_iter(after));
+        if std::env::var_os("QUORATE_REWRITE").is_some() {
+            quorate_disk::replace_atomic(&quorate_disk::RealDisk, &path, expected.as_bytes())
+                .unwrap();
+        } else {
+            assert!(
+                text == expected,
+                "run: QUORATE_REWRITE=1 cargo test -p quorate-node show_the_table"
+            );
+        }
+    }
+}

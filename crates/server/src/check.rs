@@ -1,0 +1,61 @@
+//! `quorate --check`: prints how the member would start, and changes nothing.
+use std::io::Write as _;
+use std::process::ExitCode;
+
+use quorate_node::start::{Check, Means};
+
+use crate::certificate_reload::Credentials;
+use crate::config::{Config, Resources};
+use crate::error::StartError;
+use crate::log::Logger;
+use crate::tls::{self, Acceptors};
+use crate::{lifetime, listen, platform_check, recovery};
+
+/// Prints the plan. Returns 1 if the member would not start.
+pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
+    let mut check = check(config.clone(), logger).unwrap_or_else(|error| Check {
+        failure: Some(error.to_string()),
+        ..Check::default()
+    });
+    check.unchecked.push("whether the ports are free");
+    let mut lines = check.lines;
+    lines.push(format!("Not checked: {}.", check.unchecked.join("; ")));
+    lines.extend((check.failure.iter()).map(|why| format!("The member would not start: {why}")));
+    // There is nowhere to report an error of this write.
+    let _ = writeln!(std::io::stdout(), "{}", lines.join("\n"));
+    ExitCode::from(u8::from(check.failure.is_some()))
+}
+
+fn check(mut config: Config, logger: &Logger) -> Result<Check, StartError> {
+    platform_check::check(&config).map_err(StartError::Setup)?;
+    lifetime::check_settings(&config)?;
+    quorate_node::check_data_dir_names(&config.data_dir)?;
+    // The certificates are made in a directory that is removed again.
+    let scratch = tls::wants_self_signed(&config)
+        .then(tempfile::tempdir)
+        .transpose();
+    let scratch = scratch.map_err(|error| {
+        StartError::Setup(format!("cannot create a temporary directory: {error}"))
+    })?;
+    if let Some(scratch) = &scratch {
+        let data_dir = std::mem::replace(&mut config.data_dir, scratch.path().to_owned());
+        tls::add_self_signed(&mut config).map_err(StartError::Setup)?;
+        config.data_dir = data_dir;
+    }
+    listen::check_urls(&config).map_err(StartError::Setup)?;
+    let acceptors = Acceptors::start(&config, logger, 1).map_err(StartError::Setup)?;
+    let credentials = Credentials::open(&config, &acceptors).map_err(StartError::Setup)?;
+    if config.discovery.is_some() && !quorate_node::has_database(&config.data_dir) {
+        return Ok(Check {
+            unchecked: vec!["the discovery of the initial cluster, and so the plan"],
+            ..Check::default()
+        });
+    }
+    Ok(quorate_node::start::check(Means {
+        config: &config,
+        budgets: &Resources::detect(&config).budgets,
+        peer_tls: &credentials.peer_client,
+        restore: recovery::restore_with_index,
+        waits_for_data_dir: false,
+    }))
+}

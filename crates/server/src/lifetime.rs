@@ -1,0 +1,130 @@
+//! All runs of a member in one process. The node's [`Starter`] decides what follows the end of each.
+use std::cell::Cell;
+use std::sync::mpsc::{Receiver, Sender};
+
+use quorate_node::start::{Means, OpenedDir, Starter, Stop};
+use quorate_node::{ExitReason, RootUser};
+
+use crate::certificate_reload::Credentials;
+use crate::config::{Config, Resources};
+use crate::error::StartError;
+use crate::log::Logger;
+use crate::member::{Host, MainEvent, Prepared, RunningMember};
+use crate::ports::{Ports, Starting};
+use crate::{insight, observability, recovery};
+
+/// Largest `--max-request-bytes`. The log accepts larger entries than that.
+const REQUEST_BYTES_MAX: usize = 256 << 20;
+
+/// Step in the life of a member.
+pub(crate) enum Stage<'a> {
+    /// It has started on these ports, and does not serve yet.
+    Started(&'a Ports),
+    /// It serves clients.
+    Ready,
+    /// It has ended, and may start again.
+    Interrupted,
+}
+
+/// The program around a member.
+pub(crate) struct Program<'a> {
+    pub(crate) host: Host,
+    pub(crate) logger: &'a Logger,
+    pub(crate) events: Sender<MainEvent>,
+    pub(crate) event_receiver: &'a Receiver<MainEvent>,
+    pub(crate) on_stage: &'a mut dyn FnMut(Stage<'_>) -> Result<(), StartError>,
+}
+
+/// Runs a member until it ends for good, and returns why. An error means that its last start has failed.
+pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReason, StartError> {
+    let span = tracing::info_span!("start", name = config.name);
+    check_settings(&config)?;
+    let resources = Resources::detect(&config);
+    resources.log();
+    let mut ports =
+        span.in_scope(|| Ports::open(config, program.logger, program.host, resources.threads))?;
+    let (mut starter, mut has_run) = (Starter::default(), false);
+    let stop = loop {
+        let starting = span.enter();
+        let opened = match open(&mut starter, &mut ports, &resources, program)? {
+            Ok(opened) => opened,
+            Err(stop) => break stop,
+        };
+        let (logger, events) = (program.logger, program.events.clone());
+        let mut member = match RunningMember::start(
+            opened,
+            (&mut ports, &resources),
+            logger,
+            program.host,
+            events,
+        ) {
+            Err(StartError::Node(error)) => match starter.handle_failed_start(error, has_run) {
+                Some(stop) => break stop,
+                None => continue,
+            },
+            started => started?,
+        };
+        drop(starting);
+        has_run = true;
+        (program.on_stage)(Stage::Started(&ports))?;
+        let exit_reason = member.run(program.event_receiver, || {
+            drop((program.on_stage)(Stage::Ready))
+        });
+        if let Some(stop) = member.report_exit(&mut starter, exit_reason) {
+            if program.host == Host::Own {
+                member.abandon();
+            }
+            break stop;
+        }
+        (program.on_stage)(Stage::Interrupted)?;
+    };
+    match stop {
+        Stop::Start(error) => Err(error.into()),
+        Stop::Exit(ExitReason::Removed) => {
+            tracing::warn!("data-dir" = %ports.config.data_dir.display(), "data-dir used by this member must be removed");
+            Ok(ExitReason::Removed)
+        }
+        Stop::Exit(reason) => Ok(reason),
+    }
+}
+
+/// Checks the settings that need neither ports nor the data directory.
+pub(crate) fn check_settings(config: &Config) -> Result<(), StartError> {
+    if config.max_request_bytes > REQUEST_BYTES_MAX {
+        let why = format!("--max-request-bytes may be at most {REQUEST_BYTES_MAX}");
+        return Err(StartError::Setup(why));
+    }
+    RootUser::of(config).map(drop).map_err(StartError::Setup)
+}
+
+/// Loads the files that the settings name, and has the starter open the data directory.
+fn open(
+    starter: &mut Starter,
+    ports: &mut Ports,
+    resources: &Resources,
+    program: &Program<'_>,
+) -> Result<Result<(OpenedDir, Prepared), Stop>, StartError> {
+    let config = &ports.config.clone();
+    let prepared = Prepared {
+        root: RootUser::of(config).map_err(StartError::Setup)?,
+        exporter: observability::start_exporter(config)?,
+        credentials: Credentials::open(config, &ports.acceptors).map_err(StartError::Setup)?,
+        audit_file: insight::open_audit_log(config).map_err(StartError::Setup)?,
+    };
+    let means = Means {
+        config,
+        budgets: &resources.budgets,
+        peer_tls: &prepared.credentials.peer_client,
+        restore: recovery::restore_with_index,
+        waits_for_data_dir: program.host == Host::Own,
+    };
+    // This also drops the events that the last node has left.
+    let has_stop = Cell::new(false);
+    let is_stopping = || {
+        let mut events = program.event_receiver.try_iter();
+        has_stop.set(has_stop.get() || events.any(|event| matches!(event, MainEvent::Stop)));
+        has_stop.get()
+    };
+    let opened = starter.open(means, &mut Starting(ports, &is_stopping));
+    Ok(opened.map(|dir| (dir, prepared)))
+}

@@ -1,0 +1,116 @@
+//! The ports of a member, from its first start to its last. They follow the plans of the starts in between.
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_net::Listener;
+use quorate_node::RuntimeThread;
+use quorate_node::start::{self, Plan};
+use quorate_transport::serve_probes;
+
+use crate::config::Config;
+use crate::error::StartError;
+use crate::listen::{Listeners, clones};
+use crate::log::Logger;
+use crate::member::Host;
+use crate::tls::{self, Acceptors};
+use crate::{bound_urls, discovery, startup_log};
+
+/// The listeners, with the settings that they have completed. Those for metrics stay open throughout.
+pub(crate) struct Ports {
+    /// Configuration with self-signed certificates, the ports that were bound, and the members that were discovered.
+    pub(crate) config: Config,
+    /// Addresses of the listeners for gRPC.
+    pub(crate) client_urls: Vec<String>,
+    /// Thread that responds to probes while no member runs, and the reason that it tells.
+    probes: Option<(RuntimeThread, Arc<Mutex<String>>)>,
+    pub(crate) listeners: Listeners,
+    pub(crate) acceptors: Acceptors,
+}
+
+/// The ports during a start, with a function that returns true once the member must stop.
+pub(crate) struct Starting<'a>(pub(crate) &'a mut Ports, pub(crate) &'a dyn Fn() -> bool);
+
+impl Ports {
+    /// Opens all listeners with their certificates.
+    pub(crate) fn open(
+        mut config: Config,
+        logger: &Logger,
+        host: Host,
+        threads: usize,
+    ) -> Result<Self, StartError> {
+        startup_log::log_listeners(&config, logger);
+        tls::add_self_signed(&mut config).map_err(StartError::Setup)?;
+        let acceptors = Acceptors::start(&config, logger, threads).map_err(StartError::Setup)?;
+        let listeners = Listeners::open(&config, &acceptors).map_err(StartError::Setup)?;
+        if host == Host::Other {
+            bound_urls::advertise(&listeners, &mut config);
+        }
+        // Discovery comes after binding, so that a member registers only addresses that it has. It comes before the
+        // credentials, because DNS may set the name that the certificates of peers must have.
+        discovery::find_initial_cluster(&mut config).map_err(StartError::Discovery)?;
+        Ok(Self {
+            client_urls: bound_urls::client_urls(&listeners),
+            config,
+            probes: None,
+            listeners,
+            acceptors,
+        })
+    }
+
+    /// Opens the listeners that were closed since the last run.
+    pub(crate) fn reopen(&mut self) -> Result<(), StartError> {
+        let (config, acceptors) = (&self.config, &self.acceptors);
+        (self.listeners.open_peers(config, acceptors))
+            .and_then(|()| self.listeners.open_clients(config, acceptors))
+            .map_err(StartError::Setup)
+    }
+
+    /// Returns the listeners for metrics, on which a member responds from now on.
+    pub(crate) fn take_metrics(&mut self) -> Result<Vec<Listener>, StartError> {
+        self.probes = None;
+        clones(&self.listeners.metrics).map_err(StartError::Setup)
+    }
+
+    /// Responds to probes, so that none ends a member that waits or repairs itself.
+    fn show(&mut self, reason: &str) {
+        if self.probes.is_none()
+            && !self.listeners.metrics.is_empty()
+            && let Ok(listeners) = clones(&self.listeners.metrics)
+            && let Ok(thread) = RuntimeThread::start("metrics".to_owned())
+        {
+            let shown = Arc::<Mutex<String>>::default();
+            for listener in listeners {
+                thread.handle().spawn(serve_probes(listener, shown.clone()));
+            }
+            self.probes = Some((thread, shown));
+        }
+        if let Some((_, shown)) = self.probes.as_ref().filter(|_| !reason.is_empty()) {
+            reason.clone_into(&mut shown.lock());
+        }
+    }
+}
+
+impl start::Host for Starting<'_> {
+    fn peer_listeners(&mut self) -> Result<Vec<Listener>, String> {
+        let ports = &mut *self.0;
+        ports
+            .listeners
+            .open_peers(&ports.config, &ports.acceptors)?;
+        clones(&ports.listeners.peers)
+    }
+
+    fn announce(&mut self, plan: Plan, reason: &str) -> bool {
+        match plan {
+            // Clients should turn to the other members.
+            Plan::Repair(_) => {
+                self.0.listeners.clients.clear();
+                self.0.show(reason);
+            }
+            Plan::Wait | Plan::WaitForRoom | Plan::Restore | Plan::TakeOver => self.0.show(reason),
+            // Their outcome is told with the wait that follows.
+            Plan::Rejoin(_) | Plan::AddItself => self.0.show(""),
+            _ => {}
+        }
+        !(self.1)()
+    }
+}

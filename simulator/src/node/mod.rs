@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use quorate_core::Member;
+use quorate_core::{Member, Story};
 use quorate_disk::{CrashPolicy, Disk as _, SimDisk};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_server::bootstrap::Start;
@@ -25,7 +25,7 @@ pub(crate) use running_member::RunningMember;
 pub(crate) use snapshot_data::{
     SnapshotData, SnapshotEnd, read_snapshot_data as make_image, with_older_voters,
 };
-pub(crate) use start::{CLUSTER_VERSION, StartReport};
+pub(crate) use start::{CLUSTER_VERSION, StartReport, WALL_CLOCK_START_MS};
 
 /// Length of a pause that a member notices, in ticks: more than three by its own clock, which may be slow.
 const NOTICED_PAUSE_TICKS: u64 = 4;
@@ -116,15 +116,18 @@ pub struct Machine {
     pub(crate) links: BTreeMap<MemberId, u64>,
     /// Number of images received so far. It is used for file names.
     pub(crate) images_received: u64,
-    /// True if the last start has failed for the database.
-    pub(crate) has_failed_for_database: bool,
-    /// True if the last start or repair has failed for the log.
-    pub(crate) has_failed_for_log: bool,
-    /// True if its process knows that it needs a new id.
-    pub(crate) has_lost_data: bool,
-    /// True while its process asks the others for its place.
-    pub(crate) is_applicant: bool,
-    pub(crate) due_repair: Option<crate::world::DueRepair>,
+    /// Responses of its process while that decides how to start.
+    pub(crate) shown: Option<Shown>,
+}
+
+/// Responses of a process that has no running member yet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Shown {
+    /// True if it has never had data.
+    pub(crate) is_new: bool,
+    /// True if it asks for the repair of a damaged database.
+    pub(crate) is_damaged: bool,
+    pub(crate) story: Option<Story>,
 }
 
 /// Block sizes of direct I/O on the simulated disks. 1 means that the disk has no direct I/O.
@@ -181,18 +184,14 @@ impl Machine {
             overwritten: 0,
             links: BTreeMap::new(),
             images_received: 0,
-            has_failed_for_database: false,
-            has_failed_for_log: false,
-            has_lost_data: false,
-            is_applicant: false,
-            due_repair: None,
+            shown: None,
         }
     }
 
     /// Forgets all that belongs to the id under which its member has run before.
     pub(crate) fn forget_old_id(&mut self) {
         (self.damage, self.next_version) = (None, None);
-        (self.has_joined, self.has_lost_data, self.gets_wrong_digest) = (false, false, false);
+        (self.has_joined, self.gets_wrong_digest) = (false, false);
         (self.appends_until_damage_shows, self.overwritten) = (0, 0);
         self.durable = DurableLog::default();
         self.log.clear();
@@ -278,9 +277,7 @@ impl Machine {
         self.disk = after;
         self.is_power_loss_planned = false;
         self.is_planned_kill = false;
-        self.is_applicant = false;
-        // After a crash, a member that has founded its cluster again could not tell any more.
-        self.has_lost_data &= self.damage == Some(EMPTY_DISK);
+        self.shown = None;
     }
 
     /// Lists the files in the snapshot directory. This does not count as a disk operation.
@@ -293,7 +290,7 @@ impl Machine {
         let list = |path: &Path| {
             let names = self.disk.read_dir(path).unwrap_or_default();
             let texts = names.into_iter().map(|n| n.to_string_lossy().into_owned());
-            texts.filter(|name| name != "replaced").collect()
+            texts.filter(|name| !name.starts_with("replaced")).collect()
         };
         (list(&Self::snap_dir()), list(&Self::wal_dir()))
     }

@@ -120,7 +120,7 @@ impl Machine {
     }
 
     /// Returns the snapshot that a client would receive from this member, with its hash.
-    fn save_backup(&self) -> Result<Vec<u8>, String> {
+    pub(crate) fn save_backup(&self) -> Result<Vec<u8>, String> {
         let member = self.member().ok_or("it does not run")?;
         let state = member.stores().backend.read().map_err(|e| e.to_string())?;
         let mut stream = BboltEncoder::open(state).map_err(|e| e.to_string())?;

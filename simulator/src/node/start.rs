@@ -1,19 +1,23 @@
-//! Start of a member from the data on its disk, like in the server's `run_opened`.
-use std::path::{Path, PathBuf};
+//! Start of a member from the data on its disk, like in the server's `Node::start`.
+use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::{Config, Member, ROWS_SUFFIX, RecoveredLog, Stores, has_new_history, rows_file};
-use quorate_disk::Disk;
+use quorate_disk::{Disk, SimDisk};
 use quorate_mvcc::WatchHub;
+use quorate_node::data_dir::DataDir;
+use quorate_node::repair::Repairs;
+use quorate_node::start::Last;
 use quorate_proto::etcdserverpb as pb;
 use quorate_server::bootstrap::{self, Opened, Start};
+use quorate_server::recovery;
 use quorate_wal::Wal;
 
 use super::{DATA_DIR, Machine, RunningMember, STATE_DIVERGED, Status};
 use crate::CommittedEntry;
 
 /// Wall clock time at the beginning of a run, in milliseconds since 1970.
-const WALL_CLOCK_START_MS: u64 = 1_700_000_000_000;
+pub(crate) const WALL_CLOCK_START_MS: u64 = 1_700_000_000_000;
 /// Version of the members and of the cluster.
 pub(crate) const CLUSTER_VERSION: &str = "3.7.0";
 /// Maximum number of initial members.
@@ -46,20 +50,28 @@ pub(crate) struct LeftoverSnapshots {
 }
 
 impl Machine {
-    /// Starts the member with the data on its disk.
+    /// Starts the member with the data on its disk. `repairs` are its earlier ones.
     ///
     /// # Errors
-    /// The reason why it cannot start, in the words of the server.
-    pub(crate) fn start_from_disk(&mut self, now_ms: u64) -> Result<StartReport, String> {
+    /// The kind of failure, and the reason in the words of the server.
+    pub(crate) fn start_from_disk(
+        &mut self,
+        now_ms: u64,
+        repairs: &Repairs,
+        tells_story: bool,
+    ) -> Result<StartReport, (Last, String)> {
         self.epoch += 1;
-        self.is_disk_new = false;
+        (self.is_disk_new, self.shown) = (false, None);
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let options = self.bootstrap_options(&disk);
         let (names, _) = self.files();
-        let opened = bootstrap::open(&disk, &options);
-        self.has_failed_for_database = opened.as_ref().is_err_and(bootstrap::Error::is_of_database);
-        self.has_failed_for_log = opened.as_ref().is_err_and(bootstrap::Error::is_of_log);
-        let opened = opened.map_err(|e| e.to_string())?;
+        let mut dir = DataDir::new(disk.clone(), options.clone());
+        let (opened, history) = (dir.open(
+            &disk,
+            (options.start.clone(), false),
+            recovery::restore_with_index,
+        ))
+        .map_err(|error| (Last::of_opening(&error, repairs), error.to_string()))?;
         let received = find_leftover_snapshots(&names, &opened);
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {
             self.damage = None;
@@ -71,26 +83,32 @@ impl Machine {
             Start::Join { members, .. } => members,
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
-        let mut report = self.run_opened(opened, remotes, now_ms)?;
+        let mut report =
+            (self.run_opened(opened, remotes, now_ms)).map_err(|why| (Last::Fatal, why))?;
         report.received = received;
+        if let Some(running) = self.running.as_mut().filter(|_| tells_story) {
+            running
+                .member
+                .expect_introductions(history, &running.remotes);
+        }
         Ok(report)
+    }
+
+    /// Returns its data directory on a disk, which is its own or a copy.
+    pub(crate) fn data_dir(&self, disk: SimDisk) -> DataDir {
+        DataDir::new(Arc::new(disk), self.limits.bootstrap_options())
     }
 
     pub(crate) fn bootstrap_options(&self, disk: &Arc<dyn Disk>) -> bootstrap::Options {
         let joins = matches!(self.start, Start::Join { .. });
         let has_log = Wal::exists(disk.as_ref(), &Self::wal_dir()).unwrap_or(false);
         bootstrap::Options {
-            data_dir: PathBuf::from(DATA_DIR),
-            wal_dir: None,
             start: if joins && has_log {
                 Start::Restart
             } else {
                 self.start.clone()
             },
-            alone: false,
-            wal: self.limits.wal_options(),
-            backend: self.limits.backend_options(),
-            recovery: self.limits.recovery_options(),
+            ..self.limits.bootstrap_options()
         }
     }
 
@@ -116,7 +134,7 @@ impl Machine {
 
     /// Creates the running member from its opened data directory. `remotes` are the members of the cluster that it
     /// joins, if it does.
-    fn run_opened(
+    pub(crate) fn run_opened(
         &mut self,
         opened: Opened,
         remotes: Vec<pb::Member>,

@@ -303,6 +303,19 @@ impl Limits {
         }
     }
 
+    /// Returns the options for the restart of a data directory.
+    pub(crate) fn bootstrap_options(&self) -> quorate_server::bootstrap::Options {
+        quorate_server::bootstrap::Options {
+            data_dir: crate::node::DATA_DIR.into(),
+            wal_dir: None,
+            start: quorate_server::bootstrap::Start::Restart,
+            alone: false,
+            wal: self.wal_options(),
+            backend: self.backend_options(),
+            recovery: self.recovery_options(),
+        }
+    }
+
     /// Returns the election timeout, in milliseconds.
     pub fn election_ms(&self) -> u64 {
         self.tick_ms * self.election_ticks

@@ -71,6 +71,8 @@ pub struct Plan {
     pub has_repairs: bool,
     /// True if all members have `--rejoin`.
     pub has_rejoins: bool,
+    /// True if the members tell each other their histories. Otherwise they know as little as beside etcd.
+    pub has_stories: bool,
 }
 
 impl Plan {
@@ -110,6 +112,7 @@ impl Plan {
             has_priorities: Random::for_purpose(seed, "priorities").one_in(4),
             has_repairs: !Random::for_purpose(seed, "repairs").one_in(3),
             has_rejoins: false,
+            has_stories: !Random::for_purpose(seed, "stories").one_in(3),
         };
         if seed >= HEALING_SEEDS_FROM {
             plan.focus_on_healing();
@@ -146,6 +149,7 @@ impl Plan {
             has_priorities: false,
             has_repairs: false,
             has_rejoins: false,
+            has_stories: true,
         }
     }
 

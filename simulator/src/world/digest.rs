@@ -117,6 +117,8 @@ fn event_code(event: &Event) -> (u64, u64, u64) {
         Event::MemberQuotas(ids) => (30, ids.len() as u64, 0),
         Event::Inquire(_) => (31, 0, 0),
         Event::Rejoin(_) => (33, 0, 0),
+        Event::Decide(_) => (34, 0, 0),
+        Event::Introduce(id) => (35, id.0, 0),
         Event::WriteLog => (9, 0, 0),
         Event::Flush => (10, 0, 0),
         Event::Compact => (11, 0, 0),

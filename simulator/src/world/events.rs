@@ -43,6 +43,7 @@ impl World {
             Event::Fault(kind) => return self.inject_fault(kind),
             Event::Operator => return self.run_operator(),
             Event::Start => return self.start(number, epoch),
+            Event::Decide(starting) => return self.continue_start(starting),
             Event::Rejoin(step) => return self.continue_rejoin(*step),
             Event::Inquire(inquiry) => return self.continue_inquiry(number, epoch, *inquiry),
             _ => {}
@@ -99,6 +100,7 @@ impl World {
                 | Event::Watch
                 | Event::PrepareSegment
                 | Event::Compare(_)
+                | Event::Introduce(_)
                 | Event::MemberQuotas(_)
         );
         if !self.trace.is_on() || is_small && !self.trace.is_verbose() {
@@ -158,6 +160,7 @@ impl World {
             Event::Unreachable(id) => running.member.handle_unreachable(id),
             Event::Gone(id) => running.member.handle_peer_gone(id),
             Event::Fatal(why) => return Err(why),
+            Event::Introduce(id) => self.introduce(number, id),
             Event::MemberList(list) => self.handle_member_list(number, list),
             Event::Compare(step) => self.continue_comparison(number, *step),
             Event::MemberQuotas(ids) => self.report_quotas(number, &ids),
@@ -187,6 +190,7 @@ impl World {
             | Event::Fault(_)
             | Event::Operator
             | Event::Start
+            | Event::Decide(_)
             | Event::Rejoin(_)
             | Event::Inquire(_) => {}
         }
@@ -199,6 +203,9 @@ impl World {
         let now_ms = self.now_ms;
         let links = self.update_links(number);
         self.tell_priorities(number);
+        self.machines
+            .entry(number)
+            .and_modify(Machine::store_history);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return;
         };

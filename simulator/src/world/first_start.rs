@@ -4,11 +4,14 @@ use quorate_core::request_timeout_ms;
 use quorate_node::found_or_join::{
     FirstStart, JoinError, Question, Response, RunningCluster, Settings, Step,
 };
+use quorate_node::repair::Repairs;
+use quorate_node::start::Last;
 use quorate_server::bootstrap::Start;
 
+use super::starts::Cause;
 use super::{Event, World};
 use crate::check::Violation;
-use crate::node::{Machine, Status, machine_at};
+use crate::node::{Machine, machine_at};
 
 /// Possible times until a response arrives, in milliseconds.
 const ANSWER_MS: [u64; 5] = [1, 2, 3, 40, 300];
@@ -132,12 +135,12 @@ impl World {
             return;
         };
         let own = machine.member_id;
-        machine.is_applicant = false;
+        machine.shown = None;
         let why = match result {
             Ok(start) if start.identity() == machine.start.identity() => {
                 machine.start = start;
                 self.hit("member started after it had asked the others");
-                return self.open_and_run(number);
+                return self.open_and_run(number, &Repairs::default());
             }
             // A member that is behind lists the one that had this address before.
             Ok(_) => "it has found the id of another member".to_owned(),
@@ -147,7 +150,7 @@ impl World {
             // The cluster may never end its downgrade, or agree on a version, without this member.
             Err(JoinError::Incompatible) => {
                 self.hit("joining member did not fit the version");
-                return self.open_and_run(number);
+                return self.open_and_run(number, &Repairs::default());
             }
             Err(error) => error.to_string(),
         };
@@ -176,8 +179,10 @@ impl World {
         self.write_trace(|| text.clone());
         self.hit("member without its data was refused at its start");
         self.end_process(number, None);
-        if !self.schedule_rejoin(number) {
-            self.set_status(number, Status::Failed(text));
-        }
+        let cause = Cause {
+            why: text,
+            is_final: true,
+        };
+        self.go_on_after(number, Last::LostLog, cause);
     }
 }

@@ -1,14 +1,15 @@
-//! Starts and stops of members.
-use std::path::Path;
-
+//! Starts and stops of members. `starts.rs` decides about a start.
 use quorate_core::DIVERGED_MESSAGE;
-use quorate_node::rejoin::Note;
+use quorate_node::Failure;
+use quorate_node::repair::Repairs;
+use quorate_node::start::Last;
 
 use super::corruption_check::STOPPED_BY_OPERATOR;
+use super::starts::Cause;
 use super::{Event, WorkloadEvent, World};
 use crate::Machine;
 use crate::check::Violation;
-use crate::node::{CLUSTER_VERSION, DATA_DIR, EMPTY_DISK, OLD_COPY, Status};
+use crate::node::{CLUSTER_VERSION, EMPTY_DISK, OLD_COPY, Status};
 use crate::plan::FaultKind;
 
 /// Milliseconds that a stopping member waits for a new leader, as in the server's raft loop.
@@ -17,20 +18,6 @@ const TRANSFER_MS: u64 = 2_000;
 const RESTART_MS: u64 = 100;
 
 impl World {
-    /// Starts the member on machine `number` if it is down, may start again, and the machine is still in `epoch`.
-    pub(super) fn start(&mut self, number: u64, epoch: u64) {
-        if self.machine_to_start(number, epoch).is_some() && !self.apply_if_lost(number) {
-            self.start_as_usual(number);
-        }
-    }
-
-    pub(super) fn start_as_usual(&mut self, number: u64) {
-        match self.plan.asks_before_start && self.machines[&number].is_disk_new {
-            true => self.begin_inquiry(number),
-            false => self.open_and_run(number),
-        }
-    }
-
     /// Returns the machine `number` if its member is down, may start again, and the machine is still in `epoch`.
     pub(super) fn machine_to_start(&self, number: u64, epoch: u64) -> Option<&Machine> {
         let is_due =
@@ -39,19 +26,13 @@ impl World {
     }
 
     /// Starts a member with the data on its disk.
-    pub(super) fn open_and_run(&mut self, number: u64) {
-        if !self.repair_before_start(number) {
-            return;
-        }
+    pub(super) fn open_and_run(&mut self, number: u64, repairs: &Repairs) {
         let now_ms = self.now_ms;
         let has_other_limits = self.draw_limits_again(number);
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
         };
-        let opened = machine.start_from_disk(now_ms);
-        if self.plan.has_rejoins && opened.as_ref().is_ok_and(|found| found.is_new) {
-            Note::remove(&machine.disk, Path::new(DATA_DIR));
-        }
+        let opened = machine.start_from_disk(now_ms, repairs, self.plan.has_stories);
         if !machine.has_power() {
             self.write_trace(|| format!("m{number} loses power while it starts"));
             self.hit("power lost while starting");
@@ -59,7 +40,7 @@ impl World {
         }
         let found = match opened {
             Ok(found) => found,
-            Err(why) => return self.handle_failed_start(number, why),
+            Err((last, why)) => return self.handle_failed_start(number, last, why),
         };
         if let Some(why) = found.violation {
             return self.fail(Violation::new("durability", format!("m{number}: {why}")));
@@ -99,12 +80,11 @@ impl World {
         draws
     }
 
-    /// Handles a start that failed with the error `why`: a violation without a disk fault, a permanent failure with
-    /// damaged data, and otherwise a later retry.
-    fn handle_failed_start(&mut self, number: u64, why: String) {
+    /// Handles a start that failed with the error `why`. That is a violation without a disk fault.
+    fn handle_failed_start(&mut self, number: u64, last: Last, why: String) {
         let may_fail = self.may_fail(number);
         let damage = self.machines.get(&number).and_then(|m| m.damage);
-        let is_damaged = damage.is_some();
+        let is_final = damage.is_some();
         self.count_damage_found(damage);
         self.write_trace(|| format!("m{number} does not start: {why}"));
         self.end_process(number, None);
@@ -112,23 +92,20 @@ impl World {
             let text = format!("m{number} does not start: {why}");
             return self.fail(Violation::new("disks that nothing happened to", text));
         }
-        if self
-            .machine(number)
-            .is_some_and(|m| m.has_failed_for_database)
-            && self.schedule_repair(number, &why)
-        {
-            return;
+        self.hit(match is_final {
+            true => "member refused to start on a damaged disk",
+            false => "start failed and was tried again",
+        });
+        self.go_on_after(number, last, Cause { why, is_final });
+    }
+
+    /// Ends a process with its last failure. Only an operator can help a member for which that is final.
+    pub(super) fn exit(&mut self, number: u64, Cause { why, is_final }: Cause) {
+        if is_final {
+            return self.set_status(number, Status::Failed(why));
         }
-        if self.machines[&number].has_failed_for_log && self.schedule_rejoin(number) {
-            return;
-        }
-        if is_damaged {
-            self.hit("member refused to start on a damaged disk");
-            self.set_status(number, Status::Failed(why));
-            return;
-        }
-        self.hit("start failed and was tried again");
-        self.after(RESTART_MS * 5, number, Event::Start);
+        let ms = RESTART_MS + self.random.below(3 * RESTART_MS);
+        self.after(ms, number, Event::Start);
     }
 
     pub(super) fn set_status(&mut self, number: u64, status: Status) {
@@ -144,7 +121,8 @@ impl World {
         let damage = machine.and_then(|m| m.damage);
         let may_differ = machine.is_some_and(|m| self.may_diverge(m));
         let is_too_old = machine.is_some_and(|m| is_too_old(m, &why));
-        let needs_repair = self.needs_repair(number, &why);
+        let last = machine.map_or(Last::Fatal, |m| classify(m, &why));
+        machine.inspect(|m| m.store_loss(&why));
         self.write_trace(|| format!("m{number} cannot go on: {why}"));
         self.end_process(number, None);
         if is_too_old {
@@ -173,19 +151,10 @@ impl World {
         } else {
             self.hit("member stopped at a failed disk");
         }
-        if needs_repair && self.schedule_repair(number, &why)
-            || why.contains("data was lost") && self.schedule_rejoin(number)
-        {
-            return;
-        }
-        let is_final =
-            why.contains("data was lost") || why == DIVERGED_MESSAGE || why == STOPPED_BY_OPERATOR;
-        if is_final || damage.is_some() && self.random.one_in(2) {
-            // Only an operator can replace this member.
-            return self.set_status(number, Status::Failed(why));
-        }
-        let ms = RESTART_MS + self.random.below(3 * RESTART_MS);
-        self.after(ms, number, Event::Start);
+        let is_final = matches!(last, Last::LostLog | Last::OtherHistory | Last::Divergence)
+            || why == STOPPED_BY_OPERATOR
+            || damage.is_some() && self.random.one_in(2);
+        self.go_on_after(number, last, Cause { why, is_final });
     }
 
     /// Permanently replaces a member of the older version by one of the usual version.
@@ -361,9 +330,7 @@ impl World {
     pub(super) fn handle_removal_notice(&mut self, number: u64, why: &str) {
         if self.plan.has_rejoins && self.running(number).is_some_and(|r| !r.is_ready) {
             self.end_process(number, None);
-            if self.schedule_rejoin(number) {
-                return;
-            }
+            return self.go_on_after(number, Last::Removed, Cause::default());
         }
         self.remove_for_good(number, why);
     }
@@ -377,6 +344,24 @@ impl World {
         self.end_process(number, None);
         self.set_status(number, Status::Removed);
     }
+}
+
+/// Classifies the failure of a running member.
+fn classify(machine: &Machine, why: &str) -> Last {
+    let Some(member) = machine.member() else {
+        return Last::Fatal;
+    };
+    let (backend, text) = (&member.stores().backend, why.to_owned());
+    let failure = match member.failure_kind() {
+        Some(kind) => Failure::Member(kind, text),
+        None if why == DIVERGED_MESSAGE => Failure::Diverged(text),
+        None => Failure::Read(text),
+    };
+    Last::of_failure(
+        &failure,
+        backend.read_failure().is_some() || backend.has_damage(),
+        true,
+    )
 }
 
 /// Returns true if a member of an older version stops because the cluster now has a higher version, for example after a canceled

@@ -28,6 +28,7 @@ mod event_queue;
 mod events;
 mod final_phases;
 mod first_start;
+mod introductions;
 mod leadership;
 mod lifecycle;
 mod lost_disks;
@@ -44,6 +45,7 @@ mod scenarios;
 mod scrubs;
 mod send;
 mod snapshot_receive;
+mod starts;
 mod trace_format;
 
 use admission::MemberAdmission;
@@ -59,7 +61,6 @@ use member_lists::MemberList;
 use nemesis::Nemesis;
 use operator::Operator;
 use rejoins::{RejoinStep, Rejoins};
-pub(crate) use repairs::DueRepair;
 
 /// Origin of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -161,6 +162,8 @@ enum Event {
     /// A member without data gets a response, or has waited long enough.
     Inquire(Box<Inquiry>),
     Rejoin(Box<RejoinStep>),
+    Decide(Box<starts::Starting>),
+    Introduce(MemberId),
     WriteLog,
     Flush,
     Compact,

@@ -1,42 +1,21 @@
 //! Repairs of members whose database is damaged or diverged, as the server makes them between two starts.
-use std::sync::Arc;
-
-use quorate_core::{DIVERGED_MESSAGE, Member, RowEncoder};
-use quorate_disk::Disk;
-use quorate_node::bootstrap::{Error, InstallError, Repair};
+use quorate_core::{Member, RowEncoder};
+use quorate_node::bootstrap::{InstallError, Repair};
 use quorate_node::repair::{can_be_spared, may_be_source};
+use quorate_node::start::{Decision, Last};
 use quorate_proto::MemberId;
 
+use super::starts::Starting;
 use super::{Event, World};
 use crate::check::Violation;
-use crate::node::{Machine, STATE_DIVERGED, Status};
+use crate::node::{Machine, STATE_DIVERGED, machine_at};
 
-/// Number of attempts, and the pause between them in milliseconds.
-const ATTEMPTS: u8 = 4;
-const RETRY_MS: u64 = 50;
 /// Number of disk operations of a repair within which a machine may lose power.
 const TORN_OPERATIONS: u64 = 120;
 /// Damage that a new database removes.
 const OF_THE_DATABASE: [&str; 2] = [STATE_DIVERGED, "bit rotted in the database"];
 
-/// A repair that the next start begins with.
-#[derive(Debug)]
-pub(crate) struct DueRepair {
-    why: String,
-    attempts_left: u8,
-}
-
 impl World {
-    /// Returns true if a member that ends for this reason has a database that needs a repair.
-    pub(super) fn needs_repair(&self, number: u64, why: &str) -> bool {
-        let backend = self
-            .machine(number)
-            .and_then(Machine::member)
-            .map(|m| &m.stores().backend);
-        let is_damaged = backend.is_some_and(|b| b.read_failure().is_some() || b.has_damage());
-        why == DIVERGED_MESSAGE || is_damaged && !why.contains("data was lost")
-    }
-
     /// Ends a member whose database is damaged, once it has a source and the cluster can spare it, as `node/src/repair/watch.rs` does.
     pub(super) fn end_for_repair_when_due(&mut self, number: u64) {
         let member = self.machine(number).and_then(Machine::member);
@@ -57,102 +36,85 @@ impl World {
         );
         if !member.leads()
             && can_be_spared(status.member_id(), &others, voters().count())
-            && self.choose_source(number).is_some()
+            && !self.sources(number).is_empty()
         {
             self.after(0, number, Event::Fatal(damage));
         }
     }
 
-    /// Makes the next start of a stopped member begin with a repair. Returns false if the plan has none.
-    pub(super) fn schedule_repair(&mut self, number: u64, why: &str) -> bool {
-        let machine = self.machines.get_mut(&number);
-        let Some(machine) = machine.filter(|m| self.plan.has_repairs && m.status == Status::Down)
-        else {
-            return false;
-        };
-        let attempts_left = machine
-            .due_repair
-            .take()
-            .map_or(ATTEMPTS, |due| due.attempts_left);
-        if attempts_left == 0 {
-            return false;
-        }
-        machine.due_repair = Some(DueRepair {
-            why: why.to_owned(),
-            attempts_left: attempts_left - 1,
-        });
-        self.after(RETRY_MS, number, Event::Start);
-        true
-    }
-
-    /// Makes the repair that is due, if there is one. Returns true if the start may go on.
-    pub(super) fn repair_before_start(&mut self, number: u64) -> bool {
-        let due = self.machine(number).and_then(|m| m.due_repair.as_ref());
-        let Some(why) = due.map(|due| due.why.clone()) else {
-            return true;
-        };
-        let repaired = self.repair(number);
+    /// Carries out a plan to repair.
+    pub(super) fn repair(&mut self, mut starting: Box<Starting>, decision: &Decision) {
+        let number = starting.number;
+        let repaired = self.install_state(&starting, decision);
         let Some(machine) = self.machines.get_mut(&number) else {
-            return false;
+            return;
         };
         if !machine.has_power() {
-            machine.due_repair = None;
             self.hit("power lost in a repair");
-            self.lose_power(number);
-            return false;
+            return self.lose_power(number);
         }
-        let Err(error) = repaired else {
-            machine.due_repair = None;
-            machine
-                .damage
-                .take_if(|damage| OF_THE_DATABASE.contains(damage));
-            self.hit("member was repaired");
-            self.write_trace(|| format!("m{number} is repaired"));
-            return true;
-        };
-        let is_damaged = machine.damage.is_some();
-        let has_lost_log = machine.has_failed_for_log;
-        self.write_trace(|| format!("m{number} is not repaired: {error}"));
-        if has_lost_log && self.schedule_rejoin(number) || self.schedule_repair(number, &why) {
-            return false;
+        match repaired {
+            Ok(()) => {
+                (machine.damage).take_if(|damage| OF_THE_DATABASE.contains(damage));
+                self.hit("member was repaired");
+                starting.planner.begin_again();
+            }
+            Err(InstallError::Directory(error)) if error.is_of_log() => {
+                starting.planner.fail(Last::LostLog, [])
+            }
+            Err(error) => {
+                self.write_trace(|| format!("m{number} is not repaired: {error}"));
+                starting.planner.fail_repair(&decision.source, true);
+                return self.wait_and_ask_again(starting);
+            }
         }
-        if is_damaged {
-            self.set_status(number, Status::Failed(why));
-        }
-        !is_damaged
+        self.read_and_decide(starting);
     }
 
-    fn repair(&mut self, number: u64) -> Result<(), String> {
-        let source = self.choose_source(number).ok_or("it has no source")?;
+    fn install_state(
+        &mut self,
+        starting: &Starting,
+        decision: &Decision,
+    ) -> Result<(), InstallError> {
+        let (number, unfit) = (starting.number, |why: &str| {
+            InstallError::Unfit(why.to_owned())
+        });
+        let asked = decision.source.iter().find_map(|url| machine_at(url));
+        let source = self
+            .sources(number)
+            .into_iter()
+            .find(|m| Some(m.number) == asked);
+        let source = source.ok_or_else(|| unfit("it is no source"))?;
         if source.damage == Some(STATE_DIVERGED) {
             let text = format!(
                 "m{number} gets the state of m{}, which differs",
                 source.number
             );
-            self.fail(Violation::new("repairs copy a majority", text.clone()));
-            return Err(text);
+            self.fail(Violation::new("repairs copy a majority", text));
+            return Err(unfit("it differs"));
         }
-        let backend = &source.member().ok_or("it has stopped")?.stores().backend;
-        let txn = backend.read().map_err(|error| error.to_string())?;
+        let txn = source
+            .member()
+            .and_then(|member| member.stores().backend.read().ok());
+        let txn = txn.ok_or_else(|| unfit("it cannot be read"))?;
         let state = txn.applied();
         if self.random.one_in(3) && !self.nemesis.is_over() {
             let operations = self.random.below(TORN_OPERATIONS);
             let disk = &self.machines[&number].disk;
             disk.power_off_at(disk.operations() + operations);
         }
-        let machine = self.machines.get_mut(&number).ok_or("it is gone")?;
-        let disk: Arc<dyn Disk> = Arc::new(machine.disk.clone());
-        let repair = Repair::begin(&disk, &machine.bootstrap_options(&disk));
-        machine.has_failed_for_log = repair.as_ref().is_err_and(Error::is_of_log);
+        let machine = self
+            .machines
+            .get_mut(&number)
+            .ok_or_else(|| unfit("it is gone"))?;
         machine.durable.allow_mark(state.index, state.term);
-        let installed = repair
-            .map_err(InstallError::from)
-            .and_then(|r| r.install(&mut RowEncoder::new(txn)));
-        installed.map(drop).map_err(|error| error.to_string())
+        let mut dir = machine.data_dir(machine.disk.clone());
+        Repair::begin(&mut dir)?.install(&mut RowEncoder::new(txn), &starting.facts, decision)?;
+        Ok(())
     }
 
-    /// Returns a voter that is reachable, has applied all committed entries or has no leader, and may be the source by its hash.
-    fn choose_source(&self, number: u64) -> Option<&Machine> {
+    /// Returns the voters that are reachable, have applied all committed entries or have no leader, and may be a source by their hash.
+    fn sources(&self, number: u64) -> Vec<&Machine> {
         let is_usable = |m: &&Machine| {
             let is_cut = self.network.is_cut(number, m.number, self.now_ms);
             m.number != number
@@ -162,9 +124,7 @@ impl World {
                 && !m.is_paused(self.now_ms)
                 && !says_it_is_damaged(m)
         };
-        let mut voters = Vec::from_iter(self.machines().filter(is_usable));
-        // The worst source is asked first.
-        voters.sort_by_key(|m| m.damage != Some(STATE_DIVERGED));
+        let voters = Vec::from_iter(self.machines().filter(is_usable));
         let hash = |machine: &Machine, revision| {
             let hash = machine
                 .member()?
@@ -198,10 +158,8 @@ impl World {
                 .count();
             Some(may_be_source(&hash(source, revision)?, &others, count))
         };
-        voters
-            .iter()
-            .find(|source| may_be(source) == Some(true))
-            .copied()
+        let sources = voters.iter().filter(|source| may_be(source) == Some(true));
+        sources.copied().collect()
     }
 }
 
@@ -209,6 +167,6 @@ impl World {
 fn says_it_is_damaged(machine: &Machine) -> bool {
     match machine.member() {
         Some(member) => member.status().condition().is_damaged,
-        None => (machine.due_repair.as_ref()).is_some_and(|due| due.why != DIVERGED_MESSAGE),
+        None => machine.shown.as_ref().is_some_and(|shown| shown.is_damaged),
     }
 }

@@ -100,6 +100,8 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::Compare(step) => return format!("compares members: {:?}", step.task),
         Event::MemberQuotas(_) => "hears the quotas of others",
         Event::Inquire(_) => "waits for its first start",
+        Event::Decide(_) => "decides how to start",
+        Event::Introduce(id) => return format!("exchanges stories with {id}"),
         Event::Rejoin(_) => "goes on with a rejoin",
         Event::Tick => "hears its clock tick",
         Event::Inbox => "reads what it is asked",

@@ -1,7 +1,7 @@
 //! Twins: a second process with the flags of a member and an empty disk. It must not evict that member.
 use quorate_node::rejoin::{Refusal, Verdict};
 
-use super::{Application, World};
+use super::World;
 use crate::Random;
 use crate::check::Violation;
 
@@ -9,23 +9,22 @@ use crate::check::Violation;
 const TWIN_ELECTIONS: u64 = 8;
 
 #[derive(Debug)]
-pub(super) struct Twin {
+pub(in crate::world) struct Twin {
     /// True if the member's address leads to the twin by now, while the member keeps its connections.
     pub(super) has_address: bool,
+    /// Time at which it ends.
+    pub(in crate::world) end_ms: u64,
 }
 
 impl World {
     pub(in crate::world) fn start_twin(&mut self, number: u64, random: &mut Random) {
-        let mut application = self.application(number);
-        let has_address = random.one_in(2);
-        application.twin = Some(Twin { has_address });
-        self.write_trace(|| format!("m{number} gets a twin: {:?}", application.twin));
-        self.read_lists(application);
-    }
-
-    pub(super) fn twin_goes_on(&self, application: &Application) -> bool {
-        let end_ms = application.begun_ms + TWIN_ELECTIONS * application.applicant.election_ms;
-        self.now_ms < end_ms && !self.nemesis.is_over()
+        let mut starting = self.starting(number);
+        starting.twin = Some(Twin {
+            has_address: random.one_in(2),
+            end_ms: self.now_ms + TWIN_ELECTIONS * starting.flags.election_ms,
+        });
+        self.write_trace(|| format!("m{number} gets a twin: {:?}", starting.twin));
+        self.decide(starting);
     }
 
     /// Checks the verdict of the member on `machine` about a twin of machine `number`. A twin that has the address is a

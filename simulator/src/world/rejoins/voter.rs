@@ -45,7 +45,8 @@ impl World {
     pub(super) fn ask_next_voter(&mut self, application: Application, mut voters: Vec<Voter>) {
         while let Some(voter) = voters.first() {
             let machine = voter.peer_urls.iter().find_map(|url| machine_at(url));
-            let serves = |to: &u64| self.is_up(*to) && self.responds(application.number, *to);
+            let serves =
+                |to: &u64| self.is_up(*to) && self.responds(application.starting.number, *to);
             match machine.filter(serves) {
                 Some(machine) if self.rejoins.busy_voters.contains(&machine) => break,
                 Some(machine) => {
@@ -54,7 +55,7 @@ impl World {
                 None => drop(voters.remove(0)),
             }
         }
-        self.try_again(application);
+        self.wait_and_ask_again(application.starting);
     }
 
     /// Submits the change, or a read if there is none.
@@ -71,10 +72,10 @@ impl World {
             None => Submission::ReadIndex { token },
         });
         let Some(token) = submitted else {
-            return self.try_again(application);
+            return self.wait_and_ask_again(application.starting);
         };
         self.rejoins.busy_voters.insert(machine);
-        let deadline_ms = self.now_ms + request_timeout_ms(application.applicant.election_ms);
+        let deadline_ms = self.now_ms + request_timeout_ms(application.starting.flags.election_ms);
         let turn = Turn {
             application,
             voters,
@@ -101,7 +102,7 @@ impl World {
         } = turn;
         self.withdraw_as_operator(token);
         self.rejoins.busy_voters.remove(&machine);
-        let is_heard = self.is_up(machine) && self.responds(application.number, machine);
+        let is_heard = self.is_up(machine) && self.responds(application.starting.number, machine);
         let addition = |peer_urls| {
             Some(MemberChange::Add {
                 peer_urls,
@@ -147,7 +148,7 @@ impl World {
         };
         match response {
             Some(response) => self.handle_response(application, response, &voters),
-            None if self.goes_on(&application) => {
+            None if self.goes_on(&application.starting) => {
                 self.ask_next_voter(application, voters.split_off(1))
             }
             None => {}
@@ -170,17 +171,18 @@ impl World {
 
     /// Returns the id at the applicant's place, according to the member on `machine`.
     fn old_id(&self, application: &Application, machine: u64) -> Option<MemberId> {
-        let (request, members) = (
-            application.applicant.request(0, None),
-            self.members_of(machine),
-        );
-        request.place(&members).0.map(|old| MemberId(old.id))
+        let members = self.members_of(machine);
+        application
+            .request
+            .place(&members)
+            .0
+            .map(|old| MemberId(old.id))
     }
 
     /// Returns the verdict of the member on `machine`, or `None` if it refuses.
     fn verdict(&mut self, application: &Application, machine: u64) -> Option<Verdict> {
-        let (number, members) = (application.number, self.members_of(machine));
-        let request = application.applicant.request(0, application.note.as_ref());
+        let (number, members) = (application.starting.number, self.members_of(machine));
+        let request = &application.request;
         let old = self.old_id(application, machine);
         let voter = self.machine(machine)?;
         let others = members
@@ -193,9 +195,12 @@ impl World {
             members: &members,
             max_learners: voter.limits.max_learners,
             is_allowed: true,
-            is_at_its_place: match &application.twin {
+            has_replaced_another: false,
+            is_at_its_place: match &application.starting.twin {
                 Some(twin) => twin.has_address,
-                None => self.machine_to_start(number, application.epoch).is_some(),
+                None => self
+                    .machine_to_start(number, application.starting.epoch)
+                    .is_some(),
             },
             is_absent: old.is_some_and(|old| asked.all(|member| member.status().is_absent(old))),
             has_removed_it: request
@@ -203,9 +208,9 @@ impl World {
                 .zip(voter.member())
                 .is_some_and(|(id, member)| member.status().is_removed(MemberId(id))),
         };
-        let verdict = judge(&request, &findings);
+        let verdict = judge(request, &findings);
         self.write_trace(|| format!("m{machine} judges m{number}: {verdict:?}"));
-        if let Some(twin) = &application.twin {
+        if let Some(twin) = &application.starting.twin {
             self.check_twin(twin, number, machine, &verdict);
             return None;
         }

@@ -53,6 +53,9 @@ pub const NAMES: &[&str] = &[
     // Rejoins and scrubs.
     "member rejoined under a new id", "rejoin resumed after its removal", "power lost in a rejoin", "power lost while a rejoin wrote",
     "twin was refused", "learner asked for its promotion", "scrub found damage in the log", "scrub found suspect pages",
+    // Mistakes of the operator.
+    "start was refused", "history was disowned", "member rejoined after a mistake", "member was repaired after a mistake",
+    "member went on alone after a mistake", "empty member took a restored state", "member added itself",
     // Members whose state differs.
     "leader found that its state differs", "member whose state differs was told to stop", "member whose state differs stopped",
     "member whose state differs was taken away",

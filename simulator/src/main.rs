@@ -19,8 +19,8 @@ use quorate_simulator::check::Violation;
 use quorate_simulator::coverage::Coverage;
 use quorate_simulator::plan::{FaultKind, HEALING_SEEDS_FROM, ShrinkOptions};
 use quorate_simulator::{
-    Canary, MIXED_SEEDS_FROM, Report, RunResult, Trace, V2_SEEDS_FROM, print_line, run_canary_seed,
-    run_seed, shrink,
+    ARCHIVE_SEEDS_FROM, Canary, MISTAKE_SEEDS_FROM, MIXED_SEEDS_FROM, Report, RunResult, Trace,
+    V2_SEEDS_FROM, print_line, run_canary_seed, run_seed, shrink,
 };
 
 #[global_allocator]
@@ -164,7 +164,7 @@ fn trace_one(seed: u64, arguments: &Arguments) -> bool {
         (false, false) => Trace::Print,
     };
     let plan = quorate_simulator::plan::Plan::draw(seed, &arguments.narrow);
-    if seed < quorate_simulator::ARCHIVE_SEEDS_FROM || plan.has_rejoins {
+    if seed < ARCHIVE_SEEDS_FROM || (HEALING_SEEDS_FROM..MISTAKE_SEEDS_FROM).contains(&seed) {
         print_line(&plan.describe().to_string());
     }
     let report = run_catching_panics(seed, &arguments.narrow, trace);
@@ -270,7 +270,7 @@ fn run_canary(canary: Canary) -> bool {
 enum SeedOrder {
     /// Consecutive seeds, starting with this one.
     From(u64),
-    /// Seeds of the two workloads and of healing in alternation, each starting after this number.
+    /// Seeds of the two workloads, of healing and of mistakes in alternation, each starting after this number.
     AlternatingAfter(u64),
 }
 
@@ -280,11 +280,16 @@ impl SeedOrder {
         match self {
             Self::From(first) => first.saturating_add(done),
             Self::AlternatingAfter(last) => {
-                let number = last + done / 3;
-                match done % 3 {
+                let number = last + done / 4;
+                match done % 4 {
                     0 => 1 + number % (MIXED_SEEDS_FROM - 1),
                     1 => MIXED_SEEDS_FROM + 1 + number % (V2_SEEDS_FROM - MIXED_SEEDS_FROM - 1),
-                    _ => HEALING_SEEDS_FROM + 1 + number,
+                    2 => {
+                        HEALING_SEEDS_FROM
+                            + 1
+                            + number % (MISTAKE_SEEDS_FROM - HEALING_SEEDS_FROM - 1)
+                    }
+                    _ => MISTAKE_SEEDS_FROM + 1 + number,
                 }
             }
         }
@@ -445,7 +450,7 @@ mod tests {
 
     #[test]
     fn seeds_alternate_between_workloads_or_are_consecutive() {
-        let seeds = |order: SeedOrder| [0, 1, 3, 4].map(|done| order.seed(done));
+        let seeds = |order: SeedOrder| [0, 1, 4, 5].map(|done| order.seed(done));
         assert_eq!(
             SeedOrder::AlternatingAfter(0).seed(2),
             HEALING_SEEDS_FROM + 1
@@ -454,7 +459,7 @@ mod tests {
             seeds(SeedOrder::AlternatingAfter(0)),
             [1, 1_000_001, 2, 1_000_002]
         );
-        assert_eq!(seeds(SeedOrder::From(7)), [7, 8, 10, 11]);
+        assert_eq!(seeds(SeedOrder::From(7)), [7, 8, 11, 12]);
         let late = seeds(SeedOrder::AlternatingAfter(MIXED_SEEDS_FROM - 2));
         assert_eq!(late, [999_999, 1_999_999, 1, 2_000_000]);
         let [_, mixed, ..] = seeds(SeedOrder::AlternatingAfter(1 << 47));

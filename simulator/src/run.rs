@@ -90,6 +90,9 @@ pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
     if (crate::ARCHIVE_SEEDS_FROM..HEALING_SEEDS_FROM).contains(&seed) {
         return crate::archive::run_seed(seed);
     }
+    if seed >= crate::MISTAKE_SEEDS_FROM {
+        return crate::mistakes::run_seed(seed, trace);
+    }
     let plan = Plan::draw(seed, options);
     if seed < MIXED_SEEDS_FROM || plan.has_rejoins {
         let mut workload = PutWorkload::new(&plan);

@@ -80,6 +80,24 @@ fn members_heal_themselves_and_pass_all_checks() {
 }
 
 #[test]
+fn mistakes_of_the_operator_destroy_no_write() {
+    let mut coverage = quorate_simulator::coverage::Coverage::default();
+    for seed in (quorate_simulator::MISTAKE_SEEDS_FROM..).take(60) {
+        let report = run(seed);
+        assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
+        coverage.add(&report.coverage);
+    }
+    for name in [
+        "start was refused",
+        "history was disowned",
+        "member rejoined after a mistake",
+        "member went on alone after a mistake",
+    ] {
+        assert!(coverage.count(name) > 0, "{name:?} never happened");
+    }
+}
+
+#[test]
 fn drawn_losses_of_disks_stop_their_members_and_pass_all_checks() {
     let options = ShrinkOptions {
         length_ms: Some(8_000),

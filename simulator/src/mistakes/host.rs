@@ -1,0 +1,178 @@
+//! An address with its flags, its volume and its process.
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use quorate_core::{Member, Story, backend_path};
+use quorate_disk::{Disk as _, OpenMode};
+use quorate_node::bootstrap::Start;
+use quorate_node::data_dir::Facts;
+use quorate_node::start::{Decision, Flags, Initial, Planner};
+use quorate_proto::MemberId;
+use quorate_wal::Identity;
+
+use crate::node::{DATA_DIR, Machine, peer_url};
+use crate::plan::Limits;
+
+/// Token of the cluster.
+pub(super) const TOKEN: &str = "production";
+/// Number in the name of a member of another cluster.
+pub(super) const STRANGER: u64 = 9;
+
+pub(super) struct Host {
+    /// Its number is that in the member's name.
+    pub(super) machine: Machine,
+    pub(super) address: u64,
+    pub(super) settings: Settings,
+    pub(super) process: Process,
+    pub(super) planner: Planner,
+    /// Flags of the current process, and what it has read.
+    pub(super) flags: Flags,
+    pub(super) facts: Option<Facts>,
+    /// Free space while it decides, in percent of its database; `None` for plenty.
+    pub(super) room_percent: Option<u64>,
+    /// The plan with which its last process was refused.
+    pub(super) refusal: Option<Decision>,
+    /// Id under which it has found out, on this volume, that it has lost data.
+    pub(super) lost_id: Option<MemberId>,
+    /// Times at which it has last asked other members for their lists.
+    pub(super) lists_asked_ms: BTreeMap<u64, u64>,
+    /// The sources of a repair that it has stored.
+    pub(super) sources: Vec<Vec<String>>,
+}
+
+/// The flags of the next process.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings {
+    /// Addresses of the initial cluster.
+    pub(super) initial: Vec<u64>,
+    pub(super) rejoins: bool,
+    pub(super) follows: bool,
+    pub(super) forces: bool,
+    pub(super) survivor: Option<String>,
+    pub(super) set_aside: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Process {
+    /// A supervisor starts it at this time.
+    Down {
+        until_ms: u64,
+    },
+    Starting,
+    Running,
+}
+
+impl Host {
+    pub(super) fn new(address: u64, count: u64, limits: Limits, seed: u64) -> Self {
+        let any = Start::new_cluster([("m", vec![peer_url(address)])], TOKEN, "m");
+        Self {
+            machine: Machine::new(address, any, limits, seed, 0),
+            address,
+            settings: Settings {
+                initial: (1..=count).collect(),
+                ..Settings::default()
+            },
+            process: Process::Down { until_ms: 0 },
+            planner: Planner::default(),
+            flags: Flags::default(),
+            facts: None,
+            room_percent: None,
+            refusal: None,
+            lost_id: None,
+            lists_asked_ms: BTreeMap::new(),
+            sources: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_stranger(&self) -> bool {
+        self.machine.number == STRANGER
+    }
+
+    /// Returns the flags that its settings give.
+    pub(super) fn read_flags(&self) -> Flags {
+        let (settings, name) = (&self.settings, format!("m{}", self.machine.number));
+        let (initial, token) = match self.is_stranger() {
+            true => (vec![self.address], "staging"),
+            false => (settings.initial.clone(), TOKEN),
+        };
+        let name_of = |n: u64| {
+            if n == self.address {
+                name.clone()
+            } else {
+                format!("m{n}")
+            }
+        };
+        let named = Vec::from_iter(initial.iter().map(|n| (name_of(*n), vec![peer_url(*n)])));
+        let members = named.iter().map(|(name, urls)| (&name[..], urls.clone()));
+        let is_sent = settings.survivor.is_some() || settings.set_aside.is_some();
+        Flags {
+            peer_urls: vec![peer_url(self.address)],
+            initial: if initial.len() == 1 {
+                Initial::Alone
+            } else {
+                Initial::New
+            },
+            founding: Some(Start::new_cluster(members, token, &name)),
+            named: named.iter().map(|(_, urls)| urls.clone()).collect(),
+            token: token.to_owned(),
+            forces: settings.forces,
+            survivor: settings.survivor.clone(),
+            set_aside: settings.set_aside,
+            rejoins: settings.rejoins || is_sent,
+            follows: settings.follows,
+            repairs: true,
+            election_ms: self.machine.limits.election_ms(),
+            repair_patience_ms: 2_000,
+            name,
+            ..Flags::default()
+        }
+    }
+
+    pub(super) fn member(&self) -> Option<&Member> {
+        self.machine.member()
+    }
+
+    pub(super) fn member_mut(&mut self) -> Option<&mut Member> {
+        Some(&mut self.machine.running.as_mut()?.member)
+    }
+
+    /// Returns the story of its running member.
+    pub(super) fn story(&self) -> Option<Story> {
+        Some(Story {
+            token: Some(Flags::token_checksum(&self.flags.token)),
+            ..self.member()?.story()
+        })
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        Identity {
+            cluster_id: self.machine.cluster_id.0,
+            member_id: self.machine.member_id.0,
+        }
+    }
+
+    /// Ends its process. `lost_power` decides which unsynced writes are lost.
+    pub(super) fn end(&mut self, lost_power: Option<u64>, until_ms: u64) {
+        self.machine.end_process(lost_power);
+        self.machine.disk.set_capacity(None);
+        (self.process, self.facts) = (Process::Down { until_ms }, None);
+    }
+
+    /// Lets other files fill its disk as far as `room_percent` says.
+    pub(super) fn fill_disk(&self) {
+        let (disk, dir) = (&self.machine.disk, Path::new(DATA_DIR));
+        let database = disk
+            .open(&backend_path(dir), OpenMode::Read)
+            .and_then(|file| file.len());
+        if let Some((percent, bytes)) = self.room_percent.zip(database.ok()) {
+            let plenty = u64::from(u32::MAX);
+            disk.set_capacity(Some(plenty));
+            let free = disk
+                .free_space(dir)
+                .ok()
+                .flatten()
+                .map_or(plenty, |free| free.bytes);
+            disk.set_capacity(Some(plenty - free + bytes * percent / 100));
+        }
+    }
+}

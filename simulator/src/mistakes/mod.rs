@@ -1,0 +1,158 @@
+//! An operator who errs. The real members, table and files run in a small world of their own, in which several histories can exist.
+//!
+//! Time moves in steps of one tick. Within a step, messages and disks take no time.
+//!
+//! | check | holds if |
+//! |---|---|
+//! | acknowledged writes are kept | each one that a member's own action removes from its disk is still on the disk of another member |
+//! | who is sound is not refused | before the first mistake, no member ends or gives up anything; it has only met kills, power losses, cuts and harmless flags |
+//! | histories do not mix | a member has the keys of its leader, unless a history was unknown |
+//! | an address is no identity | the member of another cluster at a reused address does not enter this one |
+//! | a loss is remembered | a member that has found out that it has lost data does not restart under its id |
+//! | there is a way out | in the end, `--survivor` and the printed advice give one cluster of all members |
+mod holdings;
+mod host;
+mod operator;
+mod running;
+mod starts;
+mod voter;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{SubmitResult, Token};
+
+use self::host::{Host, Process};
+use self::operator::Shelf;
+use crate::check::Violation;
+use crate::coverage::Coverage;
+use crate::plan::Limits;
+use crate::{Random, Report, RunResult, Trace};
+
+/// First seed of this world.
+pub const MISTAKE_SEEDS_FROM: u64 = 4_000_000_000_000;
+const STEP_MS: u64 = 100;
+
+type CheckResult<T = ()> = Result<T, Violation>;
+
+struct Run {
+    random: Random,
+    now_ms: u64,
+    /// The hosts, by the number in their address.
+    hosts: BTreeMap<u64, Host>,
+    /// Hosts that reach no other one.
+    isolated: BTreeSet<u64>,
+    shelf: Shelf,
+    /// False if all members are like those of an earlier release, which tell no story.
+    has_stories: bool,
+    /// True once a member has run without knowing its whole history.
+    may_mix: bool,
+    mistakes: u64,
+    /// Numbers of the acknowledged writes.
+    acknowledged: BTreeSet<u64>,
+    next_token: u64,
+    /// The request that the run waits for, with its result.
+    awaited: Option<(Token, Option<SubmitResult>)>,
+    coverage: Coverage,
+    trace: Trace,
+    digest: u64,
+}
+
+/// Runs one seed.
+pub(crate) fn run_seed(seed: u64, trace: Trace) -> Report {
+    let mut run = Run::new(seed, trace);
+    let ended = run.err_for_a_while().and_then(|()| run.find_way_out());
+    Report {
+        seed,
+        ended: ended.map_or_else(RunResult::Violated, |()| RunResult::Clean),
+        digest: run.digest,
+        events: run.now_ms / STEP_MS,
+        simulated_ms: run.now_ms,
+        committed: run.acknowledged.len() as u64,
+        faults: run.mistakes,
+        lines: run.trace.lines(),
+        coverage: run.coverage,
+    }
+}
+
+impl Run {
+    fn new(seed: u64, trace: Trace) -> Self {
+        let mut random = Random::for_purpose(seed, "mistakes");
+        let limits = Limits {
+            tick_ms: STEP_MS,
+            election_ticks: 5,
+            snapshot_count: random.choose(&[6, 6, 1_000]),
+            catchup_entries: random.choose(&[2, 20]),
+            flush_ms: random.choose(&[300, 2_000, 5_000]),
+            ..Limits::default()
+        };
+        let count = random.choose(&[3, 3, 3, 3, 3, 5]);
+        let (rejoins, follows) = (!random.one_in(4), random.one_in(2));
+        let room_percent = random.one_in(2).then_some(150);
+        let host = |number| {
+            let mut host = Host::new(number, count, limits.clone(), random.number());
+            (host.settings.rejoins, host.settings.follows) = (rejoins, rejoins && follows);
+            host.room_percent = room_percent;
+            (number, host)
+        };
+        Self {
+            hosts: (1..=count).map(host).collect(),
+            has_stories: !random.one_in(5),
+            random,
+            now_ms: 0,
+            isolated: BTreeSet::new(),
+            shelf: Shelf::default(),
+            may_mix: false,
+            mistakes: 0,
+            acknowledged: BTreeSet::new(),
+            next_token: 1,
+            awaited: None,
+            coverage: Coverage::default(),
+            trace,
+            digest: seed,
+        }
+    }
+
+    /// Lets each process do the work of one tick.
+    fn step(&mut self) -> CheckResult {
+        self.now_ms += STEP_MS;
+        for number in self.numbers() {
+            match self.hosts[&number].process {
+                Process::Down { until_ms } if until_ms > self.now_ms => {}
+                Process::Down { .. } | Process::Starting => self.start(number)?,
+                Process::Running => self.tick(number)?,
+            }
+        }
+        self.settle()?;
+        self.compare_with_leaders()
+    }
+
+    fn numbers(&self) -> Vec<u64> {
+        self.hosts.keys().copied().collect()
+    }
+
+    fn host(&mut self, number: u64) -> &mut Host {
+        self.hosts.get_mut(&number).expect("hosts stay")
+    }
+
+    fn reaches(&self, from: u64, to: u64) -> bool {
+        from != to && !self.isolated.contains(&from) && !self.isolated.contains(&to)
+    }
+
+    /// Adds a line to the trace and to the digest.
+    fn note(&mut self, text: &str) {
+        let fold = |digest: u64, byte| digest.wrapping_mul(31) ^ u64::from(byte);
+        self.digest = text.bytes().fold(self.digest ^ self.now_ms, fold);
+        self.trace.write_line(self.now_ms, text);
+    }
+
+    /// Fails if a member does something that only a mistake or a lost disk justifies.
+    fn expect_mistake(&self, number: u64, what: &str) -> CheckResult {
+        match self.mistakes {
+            0 => Err(Violation::new(
+                "who is sound is not refused",
+                format!("m{number}: {what}"),
+            )),
+            _ => Ok(()),
+        }
+    }
+}

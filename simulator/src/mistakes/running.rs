@@ -1,0 +1,408 @@
+//! Running members: their ticks, actions and messages.
+use std::path::Path;
+
+use quorate_core::{
+    Actions, ApplyResult, FailureKind, HasStarted as _, Introduction, Member, Proposal, Request,
+    SnapshotSource, Submission, SubmitResult, Token,
+};
+use quorate_node::Failure;
+use quorate_node::data_dir::{store_history, store_loss, store_sources};
+use quorate_node::start::Last;
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_proto::raftpb::{Message, MessageType};
+
+use super::holdings::{Entries, value_of};
+use super::{CheckResult, Run};
+use crate::check::Violation;
+use crate::node::{DATA_DIR, RunningMember, make_image};
+
+/// Time between two requests for the list of the same member, in milliseconds.
+const LIST_RETRY_MS: u64 = 2_000;
+/// Largest number of rounds of messages in one step. Members with different logs may never fall silent.
+const ROUNDS_MAX: usize = 40;
+
+impl Run {
+    /// Returns the host that a member reaches under the id of a peer, if a member of its cluster runs there.
+    fn peer(&self, number: u64, id: MemberId) -> Option<u64> {
+        let own = &self.hosts[&number].machine;
+        let to = own.running.as_ref()?.machine_of(id)?;
+        let other = &self
+            .hosts
+            .get(&to)
+            .filter(|_| self.reaches(number, to))?
+            .machine;
+        (other.running.is_some() && (other.cluster_id, other.member_id) == (own.cluster_id, id))
+            .then_some(to)
+    }
+
+    pub(super) fn tick(&mut self, number: u64) -> CheckResult {
+        let machine = &self.hosts[&number].machine;
+        let (own, now_ms) = (machine.member_id, self.now_ms);
+        let dialed = machine.running.iter().flat_map(RunningMember::dialed_peers);
+        let peers = Vec::from_iter(dialed.filter_map(|(id, _)| Some((id, self.peer(number, id)?))));
+        let rejects = |(_, to): (MemberId, u64)| {
+            let status = self.hosts[&to].member().map(Member::status);
+            self.reaches(number, to)
+                && status.is_some_and(|s| s.cluster_id() == machine.cluster_id && s.is_removed(own))
+        };
+        if machine
+            .running
+            .iter()
+            .flat_map(RunningMember::dialed_peers)
+            .any(rejects)
+        {
+            return self.handle_removal(number);
+        }
+        for (_, to) in &peers {
+            self.request_list(*to, number)?;
+        }
+        let host = self.host(number);
+        let links = &mut host.machine.links;
+        links.retain(|id, _| peers.iter().any(|(peer, _)| peer == id));
+        for (id, _) in &peers {
+            links.entry(*id).or_insert(now_ms);
+        }
+        let links = links.clone();
+        if let Some(member) = host.member_mut() {
+            member.handle_time(now_ms);
+            member.set_active_peers(links);
+            member.handle_tick(now_ms);
+        }
+        self.store_notes(number);
+        self.promote_when_caught_up(number)
+    }
+
+    fn store_notes(&mut self, number: u64) {
+        let host = self.host(number);
+        let (own, dir) = (host.identity(), Path::new(DATA_DIR));
+        let Some(member) = host.member_mut() else {
+            return;
+        };
+        let (history, members) = (member.take_unstored_history(), member.status().members());
+        if let Some(history) = history {
+            let _ = store_history(&host.machine.disk, dir, own, &history);
+        }
+        let others = members
+            .iter()
+            .filter(|m| !m.is_learner && m.id != own.member_id);
+        let mut sources = Vec::from_iter(others.map(|m| m.peer_ur_ls.clone()));
+        if sources.len() < 2 {
+            sources.clear();
+        }
+        if sources != host.sources && store_sources(&host.machine.disk, dir, &sources).is_ok() {
+            host.sources = sources;
+        }
+    }
+
+    /// Lets a member check the list of a caller of which it does not know that it has run.
+    fn request_list(&mut self, number: u64, caller: u64) -> CheckResult {
+        let (now_ms, host) = (self.now_ms, &self.hosts[&number]);
+        let Some((own, its)) = host.member().zip(self.hosts[&caller].member()) else {
+            return Ok(());
+        };
+        let (id, members) = (its.status().member_id(), its.status().members());
+        let is_known = own
+            .status()
+            .members()
+            .iter()
+            .any(|m| m.id == id.0 && m.has_started());
+        if is_known
+            || host
+                .lists_asked_ms
+                .get(&caller)
+                .is_some_and(|ms| now_ms < ms + LIST_RETRY_MS)
+        {
+            return Ok(());
+        }
+        self.host(number).lists_asked_ms.insert(caller, now_ms);
+        for is_read_since in [false, true] {
+            if (!is_read_since || self.read(number)?)
+                && let Some(member) = self.host(number).member_mut()
+            {
+                member.handle_member_list(id, &members, is_read_since);
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits a request, and returns its result if that comes within this step.
+    pub(super) fn call(
+        &mut self,
+        number: u64,
+        make: impl FnOnce(Token) -> Submission,
+    ) -> CheckResult<Option<SubmitResult>> {
+        let token = Token(self.next_token);
+        self.next_token += 1;
+        let Some(member) = self.host(number).member_mut() else {
+            return Ok(None);
+        };
+        member.handle_submissions(vec![make(token)]);
+        self.awaited = Some((token, None));
+        self.settle()?;
+        Ok(self.awaited.take().and_then(|(_, result)| result))
+    }
+
+    /// Returns true if a linearizable read succeeds.
+    pub(super) fn read(&mut self, number: u64) -> CheckResult<bool> {
+        let result = self.call(number, |token| Submission::ReadIndex { token })?;
+        Ok(matches!(result, Some(SubmitResult::ReadReady)))
+    }
+
+    /// Puts a new key through a member that serves clients. Returns true if that is acknowledged.
+    pub(super) fn write(&mut self, number: u64) -> CheckResult<bool> {
+        if !self.hosts[&number]
+            .machine
+            .running
+            .as_ref()
+            .is_some_and(|r| r.is_ready)
+        {
+            return Ok(false);
+        }
+        let write = self.next_token;
+        let request = Request::Put(PutRequest {
+            key: write.to_string().into(),
+            value: value_of(write).into(),
+            ..PutRequest::default()
+        });
+        let (raw, identity) = (None, quorate_auth::Identity::NONE);
+        let result = self.call(number, |token| {
+            Submission::Propose(Proposal {
+                token,
+                request,
+                raw,
+                identity,
+            })
+        })?;
+        let is_done = matches!(result, Some(SubmitResult::Applied(ApplyResult::Put(_))));
+        if is_done {
+            self.acknowledged.insert(write);
+            self.note(&format!("m{number} acknowledges write {write}"));
+        }
+        Ok(is_done)
+    }
+
+    /// Carries out the actions of all members until none has any.
+    pub(super) fn settle(&mut self) -> CheckResult {
+        for _ in 0..ROUNDS_MAX {
+            let mut is_busy = false;
+            for number in self.numbers() {
+                is_busy |= self.act(number)?;
+            }
+            if !is_busy {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out the actions of a member once. Returns true if that may lead to more.
+    fn act(&mut self, number: u64) -> CheckResult<bool> {
+        let Some(running) = self.host(number).machine.running.as_mut() else {
+            return Ok(false);
+        };
+        let mut actions = running.member.take_actions();
+        let due = running.member.take_introductions();
+        let is_busy = !(actions.send.is_empty() && actions.persist.is_empty() && due.is_empty());
+        let removed = actions.take_removed_peers();
+        (actions.peers.drain(..)).for_each(|change| running.change_peer(change));
+        running.is_ready |= actions.ready;
+        if actions.ask_versions {
+            let ids = running
+                .peers
+                .keys()
+                .map(|id| (*id, Some("3.7.1".to_owned())));
+            running.member.handle_member_versions(&Vec::from_iter(ids));
+        }
+        let mut images = std::mem::take(&mut actions.images).into_iter();
+        for message in std::mem::take(&mut actions.send) {
+            let image = (message.r#type() == MessageType::MsgSnap).then(|| images.next());
+            self.send(number, message, image.flatten());
+        }
+        due.into_iter().for_each(|id| self.introduce(number, id));
+        for (token, result) in actions.replies.drain(..) {
+            if let Some((_, slot)) = self.awaited.as_mut().filter(|(own, _)| *own == token) {
+                *slot = Some(result);
+            }
+        }
+        if let Some(running) = self.host(number).machine.running.as_mut() {
+            removed
+                .into_iter()
+                .for_each(|change| running.change_peer(change));
+        }
+        let is_removed = actions.removed;
+        match self.use_disk(number, actions)? {
+            Err(why) => self.handle_failure(number, why)?,
+            Ok(()) if is_removed => self.handle_removal(number)?,
+            Ok(()) => {}
+        }
+        Ok(is_busy)
+    }
+
+    /// Does the work on the disk. The inner error ends the member.
+    fn use_disk(&mut self, number: u64, mut actions: Actions) -> CheckResult<Result<(), String>> {
+        // A member must not hear of a snapshot from another history, which the mark in its log would make final.
+        let has_mark = actions.persist.iter().any(|batch| batch.snapshot.is_some());
+        let is_checked = (has_mark || actions.install.is_some()) && !self.may_mix;
+        let held = is_checked.then(|| self.held_by(number, Entries::KnownAsCommitted));
+        let machine = &mut self.host(number).machine;
+        (actions.unused_images.iter()).for_each(|index| machine.discard_image(*index));
+        let Some(running) = machine.running.as_mut() else {
+            return Ok(Ok(()));
+        };
+        let fatal = actions.fatal.take();
+        let done = write_files(running, actions).and(fatal.map_or(Ok(()), Err));
+        held.map_or(Ok(()), |held| self.check_kept(number, held, "a snapshot"))?;
+        Ok(done)
+    }
+
+    fn send(&mut self, number: u64, mut message: Message, image: Option<SnapshotSource>) {
+        let (id, own) = (
+            MemberId(message.to()),
+            self.hosts[&number].machine.member_id,
+        );
+        let (to, is_snapshot) = (self.peer(number, id), image.is_some());
+        let image = image.and_then(|source| make_image(source, false).ok());
+        let mut deliver = |to| {
+            let machine = &mut self.host(to).machine;
+            machine.running.as_mut()?.learn_peer(own, number);
+            if is_snapshot {
+                let path = machine
+                    .store_image(message.snapshot_index(), &image.as_ref()?.bytes)
+                    .ok()?;
+                machine.match_metadata(&mut message, &path).ok()?;
+            }
+            let member = &mut machine.running.as_mut()?.member;
+            match is_snapshot {
+                true => member.handle_snapshot_received(std::mem::take(&mut message), None),
+                false => member.handle_messages(vec![std::mem::take(&mut message)]),
+            }
+            Some(())
+        };
+        let has_arrived = to.and_then(&mut deliver).is_some();
+        match self.host(number).member_mut() {
+            Some(member) if is_snapshot => member.handle_snapshot_sent(id, has_arrived),
+            Some(member) if !has_arrived => member.handle_unreachable(id),
+            _ => {}
+        }
+    }
+
+    fn introduce(&mut self, number: u64, id: MemberId) {
+        let told = self
+            .peer(number, id)
+            .zip(self.hosts[&number].story())
+            .and_then(|(to, own)| {
+                self.host(to).member_mut()?.handle_story(&own);
+                self.hosts[&to].story()
+            });
+        if let Some(member) = self.host(number).member_mut() {
+            member.handle_introduction(id, told.map_or(Introduction::Failed, Introduction::Told));
+        }
+    }
+
+    fn handle_failure(&mut self, number: u64, why: String) -> CheckResult {
+        let host = self.host(number);
+        let kind = host.member().and_then(Member::failure_kind);
+        if kind == Some(FailureKind::DataLost) {
+            let _ = store_loss(
+                &host.machine.disk,
+                Path::new(DATA_DIR),
+                host.identity(),
+                &why,
+            );
+            host.lost_id = Some(host.machine.member_id);
+        }
+        let failure = kind.map_or(Failure::Read(why.clone()), |kind| {
+            Failure::Member(kind, why.clone())
+        });
+        self.fail(number, Last::of_failure(&failure, false, true), &why)
+    }
+
+    fn handle_removal(&mut self, number: u64) -> CheckResult {
+        let has_served = self.hosts[&number]
+            .machine
+            .running
+            .as_ref()
+            .is_some_and(|r| r.is_ready);
+        self.fail(
+            number,
+            if has_served {
+                Last::Fatal
+            } else {
+                Last::Removed
+            },
+            "it was removed",
+        )
+    }
+
+    /// Returns the host of the leader that a member follows, which may be its own.
+    pub(super) fn leader_of(&self, number: u64) -> Option<u64> {
+        let member = self.hosts[&number].member()?;
+        let leader = self.peer(number, member.status().leader());
+        let leads = |to: &u64| {
+            let leader = self.hosts[to].member();
+            leader.is_some_and(|l| l.leads() && l.status().term() == member.status().term())
+        };
+        leader.or(Some(number)).filter(leads)
+    }
+
+    /// Returns true if two members have the same number of entries and different keys.
+    pub(super) fn differs(&self, number: u64, other: u64) -> bool {
+        let state = |number| {
+            let member = self.hosts[&number].member()?;
+            let all = RangeRequest {
+                key: "\0".into(),
+                range_end: "\0".into(),
+                keys_only: true,
+                ..RangeRequest::default()
+            };
+            let keys = member.stores().kv.reader().range(&all).ok()?.kvs;
+            Some((member.status().applied(), keys))
+        };
+        let states = state(number).zip(state(other));
+        states.is_some_and(|(own, its)| own.0 == its.0 && own.1 != its.1)
+    }
+
+    /// Compares states once a second, as the leader does. A member that differs begins a repair.
+    pub(super) fn compare_with_leaders(&mut self) -> CheckResult {
+        for number in self.numbers() {
+            let history = self.hosts[&number]
+                .member()
+                .map(|member| member.story().history);
+            self.may_mix |=
+                history.is_some_and(|h| h.origin.is_none() && h.index > 0) || !self.has_stories;
+            let leader = self
+                .leader_of(number)
+                .filter(|_| self.now_ms.is_multiple_of(1_000));
+            let Some(leader) = leader.filter(|leader| self.differs(number, *leader)) else {
+                continue;
+            };
+            if !self.may_mix {
+                let text = format!("m{number} follows m{leader}, and has other keys");
+                return Err(Violation::new("histories do not mix", text));
+            }
+            self.fail(number, Last::Divergence, "its state differs")?;
+        }
+        Ok(())
+    }
+}
+
+fn write_files(running: &mut RunningMember, actions: Actions) -> Result<(), String> {
+    (running.writing, running.release_index) = (actions.persist, actions.release_log);
+    if let Some(synced) = running.write_log()? {
+        running.member.handle_synced(&synced);
+    }
+    if let Some(job) = actions.flush {
+        job.run().map_err(|error| error.to_string())?;
+        running.member.handle_flushed();
+    }
+    for snapshot in actions.save_snapshots {
+        running.snapshots_to_save.push_back(snapshot);
+        running.save_snapshot()?;
+    }
+    if let Some(install) = actions.install {
+        let stores = running.restore(install)?;
+        drop(running.member.handle_installed(stores));
+    }
+    Ok(())
+}

@@ -17,6 +17,8 @@ const KINDS: [u64; 2] = [1_000_001, 1];
 const ARCHIVE_SEEDS_FROM: u64 = 2_000_000_000_000;
 /// First seed of the plans about healing.
 const HEALING_SEEDS_FROM: u64 = 3_000_000_000_000;
+/// First seed of the operator's mistakes.
+const MISTAKE_SEEDS_FROM: u64 = 4_000_000_000_000;
 /// Time between two checks whether the simulator has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Environment variable that selects the mutant in the patched build.
@@ -48,6 +50,7 @@ impl MutantRun<'_> {
             let (first, seeds) = match self.mutant.split('-').next() {
                 Some("archive") => (ARCHIVE_SEEDS_FROM + done, CHUNK_SEEDS),
                 Some("healing") => (HEALING_SEEDS_FROM + done, CHUNK_SEEDS),
+                Some("start") => (MISTAKE_SEEDS_FROM + done, CHUNK_SEEDS),
                 _ => next_seeds(done),
             };
             match self.run_seeds(self.mutant, first, seeds) {

@@ -181,13 +181,21 @@ impl ServerSetup {
     /// # Errors
     /// The process cannot be started.
     pub fn spawn(&self) -> Outcome<Server> {
+        self.spawn_with(&[])
+    }
+
+    /// Does the same with further arguments, which win over the others.
+    ///
+    /// # Errors
+    /// The process cannot be started.
+    pub fn spawn_with(&self, args: &[&str]) -> Outcome<Server> {
         let log = OpenOptions::new()
             .create(true)
             .append(true)
             .open(self.log_path())?;
         let log_start = log.metadata()?.len();
         let mut command = self.command();
-        command.stdout(log.try_clone()?).stderr(log);
+        command.args(args).stdout(log.try_clone()?).stderr(log);
         let child = command
             .spawn()
             .map_err(|e| Failure::from(e).during("starting the server"))?;

@@ -1,10 +1,13 @@
 //! Tests of members that look after themselves, and of the commands that go with that.
 
 mod behind;
+mod check;
 mod failover;
 mod joining;
+mod mistakes;
 mod rejoin;
 mod repair;
+mod site;
 mod switches;
 mod two_damaged;
 

@@ -1,0 +1,95 @@
+//! Tests of `--check`, and of a member that heals inside another program.
+
+use std::fs;
+use std::time::Duration;
+
+use quorate_integration_tests::{Binary, ServerSetup};
+
+use super::site::{ALL, Site, files};
+use super::{assert_has, ctl};
+use crate::machine::share_machine;
+
+#[test]
+fn check_prints_the_plan_and_changes_nothing() {
+    let _turn = share_machine();
+    let check = |site: &mut Site, flags: &[&str]| {
+        site.start(&[0], &[flags, &["--check"]].concat());
+        site.wait_exit(0)
+    };
+    let mut site = Site::new();
+    let (code, text) = check(&mut site, &[]);
+    assert_has(&text, &["Plan: found the cluster", "Not checked: "]);
+    assert!(code == Some(0) && !site.data_dir(0).exists());
+
+    site.serve(&ALL, &[]);
+    site.put(0, "real");
+    site.kill(&[0]);
+    let before = files(&site.data_dir(0));
+    assert_has(
+        &check(&mut site, &[]).1,
+        &["Plan: restart", "The files open"],
+    );
+    assert_has(
+        &check(&mut site, &["--force-new-cluster"]).1,
+        &["Plan: go on as the only member"],
+    );
+    assert_eq!(files(&site.data_dir(0)), before);
+
+    fs::remove_dir_all(site.data_dir(0)).unwrap();
+    let (code, text) = check(&mut site, &[]);
+    assert_has(
+        &text,
+        &["The member would not start", "already been bootstrapped"],
+    );
+    assert_eq!(code, Some(1));
+    assert_has(&check(&mut site, &["--rejoin"]).1, &["Plan: rejoin"]);
+    assert!(!site.data_dir(0).exists());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn check_makes_the_checks_of_a_take_over_while_etcd_runs() {
+    let etcd = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
+    let _running = etcd.start().unwrap();
+    assert_has(&ctl(&etcd.endpoint(), "put a 1"), &["exit 0"]);
+    let setup = ServerSetup::new(&Binary::quorate().unwrap())
+        .unwrap()
+        .with_data_dir(&etcd.data_dir());
+    let names = || Vec::from_iter(files(&etcd.data_dir()).into_iter().map(|(path, _)| path));
+    let before = names();
+    let (status, text) = setup.with_args(&["--check"]).start_refused().unwrap();
+    assert_has(
+        &text,
+        &[
+            "Plan: take the files over",
+            "etcd runs on this directory",
+            "take-over pass",
+            "Not checked: ",
+        ],
+    );
+    assert!(status.success());
+    assert_eq!(names(), before);
+    assert_has(&ctl(&etcd.endpoint(), "put a 2"), &["exit 0"]);
+}
+
+#[test]
+fn embedded_member_repairs_itself_only_on_request() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    site.server(0).terminate().unwrap();
+    fs::write(site.data_dir(0).join("member/snap/quorate.db"), [7; 8192]).unwrap();
+    let (dir, url) = (site.data_dir(0), site.peer_url(0));
+    let own = [
+        format!("--data-dir={}", dir.display()),
+        format!("--listen-peer-urls={url}"),
+        format!("--initial-advertise-peer-urls={url}"),
+    ];
+    let flags = ["--name=m0", &own[0], &own[1], &own[2]];
+    assert!(quorate_server::start(&flags).is_err());
+    let server = quorate_server::start(&[&flags[..], &["--repair"]].concat()).unwrap();
+    server.wait_until_ready(Duration::from_secs(60)).unwrap();
+    assert_has(
+        &ctl(&server.client_urls()[0], "get real"),
+        &["value-of-real"],
+    );
+}

@@ -1,0 +1,201 @@
+//! Three members whose flags and volumes a test changes at will, as an operator does.
+
+use std::fs;
+use std::hash::{DefaultHasher, Hasher as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
+use tempfile::TempDir;
+
+use super::{assert_has, ctl, wait_for};
+use crate::backups::quoratectl;
+use crate::membership::eventually;
+
+pub(super) const ALL: [usize; 3] = [0, 1, 2];
+
+pub(super) struct Site {
+    servers: [Option<Server>; 3],
+    setups: [ServerSetup; 3],
+    shelf: TempDir,
+}
+
+impl Site {
+    /// Prepares the members `m0`, `m1` and `m2` of one new cluster.
+    pub(super) fn new() -> Self {
+        let setups = ALL.map(|_| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
+        let named = ALL.map(|n| format!("m{n}=http://{}", setups[n].peer_endpoint()));
+        let initial = format!("--initial-cluster={}", named.join(","));
+        let mut names = ALL.map(|n| format!("--name=m{n}")).into_iter();
+        let timing = ["--heartbeat-interval=50", "--election-timeout=500"];
+        Self {
+            setups: setups.map(|setup| {
+                setup
+                    .with_args(&[&names.next().unwrap(), &initial])
+                    .with_args(&timing)
+            }),
+            servers: [None, None, None],
+            shelf: tempfile::tempdir().unwrap(),
+        }
+    }
+
+    /// Starts all three, and puts the key `real`.
+    pub(super) fn with_data(flags: &[&str]) -> Self {
+        let mut site = Self::new();
+        site.serve(&ALL, flags);
+        site.put(0, "real");
+        site.expect_key(&ALL, "real");
+        site
+    }
+
+    pub(super) fn peer_url(&self, n: usize) -> String {
+        format!("http://{}", self.setups[n].peer_endpoint())
+    }
+
+    pub(super) fn data_dir(&self, n: usize) -> PathBuf {
+        self.setups[n].data_dir()
+    }
+
+    pub(super) fn shelf(&self, name: &str) -> PathBuf {
+        self.shelf.path().join(name)
+    }
+
+    pub(super) fn server(&mut self, n: usize) -> &mut Server {
+        self.servers[n].as_mut().unwrap()
+    }
+
+    pub(super) fn start(&mut self, members: &[usize], flags: &[&str]) {
+        for n in members {
+            self.servers[*n] = Some(self.setups[*n].spawn_with(flags).unwrap());
+        }
+    }
+
+    /// Starts members, and waits until they serve.
+    pub(super) fn serve(&mut self, members: &[usize], flags: &[&str]) {
+        self.start(members, flags);
+        members
+            .iter()
+            .for_each(|n| self.server(*n).wait_ready().unwrap());
+    }
+
+    pub(super) fn kill(&mut self, members: &[usize]) {
+        for n in members {
+            let server = self.server(*n);
+            if server.poll().unwrap().is_none() {
+                server.kill().unwrap();
+            }
+        }
+    }
+
+    /// Waits until a member exits, and returns its exit code and what it has logged.
+    pub(super) fn wait_exit(&mut self, n: usize) -> (Option<i32>, String) {
+        let server = self.server(n);
+        let status = eventually("an exit", || {
+            server
+                .poll()?
+                .ok_or_else(|| Failure::new(server.log_since_start()))
+        });
+        (status.code(), server.log_since_start())
+    }
+
+    #[track_caller]
+    pub(super) fn wait_logged(&mut self, n: usize, part: &str) {
+        wait_for(part, || self.server(n).log_since_start());
+    }
+
+    pub(super) fn ctl(&self, n: usize, line: &str) -> String {
+        ctl(&self.setups[n].endpoint(), line)
+    }
+
+    #[track_caller]
+    pub(super) fn put(&self, n: usize, key: &str) {
+        wait_for("exit 0", || {
+            self.ctl(n, &format!("put {key} value-of-{key}"))
+        });
+    }
+
+    #[track_caller]
+    pub(super) fn expect_key(&self, members: &[usize], key: &str) {
+        for n in members {
+            wait_for(&format!("value-of-{key}"), || {
+                self.ctl(*n, &format!("get {key}"))
+            });
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn expect_three_voters(&self) {
+        wait_for("3 of 3 voters", || self.ctl(0, "doctor"));
+    }
+
+    /// Moves the volumes of stopped members to the shelf.
+    pub(super) fn take_volumes(&self, members: &[usize], label: &str) {
+        for n in members {
+            fs::rename(self.data_dir(*n), self.shelf(&format!("{label}{n}"))).unwrap();
+        }
+    }
+
+    /// Copies the volumes of stopped members to the shelf.
+    pub(super) fn copy_volumes(&self, members: &[usize], label: &str) {
+        for n in members {
+            let mut copy = Command::new("cp");
+            copy.arg("-a")
+                .arg(self.data_dir(*n))
+                .arg(self.shelf(&format!("{label}{n}")));
+            assert!(copy.status().unwrap().success());
+        }
+    }
+
+    /// Replaces the volumes of stopped members by those on the shelf.
+    pub(super) fn return_volumes(&self, members: &[usize], label: &str) {
+        for n in members {
+            fs::remove_dir_all(self.data_dir(*n)).unwrap();
+            fs::rename(self.shelf(&format!("{label}{n}")), self.data_dir(*n)).unwrap();
+        }
+    }
+
+    /// Restores a backup into the empty directory of a member.
+    pub(super) fn restore(&self, n: usize, backup: &Path) {
+        let named = ALL.map(|n| format!("m{n}={}", self.peer_url(n))).join(",");
+        let mut restore = Command::new(quoratectl());
+        restore
+            .args(["snapshot", "restore"])
+            .arg(backup)
+            .arg("--data-dir")
+            .arg(self.data_dir(n));
+        restore.args(["--name", &format!("m{n}"), "--initial-cluster", &named]);
+        restore.args(["--initial-advertise-peer-urls", &self.peer_url(n)]);
+        assert!(restore.output().unwrap().status.success());
+    }
+
+    /// Saves a backup through a member.
+    pub(super) fn save_backup(&self, n: usize) -> PathBuf {
+        let path = self.shelf("backup.db");
+        assert_has(
+            &self.ctl(n, &format!("snapshot save {}", path.display())),
+            &["exit 0"],
+        );
+        path
+    }
+}
+
+/// Returns the path and a checksum of each file below a directory.
+pub(super) fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
+    let mut paths = Vec::from_iter(
+        fs::read_dir(dir)
+            .unwrap()
+            .map(|entry| entry.unwrap().path()),
+    );
+    paths.sort();
+    let read = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => vec![(path.clone(), checksum(&fs::read(path).unwrap()))],
+    };
+    paths.into_iter().flat_map(read).collect()
+}
+
+fn checksum(bytes: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(bytes);
+    hasher.finish()
+}

@@ -109,7 +109,7 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          # There is no liveness probe. A member that cannot go on exits, and one that repairs itself has its ports closed.
+          # There is no liveness probe. A member that cannot go on exits.
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5

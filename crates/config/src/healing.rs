@@ -17,7 +17,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("follow-initial-cluster", Kind::Bool, "false", FlagSupport::Supported,
         "With --rejoin, a member that --initial-cluster names adds itself to the running cluster of the others, also after its removal."),
     flag("rejoin-interval", Kind::Period, "5m", FlagSupport::Supported,
-        "Time after the replacement of one member in which this voter removes no other one for a rejoin; may be none."),
+        "Time after this member's rejoin in which no other member may rejoin without consent; may be none."),
     flag("survivor", Kind::Text, "", FlagSupport::Supported,
         "After the loss of a majority, the member with this name goes on alone, and the others join it. Each value acts once; use NAME:TAG for a later loss."),
     flag("set-aside", Kind::Text, "", FlagSupport::Supported,

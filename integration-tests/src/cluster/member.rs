@@ -193,7 +193,7 @@ impl Member {
         }
         // etcd ignores a variable that it does not know, but no flag.
         if self.args.iter().any(|arg| arg == REJOIN) {
-            command.env("ETCD_REJOIN", "true");
+            command.envs([("ETCD_REJOIN", "true"), ("ETCD_REJOIN_INTERVAL", "none")]);
         }
         Ok(command)
     }

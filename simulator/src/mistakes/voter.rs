@@ -72,7 +72,7 @@ impl Run {
             is_allowed: host.flags.rejoins,
             is_at_its_place: true,
             is_absent: old.is_some_and(|old| status.is_absent(old)),
-            has_replaced_another: false,
+            follows_a_rejoin: false,
             has_removed_it: request
                 .noted_id
                 .is_some_and(|id| status.is_removed(MemberId(id))),

@@ -2,7 +2,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_auth::AuthReader;
 use quorate_core::{CurrentStores, MemberStatus};
 use quorate_transport::Transport;
@@ -42,7 +41,7 @@ pub(crate) struct Monitor {
     pub(crate) allows_rejoins: bool,
     /// Held while a request to rejoin is handled.
     pub(crate) rejoin_turn: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) replacements: Arc<Mutex<crate::rejoin::Replacements>>,
+    /// Time of this member's last rejoin, in milliseconds since 1970.
+    pub(crate) rejoined_ms: Option<u64>,
     pub(crate) stories: super::stories::Stories,
-    pub(crate) clock: quorate_net::Clock,
 }

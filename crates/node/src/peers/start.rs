@@ -99,9 +99,8 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         max_learners: args.config.max_learners,
         allows_rejoins: args.config.healing().rejoins || authenticates_peers(args.config),
         rejoin_turn: Arc::default(),
-        replacements: Arc::default(),
+        rejoined_ms: crate::repair::last_rejoin_ms(args.config),
         stories: super::stories::Stories::new(args.config),
-        clock: args.clock,
     };
     // This cannot fail, because nothing else sets the cell.
     let _ = shared_monitor.set(monitor.clone());
@@ -172,7 +171,7 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
     }
     monitor.collect_capabilities();
     monitor.store_histories();
-    monitor.watch_members();
+    monitor.watch_learners();
     if config.healing().promotes_itself {
         monitor.promote_when_caught_up();
     }

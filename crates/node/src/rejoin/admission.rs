@@ -36,8 +36,8 @@ pub struct Findings<'a> {
     pub is_at_its_place: bool,
     /// True if neither this voter nor another one that responds has heard the member at that place for a while.
     pub is_absent: bool,
-    /// True if a voter has lately seen the replacement of another member.
-    pub has_replaced_another: bool,
+    /// True if a voter has rejoined lately itself. That hints at a faulty rollout, not at two bad disks.
+    pub follows_a_rejoin: bool,
     /// True if the cluster has removed the id that the applicant has [noted](Request::noted_id).
     pub has_removed_it: bool,
 }
@@ -63,7 +63,7 @@ pub enum Refusal {
         "the voter has neither --rejoin nor certificates for peers, and does not remove member {0} unasked"
     )]
     NotAllowed(MemberId),
-    /// See [`Findings::has_replaced_another`].
+    /// See [`Findings::follows_a_rejoin`].
     #[error(
         "another member has lost its data within --rejoin-interval; if that was a missing volume, stop the rollout, and otherwise \
          wait, or consent with `quoratectl member remove {0}`"
@@ -110,7 +110,7 @@ pub fn judge(request: &Request, findings: &Findings<'_>) -> Result<Verdict, Refu
         Some(_) if !findings.is_absent => Err(Refusal::Heard),
         _ if learners >= findings.max_learners => Err(Refusal::NoRoom),
         _ if !is_noted => Ok(Verdict::Lost),
-        Some(old) if old.has_started() && findings.has_replaced_another => {
+        Some(old) if old.has_started() && findings.follows_a_rejoin => {
             Err(Refusal::TooSoon(MemberId(old.id)))
         }
         None if !findings.has_removed_it => Err(Refusal::Stranger),
@@ -145,7 +145,7 @@ mod tests {
             is_allowed: true,
             is_at_its_place: true,
             is_absent: true,
-            has_replaced_another: false,
+            follows_a_rejoin: false,
             has_removed_it: true,
         };
         change(&mut findings);
@@ -175,7 +175,7 @@ mod tests {
             Err(Refusal::NotAllowed(MemberId(1)))
         );
         assert_eq!(
-            verdict("ABC", 9, |f| f.has_replaced_another = true),
+            verdict("ABC", 9, |f| f.follows_a_rejoin = true),
             Err(Refusal::TooSoon(MemberId(1)))
         );
         assert_eq!(

@@ -5,13 +5,12 @@
 //! | the member reads the lists of the others, to find out whether it has run before | `applicant.rs` | `start/ask.rs` |
 //! | it asks the voters in turn, until one finds that its old id may go | `admission.rs` | here, `voter.rs` |
 //! | it notes that, and asks again | | `start/starter.rs` |
-//! | the voter removes the old id, and adds a learner | `admission.rs`, `replacements.rs` | `voter.rs` |
+//! | the voter removes the old id, and adds a learner | `admission.rs` | `voter.rs` |
 //! | the member moves its old files away, and joins | `start/table.rs` | `data_dir/set_aside.rs` |
 //!
 //! A start after a crash begins at the first step again. A learner that was added meanwhile is replaced like the old id.
 mod admission;
 mod applicant;
-mod replacements;
 pub(crate) mod voter;
 
 use std::time::Duration;
@@ -24,7 +23,6 @@ use quorate_transport::Error;
 pub use self::admission::{Findings, Refusal, Request, Verdict, judge};
 pub(crate) use self::applicant::LISTEN_ELECTIONS;
 pub use self::applicant::{Applicant, Reply, Step, Voter};
-pub(crate) use self::replacements::Replacements;
 use self::voter::REJOIN_TOPIC;
 use crate::bootstrap::Start;
 use crate::crate_options::ms;

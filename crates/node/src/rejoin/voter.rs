@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::{Findings, Request, Verdict, judge};
 use crate::config::Url;
-use crate::crate_options::ms;
+use crate::crate_options::{ms, unix_time_ms};
 use crate::peers::Monitor;
 
 /// Topic of a [`Request`]. The response is a `MemberListResponse`, whose header has the applicant's id. That is 0 for
@@ -22,7 +22,7 @@ pub(crate) const REJOIN_TOPIC: &str = "rejoin";
 pub(crate) const ABSENT_TOPIC: &str = "absent";
 const HEARD: u8 = 0;
 const ABSENT: u8 = 1;
-/// The member is absent, and another one was replaced lately.
+/// The member is absent, and the voter itself has rejoined lately.
 const ABSENT_TOO_SOON: u8 = 2;
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a learner is taken to stay one.
@@ -35,13 +35,12 @@ impl Monitor {
         Bytes::from(vec![id.map_or(HEARD, |id| self.absence(MemberId(id)))])
     }
 
-    /// Starts the task that notes replacements, and warns while lasting learners leave no room for a rejoin.
-    pub(crate) fn watch_members(&self) {
+    /// Starts the task that warns while lasting learners leave no room for a rejoin.
+    pub(crate) fn watch_learners(&self) {
         let this = self.clone();
         self.runtime.spawn(async move {
             let mut full_for = Duration::ZERO;
             loop {
-                this.observe_replacements();
                 let learners = this.view.members().iter().filter(|m| m.is_learner).count();
                 let is_full = this.healing.rejoins && learners >= this.max_learners;
                 full_for = if is_full {
@@ -60,21 +59,13 @@ impl Monitor {
         });
     }
 
-    fn observe_replacements(&self) {
-        let mut replacements = self.replacements.lock();
-        replacements.observe(&self.view.members(), self.clock.now_ms());
-    }
-
     fn absence(&self, id: MemberId) -> u8 {
-        self.observe_replacements();
-        let (now_ms, interval_ms) = (self.clock.now_ms(), ms(self.healing.rejoin_interval));
+        let since_ms = self
+            .rejoined_ms
+            .and_then(|ms| unix_time_ms().checked_sub(ms));
         match self.view.is_absent(id) {
             false => HEARD,
-            true if self
-                .replacements
-                .lock()
-                .has_other(id.0, now_ms, interval_ms) =>
-            {
+            true if since_ms.is_some_and(|since| since < ms(self.healing.rejoin_interval)) => {
                 ABSENT_TOO_SOON
             }
             true => ABSENT,
@@ -110,7 +101,7 @@ impl Monitor {
             is_allowed: self.allows_rejoins,
             is_at_its_place: self.shows_token(urls, request.token).await,
             is_absent: !absences.contains(&HEARD),
-            has_replaced_another: absences.contains(&ABSENT_TOO_SOON),
+            follows_a_rejoin: absences.contains(&ABSENT_TOO_SOON),
             has_removed_it: request
                 .noted_id
                 .is_some_and(|id| self.view.is_removed(MemberId(id))),

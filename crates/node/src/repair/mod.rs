@@ -100,6 +100,12 @@ pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &s
     );
 }
 
+/// Returns the time of the member's last rejoin, in milliseconds since 1970.
+pub(crate) fn last_rejoin_ms(config: &Config) -> Option<u64> {
+    let repairs: Repairs = notes::read(&RealDisk, &config.data_dir, notes::REPAIRS);
+    repairs.last_ms(Fault::Loss, unix_time_ms())
+}
+
 /// Returns the source of the metrics of repairs. It leaves out those that a wrong clock has put into the future.
 pub(crate) fn metrics(
     config: &Config,

@@ -195,7 +195,7 @@ impl World {
             members: &members,
             max_learners: voter.limits.max_learners,
             is_allowed: true,
-            has_replaced_another: false,
+            follows_a_rejoin: false,
             is_at_its_place: match &application.starting.twin {
                 Some(twin) => twin.has_address,
                 None => self

@@ -11,6 +11,11 @@
 //! | restoring | an origin that is the same for all members of one backup, and a first branch of its own |
 //! | forcing | a branch for each removal of a member |
 //! | a majority that was rolled back | a branch that begins where the other history has entries of an earlier one |
+//!
+//! A history that came from etcd or an earlier release, or has very many terms, does not know its beginning. It knows instead which
+//! members have reached its known part. If one of these shows a short history that begins at an origin, that has begun anew.
+use std::collections::BTreeSet;
+
 use prost::Message as _;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use serde::{Deserialize, Serialize};
@@ -28,6 +33,8 @@ pub use origin::Origin;
 
 /// Number of branches that are kept.
 const BRANCHES_MAX: usize = 256;
+/// Number of witnesses that are kept.
+const WITNESSES_MAX: usize = 64;
 
 /// The committed entries of a copy, as far as their identity is known.
 ///
@@ -41,6 +48,10 @@ pub struct History {
     pub branches: Vec<Branch>,
     /// True if none is missing before the first either.
     is_whole: bool,
+    /// Ids of members that were seen with one of the branches, if the history is not whole.
+    witnesses: BTreeSet<u64>,
+    /// Id of the member that has this copy.
+    pub owner: u64,
     /// True if no client has written anything, and no backup was restored.
     pub is_blank: bool,
     /// Index of the last entry.
@@ -247,7 +258,9 @@ impl History {
     fn trim(&mut self) {
         let excess = self.branches.len().saturating_sub(BRANCHES_MAX);
         self.branches.drain(..excess);
-        self.is_whole &= excess == 0;
+        if excess > 0 {
+            (self.is_whole, self.witnesses) = (false, BTreeSet::new());
+        }
     }
 
     /// Moves on to an entry without seeing those before it. Forgets all unless they belong to the newest branch.
@@ -260,6 +273,7 @@ impl History {
             None => {
                 *self = Self {
                     untracked_term: term,
+                    owner: self.owner,
                     ..Self::default()
                 }
             }
@@ -288,6 +302,20 @@ impl History {
         *self != before
     }
 
+    /// Notes the owner of a history that has a branch of this one. Returns true if that is news.
+    pub(crate) fn add_witness(&mut self, other: &Self) -> bool {
+        if self.witnesses.len() == WITNESSES_MAX && !self.witnesses.contains(&other.owner) {
+            self.witnesses.clear();
+        }
+        !self.is_whole && self.shares_a_branch(other) && self.witnesses.insert(other.owner)
+    }
+
+    /// Returns true if it can be told from a history that has begun anew.
+    #[must_use]
+    pub fn has_identity(&self) -> bool {
+        self.is_whole || !self.witnesses.is_empty()
+    }
+
     /// Takes over the history of the leader of the last term, whose entries raft has put here. Returns true if it has.
     pub(crate) fn adopt(&mut self, leader: &Self) -> bool {
         let (index, term) = (self.index, self.term);
@@ -300,6 +328,7 @@ impl History {
         *self = Self {
             branches: leader.between(0, index).collect(),
             index,
+            owner: self.owner,
             ..leader.clone()
         };
         true
@@ -335,8 +364,17 @@ impl History {
 
     fn has_other_origin(&self, other: &Self) -> bool {
         let origins = self.origin.zip(other.origin);
+        let differs = origins.is_some_and(|(own, its)| own.id != its.id)
+            || self.has_begun_anew_after(other)
+            || other.has_begun_anew_after(self);
         // A member that joins has no state yet.
-        self.index > 0 && other.index > 0 && origins.is_some_and(|(own, its)| own.id != its.id)
+        self.index > 0 && other.index > 0 && differs
+    }
+
+    /// Returns true if its owner was seen in the known part of `earlier`, and now has a whole history that ends before that.
+    fn has_begun_anew_after(&self, earlier: &Self) -> bool {
+        let has_begun = self.is_whole && (self.is_restored() || !self.branches.is_empty());
+        has_begun && self.index < earlier.known_from() && earlier.witnesses.contains(&self.owner)
     }
 
     /// Returns whether raft may join the two, if that is known: one of them is the beginning of the other.

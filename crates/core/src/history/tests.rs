@@ -164,3 +164,41 @@ fn very_old_copy_is_unknown() {
     assert_eq!(long.branches.len(), BRANCHES_MAX);
     assert_eq!(old.relation_to(&long), Unknown);
 }
+
+#[test]
+fn history_without_a_beginning_knows_that_its_witnesses_have_begun_anew() {
+    let late = |owner| History {
+        branches: vec![Branch {
+            id: 7,
+            term: 9,
+            first: 200,
+            last: 210,
+            ..Branch::default()
+        }],
+        index: 210,
+        term: 9,
+        owner,
+        ..History::default()
+    };
+    let young = |owner| History {
+        branches: vec![Branch {
+            id: 8,
+            term: 2,
+            first: 5,
+            last: 9,
+            ..Branch::default()
+        }],
+        is_blank: false,
+        owner,
+        ..History::at_origin(Origin::default(), 9, 2)
+    };
+    let mut upgraded = late(1);
+    assert!(upgraded.add_witness(&late(2)) && !upgraded.add_witness(&young(3)));
+    assert_eq!(upgraded.relation_to(&young(2)), Relation::Another);
+    assert_eq!(young(2).relation_to(&upgraded), Relation::Another);
+    assert_eq!(
+        young(3).relation_to(&upgraded),
+        Relation::Unknown,
+        "it may have been away"
+    );
+}

@@ -52,7 +52,7 @@ pub(super) struct Introductions {
 
 #[derive(Debug, Default)]
 struct Peer {
-    standing: Standing,
+    acquaintance: Acquaintance,
     /// True if it must be asked although its messages may pass.
     is_stale: bool,
     /// True while it is asked.
@@ -66,7 +66,7 @@ struct Peer {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Standing {
+enum Acquaintance {
     #[default]
     Unmet,
     Untold,
@@ -100,6 +100,7 @@ impl Member {
     /// as the entries that are applied. `remotes` are the members of a cluster that this one joins. Call it before the first message.
     pub fn expect_introductions(&mut self, mut history: History, remotes: &[pb::Member]) {
         let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
+        history.owner = self.config.member_id.0;
         history.skip_to(self.applied.index, self.applied.term);
         self.introductions = Some(Introductions {
             history,
@@ -150,9 +151,9 @@ impl Member {
             Introduction::Told(story) if story.member_id == id.0 && story.is_running => {
                 self.handle_story(&story);
             }
-            Introduction::Untold => peer.standing = Standing::Untold,
-            Introduction::Told(_) | Introduction::Failed => match peer.standing {
-                Standing::Foreign(_) => peer.standing = Standing::Foreign(None),
+            Introduction::Untold => peer.acquaintance = Acquaintance::Untold,
+            Introduction::Told(_) | Introduction::Failed => match peer.acquaintance {
+                Acquaintance::Foreign(_) => peer.acquaintance = Acquaintance::Foreign(None),
                 _ => peer.is_stale = true,
             },
         }
@@ -174,26 +175,31 @@ impl Member {
             state.is_unstored |= history.adopt(&story.history);
         }
         state.is_unstored |= history.complete_from(&story.history);
+        state.is_unstored |= history.add_witness(&story.history);
         let is_in_line = history.is_in_line_with(&story.history);
         let Some(peer) = state.peer(id, members) else {
             return;
         };
-        let before = peer.standing;
+        let before = peer.acquaintance;
         let is_led =
             story.has_leader && (is_blank || !story.history.is_blank) && raft.leader_id == 0;
         let led_since_ms = match before {
-            Standing::Foreign(since_ms) => since_ms,
+            Acquaintance::Foreign(since_ms) => since_ms,
             _ => None,
         };
         peer.waiting_since_ms = None;
-        peer.standing = match is_in_line {
-            Some(true) => Standing::Admitted(story.history.index),
-            None => Standing::Admitted(0),
-            Some(false) => Standing::Foreign(is_led.then(|| led_since_ms.unwrap_or(now_ms))),
+        peer.acquaintance = match is_in_line {
+            Some(true) => Acquaintance::Admitted(story.history.index),
+            None => Acquaintance::Admitted(0),
+            Some(false) => Acquaintance::Foreign(is_led.then(|| led_since_ms.unwrap_or(now_ms))),
         };
-        if let Standing::Foreign(led_since_ms) = peer.standing {
+        if let Acquaintance::Foreign(led_since_ms) = peer.acquaintance {
             let is_outvoted = led_since_ms.is_some_and(|ms| now_ms >= ms + OUTVOTED_MS);
-            self.meet_other_history(story, is_outvoted, !matches!(before, Standing::Foreign(_)));
+            self.meet_other_history(
+                story,
+                is_outvoted,
+                !matches!(before, Acquaintance::Foreign(_)),
+            );
         }
     }
 }
@@ -228,8 +234,12 @@ impl Member {
 
     /// Returns true if raft may exchange messages with a peer.
     pub(super) fn is_introduced(&self, id: u64) -> bool {
-        let is_open =
-            |peer: &Peer| matches!(peer.standing, Standing::Untold | Standing::Admitted(_));
+        let is_open = |peer: &Peer| {
+            matches!(
+                peer.acquaintance,
+                Acquaintance::Untold | Acquaintance::Admitted(_)
+            )
+        };
         let state = self.introductions.as_ref();
         state.is_none_or(|state| state.peers.get(&id).is_some_and(is_open))
     }
@@ -246,8 +256,8 @@ impl Member {
         if let Some(state) = &mut self.introductions
             && let Some(peer) = state.peer(from, members)
         {
-            let pause_ms = match peer.standing {
-                Standing::Foreign(_) => self.config.election_timeout_ms(),
+            let pause_ms = match peer.acquaintance {
+                Acquaintance::Foreign(_) => self.config.election_timeout_ms(),
                 _ => self.config.tick_ms,
             };
             state.ask(from, now_ms, pause_ms);
@@ -259,7 +269,7 @@ impl Member {
     fn lacks_committed_entries(&self) -> bool {
         let last = self.node.raft.raft_log.last_index();
         let mut peers = self.introductions.iter().flat_map(|s| s.peers.values());
-        peers.any(|peer| matches!(peer.standing, Standing::Admitted(index) if index > last))
+        peers.any(|peer| matches!(peer.acquaintance, Acquaintance::Admitted(index) if index > last))
     }
 
     /// Makes the requests due that wait for a connection or for a pause, and admits the peers that cannot be asked.
@@ -277,17 +287,17 @@ impl Member {
         for (id, peer) in &mut state.peers {
             let link_ms = self.active_peers.0.get(&MemberId(*id)).copied();
             let is_new_link = std::mem::replace(&mut peer.link_ms, link_ms) != link_ms;
-            let is_wanted = match peer.standing {
-                Standing::Unmet => {
+            let is_wanted = match peer.acquaintance {
+                Acquaintance::Unmet => {
                     peer.wait(now_ms, is_new_link);
                     true
                 }
-                Standing::Foreign(_) => {
+                Acquaintance::Foreign(_) => {
                     foreign += u64::from(link_ms.is_some());
                     true
                 }
-                Standing::Admitted(_) if needs_leader && *id == raft.leader_id => true,
-                Standing::Admitted(_) | Standing::Untold => {
+                Acquaintance::Admitted(_) if needs_leader && *id == raft.leader_id => true,
+                Acquaintance::Admitted(_) | Acquaintance::Untold => {
                     peer.is_stale |= is_new_link;
                     peer.is_stale
                 }
@@ -336,10 +346,10 @@ impl Member {
         };
         state.is_unstored = true;
         for (id, peer) in &mut state.peers {
-            if let Standing::Admitted(_) = peer.standing {
+            if let Acquaintance::Admitted(_) = peer.acquaintance {
                 let follows = leads && raft.prs().get(*id).is_some_and(|p| p.matched > 0);
                 if !follows && *id != raft.leader_id {
-                    peer.standing = Standing::Unmet;
+                    peer.acquaintance = Acquaintance::Unmet;
                 }
                 (peer.is_stale, peer.asked_ms) = (true, None);
             }
@@ -355,7 +365,7 @@ impl Peer {
             self.waiting_since_ms = self.link_ms.map(|_| now_ms);
         }
         if (self.waiting_since_ms).is_some_and(|ms| now_ms >= ms + PATIENCE_MS) {
-            (self.standing, self.is_stale) = (Standing::Untold, true);
+            (self.acquaintance, self.is_stale) = (Acquaintance::Untold, true);
             self.waiting_since_ms = None;
         }
     }

@@ -156,7 +156,8 @@ impl DataDir {
         let mark = log.snapshot.unwrap_or_default();
         let committed = log.hard_state.commit.max(applied.index);
         let origin = origin_of(backend, mark);
-        let history = History::recover(stored, origin, (mark, &log.entries), committed);
+        let mut history = History::recover(stored, origin, (mark, &log.entries), committed);
+        history.owner = identity.member_id;
         let mut whole = history.clone();
         whole.extend(&log.entries, u64::MAX);
         (history, Some(whole))

@@ -1,8 +1,8 @@
 //! `--check`: the plan of a start, without its effect.
 use std::sync::Arc;
 
-use quorate_core::humanized;
-use quorate_disk::{CopyOnWriteDisk, Disk, RealDisk};
+use quorate_core::{backend_path, humanized};
+use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode, RealDisk};
 use quorate_proto::{ClusterId, MemberId};
 
 use super::ask::ANSWER_TIMEOUT;
@@ -78,7 +78,7 @@ impl Check {
                 }
                 Plan::Refuse(_) => return Err(StartError::Refused(decision.detail)),
                 Plan::TakeOver => return self.take_over(means, decision.start, is_in_use),
-                Plan::Restart | Plan::Force => self.open(&mut dir, means, &decision).err(),
+                Plan::Restart | Plan::Force => self.open(&dir, means, &decision, &facts).err(),
                 Plan::Found | Plan::Join => {
                     let initial = initial.clone().map_err(StartError::InitialCluster)?;
                     found_or_join::ask_others(&asker, &initial).err()
@@ -100,8 +100,7 @@ impl Check {
 
     fn finish(&mut self, decision: &Decision, facts: &Facts) {
         if !decision.detail.is_empty() {
-            self.lines
-                .push(format!("It waits, because {}.", decision.detail));
+            self.lines.push(format!("Note: {}.", decision.detail));
         }
         match decision.plan {
             Plan::Restore => self
@@ -121,9 +120,10 @@ impl Check {
     /// Opens the directory in memory.
     fn open(
         &mut self,
-        dir: &mut DataDir,
+        dir: &DataDir,
         means: Means<'_>,
         decision: &Decision,
+        facts: &Facts,
     ) -> Result<(), StartError> {
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
         let options = bootstrap::Options {
@@ -131,12 +131,27 @@ impl Check {
             alone: false,
             ..dir.options().clone()
         };
-        dir.unlock();
+        // Any file will do, since `dir` has the lock if there is one.
+        let files = [
+            backend_path(dir.path()),
+            dir.member_dir().join(bootstrap::LOCK_FILE),
+        ];
+        let lock = files
+            .iter()
+            .find_map(|path| RealDisk.open(path, OpenMode::Read).ok());
+        let later = match facts
+            .copy
+            .as_ref()
+            .map_or(0, |copy| copy.story.later_writes)
+        {
+            0 => String::new(),
+            writes => format!(", and {writes} later writes in the log"),
+        };
         let read_only = std::io::Error::from(std::io::ErrorKind::ReadOnlyFilesystem).to_string();
-        match bootstrap::open(&view, &options, means.restore) {
+        match bootstrap::open_with_lock(&view, &options, means.restore, lock) {
             Ok(opened) => {
                 self.lines.push(format!(
-                    "The files open: member {} of cluster {}, revision {}.",
+                    "The files open: member {} of cluster {}, revision {}{later}.",
                     opened.member_id,
                     opened.cluster_id,
                     opened.stores.kv.current_revision()

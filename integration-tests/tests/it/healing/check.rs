@@ -36,6 +36,19 @@ fn check_prints_the_plan_and_changes_nothing() {
     assert_eq!(files(&site.data_dir(0)), before);
 
     fs::remove_dir_all(site.data_dir(0)).unwrap();
+    site.restore(0, &site.save_backup(1));
+    assert_has(
+        &check(&mut site, &[]).1,
+        &["would not start", "holds another history"],
+    );
+    site.kill(&[1, 2]);
+    assert_has(
+        &check(&mut site, &[]).1,
+        &["Plan: restart", "The files open"],
+    );
+    site.serve(&[1, 2], &[]);
+
+    fs::remove_dir_all(site.data_dir(0)).unwrap();
     let (code, text) = check(&mut site, &[]);
     assert_has(
         &text,

@@ -276,7 +276,8 @@ impl OperatorLog {
             LogEvent::ForeignPeer { id, revision } => self
                 .member_record(Level::Warn, "ignoring a member that holds another history")
                 .text("remote-peer-id", MemberId(*id).to_string())
-                .int("remote-revision", *revision),
+                .int("remote-revision", *revision)
+                .text("advice", "if no leader is elected, name the member whose data you want with --survivor"),
             LogEvent::PeerUrlTaken { url, id, name } => self
                 .member_record(Level::Warn, "a peer URL may be that of another member")
                 .text("url", url.as_str())

@@ -60,7 +60,8 @@ pub enum Verdict {
 pub enum Refusal {
     /// See [`Findings::is_allowed`].
     #[error(
-        "the voter has neither --rejoin nor certificates for peers, and does not remove member {0} unasked"
+        "the voter has neither --rejoin nor certificates for peers, and does not remove member {0} unasked; run \
+         `quoratectl member replace {0} --peer-urls URL`"
     )]
     NotAllowed(MemberId),
     /// See [`Findings::follows_a_rejoin`].

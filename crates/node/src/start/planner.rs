@@ -16,7 +16,10 @@ use crate::repair::Fault;
 
 /// Advice for a member that waits for a majority.
 const WITHOUT_MAJORITY: &str = "the others have no majority without it. If it has run on another directory meanwhile, start it on \
-    that one again, and then change one member at a time. If most members are lost for good, use --survivor";
+    that one again, and then change one member at a time. If most members are lost for good, use --survivor with \
+    a member that has its data";
+
+const USED_SURVIVOR: &str = "this value of --survivor was used at an earlier start; remove it, or add a new tag to use it again";
 
 /// The time of a decision, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +37,7 @@ pub struct Decision {
     pub plan: Plan,
     /// The reason of its row.
     pub reason: &'static str,
-    /// The cause of a wait, or the text of a refusal. It may be empty.
+    /// The cause of a wait, the text of a refusal, or a warning. It may be empty.
     pub detail: String,
     /// The voters for [`Plan::Rejoin`] and [`Plan::AddItself`].
     pub voters: Vec<Voter>,
@@ -266,7 +269,8 @@ impl Planner {
             facts,
             answers: answers.unwrap_or_default(),
         };
-        let is_first = self.last == Last::Nothing && facts.loss.is_none();
+        let is_first =
+            self.last == Last::Nothing && facts.loss.is_none() && !self.is_named(flags, facts);
         let (place, voters, wait) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
         let is_barred =
@@ -300,14 +304,18 @@ impl Planner {
             place,
         };
         let row = decide(&situation);
-        let is_about_place =
-            situation.applies() && !situation.needs_repair() && situation.force != Force::Listening;
+        let is_about_place = situation.seeks_place()
+            && !situation.needs_repair()
+            && situation.force != Force::Listening;
         let decision = Decision {
             plan: row.plan,
             reason: row.reason,
             detail: match row.plan {
                 Plan::Refuse(why) => refusal::describe(why, survey, is_first),
                 Plan::Wait | Plan::Exit if is_about_place => wait,
+                Plan::Restart if flags.is_survivor() && !Self::has_new_survivor(flags, facts) => {
+                    USED_SURVIVOR.to_owned()
+                }
                 _ => String::new(),
             },
             voters,
@@ -329,13 +337,18 @@ impl Planner {
         flags.survivor.is_some() && flags.survivor != facts.forced.survivor
     }
 
+    /// Returns true if `--survivor` names this member, and may still make it go on alone.
+    fn is_named(&self, flags: &Flags, facts: &Facts) -> bool {
+        flags.is_survivor() && Self::has_new_survivor(flags, facts) && !self.has_run
+    }
+
     fn force(&self, survey: Survey<'_>, waited_ms: u64) -> Force {
         let Survey { flags, facts, .. } = survey;
         if flags.forces && !self.has_run && !facts.forced.has_joined_with_flag {
             return Force::Flag;
         }
-        let is_named = flags.is_survivor() && Self::has_new_survivor(flags, facts) && !self.has_run;
-        let is_needed = is_named && !survey.has_leader() && !survey.has_majority();
+        let is_needed =
+            self.is_named(flags, facts) && !survey.has_leader() && !survey.has_majority();
         let named = facts.copy.as_ref().zip(flags.set_aside);
         let is_yielding = named.is_some_and(|(copy, id)| copy.story.history.has_part(id))
             && Self::has_new_survivor(flags, facts)

@@ -53,11 +53,12 @@ fn both_stories(survey: Survey<'_>, is_first: bool) -> Option<String> {
     let others = id(rival, own).map_or_else(String::new, |id| format!(" --set-aside={id}"));
     Some(format!(
         "this member holds another history than its cluster {:x}, and keeps its files. Here, {}. At {}, {}. To keep the \
-         cluster's data, start this member with `--set-aside={own_id}`, which keeps its files too. To keep this member's data, \
-         stop the others, and start all with `--survivor={name}:{own_id}{others}`",
+         cluster's data, start this member with `--set-aside={own_id}`, which keeps its files too; unless the others have \
+         --rejoin, first run `quoratectl member remove {:x}`. To keep this member's data, stop the others, and start all with `--survivor={name}:{own_id}{others}`",
         own.cluster_id,
         own.describe(&rival.history),
         answer.urls.join(","),
         rival.describe(&own.history),
+        own.member_id,
     ))
 }

@@ -239,7 +239,7 @@ impl Situation {
     }
 
     /// Returns true if the member asks the cluster for its place.
-    pub(super) fn applies(&self) -> bool {
+    pub(super) fn seeks_place(&self) -> bool {
         self.needs_id() || self.is_empty() && self.rejoin != Rejoin::Off
     }
 }

@@ -287,6 +287,7 @@ impl Round<'_> {
             Plan::Rejoin(_) if !cause.is_empty() => {
                 tracing::error!(cause, "this member cannot go on under its id")
             }
+            Plan::Restart if !decision.detail.is_empty() => tracing::warn!("{}", decision.detail),
             Plan::WaitForRoom => tracing::error!(
                 "a write has failed on a full disk; this member starts again when there is free space"
             ),

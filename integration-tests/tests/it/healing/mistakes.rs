@@ -106,6 +106,39 @@ fn returned_volume_is_refused_and_the_printed_command_keeps_its_data() {
 }
 
 #[test]
+fn cluster_without_a_known_beginning_refuses_a_history_that_has_begun_anew() {
+    let _turn = share_machine();
+    let flags = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
+    let mut site = Site::with_data(&flags);
+    (0..30).for_each(|_| site.put(0, "real"));
+    let backup = site.save_backup(0);
+    for n in ALL {
+        site.server(n).terminate().unwrap();
+        fs::remove_file(site.data_dir(n).join("member/history")).unwrap();
+    }
+    site.serve(&ALL, &flags);
+    let history = site.data_dir(2).join("member/history");
+    wait_for("true", || {
+        let text = fs::read_to_string(&history).unwrap_or_default();
+        (text.contains(r#""is_whole":false,"witnesses":["#) && !text.contains(r#""witnesses":[]"#))
+            .to_string()
+    });
+    site.kill(&ALL);
+    site.take_volumes(&ALL, "old");
+    ALL.iter().for_each(|n| site.restore(*n, &backup));
+    site.serve(&ALL, &[]);
+    site.kill(&[2]);
+    site.put(0, "later");
+    site.return_volumes(&[2], "old");
+    site.start(&[2], &[]);
+    let (_, log) = site.wait_exit(2);
+    let removal = printed_flags(&log, "first run")[1..].join(" ");
+    wait_for("exit 0", || site.ctl(0, &removal));
+    site.serve(&[2], &printed_flags(&log, "To keep the cluster's data"));
+    site.expect_key(&ALL, "later");
+}
+
+#[test]
 fn member_keeps_the_writes_that_a_rolled_back_majority_lacks() {
     let _turn = share_machine();
     let mut site = Site::with_data(REJOIN);

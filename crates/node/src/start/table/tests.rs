@@ -133,10 +133,10 @@ fn purpose_of_change(s: &Situation, released: Plan) -> Option<&'static str> {
         Plan::Force if s.content == Content::Unused => {
             Some("a member that never had data does not force itself")
         }
-        _ if s.force == Force::Flag && s.applies() => {
+        _ if s.force == Force::Flag && s.seeks_place() => {
             Some("--force-new-cluster leaves --rejoin on for an empty member")
         }
-        Plan::Restore if s.applies() => Some("--rejoin comes before --backup-restore"),
+        Plan::Restore if s.seeks_place() => Some("--rejoin comes before --backup-restore"),
         _ => None,
     }
 }

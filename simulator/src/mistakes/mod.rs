@@ -4,7 +4,7 @@
 //!
 //! | check | holds if |
 //! |---|---|
-//! | acknowledged writes are kept | each one that a member's own action removes from its disk is still on the disk of another member |
+//! | acknowledged writes are kept | each one that a member's own action removes from its disk, or marks for removal, is still on the disk of another member |
 //! | who is sound is not refused | before the first mistake, no member ends or gives up anything; it has only met kills, power losses, cuts and harmless flags |
 //! | histories do not mix | a member has the keys of its leader, unless a history was unknown |
 //! | an address is no identity | the member of another cluster at a reused address does not enter this one |
@@ -44,7 +44,9 @@ struct Run {
     shelf: Shelf,
     /// False if all members are like those of an earlier release, which tell no story.
     has_stories: bool,
-    /// True once a member has run without knowing its whole history.
+    /// True if the cluster gets its identity only while it runs.
+    is_upgraded: bool,
+    /// True once two histories may be unknown to each other.
     may_mix: bool,
     mistakes: u64,
     /// Numbers of the acknowledged writes.
@@ -97,6 +99,7 @@ impl Run {
         Self {
             hosts: (1..=count).map(host).collect(),
             has_stories: !random.one_in(5),
+            is_upgraded: random.one_in(4),
             random,
             now_ms: 0,
             isolated: BTreeSet::new(),

@@ -17,6 +17,7 @@ use crate::node::{DATA_DIR, Machine, machine_at, peer_url};
 const WAY_OUT_STEPS_MAX: u64 = 2_000;
 /// Number of steps after which the operator sees that there are two clusters.
 const SPLIT_STEPS: u64 = 300;
+const HISTORY: &str = "/data/member/history";
 const BACKUP: &str = "/backup.db";
 
 /// Things that the operator has put away.
@@ -78,6 +79,9 @@ impl Run {
         let mistake_one_in = self.random.choose(&[0, 2, 2, 2, 3, 3]);
         let steps = self.random.choose(&[3, 25, 25, 25]);
         self.write_for(steps)?;
+        if self.is_upgraded {
+            self.upgrade()?;
+        }
         for _ in 0..self.random.between(6, 16) {
             let mut hosts = self.numbers();
             for _ in 0..self.random.choose(&[0, 1, hosts.len() as u64 - 1]) {
@@ -98,6 +102,17 @@ impl Run {
             let steps = self.random.choose(&[0, 0, 3, 20, 30, 80]);
             self.write_for(steps)?;
         }
+        Ok(())
+    }
+
+    /// Restarts all members without their stored histories, as after an upgrade.
+    fn upgrade(&mut self) -> CheckResult {
+        for host in self.hosts.values_mut() {
+            host.end(None, 0);
+            let _ = host.machine.disk.remove_file(Path::new(HISTORY));
+        }
+        self.write_for(40)?;
+        self.may_mix = false;
         Ok(())
     }
 
@@ -162,7 +177,6 @@ impl Run {
             self.take_backup(chosen);
         }
         let (all, loses_others) = (self.numbers(), self.random.one_in(2));
-        let member_dir = Path::new(DATA_DIR).join("member");
         for number in hosts.iter().copied() {
             let empty = SimDisk::new(self.random.number());
             let host = self.stop(number, None);
@@ -194,7 +208,7 @@ impl Run {
                             is_segment.then(|| disk.remove_file(&Machine::wal_dir().join(name)));
                     }
                 }
-                Mistake::LoseHistory => _ = disk.remove_file(&member_dir.join("history")),
+                Mistake::LoseHistory => _ = disk.remove_file(Path::new(HISTORY)),
                 Mistake::FollowAdvice => self.follow_advice(number),
             }
         }

@@ -252,7 +252,7 @@ impl Run {
         };
         let fatal = actions.fatal.take();
         let done = write_files(running, actions).and(fatal.map_or(Ok(()), Err));
-        held.map_or(Ok(()), |held| self.check_kept(number, held, "a snapshot"))?;
+        held.map_or(Ok(()), |held| self.check_kept(number, &held, "a snapshot"))?;
         Ok(done)
     }
 
@@ -370,7 +370,7 @@ impl Run {
                 .member()
                 .map(|member| member.story().history);
             self.may_mix |=
-                history.is_some_and(|h| h.origin.is_none() && h.index > 0) || !self.has_stories;
+                history.is_some_and(|h| !h.has_identity() && h.index > 0) || !self.has_stories;
             let leader = self
                 .leader_of(number)
                 .filter(|_| self.now_ms.is_multiple_of(1_000));

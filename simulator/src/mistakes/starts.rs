@@ -238,7 +238,7 @@ impl Run {
             self.host(number)
                 .end(may_lose_power.then_some(seed), until_ms);
         }
-        self.check_kept(number, held, decision.reason)?;
+        self.check_kept(number, &held, decision.reason)?;
         Ok(changed)
     }
 
@@ -374,6 +374,8 @@ impl Run {
                 format!("m{number} restarts as {id}"),
             ));
         }
+        // An old copy has never seen a member that has joined later.
+        self.may_mix |= self.is_upgraded && matches!(plan, Plan::Rejoin(_) | Plan::AddItself);
         match plan {
             Plan::Force => self.coverage.hit("member went on alone after a mistake"),
             Plan::TakeState => self.coverage.hit("empty member took a restored state"),

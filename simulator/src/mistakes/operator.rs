@@ -294,7 +294,9 @@ impl Run {
                     .disk
                     .remove_file(&Path::new(DATA_DIR).join("member/repairs.json"));
             }
-            Plan::Refuse(Refusal::NotListed) => self.swap_volume(number, SimDisk::new(self.now_ms)),
+            Plan::Refuse(Refusal::NotListed) | Plan::Leave => {
+                self.swap_volume(number, SimDisk::new(self.now_ms))
+            }
             _ => {}
         }
     }

@@ -194,11 +194,11 @@ fn history_without_a_beginning_knows_that_its_witnesses_have_begun_anew() {
     };
     let mut upgraded = late(1);
     assert!(upgraded.add_witness(&late(2)) && !upgraded.add_witness(&young(3)));
-    assert_eq!(upgraded.relation_to(&young(2)), Relation::Another);
-    assert_eq!(young(2).relation_to(&upgraded), Relation::Another);
+    assert_eq!(upgraded.relation_to(&young(2)), Another);
+    assert_eq!(young(2).relation_to(&upgraded), Another);
     assert_eq!(
         young(3).relation_to(&upgraded),
-        Relation::Unknown,
+        Unknown,
         "it may have been away"
     );
 }

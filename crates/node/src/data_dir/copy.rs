@@ -84,18 +84,12 @@ impl DataDir {
             member_id: 0,
         });
         let (history, whole) = self.histories(identity, backend.as_ref(), log.as_ref());
-        if let Some(log) = &log {
-            for entry in log
-                .entries
-                .iter()
-                .filter(|entry| entry.index > applied.index)
-            {
-                change(&mut members, entry, entry.index <= history.index);
-            }
+        let entries = log.as_ref().map_or(&[][..], |log| &log.entries);
+        for entry in entries.iter().filter(|entry| entry.index > applied.index) {
+            change(&mut members, entry, entry.index <= history.index);
         }
         let whole = whole.filter(|_| backend.is_some() || !has_database);
-        let later_writes =
-            (log.as_ref()).map_or(0, |log| Story::count_writes(&log.entries, applied.index));
+        let later_writes = Story::count_writes(entries, applied.index);
         let has_led = log.is_some_and(|log| log.hard_state.term > INITIAL_TERM);
         let is_unused = |whole: &History| whole.is_blank && (!has_led || whole.index == 0);
         let content = match &whole {

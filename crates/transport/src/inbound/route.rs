@@ -105,7 +105,7 @@ pub(super) fn check_sender(
         let (from, cluster) = (text(SERVER_FROM), text(CLUSTER_ID));
         let id = id_in(request.headers(), SERVER_FROM).map_or(0, |id| id.0);
         // A member that decides how to start has no ids yet.
-        let is_starting = id == 0 && cluster.as_deref() == Some("0");
+        let is_starting = id == 0 && cluster == Some("0");
         if matches!(refusal, Error::ClusterMismatch) && !is_starting {
             *shared.met_other_cluster.lock() = Some(Instant::now());
         }

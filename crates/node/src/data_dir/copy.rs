@@ -33,6 +33,11 @@ pub struct Peer {
 }
 
 impl DataCopy {
+    /// Returns the longest history that the files show. A person who gives the copy up gives up all of it.
+    pub(crate) fn longest(&self) -> &History {
+        self.whole.as_ref().unwrap_or(&self.story.history)
+    }
+
     /// Returns the ids of the cluster and of the member.
     #[must_use]
     pub fn identity(&self) -> Identity {

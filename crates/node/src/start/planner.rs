@@ -350,7 +350,7 @@ impl Planner {
         let is_needed =
             self.is_named(flags, facts) && !survey.has_leader() && !survey.has_majority();
         let named = facts.copy.as_ref().zip(flags.set_aside);
-        let is_yielding = named.is_some_and(|(copy, id)| copy.story.history.has_part(id))
+        let is_yielding = named.is_some_and(|(copy, id)| copy.longest().has_part(id))
             && Self::has_new_survivor(flags, facts)
             && !flags.is_survivor();
         match facts.content {

@@ -1,4 +1,6 @@
 //! The words with which a start is refused.
+use quorate_core::Story;
+
 use super::Refusal;
 use super::survey::Survey;
 use crate::data_dir::{REPLACED_FILE, notes};
@@ -44,8 +46,12 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
 }
 
 fn both_stories(survey: Survey<'_>, is_first: bool) -> Option<String> {
-    let (own, (answer, rival)) = (&survey.facts.copy.as_ref()?.story, survey.rival(is_first)?);
-    let id = |of: &quorate_core::Story, other: &quorate_core::Story| {
+    let (copy, (answer, rival)) = (survey.facts.copy.as_ref()?, survey.rival(is_first)?);
+    let own = &Story {
+        history: copy.longest().clone(),
+        ..copy.story.clone()
+    };
+    let id = |of: &Story, other: &Story| {
         let parting = of.history.parting_from(&other.history);
         parting.map(|branch| format!("{:016x}", branch.id))
     };

@@ -237,12 +237,9 @@ impl<'a> Survey<'a> {
     /// At the `first` start this leaves out a cluster that members without data have founded again without this one. They stop
     /// when they hear of it.
     pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a Story)> {
-        let DataCopy {
-            story: own, whole, ..
-        } = self.copy()?;
+        let (own, history) = self.copy().map(|copy| (&copy.story, copy.longest()))?;
+        // The first write of a history may not be known as committed yet.
         let is_another = |other: &History| {
-            // The first write of a history may not be known as committed yet.
-            let history = whole.as_ref().unwrap_or(&own.history);
             own.history.is_in_line_with(other) == Some(false)
                 && history.relation_to(other) == Relation::Another
         };
@@ -288,7 +285,7 @@ impl<'a> Survey<'a> {
 
     pub(super) fn standing(self, is_first: bool) -> Standing {
         if let Some((copy, (_, rival))) = self.copy().zip(self.rival(is_first)) {
-            let parting = copy.story.history.parting_from(&rival.history);
+            let parting = copy.longest().parting_from(&rival.history);
             return match parting.is_some_and(|own| Some(own.id) == self.flags.set_aside) {
                 true => Standing::Disowned,
                 false => Standing::Another,
@@ -303,8 +300,7 @@ impl<'a> Survey<'a> {
 
     /// Returns a member that has committed all that this one has in its log, and more.
     pub(super) fn ahead(self) -> Option<(&'a Answer, &'a Story)> {
-        let copy = self.copy()?;
-        let own = copy.whole.as_ref().unwrap_or(&copy.story.history);
+        let own = self.copy()?.longest();
         (self.stories()).find(|(_, story)| story.history.relation_to(own) == Relation::Ahead)
     }
 

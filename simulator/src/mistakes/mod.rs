@@ -9,7 +9,7 @@
 //! | histories do not mix | a member has the keys of its leader, unless a history was unknown |
 //! | an address is no identity | the member of another cluster at a reused address does not enter this one |
 //! | a loss is remembered | a member that has found out that it has lost data does not restart under its id |
-//! | there is a way out | in the end, `--survivor` and the printed advice give one cluster of all members |
+//! | there is a way out | in the end, `--survivor`, the printed advice, and new volumes for members that stay apart give one cluster of all members |
 mod holdings;
 mod host;
 mod operator;

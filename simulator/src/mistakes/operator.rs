@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::{InitialMember, RestoreConfig, Story, backend_path, restore_backup};
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
-use quorate_node::data_dir::Content;
+use quorate_node::data_dir::{Content, REPLACED_FILE};
 use quorate_node::start::{Plan, Refusal};
 
 use super::host::{Host, Process, STRANGER, Settings, TOKEN};
@@ -47,7 +47,7 @@ enum Mistake {
     Force,
     NameSurvivor,
     LoseVolume,
-    /// Puts back a lost volume, or an older copy.
+    /// Puts back a lost volume, or an older copy. It may be damaged.
     ReturnVolume,
     ReuseAddress,
     ShortenList,
@@ -191,6 +191,9 @@ impl Run {
                 Mistake::LoseVolume => self.swap_volume(number, empty),
                 Mistake::ReturnVolume => {
                     if let Some(volume) = self.shelf.volumes.remove(&number) {
+                        if self.random.one_in(3) {
+                            damage_database(&volume);
+                        }
                         self.swap_volume(number, volume);
                     }
                 }
@@ -200,7 +203,7 @@ impl Run {
                 }
                 Mistake::ShortenList => return host.settings.initial = vec![number],
                 Mistake::RemoveFlags => host.remove_flags(&all),
-                Mistake::DamageDatabase => damage(&disk, &backend_path(Path::new(DATA_DIR))),
+                Mistake::DamageDatabase => damage_database(&disk),
                 Mistake::LoseLog => {
                     for name in disk.list(&Machine::wal_dir()).unwrap_or_default() {
                         let is_segment = name.to_string_lossy().ends_with(".wal");
@@ -310,16 +313,29 @@ impl Run {
         }
     }
 
-    /// Ends the faults and mistakes, and checks that the members become one cluster.
+    /// Ends the faults and mistakes, and checks that the members become one cluster. That must also outlast a further damage.
     pub(super) fn find_way_out(&mut self) -> CheckResult {
         self.isolated.clear();
         if self.mistakes > 0 && !self.begin_recovery() {
             return Ok(());
         }
+        self.converge()?;
+        let replaced = Path::new(DATA_DIR).join("member").join(REPLACED_FILE);
+        let has_replaced = |number: &u64| self.hosts[number].machine.disk.peek(&replaced).is_ok();
+        match self.numbers().into_iter().find(has_replaced) {
+            Some(number) if self.random.one_in(3) => {
+                self.err(Mistake::DamageDatabase, &[number]);
+                self.converge()
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn converge(&mut self) -> CheckResult {
         for step in 1..=WAY_OUT_STEPS_MAX {
             self.step()?;
             if step % SPLIT_STEPS == 0 && self.mistakes > 0 {
-                self.intervene();
+                self.intervene(step > SPLIT_STEPS);
             }
             for number in self.numbers() {
                 if matches!(self.hosts[&number].process, Process::Down { .. }) {
@@ -341,9 +357,9 @@ impl Run {
         ))
     }
 
-    /// Gives an empty volume to each member of another cluster than the survivor's, as `doctor` advises, and restarts those without
-    /// a leader. Names a survivor again if nobody has one.
-    fn intervene(&mut self) {
+    /// Gives an empty volume to each member of another cluster than the survivor's, as `doctor` advises. Restarts those that run without
+    /// a leader, and `replaces` them at a later time. A refused member has only its advice. Names a survivor again if nobody leads.
+    fn intervene(&mut self, replaces: bool) {
         let mut hosts = Vec::from_iter(self.hosts.values());
         hosts.sort_by_key(|host| !host.flags.is_survivor());
         let Some(leader) = hosts.iter().find_map(|host| self.leader_of(host.address)) else {
@@ -359,8 +375,7 @@ impl Run {
                 .and_then(|facts| host.planner.story(facts));
             let is_apart = |story: Story| match self.leader_of(number) {
                 _ if ![0, cluster_id].contains(&story.cluster_id) => true,
-                // Nobody is stopped for an unknown history, and a restored member waits until the others are restored too.
-                None => story.is_running && (self.may_mix || story.history.is_restored()),
+                None => replaces,
                 Some(own) => own != leader,
             };
             if host.story().or(stopped).is_some_and(is_apart) {
@@ -423,7 +438,8 @@ fn id_to_set_aside(text: &str) -> Option<u64> {
 }
 
 /// Makes a database unreadable, and leaves its values where a person can find them.
-fn damage(disk: &SimDisk, path: &Path) {
+fn damage_database(disk: &SimDisk) {
+    let path = &backend_path(Path::new(DATA_DIR));
     if let Ok(mut bytes) = disk.peek(path) {
         bytes.iter_mut().take(8_192).for_each(|byte| *byte = 0x55);
         let _ = disk.poke(path, bytes);

@@ -38,6 +38,14 @@ impl DataCopy {
         self.whole.as_ref().unwrap_or(&self.story.history)
     }
 
+    /// Returns the id by which a person gives this copy up for an `other` history: that of the first part which the other lacks, or
+    /// else that of the newest branch.
+    pub(crate) fn id_against(&self, other: &History) -> u64 {
+        let own = self.longest();
+        let part = own.parting_from(other).or(own.branches.last().copied());
+        part.map_or(0, |part| part.id)
+    }
+
     /// Returns the ids of the cluster and of the member.
     #[must_use]
     pub fn identity(&self) -> Identity {

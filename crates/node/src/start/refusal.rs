@@ -51,12 +51,9 @@ fn both_stories(survey: Survey<'_>, is_first: bool) -> Option<String> {
         history: copy.longest().clone(),
         ..copy.story.clone()
     };
-    let id = |of: &Story, other: &Story| {
-        let parting = of.history.parting_from(&other.history);
-        parting.map(|branch| format!("{:016x}", branch.id))
-    };
-    let (own_id, name) = (id(own, rival)?, &survey.flags.name);
-    let others = id(rival, own).map_or_else(String::new, |id| format!(" --set-aside={id}"));
+    let own_id = format!("{:016x}", copy.id_against(&rival.history));
+    let (name, others) = (&survey.flags.name, rival.history.parting_from(&own.history));
+    let others = others.map_or_else(String::new, |part| format!(" --set-aside={:016x}", part.id));
     Some(format!(
         "this member holds another history than its cluster {:x}, and keeps its files. Here, {}. At {}, {}. To keep the \
          cluster's data, start this member with `--set-aside={own_id}`, which keeps its files too; unless the others have \

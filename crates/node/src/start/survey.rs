@@ -285,8 +285,7 @@ impl<'a> Survey<'a> {
 
     pub(super) fn standing(self, is_first: bool) -> Standing {
         if let Some((copy, (_, rival))) = self.copy().zip(self.rival(is_first)) {
-            let parting = copy.longest().parting_from(&rival.history);
-            return match parting.is_some_and(|own| Some(own.id) == self.flags.set_aside) {
+            return match Some(copy.id_against(&rival.history)) == self.flags.set_aside {
                 true => Standing::Disowned,
                 false => Standing::Another,
             };

@@ -121,6 +121,8 @@ fn copy_of_an_earlier_release_is_known_from_the_next_term_on() {
 
     let mut completed = upgraded("+2ab3c");
     assert!(completed.complete_from(&founded("+2ab3cd")));
+    // That term is over, so its mark has no effect any more.
+    completed.untracked_term = 0;
     assert_eq!(completed, founded("+2ab3c"));
     let mut adopted = upgraded("+2ab");
     assert!(!adopted.adopt(&founded("+2a")) && !adopted.adopt(&founded("+2ab3")));

@@ -376,12 +376,16 @@ impl Planner {
         let is_of_use = |urls: &Vec<String>| {
             facts.sources.contains(urls) && !attempt.useless_sources.contains(urls)
         };
-        let is_possible =
-            flags.repairs && facts.sources.iter().any(is_of_use) && !survey.is_removed();
+        let has_source = facts.sources.iter().any(is_of_use);
+        // Without a rejoin to turn to, a repair whose sources have all failed must be reported.
+        let is_left = has_source || !facts.sources.is_empty() && !flags.rejoins;
+        let is_possible = flags.repairs && is_left && !survey.is_removed();
         if !self.last.needs_repair() || facts.loss.is_some() || !is_possible {
             return (Repair::Off, None);
         }
-        if waited_ms >= flags.repair_patience_ms || !facts.repairs.allows(self.fault(), now.unix_ms)
+        if !has_source
+            || waited_ms >= flags.repair_patience_ms
+            || !facts.repairs.allows(self.fault(), now.unix_ms)
         {
             return (Repair::Failed, None);
         }

@@ -11,6 +11,7 @@ tests:
       - {series: 'quorate_repair_last_time_seconds{fault="damage"}', values: 60x6}
       - {series: 'quorate_repair_last_time_seconds{fault="loss"}', values: 60x6}
       - {series: quorate_scrub_findings, values: 1x6}
+      - {series: 'quorate_foreign_peers{kind="history"}', values: 1x6}
       - {series: quorate_backend_damaged_values, values: 2x6}
       - {series: 'quorate_disk_free_bytes{dir="data"}', values: 1000000x6}
       - {series: etcd_server_quota_backend_bytes, values: 2147483648x6}
@@ -27,6 +28,7 @@ tests:
           - {labels: '{alertname="QuorateMemberRepaired"}', value: 1}
           - {labels: '{alertname="QuorateScrubFoundDamage"}', value: 1}
           - {labels: '{alertname="QuorateMemberRejoined"}', value: 1}
+          - {labels: '{alertname="QuorateForeignPeer"}', value: 1}
           - {labels: '{alertname="QuorateValuesDamaged"}', value: 1}
           - {labels: '{alertname="QuorateDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="QuorateDiskFull"}', value: 1}

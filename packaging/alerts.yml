@@ -41,6 +41,13 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has lost its disk or its log, and has rejoined under a new id."
+      - alert: QuorateForeignPeer
+        expr: quorate_foreign_peers > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} meets a member of another {{ $labels.kind }}. Run `quoratectl doctor`."
       - alert: QuorateValuesDamaged
         expr: quorate_backend_damaged_values > 0
         for: 15m

@@ -2,10 +2,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_core::{HasStarted as _, LOSS_ADVICE, RowEncoder};
+use quorate_core::{HasStarted as _, LOSS_ADVICE, RowEncoder, Story};
 use quorate_disk::Disk;
 use quorate_node::bootstrap::{Error, InstallError, Repair, Start};
-use quorate_node::data_dir::{DataDir, Facts, store_loss};
+use quorate_node::data_dir::{DataDir, Facts, store_history, store_loss};
 use quorate_node::found_or_join::RunningCluster;
 
 use quorate_node::rejoin::Reply;
@@ -136,6 +136,14 @@ impl Run {
             .member()
             .map(|m| m.status().members())
             .unwrap_or_default();
+        if let Some(Story { history, .. }) = host.story().filter(|s| s.history.index > 0) {
+            let _ = store_history(
+                &host.machine.disk,
+                Path::new(DATA_DIR),
+                host.identity(),
+                &history,
+            );
+        }
         host.end(None, 0);
         host.planner
             .fail(last, members.iter().map(|m| m.peer_ur_ls.clone()));

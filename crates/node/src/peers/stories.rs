@@ -1,6 +1,6 @@
 //! Members tell each other their stories, and each stores its own history. `core/src/member/introductions.rs` has the rules.
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +33,8 @@ pub(crate) struct Stories {
     token: u32,
     permits: Arc<Semaphore>,
     unstored: watch::Sender<History>,
+    /// True once the last history is stored. The lock lets one thread write at a time.
+    has_ended: Arc<Mutex<bool>>,
 }
 
 /// Request of another member, on its way to the raft loop.
@@ -58,6 +60,19 @@ impl Stories {
             token: Flags::token_checksum(&config.initial_cluster_token),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             unstored: watch::Sender::default(),
+            has_ended: Arc::default(),
+        }
+    }
+
+    /// Stores a history, unless the last one of this run is stored already.
+    fn store(&self, owner: Identity, history: &History, is_last: bool) {
+        let mut has_ended = (self.has_ended.lock()).unwrap_or_else(PoisonError::into_inner);
+        if *has_ended {
+            return;
+        }
+        *has_ended = is_last;
+        if let Err(error) = store_history(&*self.disk, &self.data_dir, owner, history) {
+            tracing::warn!(%error, "cannot note the history of this member");
         }
     }
 
@@ -125,13 +140,15 @@ impl Monitor {
         self.runtime.spawn(async move {
             while unstored.changed().await.is_ok() {
                 let (stories, history) = (stories.clone(), unstored.borrow_and_update().clone());
-                let store =
-                    move || store_history(&*stories.disk, &stories.data_dir, owner, &history);
-                if let Ok(Err(error)) = tokio::task::spawn_blocking(store).await {
-                    tracing::warn!(%error, "cannot note the history of this member");
-                }
+                let store = move || stories.store(owner, &history, false);
+                drop(tokio::task::spawn_blocking(store).await);
             }
         });
+    }
+
+    /// Stores the history of a member that ends. Its log may not show that the last entries are committed.
+    pub(crate) fn store_last_history(&self, member: &Member) {
+        (self.stories).store(self.identity(), &member.story().history, true);
     }
 
     /// Stores that this member has lost data.

@@ -24,6 +24,7 @@ impl<O: ReplySink> RaftLoop<O> {
         self.peers.transport.stop();
         let backend = self.member.stores().backend.clone();
         self.log_damage();
+        self.peers.monitor.store_last_history(&self.member);
         self.disk_threads.join();
         if let ExitReason::Fatal(why) = exit_reason {
             // After a salvage, acknowledged entries that depend on a lost key would have another result if they were applied again.

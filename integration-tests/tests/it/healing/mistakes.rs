@@ -186,9 +186,7 @@ fn forced_member_makes_no_majority_give_up_newer_data() {
     let mut site = Site::with_data(SHARED);
     site.kill(&[0]);
     site.put(1, "new");
-    // Only a later entry stores that this one is committed.
-    site.put(1, "later");
-    site.expect_key(&[1, 2], "later");
+    site.expect_key(&[1, 2], "new");
     site.serve(&[0], &[SHARED, &["--force-new-cluster"]].concat());
     for n in [1, 2] {
         assert_has(&site.wait_exit(n).1, &["removed"]);

@@ -1,4 +1,4 @@
-//! Builds the last release from the history, and runs the tests of rolling upgrades with it.
+//! Builds earlier releases from the history, and runs the tests of rolling upgrades with each.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,30 +7,36 @@ use std::process::Command;
 use crate::Outcome;
 use crate::workspace::{cargo, root, run_command};
 
-/// Commit of the last release.
-const RELEASED_COMMIT: &str = "a8118e6a";
-/// Filter for the tests that need that release.
+/// Commits of the releases, each with the tests that do not apply to it.
+const RELEASES: [(&str, &[&str]); 2] = [
+    ("a8118e6a", &[]),
+    ("01413906", &["upgrade_ends_a_false_alarm_for_good"]),
+];
+/// Filter for the tests that need a release.
 pub(crate) const TESTS: &str = "upgrade::";
 
 /// Runs the tests.
 pub(crate) fn run(_: &[String]) -> Outcome {
-    let released = build_released()?;
     run_command(cargo().arg("build"))?;
-    let mut test = cargo();
-    test.args(["test", "--package=quorate-integration-tests", "--test=it"]);
-    test.args(["--", "--ignored", TESTS]);
-    run_command(test.env("QUORATE_RELEASED_BIN", released))
+    for (commit, skipped) in RELEASES {
+        let mut test = cargo();
+        test.args(["test", "--package=quorate-integration-tests", "--test=it"]);
+        test.args(["--", "--ignored", TESTS]);
+        test.args(skipped.iter().flat_map(|name| ["--skip", name]));
+        run_command(test.env("QUORATE_RELEASED_BIN", build_released(commit)?))?;
+    }
+    Ok(())
 }
 
-/// Builds the server of the last release below `target`, and returns its path.
-fn build_released() -> Result<PathBuf, Box<dyn std::error::Error>> {
-    let dir = root().join("target/released").join(RELEASED_COMMIT);
+/// Builds the server of a release below `target`, and returns its path.
+fn build_released(commit: &str) -> Result<PathBuf, Box<dyn std::error::Error>> {
+    let dir = root().join("target/released").join(commit);
     fs::create_dir_all(&dir)?;
     // The files get the time of the commit, so a second run builds nothing.
     let archive = dir.with_extension("tar");
     let mut git = Command::new("git");
     git.current_dir(root())
-        .args(["archive", RELEASED_COMMIT, "--output"]);
+        .args(["archive", commit, "--output"]);
     run_command(git.arg(&archive))?;
     run_command(
         Command::new("tar")

@@ -49,6 +49,8 @@ enum Mistake {
     LoseVolume,
     /// Puts back a lost volume, or an older copy. It may be damaged.
     ReturnVolume,
+    /// Lets all hosts run without their volumes for a while, and puts back some.
+    RunInterim,
     ReuseAddress,
     ShortenList,
     RemoveFlags,
@@ -65,11 +67,11 @@ const FAULTS: [Fault; 10] = {
 };
 
 #[rustfmt::skip]
-const MISTAKES: [Mistake; 17] = {
+const MISTAKES: [Mistake; 18] = {
     use Mistake::*;
     [
-        Restore, Restore, Force, NameSurvivor, LoseVolume, LoseVolume, ReturnVolume, ReturnVolume, ReturnVolume, ReuseAddress,
-        ShortenList, RemoveFlags, DamageDatabase, DamageDatabase, LoseLog, LoseHistory, FollowAdvice,
+        Restore, Restore, Force, NameSurvivor, LoseVolume, LoseVolume, ReturnVolume, ReturnVolume, ReturnVolume, RunInterim,
+        ReuseAddress, ShortenList, RemoveFlags, DamageDatabase, DamageDatabase, LoseLog, LoseHistory, FollowAdvice,
     ]
 };
 
@@ -91,6 +93,10 @@ impl Run {
                 let mistake = self.random.pick(&MISTAKES).unwrap_or(Mistake::Force);
                 self.note(&format!("the operator errs on {hosts:?}: {mistake:?}"));
                 self.mistakes += 1;
+                if matches!(mistake, Mistake::RunInterim) {
+                    self.err(Mistake::LoseVolume, &self.numbers());
+                    self.write_for(80)?;
+                }
                 self.err(mistake, &hosts);
             } else {
                 let fault = self.random.pick(&FAULTS).unwrap_or(Fault::Kill);
@@ -189,7 +195,7 @@ impl Run {
                 Mistake::Force => host.settings.forces = true,
                 Mistake::NameSurvivor => host.settings.survivor = Some(format!("m{chosen}:{tag}")),
                 Mistake::LoseVolume => self.swap_volume(number, empty),
-                Mistake::ReturnVolume => {
+                Mistake::ReturnVolume | Mistake::RunInterim => {
                     if let Some(volume) = self.shelf.volumes.remove(&number) {
                         if self.random.one_in(3) {
                             damage_database(&volume);

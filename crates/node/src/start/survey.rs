@@ -75,14 +75,15 @@ impl<'a> Survey<'a> {
         Some(self.flags.founding.as_ref()?.identity()?.cluster_id)
     }
 
+    /// Returns true if a listed member has one of this one's peer URLs.
+    fn is_at(self, member: &pb::Member) -> bool {
+        let mut urls = member.peer_ur_ls.iter();
+        urls.any(|url| self.flags.peer_urls.contains(url))
+    }
+
     /// Returns true unless a list has a member of another name at this one's peer URLs.
     fn has_own_name(self, list: &RunningCluster) -> bool {
-        let is_there = |m: &&pb::Member| {
-            m.peer_ur_ls
-                .iter()
-                .any(|u| self.flags.peer_urls.contains(u))
-        };
-        let mut there = list.members.iter().filter(is_there);
+        let mut there = list.members.iter().filter(|m| self.is_at(m));
         there.all(|m| !m.has_started() || m.name == self.flags.name)
     }
 
@@ -112,11 +113,13 @@ impl<'a> Survey<'a> {
     /// Returns the lists for the applicant, and the reason if a member of another cluster keeps this one from founding or joining.
     pub(super) fn replies(self) -> (Vec<Reply>, Option<String>) {
         let (mut replies, mut reason) = (Vec::new(), None);
+        // A learner goes on, because no other member can join before it.
+        let admits =
+            |m: &pb::Member| self.flags.names_survivor(&m.name) || m.is_learner && self.is_at(m);
         let lacks_survivor = |list: &RunningCluster| {
-            let mut names = list.members.iter().map(|m| &m.name);
             self.flags.survivor.is_some()
                 && !self.flags.is_survivor()
-                && !names.any(|name| self.flags.names_survivor(name))
+                && !list.members.iter().any(admits)
         };
         for answer in self.answers {
             let urls = answer.urls.join(",");

@@ -68,6 +68,8 @@ pub enum FailureKind {
     Contradicted,
     /// A peer holds another history, and this member is the one that must give way.
     OtherHistory,
+    /// No leader has come in the time of [`Member::expect_leader`](crate::Member::expect_leader).
+    NoLeader,
     /// The database cannot be read any more.
     Unreadable,
     /// A committed entry cannot be applied.

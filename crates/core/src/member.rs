@@ -126,6 +126,8 @@ pub struct Member {
     data_loss: DataLossDetector,
     /// `None` if the driver exchanges no stories.
     introductions: Option<Introductions>,
+    /// Time at which the member stops unless it has had a leader.
+    leader_due_ms: Option<u64>,
     callers: Callers,
     pending_proposals: PendingProposals,
     stalled_writes: StalledWrites,
@@ -237,6 +239,7 @@ impl Member {
             last_acknowledgement: outgoing_messages::LastAcknowledgement::default(),
             data_loss: DataLossDetector::new(log.hard_state.term),
             introductions: None,
+            leader_due_ms: None,
             callers: Callers::default(),
             pending_proposals: PendingProposals::default(),
             stalled_writes: StalledWrites::default(),
@@ -349,6 +352,7 @@ impl Member {
         self.handle_time(now_ms);
         self.fail_if_database_unreadable();
         self.run_scheduled_failure();
+        self.fail_if_leader_overdue();
         if self.has_failed() {
             return;
         }

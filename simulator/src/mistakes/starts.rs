@@ -93,7 +93,11 @@ impl Run {
                 self.fail(number, Last::LostLog, "it has already been bootstrapped")?;
             }
             Plan::Found | Plan::Restart | Plan::Force | Plan::TakeState => {
-                self.open(number, plan, decision.start, facts)?
+                self.open(number, plan, decision.start, facts)?;
+                let member = self.host(number).member_mut();
+                if let Some((member, within_ms)) = member.zip(decision.leader_within_ms) {
+                    member.expect_leader(within_ms);
+                }
             }
             Plan::AddItself => match self.enrol(number, &decision.voters)? {
                 Some(start) => self.open(number, plan, start, facts)?,

@@ -2,7 +2,7 @@
 use raft::StateRole;
 
 use super::Member;
-use crate::actions::LogEvent;
+use crate::actions::{FailureKind, LogEvent};
 
 /// Time after the start in which new connections can advance the first election, in milliseconds. Source: etcd v3.7.1
 /// rafthttp ConnReadTimeout.
@@ -47,6 +47,21 @@ impl Member {
         }
         if has_links || self.now_ms >= until_ms {
             self.election_advance_until_ms = None;
+        }
+    }
+
+    /// Makes the member stop unless it has had a leader `within_ms` from now.
+    #[doc(hidden)]
+    pub fn expect_leader(&mut self, within_ms: u64) {
+        self.leader_due_ms = Some(self.now_ms + within_ms);
+    }
+
+    pub(super) fn fail_if_leader_overdue(&mut self) {
+        if self.node.raft.leader_id != 0 {
+            self.leader_due_ms = None;
+        } else if self.leader_due_ms.is_some_and(|ms| self.now_ms >= ms) {
+            let why = "the members that respond elect no leader".to_owned();
+            self.fail_member(FailureKind::NoLeader, why);
         }
     }
 

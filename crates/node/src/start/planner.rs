@@ -19,6 +19,9 @@ const WITHOUT_MAJORITY: &str = "the others have no majority without it. If it ha
     that one again, and then change one member at a time. If most members are lost for good, use --survivor with \
     a member that has its data";
 
+/// Number of election timeouts in which a majority with the member of `--survivor` must elect a leader.
+const SURVIVOR_ELECTIONS: u64 = 20;
+
 const USED_SURVIVOR: &str = "this value of --survivor was used at an earlier start; remove it, or add a new tag to use it again";
 
 /// The time of a decision, in milliseconds.
@@ -47,6 +50,8 @@ pub struct Decision {
     pub keeps_log: bool,
     /// The start for [`Plan::TakeState`], and for a directory whose first start has ended before it had written anything.
     pub start: Start,
+    /// Time in which the member must find a leader once it runs, in milliseconds. Otherwise it ends with [`Last::NoLeader`].
+    pub leader_within_ms: Option<u64>,
 }
 
 /// Outcome of a [`Plan::Rejoin`] that has brought no id, and is no mere refusal.
@@ -188,8 +193,7 @@ impl Planner {
 
     /// Returns true if the member knows that it has run before, and cannot go on as that member.
     fn has_lost_id(&self, facts: &Facts) -> bool {
-        let is_failed = matches!(self.last, Last::LostLog | Last::Unopenable | Last::Removed);
-        is_failed || facts.loss.is_some() || facts.note.is_some()
+        self.last.needs_id() || facts.loss.is_some() || facts.note.is_some()
     }
 
     /// Returns true if the member has no data, and has never had any as far as it knows.
@@ -269,8 +273,8 @@ impl Planner {
             facts,
             answers: answers.unwrap_or_default(),
         };
-        let is_first =
-            self.last == Last::Nothing && facts.loss.is_none() && !self.is_named(flags, facts);
+        let is_named = self.is_named(flags, facts);
+        let is_first = self.last == Last::Nothing && facts.loss.is_none() && !is_named;
         let (place, voters, wait) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
         let is_barred =
@@ -313,7 +317,7 @@ impl Planner {
             detail: match row.plan {
                 Plan::Refuse(why) => refusal::describe(why, survey, is_first),
                 Plan::Wait | Plan::Exit if is_about_place => wait,
-                Plan::Restart if flags.is_survivor() && !Self::has_new_survivor(flags, facts) => {
+                Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {
                     USED_SURVIVOR.to_owned()
                 }
                 _ => String::new(),
@@ -326,6 +330,8 @@ impl Planner {
                 .filter(|_| row.plan == Plan::TakeState))
             .or_else(|| flags.founding.clone())
             .unwrap_or(Start::Restart),
+            leader_within_ms: (is_named && row.plan == Plan::Restart && !survey.has_leader())
+                .then_some(SURVIVOR_ELECTIONS * flags.election_ms),
         };
         self.is_forcing = row.plan == Plan::Force;
         self.attempt.is_wanted |= place == Place::Wanted && facts.copy.is_some();
@@ -339,7 +345,8 @@ impl Planner {
 
     /// Returns true if `--survivor` names this member, and may still make it go on alone.
     fn is_named(&self, flags: &Flags, facts: &Facts) -> bool {
-        flags.is_survivor() && Self::has_new_survivor(flags, facts) && !self.has_run
+        let is_unused = Self::has_new_survivor(flags, facts) && !self.has_run;
+        flags.is_survivor() && (is_unused || self.last == Last::NoLeader)
     }
 
     fn force(&self, survey: Survey<'_>, waited_ms: u64) -> Force {
@@ -347,8 +354,8 @@ impl Planner {
         if flags.forces && !self.has_run && !facts.forced.has_joined_with_flag {
             return Force::Flag;
         }
-        let is_needed =
-            self.is_named(flags, facts) && !survey.has_leader() && !survey.has_majority();
+        let may_elect = survey.has_majority() && self.last != Last::NoLeader;
+        let is_needed = self.is_named(flags, facts) && !survey.has_leader() && !may_elect;
         let named = facts.copy.as_ref().zip(flags.set_aside);
         let is_yielding = named.is_some_and(|(copy, id)| copy.longest().has_part(id))
             && Self::has_new_survivor(flags, facts)

@@ -59,6 +59,8 @@ pub enum Last {
     OtherHistory,
     /// It was told of its removal before it served.
     Removed,
+    /// It is named by `--survivor`, and the majority that it has found has elected nobody.
+    NoLeader,
 }
 
 /// Cluster that the flags name.
@@ -92,7 +94,7 @@ pub enum Force {
     Listening,
     /// It names this member, and another one has more.
     Behind,
-    /// It names this member, and the others are no majority with it.
+    /// It names this member, and the others are no majority with it, or have elected nobody.
     Due,
 }
 
@@ -202,12 +204,18 @@ impl Last {
             _ if crate::is_of_full_disk(failure) || is_of_database && !has_room => Self::FullDisk,
             Failure::Member(FailureKind::DataLost, _) => Self::LostLog,
             Failure::Member(FailureKind::OtherHistory, _) => Self::OtherHistory,
+            Failure::Member(FailureKind::NoLeader, _) => Self::NoLeader,
             Failure::Diverged(_) => Self::Divergence,
             Failure::AwaitsRepair(_) if has_room => Self::BearableDamage,
             Failure::Panic | Failure::Member(FailureKind::Contradicted, _) => Self::Fatal,
             _ if is_damaged && has_room => Self::Damage,
             _ => Self::Fatal,
         }
+    }
+
+    /// Returns true if the member cannot go on under its id, unless a repair comes.
+    pub(super) fn needs_id(self) -> bool {
+        matches!(self, Self::LostLog | Self::Unopenable | Self::Removed)
     }
 
     /// Returns true if a new database would mend it.
@@ -235,7 +243,7 @@ impl Situation {
 
     /// Returns true if the member cannot go on under its id.
     pub(super) fn needs_id(&self) -> bool {
-        self.is_lost || matches!(self.last, Last::LostLog | Last::Unopenable | Last::Removed)
+        self.is_lost || self.last.needs_id()
     }
 
     /// Returns true if the member asks the cluster for its place.

@@ -62,6 +62,7 @@ pub struct OpenedDir {
     /// Members of the cluster that this one joins; empty for other starts.
     pub(crate) remotes: Vec<pb::Member>,
     pub(crate) is_forced: bool,
+    pub(crate) leader_within_ms: Option<u64>,
     pub(crate) metrics: Metrics,
 }
 

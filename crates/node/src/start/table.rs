@@ -119,7 +119,7 @@ static ROWS: &[Row] = &[
     row(|s| s.force == Force::Listening && s.has_data(), Plan::Wait,
         "--survivor names this member, which listens for two election timeouts whether the others come"),
     row(|s| s.force == Force::Due && s.has_data(), Plan::Force,
-        "--survivor names this member, and it finds neither a leader nor a majority"),
+        "--survivor names this member, and it finds neither a leader nor a majority that elects one"),
 
     row(|s| s.others == Others::Restored && s.is_empty(), Plan::TakeState,
         "another initial member was restored from a backup, and this one is empty"),

@@ -252,6 +252,26 @@ fn survivor_acts_once_where_all_share_their_flags() {
 }
 
 #[test]
+fn survivor_goes_on_alone_if_the_majority_that_it_finds_elects_nobody() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let backup = site.save_backup(0);
+    for (label, members) in [("first", &ALL[..]), ("second", &ALL[..2])] {
+        site.kill(&ALL);
+        site.take_volumes(members, label);
+        members.iter().for_each(|n| site.restore(*n, &backup));
+        if members == ALL {
+            site.serve(&ALL, &[]);
+            site.put(2, "new");
+        }
+    }
+    site.start(&[2], &["--survivor=m2"]);
+    site.start(&[0], &["--survivor=m2"]);
+    site.wait_logged(2, "elect no leader");
+    site.expect_key(&[2], "new");
+}
+
+#[test]
 fn members_that_never_had_data_do_not_force_themselves() {
     let _turn = share_machine();
     let mut site = Site::with_data(SHARED);

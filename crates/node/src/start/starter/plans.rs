@@ -67,8 +67,9 @@ impl Round<'_> {
             }
             Plan::Rejoin(fate) => self.rejoin(&decision, fate, reading),
             Plan::AddItself => self.add_itself(&decision, reading),
-            Plan::Force => self.open(decision.start, true, reading),
-            Plan::Restart | Plan::TakeState => self.open(decision.start, false, reading),
+            Plan::Force | Plan::Restart | Plan::TakeState => {
+                self.open(decision.start.clone(), &decision, reading)
+            }
             Plan::Join | Plan::Found => {
                 if reading.flags.restores && reading.flags.initial != Initial::Alone {
                     tracing::warn!(
@@ -79,7 +80,7 @@ impl Round<'_> {
                     return Err(invalid_flags(reading));
                 };
                 let start = found_or_join::ask_others(&self.asker, &initial)?;
-                self.open(start, false, reading)
+                self.open(start, &decision, reading)
             }
         }
     }
@@ -225,7 +226,7 @@ impl Round<'_> {
                     .map_err(StartError::Open)?;
                     rejoin::log_new_id(&start, was_removed);
                 }
-                self.open(start, false, reading)
+                self.open(start, decision, reading)
             }
         }
     }
@@ -241,7 +242,7 @@ impl Round<'_> {
         match found_or_join::enrol(&self.asker, &urls)? {
             Ok(initial) => {
                 let start = found_or_join::ask_others(&self.asker, &initial)?;
-                self.open(start, false, reading)
+                self.open(start, decision, reading)
             }
             Err(reason) => Ok(Next::Wait(reason)),
         }
@@ -251,12 +252,13 @@ impl Round<'_> {
     fn open(
         &mut self,
         start: Start,
-        is_forced: bool,
+        decision: &Decision,
         reading: &Reading,
     ) -> Result<Next, StartError> {
         let Means {
             config, restore, ..
         } = self.means;
+        let is_forced = decision.plan == Plan::Force;
         self.asker.stop_listening();
         self.starter.opened_at = Instant::now();
         let metrics = Metrics::new();
@@ -295,6 +297,7 @@ impl Round<'_> {
                 Start::Restart | Start::Found { .. } => Vec::new(),
             },
             is_forced,
+            leader_within_ms: decision.leader_within_ms,
             metrics,
         })))
     }

@@ -318,7 +318,7 @@ impl Member {
             if is_proof && detector.confirmed_members.len() < IGNORED_MEMBERS_MAX {
                 detector.confirmed_members.insert(from.0);
             }
-            if is_read_since && !detector.is_failure_scheduled() {
+            if is_proof && !detector.is_failure_scheduled() {
                 detector.ignored_members.remove(&from.0);
             }
             return;

@@ -57,6 +57,29 @@ fn members_that_are_all_restored_from_one_file_are_one_history() {
     restore_on(&ALL, &[2], REJOIN);
 }
 
+#[test]
+fn members_that_are_restored_again_one_after_the_other_form_a_cluster() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let backup = site.save_backup(0);
+    site.kill(&ALL);
+    site.take_volumes(&ALL, "first");
+    ALL.iter().for_each(|n| site.restore(*n, &backup));
+    site.serve(&ALL, &[]);
+    site.put(0, "abandoned");
+    for n in ALL {
+        site.kill(&[n]);
+        site.take_volumes(&[n], "second");
+        site.restore(n, &backup);
+        site.start(&[n], &[]);
+        if n < 2 {
+            site.wait_logged(n, "a member of the history before this one");
+        }
+    }
+    site.expect_key(&ALL, "real");
+    assert_eq!(site.ctl(0, "get abandoned"), "exit 0");
+}
+
 /// Returns a cluster that was founded again while its volumes were away, and the refusal of `m1`, whose volume is back.
 fn return_one_volume() -> (Site, String) {
     let mut site = Site::with_data(REJOIN);

@@ -163,7 +163,7 @@ impl MemberListProbe {
     }
 
     /// Requests the member list of `id`, and passes it to the raft loop twice: at once, and again if a linearizable
-    /// read succeeds. Returns false if the member does not respond, or is in another cluster.
+    /// read succeeds and the member has no other list by then. Returns false if the member does not respond, or is in another cluster.
     async fn fetch_member_list(&self, id: MemberId, urls: &[String]) -> bool {
         let Ok((cluster, members)) = self.client.members(urls, TIMEOUT).await else {
             return false;
@@ -178,7 +178,15 @@ impl MemberListProbe {
         };
         self.queue.push(member_list_event(false));
         let read = |token| Submission::ReadIndex { token };
-        if let SubmitResult::ReadReady = self.local_client.request(read).await {
+        if !matches!(
+            self.local_client.request(read).await,
+            SubmitResult::ReadReady
+        ) {
+            return true;
+        }
+        // The read waits for a leader. Meanwhile the member may have given up its files, and begun again.
+        let later = self.client.members(urls, TIMEOUT / 4).await;
+        if !later.is_ok_and(|(_, later)| later != members) {
             self.queue.push(member_list_event(true));
         }
         true

@@ -15,6 +15,7 @@ use quorate_proto::{ClusterId, MemberId};
 use quorate_snap::Snapshotter;
 use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 
+use crate::data_dir::{is_one_history, notes};
 use crate::force_new_cluster;
 use crate::recovery::{self, Restore};
 use lost_log::{adopt_database, begin_after_database};
@@ -143,6 +144,10 @@ pub(crate) fn open_with_lock(
     };
     let snapshot_dir = SnapshotDir::new(disk, &snap_dir, backend_path, backend_options);
     let backend = open_backend(&snapshot_dir, &recovered)?;
+    let stored = notes::read_history(&**disk, &options.data_dir, identity);
+    if has_log && !is_one_history(stored, Some(&backend), &recovered) {
+        return Err(Error::LogOfOtherHistory(wal_dir));
+    }
     let mut log = check_log_matches_backend(&backend, recovered)?;
     let stores = restore(&backend, &options.recovery, None).map_err(Error::Recovery)?;
     log.conf_state = conf_state(&stores.cluster, &log.entries, backend.durable().index)?;

@@ -57,6 +57,8 @@ pub enum Error {
         /// Index after which the log begins.
         first: u64,
     },
+    /// The log in this directory has the ids of the database, and another history.
+    LogOfOtherHistory(PathBuf),
     /// Error of the log.
     Wal(quorate_wal::Error),
     /// Error of the database.
@@ -122,6 +124,12 @@ impl fmt::Display for Error {
             } => write!(f, "cannot {action} {}: {source}", path.display()),
             #[expect(deprecated, reason = "callers may still make it")]
             Self::Io { path, source } => write!(f, "cannot use {}: {source}", path.display()),
+            Self::LogOfOtherHistory(wal_dir) => write!(
+                f,
+                "the log in {} is from another history than the database, and both are kept; mount the two volumes that belong \
+                 together, or pass the --wal-dir of the restore. To go on with the database alone, move that log away",
+                wal_dir.display()
+            ),
             Self::InUse(path) => write!(
                 f,
                 "data directory {} is in use by another process",

@@ -89,7 +89,9 @@ impl DataDir {
         let log = log.ok().map(|(_, log)| log).filter(|log| {
             let last = log.entries.last().map(|entry| entry.index);
             let last = last.or(log.snapshot.map(|mark| mark.index));
-            owner.is_none_or(|owner| owner == log.identity) && applied.index <= last.unwrap_or(0)
+            owner.is_none_or(|owner| owner == log.identity)
+                && applied.index <= last.unwrap_or(0)
+                && is_one_history(self.stored_history(log.identity), backend.as_ref(), log)
         });
         let identity = log.as_ref().map(|log| log.identity).or(owner);
         let identity = identity.unwrap_or(Identity {
@@ -194,6 +196,25 @@ impl DataDir {
         }
         history
     }
+}
+
+/// Returns false if a log is from another history than the database and the `stored` history, which share a volume. Equal ids do
+/// not prove that they belong together.
+pub(crate) fn is_one_history(
+    stored: Option<History>,
+    backend: Option<&Backend>,
+    log: &Recovered,
+) -> bool {
+    let applied = backend.map(Backend::durable).unwrap_or_default();
+    let count = (log.entries)
+        .partition_point(|entry| entry.index <= log.hard_state.commit.max(applied.index));
+    let has_other_term = |entry: &Entry| entry.index == applied.index && entry.term != applied.term;
+    // A restore writes a log that begins after its database.
+    let is_restored = (1..=INITIAL_TERM).contains(&applied.term)
+        && backend.is_some_and(|backend| backend.flushed_revision().is_some());
+    !(is_restored && log.snapshot.is_none_or(|mark| mark.index == 0)
+        || applied.term > 0 && log.entries.iter().any(has_other_term)
+        || stored.is_some_and(|stored| stored.is_contradicted_by(&log.entries[..count])))
 }
 
 /// Returns the fingerprint of a database that is still as the first leader will find it.

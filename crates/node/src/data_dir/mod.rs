@@ -12,6 +12,7 @@ use quorate_core::{History, backend_path};
 use quorate_disk::{Disk, File, create_dir_durable};
 use quorate_wal::Wal;
 
+pub(crate) use self::copy::is_one_history;
 pub use self::copy::{DataCopy, Peer};
 pub use self::notes::{Forced, store_history, store_loss, store_sources};
 pub use self::set_aside::{Fate, Note, REPLACED_FILE};

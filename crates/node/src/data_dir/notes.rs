@@ -112,7 +112,7 @@ impl<T> Owned<T> {
 }
 
 /// Returns the stored history if it is that of `owner`.
-pub(super) fn read_history(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<History> {
+pub(crate) fn read_history(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<History> {
     read_checked::<Owned<_>>(disk, &data_dir.join("member").join(HISTORY))?.of(owner)
 }
 

@@ -10,6 +10,7 @@ mod repair;
 mod site;
 mod switches;
 mod two_damaged;
+mod two_volumes;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;

@@ -1,0 +1,67 @@
+//! The account that members give each other, and that a person reads.
+use serde::{Deserialize, Serialize};
+
+use super::{Branch, History, Step};
+
+/// A member's account of its copy, for another member.
+///
+/// **Shape** on the wire: JSON. Unknown fields are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Story {
+    /// Id of its cluster.
+    pub cluster_id: u64,
+    /// Its own id.
+    pub member_id: u64,
+    /// Its history.
+    pub history: History,
+    /// Its current revision.
+    pub revision: i64,
+    /// Number of clients' requests in its log that this revision does not include yet.
+    pub later_writes: usize,
+    /// True if it runs raft, and false while it decides how to start.
+    pub is_running: bool,
+    /// True if it may vote under its id.
+    pub may_vote: bool,
+    /// True if it has a leader.
+    pub has_leader: bool,
+    /// Checksum of its `--initial-cluster-token`.
+    pub token: Option<u32>,
+}
+
+impl Story {
+    /// Counts the requests of clients among the entries after the index `applied`.
+    #[must_use]
+    pub fn count_writes(entries: &[quorate_wal::Entry], applied: u64) -> usize {
+        let later = entries.iter().filter(|entry| entry.index > applied);
+        later.filter(|entry| !Step::from(*entry).is_blank()).count()
+    }
+
+    /// Describes the copy to a person who must choose between it and the `other` history.
+    #[must_use]
+    pub fn describe(&self, other: &History) -> String {
+        let (revision, index) = (self.revision, self.history.index);
+        let end = match self.later_writes {
+            0 => format!("has revision {revision}, and ends at entry {index}"),
+            writes => format!(
+                "has revision {revision} and {writes} later writes, and ends at entry {index}"
+            ),
+        };
+        let Some(Branch {
+            id, first, begun, ..
+        }) = self.history.parting_from(other)
+        else {
+            return format!("it {end}");
+        };
+        let beginning = match (first, begun.unix_ms / 1_000) {
+            (0, _) => format!("was restored at revision {}", begun.revision),
+            (_, 0) => format!("began at entry {first}"),
+            (_, seconds) => format!(
+                "began on {} at revision {}",
+                quorate_go_std::time::format_rfc3339_seconds(seconds.cast_signed()),
+                begun.revision
+            ),
+        };
+        format!("history {id:016x} {beginning}, {end}")
+    }
+}

@@ -327,7 +327,7 @@ impl Run {
         self.fail(
             number,
             if has_served {
-                Last::Fatal
+                Last::Dismissed
             } else {
                 Last::Removed
             },

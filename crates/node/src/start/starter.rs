@@ -166,7 +166,8 @@ impl Starter {
             }
             // Its files may be those of an earlier id.
             ExitReason::Removed if !has_served => Last::Removed,
-            ExitReason::Removed | ExitReason::Stopped => Last::Fatal,
+            ExitReason::Removed => Last::Dismissed,
+            ExitReason::Stopped => Last::Fatal,
         };
         let members = handles.view.members();
         self.fail(

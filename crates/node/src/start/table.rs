@@ -113,6 +113,10 @@ static ROWS: &[Row] = &[
         "--force-new-cluster is set, and the member has data"),
     row(|s| s.others == Others::Unasked, Plan::Ask,
         "the other members have not been asked yet"),
+    row(|s| s.last == Last::Dismissed && matches!(s.standing, Standing::Another | Standing::Disowned), Plan::Refuse(Refusal::AnotherHistory),
+        "the member was removed while it served, by a cluster with another history"),
+    row(|s| s.last == Last::Dismissed, Plan::Leave,
+        "the member was removed while it served"),
 
     row(|s| s.force == Force::Behind && s.has_data(), Plan::Refuse(Refusal::Behind),
         "--survivor names this member, and another one has more"),

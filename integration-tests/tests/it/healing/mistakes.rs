@@ -212,7 +212,11 @@ fn forced_member_makes_no_majority_give_up_newer_data() {
     site.expect_key(&[1, 2], "new");
     site.serve(&[0], &[SHARED, &["--force-new-cluster"]].concat());
     for n in [1, 2] {
-        assert_has(&site.wait_exit(n).1, &["removed"]);
+        let (code, log) = site.wait_exit(n);
+        assert!(
+            code == Some(1) && log.contains("holds another history"),
+            "{log}"
+        );
     }
     site.start(&[1, 2], SHARED);
     for n in [1, 2] {

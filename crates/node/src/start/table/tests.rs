@@ -7,7 +7,7 @@ use super::*;
 #[rustfmt::skip]
 fn for_all(mut visit: impl FnMut(&Situation)) {
     use {Content as C, Force as F, Initial as I, Last as L, Place as P};
-    let lasts = [L::Nothing, L::Fatal, L::FullDisk, L::Unopenable, L::Damage, L::BearableDamage, L::Divergence, L::LostLog, L::OtherHistory, L::Removed, L::NoLeader];
+    let lasts = [L::Nothing, L::Fatal, L::FullDisk, L::Unopenable, L::Damage, L::BearableDamage, L::Divergence, L::LostLog, L::OtherHistory, L::Removed, L::Dismissed, L::NoLeader];
     let contents = [C::Empty, C::Etcd, C::Moving, C::Restoring, C::Unused, C::Data, C::Database];
     let initials = [I::Alone, I::New, I::Existing, I::Join, I::Invalid];
     let forces = [F::No, F::Flag, F::Other, F::Yielding, F::Listening, F::Behind, F::Due];
@@ -81,7 +81,10 @@ fn check_safety(s: &Situation, plan: Plan) {
 /// Returns the outcome of commit 01413906, which knew no histories, if the situation existed there.
 fn released_outcome(s: &Situation) -> Option<Plan> {
     let is_new = s.is_lost
-        || matches!(s.last, Last::OtherHistory | Last::NoLeader)
+        || matches!(
+            s.last,
+            Last::OtherHistory | Last::Dismissed | Last::NoLeader
+        )
         || !matches!(s.force, Force::No | Force::Flag)
         || s.others != Others::Led
         || !is_contained(s)

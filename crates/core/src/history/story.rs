@@ -15,7 +15,7 @@ pub struct Story {
     pub member_id: u64,
     /// Its history.
     pub history: History,
-    /// Its current revision.
+    /// Its current revision; 0 if its database cannot be read.
     pub revision: i64,
     /// Number of clients' requests in its log that this revision does not include yet.
     pub later_writes: usize,
@@ -42,6 +42,7 @@ impl Story {
     pub fn describe(&self, other: &History) -> String {
         let (revision, index) = (self.revision, self.history.index);
         let end = match self.later_writes {
+            _ if revision == 0 => format!("has no readable database, and ends at entry {index}"),
             0 => format!("has revision {revision}, and ends at entry {index}"),
             writes => format!(
                 "has revision {revision} and {writes} later writes, and ends at entry {index}"

@@ -113,12 +113,12 @@ impl DataDir {
             _ => Content::Data,
         };
         facts.loss = notes::read_loss(&*self.disk, self.path(), identity);
-        let newest = backend.and_then(|backend| backend.flushed_revision());
+        let revision = backend.map(|backend| backend.flushed_revision().map_or(1, |r| r.main));
         let story = Story {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
             history,
-            revision: newest.map_or(1, |newest| newest.main),
+            revision: revision.unwrap_or((!has_database).into()),
             later_writes,
             may_vote: facts.loss.is_none() && whole.is_some(),
             ..Story::default()

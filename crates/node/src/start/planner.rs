@@ -274,7 +274,10 @@ impl Planner {
             answers: answers.unwrap_or_default(),
         };
         let is_named = self.is_named(flags, facts);
-        let is_first = self.last == Last::Nothing && facts.loss.is_none() && !is_named;
+        let is_first = self.last == Last::Nothing
+            && facts.loss.is_none()
+            && !is_named
+            && flags.set_aside.is_none();
         let (place, voters, wait) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
         let is_barred =

@@ -12,9 +12,10 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
         Refusal::AnotherHistory => both_stories(survey, is_first).unwrap_or_default(),
         Refusal::Behind => {
             let ahead = survey.ahead();
-            let (urls, revision) = ahead.map_or_else(Default::default, |(a, s)| (a.urls.join(","), s.revision));
+            let (urls, index) = ahead.map_or_else(Default::default, |(a, s)| (a.urls.join(","), s.history.index));
+            let own = facts.copy.as_ref().map_or(0, |copy| copy.longest().index);
             format!(
-                "refusing --survivor: the member at {urls} has more data than this one, up to revision {revision}; name that \
+                "refusing --survivor: the member at {urls} has more data than this one, up to entry {index} against {own}; name that \
                  member, or stop it to go on without its data"
             )
         }

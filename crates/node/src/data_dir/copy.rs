@@ -61,7 +61,6 @@ impl DataDir {
     pub(super) fn read_copy(&self, facts: &mut Facts, has_log: bool, in_haste: bool) -> Content {
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
         let path = backend_path(self.path());
-        let file_bytes = (self.disk.open(&path, OpenMode::Read)).and_then(|file| file.len());
         let has_database = self.disk.exists(&path).unwrap_or(true);
         let backend = has_database.then(|| Backend::open(view.clone(), &path, Default::default()));
         let backend = backend.and_then(Result::ok);
@@ -70,14 +69,10 @@ impl DataDir {
         if !has_log && backend.is_some() && applied.index == 0 {
             return Content::Empty;
         }
-        if has_log && in_haste && members.len() == 1 {
+        if has_log && in_haste && members.len() == 1 && facts.sources.is_empty() {
             return Content::Data;
         }
-        let in_use_bytes = backend.as_ref().map(|b| b.sizes().in_use_bytes);
-        let bytes = in_use_bytes.or(file_bytes.ok()).unwrap_or(0);
-        let free = self.disk.free_space(&self.member_dir()).ok().flatten();
-        facts.has_room = free.is_none_or(|free| free.bytes >= bytes + bytes / 4);
-
+        facts.has_room = self.has_room(backend.as_ref());
         let owner = backend
             .as_ref()
             .and_then(Backend::identity)
@@ -85,6 +80,26 @@ impl DataDir {
                 cluster_id: owner.cluster_id,
                 member_id: owner.member_id,
             });
+        let stored = owner.and_then(|owner| Some((owner, self.stored_history(owner)?)));
+        let is_current =
+            |(_, history): &(_, History)| history.index == applied.index && !history.is_blank;
+        if let Some((owner, history)) =
+            stored.filter(|stored| has_log && in_haste && is_current(stored))
+        {
+            let story = Story {
+                may_vote: true,
+                ..story_of(owner, history, backend.as_ref())
+            };
+            (facts.copy, facts.is_hasty) = (
+                Some(DataCopy {
+                    story,
+                    whole: None,
+                    members,
+                }),
+                true,
+            );
+            return Content::Data;
+        }
         let log = Wal::open(view, &self.options.wal_dir(), self.options.wal.clone());
         let log = log.ok().map(|(_, log)| log).filter(|log| {
             let last = log.entries.last().map(|entry| entry.index);
@@ -113,15 +128,10 @@ impl DataDir {
             _ => Content::Data,
         };
         facts.loss = notes::read_loss(&*self.disk, self.path(), identity);
-        let revision = backend.map(|backend| backend.flushed_revision().map_or(1, |r| r.main));
         let story = Story {
-            cluster_id: identity.cluster_id,
-            member_id: identity.member_id,
-            history,
-            revision: revision.unwrap_or((!has_database).into()),
             later_writes,
             may_vote: facts.loss.is_none() && whole.is_some(),
-            ..Story::default()
+            ..story_of(identity, history, backend.as_ref())
         };
         facts.copy = Some(DataCopy {
             story,
@@ -129,6 +139,17 @@ impl DataDir {
             members,
         });
         content
+    }
+
+    /// Returns true if the disk has room for a second database.
+    fn has_room(&self, backend: Option<&Backend>) -> bool {
+        let file = self.disk.open(&backend_path(self.path()), OpenMode::Read);
+        let in_use_bytes = backend.map(|backend| backend.sizes().in_use_bytes);
+        let bytes = in_use_bytes
+            .or(file.and_then(|file| file.len()).ok())
+            .unwrap_or(0);
+        let free = self.disk.free_space(&self.member_dir()).ok().flatten();
+        free.is_none_or(|free| free.bytes >= bytes + bytes / 4)
     }
 
     /// Removes the empty database of a first start that has ended before it had a log. It may have another id than the next one.
@@ -195,6 +216,16 @@ impl DataDir {
             tracing::warn!(%error, "cannot note the history of this member");
         }
         history
+    }
+}
+
+fn story_of(owner: Identity, history: History, backend: Option<&Backend>) -> Story {
+    Story {
+        cluster_id: owner.cluster_id,
+        member_id: owner.member_id,
+        history,
+        revision: backend.map_or(0, |b| b.flushed_revision().map_or(1, |newest| newest.main)),
+        ..Story::default()
     }
 }
 

@@ -72,6 +72,8 @@ pub struct Facts {
     pub forced: Forced,
     /// True if the disk has room for a second database.
     pub has_room: bool,
+    /// True if the log was left unread, because the stored history covers the database. Only a restart may go by such facts.
+    pub is_hasty: bool,
 }
 
 impl DataDir {
@@ -111,7 +113,8 @@ impl DataDir {
         self.lock = None;
     }
 
-    /// Reads what is there, and changes nothing. `in_haste` leaves the log of a member without peers unread.
+    /// Reads what is there, and changes nothing. `in_haste` leaves the log unread if the member has no peers, or
+    /// has ended in order.
     ///
     /// # Errors
     /// The directories cannot be listed. Damaged files are no error.
@@ -137,8 +140,7 @@ impl DataDir {
             Content::Restoring
         } else if has_log || has_database {
             let has_lost = exists(&self.disk, &self.member_dir().join(notes::LOST))?;
-            let in_haste = in_haste && facts.sources.is_empty() && !has_lost;
-            self.read_copy(&mut facts, has_log, in_haste)
+            self.read_copy(&mut facts, has_log, in_haste && !has_lost)
         } else {
             Content::Empty
         };

@@ -216,13 +216,18 @@ impl Starter {
 
 impl Round<'_> {
     fn run(mut self) -> Result<OpenedDir, Stop> {
-        let mut reading = self.read()?;
+        let mut reading = self.read(true)?;
         loop {
             let now = Now {
                 ms: ms(self.starter.zero.elapsed()),
                 unix_ms: unix_time_ms(),
             };
             let decision = (self.starter.planner).decide(&reading.flags, &reading.facts, now);
+            if reading.facts.is_hasty && !matches!(decision.plan, Plan::Ask | Plan::Restart) {
+                reading = self.read(false)?;
+                self.starter.planner.ask_again();
+                continue;
+            }
             self.log(&decision, &reading.facts);
             if !self.host.announce(decision.plan, decision.reason) {
                 return Err(Stop::Exit(ExitReason::Stopped));
@@ -237,12 +242,12 @@ impl Round<'_> {
                 });
             match next {
                 Next::Decide => {}
-                Next::Read => reading = self.read()?,
+                Next::Read => reading = self.read(true)?,
                 Next::Wait(reason) => {
                     self.wait(&reason);
                     // Nothing locks an empty directory, and a volume may be mounted there.
                     if reading.facts.content == Content::Empty {
-                        reading = self.read()?;
+                        reading = self.read(true)?;
                     }
                 }
                 Next::Run(opened) => return Ok(*opened),
@@ -251,10 +256,10 @@ impl Round<'_> {
         }
     }
 
-    fn read(&mut self) -> Result<Reading, Stop> {
+    fn read(&mut self, may_hasten: bool) -> Result<Reading, Stop> {
         let (config, planner) = (self.means.config, &self.starter.planner);
         let is_forced = config.force_new_cluster || config.healing().survivor.is_some();
-        let in_haste = planner.last() == Last::Nothing && !is_forced;
+        let in_haste = may_hasten && planner.last() == Last::Nothing && !is_forced;
         let read = |dir: &mut DataDir| dir.lock().and_then(|()| dir.read(in_haste));
         let facts = checks::check_writable([&config.wal_dir(), &self.dir.snap_dir()])
             .and_then(|()| {

@@ -296,6 +296,12 @@ impl History {
         (self.index, self.term, self.is_blank) = (index, term, false);
     }
 
+    /// Forgets all branches, so that the next [`Self::skip_to`] extends none.
+    pub(crate) fn forget(&mut self) {
+        self.branches.clear();
+        self.index = 0;
+    }
+
     /// Returns true if the entries of the last term have no branch, because their beginning was not seen.
     pub(crate) fn is_untracked(&self) -> bool {
         self.term > 0 && self.term == self.untracked_term && self.branches.is_empty()

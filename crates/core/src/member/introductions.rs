@@ -330,9 +330,17 @@ impl Member {
         }
     }
 
-    /// Moves the history on to an installed snapshot.
+    /// Moves the history on to an installed snapshot. One from a leader that may have another history ends all that was known.
     pub(super) fn skip_history(&mut self) {
         if let Some(state) = &mut self.introductions {
+            let leader = state.peers.get(&self.node.raft.leader_id);
+            let is_in_line = matches!(
+                leader.map(|peer| peer.acquaintance),
+                Some(Acquaintance::Admitted(1..))
+            );
+            if !is_in_line {
+                state.history.forget();
+            }
             state.history.skip_to(self.applied.index, self.applied.term);
             self.renew_introductions();
         }

@@ -144,9 +144,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
     let clock = Clock::start();
     let mut member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
     member.expect_introductions(data_dir.history, &data_dir.remotes);
-    if let Some(within_ms) = data_dir.leader_within_ms {
-        member.expect_leader(within_ms);
-    }
+    member.expect_leader(data_dir.leader_within_ms);
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
     let (place, recovery, restore) = (opened.place, data_dir.recovery, options.restore);

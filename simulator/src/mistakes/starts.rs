@@ -94,9 +94,8 @@ impl Run {
             }
             Plan::Found | Plan::Restart | Plan::Force | Plan::TakeState => {
                 self.open(number, plan, decision.start, facts)?;
-                let member = self.host(number).member_mut();
-                if let Some((member, within_ms)) = member.zip(decision.leader_within_ms) {
-                    member.expect_leader(within_ms);
+                if let Some(member) = self.host(number).member_mut() {
+                    member.expect_leader(decision.leader_within_ms);
                 }
             }
             Plan::AddItself => match self.enrol(number, &decision.voters)? {

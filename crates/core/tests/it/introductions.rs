@@ -91,7 +91,7 @@ fn only_a_member_without_writes_gives_way_at_once() {
 fn member_that_expects_a_leader_stops_unless_it_has_had_one() {
     for (has_leader, failure) in [(true, None), (false, Some(FailureKind::NoLeader))] {
         let mut member = stranger(history(1, false));
-        member.expect_leader(1_000);
+        member.expect_leader(Some(1_000));
         hear(&mut member, history(1, false));
         assert!(!has_leader || responds(&mut member));
         member.handle_tick(900);

@@ -73,31 +73,15 @@ impl DataDir {
             return Content::Data;
         }
         facts.has_room = self.has_room(backend.as_ref());
-        let owner = backend
-            .as_ref()
-            .and_then(Backend::identity)
-            .map(|owner| Identity {
-                cluster_id: owner.cluster_id,
-                member_id: owner.member_id,
+        let owner = backend.as_ref().and_then(owner_of);
+        let hasty = owner.zip(backend.as_ref()).filter(|_| has_log && in_haste);
+        if let Some(story) = hasty.and_then(|(owner, backend)| self.stored_story(owner, backend)) {
+            facts.copy = Some(DataCopy {
+                story,
+                whole: None,
+                members,
             });
-        let stored = owner.and_then(|owner| Some((owner, self.stored_history(owner)?)));
-        let is_current =
-            |(_, history): &(_, History)| history.index == applied.index && !history.is_blank;
-        if let Some((owner, history)) =
-            stored.filter(|stored| has_log && in_haste && is_current(stored))
-        {
-            let story = Story {
-                may_vote: true,
-                ..story_of(owner, history, backend.as_ref())
-            };
-            (facts.copy, facts.is_hasty) = (
-                Some(DataCopy {
-                    story,
-                    whole: None,
-                    members,
-                }),
-                true,
-            );
+            facts.is_hasty = true;
             return Content::Data;
         }
         let log = Wal::open(view, &self.options.wal_dir(), self.options.wal.clone());
@@ -139,6 +123,15 @@ impl DataDir {
             members,
         });
         content
+    }
+
+    /// Returns the story of a member with data, if its stored history ends where its database does.
+    fn stored_story(&self, owner: Identity, backend: &Backend) -> Option<Story> {
+        let history = self.stored_history(owner)?;
+        (history.index == backend.durable().index && !history.is_blank).then(|| Story {
+            may_vote: true,
+            ..story_of(owner, history, Some(backend))
+        })
     }
 
     /// Returns true if the disk has room for a second database.
@@ -217,6 +210,13 @@ impl DataDir {
         }
         history
     }
+}
+
+fn owner_of(backend: &Backend) -> Option<Identity> {
+    backend.identity().map(|owner| Identity {
+        cluster_id: owner.cluster_id,
+        member_id: owner.member_id,
+    })
 }
 
 fn story_of(owner: Identity, history: History, backend: Option<&Backend>) -> Story {

@@ -6,8 +6,8 @@ use quorate_proto::{ClusterId, MemberId};
 
 use super::survey::Survey;
 use super::{
-    Answer, Flags, Force, Initial, Last, Others, Place, Plan, Rejoin, Repair, Situation, Standing,
-    decide, refusal,
+    Answer, Flags, Force, Initial, Last, Others, Place, Plan, Rejoin, Repair, Situation, decide,
+    refusal,
 };
 use crate::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Forced, Note};
@@ -297,17 +297,7 @@ impl Planner {
                 (true, true) => Rejoin::Barred,
             },
             others: answers.map_or(Others::Unasked, |_| survey.others()),
-            standing: match (
-                survey.standing(is_first),
-                source.map(|s| survey.relation_to(s)),
-            ) {
-                (standing @ (Standing::Another | Standing::Disowned), _) | (standing, None) => {
-                    standing
-                }
-                // The log keeps the entries that the source lacks.
-                (_, Some(Relation::Contained | Relation::Ahead)) => Standing::Contained,
-                (_, Some(_)) => Standing::Unknown,
-            },
+            standing: survey.standing_with(source, is_first),
             place,
         };
         let row = decide(&situation);

@@ -286,7 +286,17 @@ impl<'a> Survey<'a> {
             .is_some_and(|(own, its)| own.story.history.is_in_line_with(&its.history) == Some(true))
     }
 
-    pub(super) fn standing(self, is_first: bool) -> Standing {
+    /// Returns the standing beside the cluster, or beside the `source` of a repair if there is one.
+    pub(super) fn standing_with(self, source: Option<&Answer>, is_first: bool) -> Standing {
+        match (self.standing(is_first), source.map(|s| self.relation_to(s))) {
+            (standing @ (Standing::Another | Standing::Disowned), _) | (standing, None) => standing,
+            // The log keeps the entries that the source lacks.
+            (_, Some(Relation::Contained | Relation::Ahead)) => Standing::Contained,
+            (_, Some(_)) => Standing::Unknown,
+        }
+    }
+
+    fn standing(self, is_first: bool) -> Standing {
         if let Some((copy, (_, rival))) = self.copy().zip(self.rival(is_first)) {
             return match Some(copy.id_against(&rival.history)) == self.flags.set_aside {
                 true => Standing::Disowned,

@@ -28,6 +28,12 @@ pub struct Settings {
     pub key_file: PathBuf,
     /// True if credentials may be requested from the metadata address of a cloud.
     pub instance_credentials: bool,
+    /// True if the bucket is a part of the server's name, and not of the path.
+    pub virtual_hosted: bool,
+    /// Key of the server's KMS with which it encrypts new objects.
+    pub kms_key: String,
+    /// True if requests are repeated and resumed for minutes. The writer has retries of its own, and must notice a failure soon.
+    pub is_patient: bool,
 }
 
 /// Reason why settings cannot be used. The text has no secret.

@@ -102,6 +102,9 @@ impl OpenArchive {
             proxy: options.proxy.clone(),
             key_file: options.key_file.clone(),
             instance_credentials: options.instance_credentials,
+            virtual_hosted: options.virtual_hosted,
+            kms_key: options.kms_key.clone(),
+            is_patient: false,
         };
         let opened = settings.open(&|name| std::env::var(name).ok());
         let (archive, usage) = opened.map_err(StartError::BackupSettings)?;

@@ -47,7 +47,9 @@ impl Location {
             true => flags.string(flag),
             false => std::env::var(format!("ETCD_BACKUP_{variable}")).unwrap_or_default(),
         };
-        let asks = "backup-instance-credentials";
+        let is_on = |flag: &str, variable: &str| {
+            flags.bool(flag) || parse_bool(text(flag, variable).as_bytes()) == Ok(true)
+        };
         let settings = Settings {
             url: text("url", "URL"),
             endpoint: text("backup-endpoint", "ENDPOINT"),
@@ -55,8 +57,10 @@ impl Location {
             ca_file: text("backup-ca-file", "CA_FILE").into(),
             proxy: text("backup-proxy", "PROXY"),
             key_file: text("backup-key-file", "KEY_FILE").into(),
-            instance_credentials: flags.bool(asks)
-                || parse_bool(text(asks, "INSTANCE_CREDENTIALS").as_bytes()) == Ok(true),
+            instance_credentials: is_on("backup-instance-credentials", "INSTANCE_CREDENTIALS"),
+            virtual_hosted: is_on("backup-virtual-hosted", "VIRTUAL_HOSTED"),
+            kms_key: String::new(),
+            is_patient: true,
         };
         let selector = flags
             .is_given("timeline")

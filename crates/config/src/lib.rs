@@ -35,6 +35,7 @@ mod log_options;
 mod member_config;
 mod memory_budgets;
 mod migration;
+mod moment;
 mod observability;
 mod old_flags;
 mod peer_connections;
@@ -72,6 +73,8 @@ pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLev
 #[doc(hidden)]
 pub use memory_budgets::MemoryBudgets;
 pub use migration::MigrationOptions;
+#[doc(hidden)]
+pub use moment::parse_moment;
 pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;
 #[doc(hidden)]

@@ -9,6 +9,8 @@
 
 mod duration;
 pub mod json;
+#[doc(hidden)]
+pub mod moment;
 pub mod path;
 #[doc(hidden)]
 pub mod pem;

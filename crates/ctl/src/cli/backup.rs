@@ -14,6 +14,7 @@ macro_rules! with_archive {
             Flag::text("backup-key-file", "file with the keys of an encrypted archive"),
             Flag::text("backup-proxy", "HTTP proxy on the way to the S3 server"),
             Flag::text("backup-region", "region of the bucket"),
+            Flag::text("backup-url", "the same as --url"),
             Flag::boolean("backup-virtual-hosted", "put the bucket in front of the S3 server's name"),
             $($between,)*
             Flag::text("url", "the archive: s3://BUCKET/PREFIX or file:///DIR (default: ETCD_BACKUP_URL)"),

@@ -50,8 +50,17 @@ impl Location {
         let is_on = |flag: &str, variable: &str| {
             flags.bool(flag) || parse_bool(text(flag, variable).as_bytes()) == Ok(true)
         };
+        let url = match (flags.is_given("url"), flags.is_given("backup-url")) {
+            (true, true) if flags.bytes("url") != flags.bytes("backup-url") => {
+                return Err(Failure::bad_args(
+                    "--url and --backup-url name different archives",
+                ));
+            }
+            (true, _) => flags.string("url"),
+            (false, _) => text("backup-url", "URL"),
+        };
         let settings = Settings {
-            url: text("url", "URL"),
+            url,
             endpoint: text("backup-endpoint", "ENDPOINT"),
             region: text("backup-region", "REGION"),
             ca_file: text("backup-ca-file", "CA_FILE").into(),

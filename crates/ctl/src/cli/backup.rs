@@ -43,6 +43,10 @@ const BUMP_REVISION: Flag = Flag::new(
     "raise the revision by so much above the archive's end, and mark it as compacted; 0 keeps revision and history",
 );
 const DRY_RUN: Flag = Flag::boolean("dry-run", "list all changes, and write nothing");
+const FROM_SNAPSHOT: Flag = Flag::text(
+    "from-snapshot",
+    "take the keys from this snapshot file; --to-revision is then one of the file's",
+);
 const PREFIX_HEX: Flag = Flag::text(
     "prefix-hex",
     "the prefix in hexadecimal, in place of the argument",
@@ -100,10 +104,11 @@ pub(super) const BACKUP: Command = command_group(
 pub(super) const ROLLBACK: Command = top_level_command(
     CLUSTER,
     "rollback <prefix>",
-    "Puts the keys with a prefix back to a revision or a time",
+    "Puts the keys with a prefix back to a revision, a time or a snapshot",
     with_archive!(
         [
             DRY_RUN,
+            FROM_SNAPSHOT,
             PREFIX_HEX,
             SKIP_DIGEST_CHECK,
             TIMELINE,

@@ -154,7 +154,7 @@ fn is_etcds(dirs: &Directories) -> bool {
 
 /// Loads the image at `path` into a temporary database, so that the hash is computed by the same code as in a member. That
 /// lies in `TMPDIR`, or else beside the image or in shared memory, which even a read-only container has.
-fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend> {
+pub(super) fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend> {
     let create_in = |parent: &Path| {
         tempfile::Builder::new()
             .permissions(Permissions::from_mode(0o700))
@@ -296,7 +296,7 @@ fn open(path: &Path, flags: &Flags) -> Result<Backend, quorate_backend::Error> {
     }
 }
 
-fn check_exists(path: &Path) -> Result<(), String> {
+pub(super) fn check_exists(path: &Path) -> Result<(), String> {
     match path.metadata() {
         Ok(metadata) if metadata.is_file() => Ok(()),
         Ok(_) => Err(format!("{} is not a regular file", path.display())),

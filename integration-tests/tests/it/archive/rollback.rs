@@ -1,14 +1,51 @@
 //! Tests of `rollback`.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+mod obstacles;
+mod snapshot;
+
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::thread::sleep;
+use std::sync::mpsc;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::{Binary, ServerSetup};
+use serde_json::{Value, json};
 
-use super::Site;
+use super::{Site, wait_for};
 use crate::backups::quoratectl;
+
+/// Returns `quoratectl` with the words of `line`, without variables, and with pipes for its three streams.
+fn command(member: &ServerSetup, line: &str) -> Command {
+    let mut command = Command::new(quoratectl());
+    command
+        .env_clear()
+        .args(["--endpoints", &member.endpoint()]);
+    command.args(line.split(' ')).stdin(Stdio::piped());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+/// Runs a command with `-w json`. Returns its exit code, and its whole standard output as one value.
+fn run_json(member: &ServerSetup, line: &str) -> (i32, Value) {
+    let output = command(member, line).args(["-w", "json"]).output().unwrap();
+    let json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    (output.status.code().unwrap(), json)
+}
+
+/// Runs the printed undo in a shell.
+fn undo(report: &Value) {
+    let mut shell = Command::new("/bin/sh");
+    let line = report["undo"].as_str().unwrap();
+    let arguments = line.strip_prefix("quoratectl ").unwrap();
+    shell
+        .env_clear()
+        .arg("-c")
+        .arg(format!("\"$0\" {arguments} --yes"));
+    let output = shell.arg(quoratectl()).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+}
 
 #[test]
 fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
@@ -146,18 +183,7 @@ fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
     for line in ["put /a 1", "put /b 2", "put /c 3", "del --prefix /"] {
         ctl(line);
     }
-    let mut command = Command::new(quoratectl());
-    command.env_clear().args([
-        "--endpoints",
-        &member.endpoint(),
-        "rollback",
-        "/",
-        "--to-revision=4",
-    ]);
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
+    let mut child = command(&member, "rollback / --to-revision=4")
         .spawn()
         .unwrap();
     let (mut output, mut text) = (BufReader::new(child.stdout.take().unwrap()), String::new());
@@ -181,4 +207,114 @@ fn a_key_that_is_changed_meanwhile_is_left_and_named() {
 #[ignore = "needs a real etcd"]
 fn a_prefix_of_etcd_is_rolled_back() {
     leaves_a_key_that_is_changed_meanwhile(&Binary::etcd().unwrap());
+}
+
+#[test]
+fn the_printed_undo_works_in_a_shell_for_any_prefix() {
+    let member = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let _server = member.start().unwrap();
+    for (key, hex) in [
+        (r"/b\xff\x01/", "2f62ff012f"),
+        ("-x", "2d78"),
+        ("it's", "69742773"),
+    ] {
+        let mut txn = command(&member, "txn").spawn().unwrap();
+        write!(txn.stdin.take().unwrap(), "\nput -- \"{key}\" 1\n\n\n").unwrap();
+        assert!(txn.wait().unwrap().success());
+        let line = format!("rollback --prefix-hex {hex} --to-revision 1 --yes");
+        let (_, report) = run_json(&member, &line);
+        assert_eq!(report["written"], 1, "{report}");
+        undo(&report);
+        let (_, again) = run_json(&member, &format!("{line} --dry-run"));
+        assert_eq!(again["changes"], json!([{"action": "delete", "key": key}]));
+    }
+}
+
+#[test]
+fn json_is_all_that_standard_output_gets_also_from_the_archive_of_backup_url() {
+    let site = Site::in_directory();
+    let member = site.member(&[]);
+    let _server = member.start().unwrap();
+    site.wait_archived(1);
+    for line in ["put /a 1", "del /a", "put /b 2", "compaction 4"] {
+        site.ctl(&member.endpoint(), line).unwrap();
+    }
+    site.wait_archived(4);
+    let (code, refused) = run_json(&member, "rollback / --to-revision 2");
+    let error = refused["error"].as_str().unwrap();
+    assert!(code == 1 && error.contains("is compacted"), "{refused}");
+
+    let url = format!("--backup-url {}", site.url);
+    let (code, report) = run_json(&member, &format!("rollback / --to-revision 2 --yes {url}"));
+    let expected = json!({
+        "revision": 2,
+        "source": "archive",
+        "counts": {"created": 1, "changed": 0, "deleted": 1, "skipped": 0, "superseded": 0},
+        "changes": [{"action": "create", "key": "/a"}, {"action": "delete", "key": "/b"}],
+        "left": [],
+        "written": 2,
+        "undo": format!("quoratectl rollback '/' --to-revision 4 --endpoints '{}'", member.endpoint()),
+        "error": null,
+    });
+    assert_eq!((code, report), (0, expected));
+    assert_eq!(run_json(&member, &format!("backup list {url}")).0, 0);
+    let both = site.backup(&format!("list {url} --url {}2", site.url));
+    assert!(both.unwrap_err().contains("different archives"));
+}
+
+/// Returns the endpoint of a proxy to a member, which answers a question for a time as a member does that does not know it.
+/// Also returns the first lines of those questions.
+fn ignorant_proxy(member: &ServerSetup) -> (String, mpsc::Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = listener.local_addr().unwrap().to_string();
+    let target = member.endpoint().replace("http://", "");
+    let (sender, questions) = mpsc::channel();
+    let relay = |mut from: TcpStream, mut to: TcpStream| {
+        thread::spawn(move || io::copy(&mut from, &mut to));
+    };
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut first = [0];
+            if client.peek(&mut first).is_ok() && first == *b"G" {
+                let lines = BufReader::new(&client).lines().map_while(Result::ok);
+                let mut head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+                sender.send(head.remove(0)).unwrap();
+                client.write_all(b"HTTP/1.0 404 Not Found\r\n\r\n").unwrap();
+            } else {
+                let server = TcpStream::connect(&target).unwrap();
+                relay(client.try_clone().unwrap(), server.try_clone().unwrap());
+                relay(server, client);
+            }
+        }
+    });
+    (endpoint, questions)
+}
+
+#[test]
+fn each_endpoint_is_asked_until_one_knows_the_time() {
+    let mut site = Site::in_directory();
+    site.url.clear();
+    let member = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let _server = member.start().unwrap();
+    let (ignorant, questions) = ignorant_proxy(&member);
+    site.ctl(&member.endpoint(), "put /a 1").unwrap();
+    let line = "rollback / --dry-run --to-time 0s~ago";
+
+    let refused = site.ctl(&ignorant, line).unwrap_err();
+    assert!(refused.contains("was catching up then"), "{refused}");
+    let question = questions.try_recv().unwrap();
+    let numbers = question.split(['/', '?', '=', ' ']).flat_map(str::parse);
+    let [time_ms, now_ms] = Vec::<u64>::from_iter(numbers)[..] else {
+        panic!("{question}");
+    };
+    assert!(
+        question.contains("?now=") && now_ms >= time_ms,
+        "{question}"
+    );
+
+    let both = format!("{ignorant},{}", member.endpoint());
+    wait_for("is revision 2;", || {
+        site.ctl(&both, line).unwrap_or_else(|text| text)
+    });
+    questions.try_recv().unwrap();
 }

@@ -88,19 +88,7 @@ impl Location {
         self,
         work: impl FnOnce(&Opened) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
-        let (sender, result) = tokio::sync::oneshot::channel();
-        let run = move || {
-            sender
-                .send(self.open().and_then(|opened| work(&opened)))
-                .is_ok()
-        };
-        let thread = std::thread::Builder::new().stack_size(TXN_STACK_BYTES);
-        thread
-            .spawn(run)
-            .map_err(|error| Failure::error(error.to_string()))?;
-        let result = result.await;
-        show_progress("");
-        result.map_err(|_| Failure::error("the reader of the archive has failed"))?
+        on_thread(move || work(&self.open()?)).await
     }
 
     fn open(self) -> Outcome<Opened> {
@@ -224,6 +212,20 @@ pub(in crate::run) fn temp_dir(parent: &Path) -> Outcome<TempDir> {
         .permissions(mode)
         .tempdir_in(parent);
     dir.map_err(|e| Failure::error(format!("cannot write in {}: {e}", parent.display())))
+}
+
+/// Runs `work` on a thread that may block and apply entries.
+pub(in crate::run) async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Outcome<T> + Send + 'static,
+) -> Outcome<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().stack_size(TXN_STACK_BYTES);
+    thread
+        .spawn(move || sender.send(work()).is_ok())
+        .map_err(|error| Failure::error(error.to_string()))?;
+    let result = result.await;
+    show_progress("");
+    result.map_err(|_| Failure::error("the reader of the backup has failed"))?
 }
 
 /// Runs `work` until it ends or a signal arrives, so that temporary files are removed in both cases.

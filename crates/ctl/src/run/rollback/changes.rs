@@ -8,11 +8,13 @@ use prost::Message;
 use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use quorate_proto::mvccpb::KeyValue;
+use serde::Serialize;
 
 use super::pages::Pages;
+use super::report::Report;
 use crate::failure::{Failure, Outcome};
 use crate::run::invocation::Connected;
-use crate::terminal::{escape_name, print, show_progress};
+use crate::terminal::show_progress;
 
 /// Number of keys of each kind that are listed, except in a dry run.
 const LISTED_MAX: u64 = 20;
@@ -31,7 +33,7 @@ pub(super) struct Change {
 }
 
 /// Numbers of keys, by what happens to them.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize)]
 pub(super) struct Counts {
     pub(super) created: u64,
     pub(super) changed: u64,
@@ -50,18 +52,19 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Compares the two states, and lists the changes: all of them with `lists_all`, and otherwise the first of each kind. With
+    /// Compares the two states, and lists the changes: all of them in a dry run, and otherwise the first of each kind. With
     /// `until`, only the keys count that differ in that state, and have not changed since.
     pub(super) async fn between<'a>(
         s: &Connected,
-        mut old: Pages<'a>,
-        mut until: Option<Pages<'a>>,
-        mut now: Pages<'a>,
-        lists_all: bool,
+        old: &mut Pages<'a>,
+        mut until: Option<&mut Pages<'a>>,
+        now: &mut Pages<'a>,
+        report: &mut Report,
     ) -> Outcome<Self> {
+        let lists_all = s.flags.bool("dry-run");
         let mut file = BufWriter::new(tempfile::tempfile().map_err(failed)?);
         let (mut counts, mut leases) = (Counts::default(), BTreeMap::from([(0, true)]));
-        while let Some(key) = first_key([Some(&mut old), until.as_mut(), Some(&mut now)]).await? {
+        while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
             let (old, now) = (old.take(&key), now.take(&key));
             let until = until.as_mut().map(|until| until.take(&key));
             let undone = until.as_ref().unwrap_or(&now);
@@ -74,7 +77,7 @@ impl Changes {
             }
             let (verb, count) = match (&old, &now) {
                 (Some(old), _) if !has_lease(s, &mut leases, old.lease).await? => {
-                    ("skip  ", &mut counts.skipped)
+                    ("skip", &mut counts.skipped)
                 }
                 (Some(_), Some(_)) => ("change", &mut counts.changed),
                 (Some(_), None) => ("create", &mut counts.created),
@@ -82,10 +85,11 @@ impl Changes {
             };
             *count += 1;
             if lists_all || *count <= LISTED_MAX {
-                show_progress("");
-                print(&[verb.as_bytes(), b" ", &escape_name(&key), b"\n"].concat());
+                report.list_change(verb, &key);
             } else if *count == LISTED_MAX + 1 {
-                print(format!("{verb} ... (--dry-run lists all)\n").as_bytes());
+                report
+                    .text
+                    .line(&format!("{verb:6} ... (--dry-run lists all)"));
             } else if count.is_multiple_of(1_000) {
                 show_progress(&format!("comparing: {} changes", counts.total()));
             }

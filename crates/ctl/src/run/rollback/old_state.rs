@@ -1,58 +1,73 @@
 //! Finds the state of the moment: in the cluster's own history if that reaches, and else in the archive.
 
-use quorate_archive::{Plan, Target};
+use jiff::Timestamp;
+use quorate_archive::{Plan, Replay, Target};
 use quorate_client::{Client, RetryPolicy};
 use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader};
 
 use super::header;
-use super::pages::{self, Origin};
+use super::pages::{self, COMPACTED, Origin, Pages};
+use super::report::TextOutput;
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::moment;
 use crate::run::backup::opened::{Location, Opened, temp_dir, understood};
 use crate::run::invocation::{Connected, to_failure};
-use crate::terminal::print;
 
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-
-/// Returns the revision of the moment, and the store that has it.
+/// Returns the keys at the moment.
 pub(super) async fn find<'a>(
     s: &'a Connected,
     prefix: &[u8],
     mut target: Target,
-    location: Option<Location>,
-) -> Outcome<(i64, Origin<'a>)> {
+    location: Option<Box<Location>>,
+) -> Outcome<Pages<'a>> {
     let now = header(s, prefix).await?;
     // A named timeline may be another history than the cluster's.
     let is_own = !s.flags.is_given("timeline");
-    if is_own
-        && let Target::Time(time_ms) = target
-        && let Some((revision, applied_ms)) = ask_member(s, time_ms).await
-    {
-        print(understood(time_ms, revision, applied_ms).as_bytes());
-        target = Target::Revision(revision);
+    if is_own && let Target::Time(time_ms) = target {
+        for endpoint in &s.settings.endpoints {
+            let answer = ask_member(s, endpoint, prefix, now.cluster_id, time_ms).await;
+            if let Some((revision, applied_ms)) = answer {
+                TextOutput::of(&s.flags).line(understood(time_ms, revision, applied_ms).trim_end());
+                target = Target::Revision(revision);
+                break;
+            }
+        }
     }
     if is_own
         && let Target::Revision(revision) = target
         && has_revision(s, prefix, revision).await?
     {
-        return Ok((revision, Origin::Cluster(s)));
+        let origin = Origin::History(location);
+        return Ok(Pages::new(s, origin, prefix, revision));
     }
     let location = location.ok_or_else(|| needs_archive(target))?;
-    let temp = temp_dir(&std::env::temp_dir())?;
+    let replay = Box::new(replay(s, target, now, *location).await?);
+    let revision = replay.revision();
+    Ok(Pages::new(s, Origin::Archive(replay), prefix, revision))
+}
+
+/// Builds the state of a moment from the archive. `now` is a current header of the cluster.
+pub(super) async fn replay(
+    s: &Connected,
+    target: Target,
+    now: ResponseHeader,
+    location: Location,
+) -> Outcome<Replay> {
+    let (text, temp) = (TextOutput::of(&s.flags), temp_dir(&std::env::temp_dir())?);
     let dir = temp.path().to_owned();
     // The file of the replay needs no name once it is built.
     let build = move |opened: &Opened| {
         let plan = opened.plan(target, Some(now.cluster_id))?;
         if let Target::Time(time_ms) = target {
             check_reached(&plan, time_ms, now)?;
-            print(understood(time_ms, plan.revision, plan.time_ms.unwrap_or(time_ms)).as_bytes());
+            let applied_ms = plan.time_ms.unwrap_or(time_ms);
+            text.line(understood(time_ms, plan.revision, applied_ms).trim_end());
         }
         let (id, cluster_id) = (plan.history.timeline.id, plan.history.timeline.cluster_id);
-        print(format!("Reading timeline {id} of cluster {cluster_id:x}\n").as_bytes());
+        text.line(&format!("Reading timeline {id} of cluster {cluster_id:x}"));
         opened.replay(&plan, &dir)
     };
-    let replay = location.read(build).await?;
-    Ok((replay.revision(), Origin::Archive(Box::new(replay))))
+    location.read(build).await
 }
 
 /// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
@@ -74,30 +89,40 @@ fn check_reached(plan: &Plan<'_>, time_ms: u64, now: ResponseHeader) -> Outcome 
     Ok(())
 }
 
-/// Returns the revision at a time, and the time at which the member has applied it.
-async fn ask_member(s: &Connected, time_ms: u64) -> Option<(i64, u64)> {
-    let endpoint = s.client.endpoint(s.deadline()).await.ok()?;
-    let path = format!("/quorate/revision-at/{time_ms}");
+/// Returns the revision at a time, and the time at which a member has applied it; `None` if that member is not sure.
+async fn ask_member(
+    s: &Connected,
+    endpoint: &str,
+    prefix: &[u8],
+    cluster_id: u64,
+    time_ms: u64,
+) -> Option<(i64, u64)> {
+    // A member that is cut off would name the last revision that it has got. After a linearizable read it has all.
+    let mut settings = s.settings.clone();
+    settings.endpoints = vec![endpoint.to_owned()];
+    let client = Client::new(settings).await.ok()?;
+    let request = pages::request(prefix, 0, 1);
+    let call = client.call("KV/Range", &request, s.deadline(), RetryPolicy::Repeatable);
+    let read: RangeResponse = call.await.ok()?;
+    if read.header?.cluster_id != cluster_id {
+        return None;
+    }
+    let now_ms = Timestamp::now().as_millisecond();
+    let path = format!("/quorate/revision-at/{time_ms}?now={now_ms}");
     let response = quorate_client::http_get(&s.settings, endpoint, &path);
     let text = tokio::time::timeout(s.flags.duration("command-timeout"), response)
         .await
         .ok()?
         .ok()?;
     let (revision, applied_ms) = text.trim().split_once(' ')?;
-    Some((revision.parse().ok()?, applied_ms.parse().ok()?))
+    let revision = revision.parse().ok().filter(|revision| *revision > 0)?;
+    Some((revision, applied_ms.parse().ok()?))
 }
 
 /// Returns false if the cluster has compacted a revision.
 async fn has_revision(s: &Connected, prefix: &[u8], revision: i64) -> Outcome<bool> {
-    // The usual client would log the refusal as a warning.
-    let mut settings = s.settings.clone();
-    settings.warn = |_| {};
-    let client = Client::new(settings).await;
-    let client = client.map_err(|error| Failure::error(error.to_string()))?;
-    let request = pages::request(prefix, revision, 1);
-    let call = client.call("KV/Range", &request, s.deadline(), RetryPolicy::Repeatable);
-    match call.await {
-        Ok(RangeResponse { .. }) => Ok(true),
+    match pages::range(s, &pages::request(prefix, revision, 1)).await {
+        Ok(_) => Ok(true),
         Err(error) if error.is(COMPACTED) => Ok(false),
         Err(error) => Err(to_failure(error)),
     }
@@ -105,13 +130,12 @@ async fn has_revision(s: &Connected, prefix: &[u8], revision: i64) -> Outcome<bo
 
 fn needs_archive(target: Target) -> Failure {
     Failure::error(match target {
-        Target::Revision(revision) => {
-            format!("revision {revision} is compacted; name the archive with --url")
-        }
-        _ => {
-            "the member does not know the revision at that time: it has started later, or is etcd; \
-            name the archive with --url, or use --to-revision"
-                .to_owned()
-        }
+        Target::Revision(revision) => format!(
+            "revision {revision} is compacted; name the archive with --url, or a snapshot with --from-snapshot"
+        ),
+        _ => "no endpoint knows the revision at that time: a member does not if it has started later, was catching up then, \
+            has another clock than this machine, or is etcd; \
+            add other members to --endpoints, name the archive with --url, or use --to-revision"
+            .to_owned(),
     })
 }

@@ -3,57 +3,90 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_archive::Replay;
+use quorate_archive::{Replay, Target};
 use quorate_client::{CallError, RetryPolicy};
+use quorate_core::quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 
+use super::report::TextOutput;
+use super::{header, old_state};
 use crate::failure::{Failure, Outcome};
 use crate::range::prefix_range;
+use crate::run::backup::opened::Location;
 use crate::run::invocation::{Connected, to_failure};
 
+pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 /// Number of keys in one read. With the largest values that is 300 MB.
 const PAGE_KEYS_MAX: i64 = 200;
 
 /// Store that has the keys.
-pub(super) enum Origin<'a> {
-    Cluster(&'a Connected),
+pub(super) enum Origin {
+    /// The cluster as it is. The first read sets the revision, and so does the first read after that is compacted.
+    Current,
+    /// The history of the cluster, and the archive that takes over after a compaction.
+    History(Option<Box<Location>>),
     Archive(Box<Replay>),
+    Snapshot(Reader),
 }
 
 pub(super) struct Pages<'a> {
-    origin: Origin<'a>,
-    /// Request for the next page; `None` after the last one.
-    request: Option<RangeRequest>,
+    s: &'a Connected,
+    origin: Origin,
+    prefix: Vec<u8>,
+    /// Request for the next page.
+    request: RangeRequest,
+    has_more: bool,
     page: VecDeque<KeyValue>,
 }
 
+impl Origin {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Current | Self::History(_) => "cluster",
+            Self::Archive(_) => "archive",
+            Self::Snapshot(_) => "snapshot",
+        }
+    }
+
+    pub(super) fn description(&self) -> &'static str {
+        match self {
+            Self::Current | Self::History(_) => "the history of the cluster",
+            Self::Archive(_) => "the archive",
+            Self::Snapshot(_) => "the snapshot",
+        }
+    }
+}
+
 impl<'a> Pages<'a> {
-    pub(super) fn new(origin: Origin<'a>, prefix: &[u8], revision: i64) -> Self {
+    pub(super) fn new(s: &'a Connected, origin: Origin, prefix: &[u8], revision: i64) -> Self {
         Self {
+            s,
             origin,
-            request: Some(request(prefix, revision, PAGE_KEYS_MAX)),
+            prefix: prefix.to_vec(),
+            request: request(prefix, revision, PAGE_KEYS_MAX),
+            has_more: true,
             page: VecDeque::new(),
         }
     }
 
+    pub(super) fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// Returns the revision of the last read.
+    pub(super) fn revision(&self) -> i64 {
+        self.request.revision
+    }
+
     /// Returns the next key, without taking it.
     pub(super) async fn peek(&mut self) -> Outcome<Option<Bytes>> {
-        if self.page.is_empty()
-            && let Some(mut request) = self.request.take()
-        {
-            let (kvs, has_more) = match &self.origin {
-                Origin::Cluster(s) => range(s, &request)
-                    .await
-                    .map(|page| (page.kvs, page.more))
-                    .map_err(to_failure)?,
-                Origin::Archive(replay) => read_replay(replay, &request)?,
-            };
-            if let Some(last) = kvs.last().filter(|_| has_more) {
-                request.key = [&last.key[..], b"\0"].concat().into();
-                self.request = Some(request);
+        if self.page.is_empty() && self.has_more {
+            let page = self.read().await?;
+            if let Some(last) = page.kvs.last() {
+                self.request.key = [&last.key[..], b"\0"].concat().into();
             }
-            self.page = kvs.into();
+            (self.has_more, self.page) = (page.more, page.kvs.into());
         }
         Ok(self.page.front().map(|kv| kv.key.clone()))
     }
@@ -61,6 +94,51 @@ impl<'a> Pages<'a> {
     /// Takes the next key, if it is this one.
     pub(super) fn take(&mut self, key: &Bytes) -> Option<KeyValue> {
         self.page.pop_front_if(|kv| kv.key == key)
+    }
+
+    async fn read(&mut self) -> Outcome<RangeResponse> {
+        loop {
+            let response = match &self.origin {
+                Origin::Current | Origin::History(_) => range(self.s, &self.request).await,
+                Origin::Archive(replay) => {
+                    return read_local(&replay.stores().kv.reader(), &self.request);
+                }
+                Origin::Snapshot(reader) => return read_local(reader, &self.request),
+            };
+            match response {
+                Ok(page) => {
+                    if self.request.revision == 0 {
+                        self.request.revision = page.header.unwrap_or_default().revision;
+                    }
+                    return Ok(page);
+                }
+                Err(error) if error.is(COMPACTED) && self.request.revision > 0 => {
+                    self.leave_compacted().await?;
+                }
+                Err(error) => return Err(to_failure(error)),
+            }
+        }
+    }
+
+    /// Turns to the archive for an old state, and to a newer revision for the current one. The keys that were read stay valid,
+    /// since each write is guarded by the revision of its own key.
+    async fn leave_compacted(&mut self) -> Outcome {
+        let Origin::History(location) = &mut self.origin else {
+            self.request.revision = 0;
+            return Ok(());
+        };
+        let revision = self.request.revision;
+        let cause = format!("revision {revision} was compacted during the comparison");
+        let location = location.take().ok_or_else(|| {
+            Failure::error(format!(
+                "{cause}, and nothing was changed; name the archive with --url, or a snapshot with --from-snapshot"
+            ))
+        })?;
+        TextOutput::of(&self.s.flags).line(&format!("Going on from the archive: {cause}"));
+        let now = header(self.s, &self.prefix).await?;
+        let replay = old_state::replay(self.s, Target::Revision(revision), now, *location).await?;
+        self.origin = Origin::Archive(Box::new(replay));
+        Ok(())
     }
 }
 
@@ -84,17 +162,13 @@ pub(super) async fn range(
         .await
 }
 
-fn read_replay(replay: &Replay, request: &RangeRequest) -> Outcome<(Vec<KeyValue>, bool)> {
+fn read_local(reader: &Reader, request: &RangeRequest) -> Outcome<RangeResponse> {
     let failed = |error: &dyn std::error::Error| Failure::error(error.to_string());
-    let page = replay
-        .stores()
-        .kv
-        .reader()
-        .range(request)
-        .map_err(|e| failed(&e))?;
+    let page = reader.range(request).map_err(|e| failed(&e))?;
     let decode = |record: &Bytes| prost::Message::decode(record.clone()).map_err(|e| failed(&e));
-    Ok((
-        page.kvs.iter().map(decode).collect::<Outcome<_>>()?,
-        page.more,
-    ))
+    Ok(RangeResponse {
+        kvs: page.kvs.iter().map(decode).collect::<Outcome<_>>()?,
+        more: page.more,
+        ..RangeResponse::default()
+    })
 }

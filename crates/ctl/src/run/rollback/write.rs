@@ -10,30 +10,47 @@ use quorate_proto::etcdserverpb::{
 
 use super::changes::{Change, Changes};
 use super::pages::range;
-use crate::failure::Outcome;
+use super::refusal::Refusal;
+use super::report::Report;
+use crate::failure::{Failure, Outcome};
 use crate::run::invocation::{Connected, to_failure};
-use crate::terminal::{escape_name, print, show_progress};
+use crate::terminal::show_progress;
 
 /// Largest number of keys in a transaction, and the size from which it gets no further one. Both fit etcd's defaults.
 const BATCH_KEYS_MAX: usize = 128;
 const BATCH_BYTES: usize = 512 << 10;
-const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
-/// Parts of the errors after which a smaller transaction may succeed.
-const TOO_LARGE: [&str; 3] = [
-    "too many operations",
-    "request is too large",
-    "larger than max",
-];
 
-/// Numbers of the keys that were left as they are.
+/// Numbers of the keys that were left as they are, except those whose lease has ended.
 #[derive(Default)]
 pub(super) struct Left {
-    pub(super) changed_meanwhile: u64,
-    pub(super) lease_ended: u64,
+    changed_meanwhile: u64,
+    refused: u64,
+}
+
+impl Left {
+    /// Fails if there are such keys.
+    pub(super) fn into_outcome(self) -> Outcome {
+        Err(Failure::error(
+            match (self.refused, self.changed_meanwhile) {
+                (0, 0) => return Ok(()),
+                (0, count) => format!(
+                    "keys that were changed meanwhile, and left as they are: {count}; repeat the command to roll them back too"
+                ),
+                (refused, changed) => format!(
+                    "keys that could not be written, and are left as they are: {}; the lines that begin with `left` say what helps",
+                    refused + changed
+                ),
+            },
+        ))
+    }
 }
 
 /// Writes all changes, and lists the keys that it leaves.
-pub(super) async fn write_all(s: &Connected, mut changes: Changes) -> Outcome<Left> {
+pub(super) async fn write_all(
+    s: &Connected,
+    mut changes: Changes,
+    report: &mut Report,
+) -> Outcome<Left> {
     let (mut left, mut done, total) = (Left::default(), 0, changes.counts.total());
     loop {
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -48,14 +65,19 @@ pub(super) async fn write_all(s: &Connected, mut changes: Changes) -> Outcome<Le
             show_progress("");
             return Ok(left);
         }
-        write_batch(s, &batch, &mut left).await?;
+        write_batch(s, &batch, &mut left, report).await?;
         done += batch.len();
         show_progress(&format!("writing: {done} of {total} keys"));
     }
 }
 
 /// Writes a batch. One that is refused is halved until the keys are found that cause it.
-async fn write_batch(s: &Connected, batch: &[Change], left: &mut Left) -> Outcome {
+async fn write_batch(
+    s: &Connected,
+    batch: &[Change],
+    left: &mut Left,
+    report: &mut Report,
+) -> Outcome {
     let mut parts = vec![batch];
     while let Some(part) = parts.pop() {
         let request = TxnRequest {
@@ -70,42 +92,28 @@ async fn write_batch(s: &Connected, batch: &[Change], left: &mut Left) -> Outcom
             s.deadline(),
             RetryPolicy::Repeatable,
         );
-        let has_lease = match call.await {
-            Ok(response) if response.succeeded => continue,
-            Ok(_) => true,
-            Err(error) if error.is(LEASE_NOT_FOUND) => false,
-            Err(error)
-                if part.len() > 1
-                    && TOO_LARGE
-                        .iter()
-                        .any(|text| error.to_string().contains(text)) =>
-            {
-                true
-            }
-            Err(error) => return Err(to_failure(error)),
+        let refusal = match (call.await, part) {
+            (Ok(response), _) if response.succeeded => None,
+            (Ok(_), [change]) if is_done(s, change).await? => None,
+            (Ok(_), _) => Some(Refusal::ChangedMeanwhile),
+            (Err(error), _) => Some(Refusal::of(&error).ok_or_else(|| to_failure(error))?),
         };
-        let (reason, count) = match part {
-            [_] if !has_lease => ("its lease has ended", &mut left.lease_ended),
-            [change] if is_done(s, change).await? => continue,
-            [_] => ("it was changed meanwhile", &mut left.changed_meanwhile),
-            _ => {
+        match (refusal, part) {
+            (None, _) => report.written += part.len() as u64,
+            (Some(refusal), [change]) => {
+                match refusal {
+                    Refusal::LeaseEnded => {}
+                    Refusal::ChangedMeanwhile => left.changed_meanwhile += 1,
+                    _ => left.refused += 1,
+                }
+                let lease = change.old.as_ref().map_or(0, |old| old.lease);
+                report.list_left(&change.key, refusal.explain(request.encoded_len(), lease));
+            }
+            (Some(_), _) => {
                 let (first, second) = part.split_at(part.len() / 2);
                 parts.extend([second, first]);
-                continue;
             }
-        };
-        *count += 1;
-        show_progress("");
-        print(
-            &[
-                b"left   ",
-                &*escape_name(&part[0].key),
-                b": ",
-                reason.as_bytes(),
-                b"\n",
-            ]
-            .concat(),
-        );
+        }
     }
     Ok(())
 }

@@ -1,0 +1,51 @@
+//! The old state from a snapshot file of etcd or Quorate.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+
+use quorate_core::ImageError;
+use quorate_core::quorate_mvcc::{Options, Reader, Store};
+use quorate_disk::RealDisk;
+use quorate_snap::{HashStatus, ImageReader};
+
+use super::report::TextOutput;
+use crate::failure::{Failure, Outcome};
+use crate::run::backup::opened::on_thread;
+use crate::run::offline::{check_exists, load_image};
+use crate::terminal::show_progress;
+
+/// Loads a file. Returns `revision`, or else the file's newest one, and a reader that has it.
+pub(super) async fn open(
+    text: TextOutput,
+    path: PathBuf,
+    revision: Option<i64>,
+) -> Outcome<(i64, Reader)> {
+    let name = path.display().to_string();
+    show_progress("loading the snapshot");
+    let reader = on_thread(move || load(&path).map_err(|e| Failure::error(e.to_string()))).await?;
+    let (first, last) = (reader.compact_revision().max(1), reader.current_revision());
+    text.line(&format!(
+        "{name} has revision {last}, and the history from revision {first} on"
+    ));
+    match revision.unwrap_or(last) {
+        revision if (first..=last).contains(&revision) => Ok((revision, reader)),
+        revision => Err(Failure::error(format!(
+            "{name} does not have revision {revision}, only {first} to {last}"
+        ))),
+    }
+}
+
+fn load(path: &Path) -> Result<Reader, Box<dyn Error>> {
+    check_exists(path)?;
+    let image = ImageReader::open(&RealDisk, path)?;
+    match image.check_hash()? {
+        HashStatus::Whole => {}
+        HashStatus::Broken => return Err(ImageError::BrokenSeal(path.to_owned()).into()),
+        HashStatus::Absent => {
+            let why = "has no hash at its end: it is cut off, or is not from `snapshot save`";
+            return Err(format!("{} {why}", path.display()).into());
+        }
+    }
+    let (store, _) = Store::restore(&load_image(&image, path)?, Options::default())?;
+    Ok(store.reader())
+}

@@ -748,6 +748,7 @@ fn any_text(kind: Kind) -> BoxedStrategy<String> {
 fn yaml_of(flag: &Flag, value: &Value) -> Option<serde_json::Value> {
     let json = match value {
         Value::Bool(state) => (*state).into(),
+        Value::Duration(_) if flag.kind == Kind::Period => value.to_string().into(),
         Value::Int(number) | Value::Duration(number) => (*number).into(),
         Value::Uint(number) => (*number).into(),
         Value::List(list)

@@ -233,12 +233,10 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
             _ => Value::Uint(integer(yaml).ok_or_else(|| expected("a number of bytes"))?),
         },
         Kind::Int => Value::Int(integer(yaml).ok_or_else(|| expected("a whole number"))?),
-        Kind::Period => match integer(yaml).filter(|ns: &i64| *ns == 0 || *ns >= 1_000_000) {
-            Some(nanos) => Value::Duration(nanos),
-            None => {
-                let text = text().map_err(|_| expected("a duration such as 7d"))?;
-                parse_string(flag, path, text, default)?
-            }
+        Kind::Period => match yaml {
+            Yaml::Text(text) => parse_string(flag, path, text, default)?,
+            _ if integer(yaml) == Some(0_i64) => Value::Duration(0),
+            _ => return Err(expected("a duration with its unit, such as 30s, 12h or 7d")),
         },
         Kind::Duration => {
             Value::Duration(integer(yaml).ok_or_else(|| expected("a whole number of nanoseconds"))?)

@@ -357,3 +357,30 @@ fn word_of_an_own_key_is_checked_and_that_of_etcd_is_left_to_its_rules() {
     }
     assert!(read_text("discovery-fallback: other\ninitial-cluster-state: ''").is_ok());
 }
+
+#[test]
+fn a_period_needs_its_unit() {
+    let periods = flag_table::current().filter(|flag| flag.kind == Kind::Period);
+    let names: Vec<_> = periods.map(|flag| flag.name).collect();
+    assert!(names.contains(&"backup-retention"));
+    for name in names {
+        let read = |text| read_text(&format!("{name}: {text}")).map(|f| f.value(name).clone());
+        for number in [
+            "30",
+            "2592000",
+            "604800000000000",
+            "2.592e6",
+            "1.5",
+            "-1",
+            "'2592000'",
+        ] {
+            let error = read(number).unwrap_err();
+            assert!(
+                error.contains(name) && error.contains("12h or 7d"),
+                "{error}"
+            );
+        }
+        assert_eq!(read("0"), Ok(Value::Duration(0)));
+        assert_eq!(read("2s"), Ok(Value::Duration(2_000_000_000)));
+    }
+}

@@ -37,8 +37,9 @@ const TEST_THREADS: &str = "RUST_TEST_THREADS";
 const TEST_THREADS_MIN: usize = 4;
 
 /// Ignored tests that do not need etcd. Other commands run them.
-const TESTS_OF_OTHER_COMMANDS: [&str; 6] = [
+const TESTS_OF_OTHER_COMMANDS: [&str; 7] = [
     optional::S3_TESTS,
+    optional::S3_CONTRACT_TEST,
     optional::BROWSER_TESTS,
     optional::REVERSE_PROXY_TESTS,
     upgrade::TESTS,

@@ -10,22 +10,26 @@ use crate::workspace::{cargo, root, run_command};
 
 /// Tests that need an S3 server.
 pub(crate) const S3_TESTS: &str = "archive::s3::";
+/// The test of the contract of a store that needs an S3 server.
+pub(crate) const S3_CONTRACT_TEST: &str = "minio_keeps_the_contract";
 /// Tests that need Chromium and Node.
 pub(crate) const BROWSER_TESTS: &str = "pages_work_in_a_browser";
 /// Tests that need HAProxy and nginx.
 pub(crate) const REVERSE_PROXY_TESTS: &str = "intermediaries::reverse_proxy_";
 
 pub(crate) fn s3() -> Outcome {
-    with("QUORATE_MINIO", |_| ignored_tests(S3_TESTS))
+    with("QUORATE_MINIO", |_| {
+        ignored_tests(&[S3_TESTS, S3_CONTRACT_TEST])
+    })
 }
 
 pub(crate) fn browser() -> Outcome {
-    with("QUORATE_CHROMIUM", |_| ignored_tests(BROWSER_TESTS))
+    with("QUORATE_CHROMIUM", |_| ignored_tests(&[BROWSER_TESTS]))
 }
 
 pub(crate) fn reverse_proxies() -> Outcome {
     with("QUORATE_REVERSE_PROXIES", |_| {
-        ignored_tests(REVERSE_PROXY_TESTS)
+        ignored_tests(&[REVERSE_PROXY_TESTS])
     })
 }
 
@@ -56,12 +60,13 @@ fn with(variable: &str, step: impl FnOnce(OsString) -> Outcome) -> Outcome {
     step(value)
 }
 
-fn ignored_tests(filter: &str) -> Outcome {
+fn ignored_tests(filters: &[&str]) -> Outcome {
     let targets = ["--workspace", "--features", FEATURES, "--bins", "--tests"];
     run_command(
         cargo()
             .arg("test")
             .args(targets)
-            .args(["--", "--ignored", filter]),
+            .args(["--", "--ignored"])
+            .args(filters),
     )
 }

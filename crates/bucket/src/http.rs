@@ -1,6 +1,7 @@
-//! The HTTP client of `object_store`: hyper, with our own dialing and TLS.
+//! The HTTP client: hyper, with our own dialing and TLS.
 use std::error::Error;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -8,20 +9,18 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::header::PROXY_AUTHORIZATION;
-use http::{HeaderValue, Uri};
+use http::{HeaderValue, Response, Uri};
 use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use object_store::ClientOptions;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpResponseBody, HttpService,
-};
+use object_store::client::{HttpRequest, HttpRequestBody};
 use percent_encoding::percent_decode_str;
 use quorate_tls::{ClientTls, go_error_text};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,9 +28,10 @@ use tokio::net::TcpStream;
 use tower_service::Service;
 
 use crate::Usage;
+use crate::failure::Failure;
 
-/// Longest time for the response to a request without a body, and for the next bytes of a response.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
+/// Largest body of a response that is no object. A page of a listing has up to about 1 MiB.
+const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// Lowest speed of an upload, in bytes per second.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Time after which an unused connection is not used again. Amazon closes it after 20 seconds.
@@ -79,17 +79,13 @@ impl Http {
             usage,
         }
     }
-}
 
-impl HttpConnector for Http {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
-    }
-}
-
-#[async_trait::async_trait]
-impl HttpService for Http {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    /// Sends a request, and returns the head of the response. The server has `silence` for it, and the time for the upload.
+    pub(crate) async fn send(
+        &self,
+        mut request: HttpRequest,
+        silence: Duration,
+    ) -> Result<Response<Incoming>, Failure> {
         let bytes = request.body().content_length() as u64;
         self.usage.count_request(bytes);
         if let Some((_, Some(authorization))) = self.connector.proxy_for(request.uri())
@@ -97,28 +93,45 @@ impl HttpService for Http {
         {
             (request.headers_mut()).insert(PROXY_AUTHORIZATION, authorization.clone());
         }
-        let timeout = TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
-        let response = match tokio::time::timeout(timeout, self.client.request(request)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(http_error(HttpErrorKind::Request, &error)),
-            Err(_) => {
-                let text = format!("no response within {} s", timeout.as_secs());
-                return Err(HttpError::new(
-                    HttpErrorKind::Timeout,
-                    io::Error::other(text),
-                ));
-            }
-        };
-        let interrupted = |error| http_error(HttpErrorKind::Interrupted, &error);
-        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+        let timeout = silence + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+        let response = tokio::time::timeout(timeout, self.client.request(request)).await;
+        let late = |_| Failure::Transient(format!("no response within {} s", timeout.as_secs()));
+        (response.map_err(late)?).map_err(|error| Failure::of(&error, Failure::Transient))
     }
 }
 
+/// Returns the next bytes of a body, or `None` at its end.
+pub(crate) async fn next_piece(
+    body: &mut Incoming,
+    silence: Duration,
+) -> Result<Option<Bytes>, Failure> {
+    let frame = tokio::time::timeout(silence, body.frame()).await;
+    let frame =
+        frame.map_err(|_| Failure::Transient("the server has stopped sending".to_owned()))?;
+    let frame = (frame.transpose()).map_err(|error| Failure::of(&error, Failure::Transient))?;
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+}
+
+/// Reads the whole body of a response that is no object.
+pub(crate) async fn read_document(
+    response: Response<Incoming>,
+    silence: Duration,
+) -> Result<Response<Vec<u8>>, Failure> {
+    let (head, mut body) = response.into_parts();
+    let mut bytes = Vec::new();
+    while let Some(piece) = next_piece(&mut body, silence).await? {
+        if bytes.len() + piece.len() > DOCUMENT_BYTES_MAX {
+            return Err(Failure::Final("the response is too large".to_owned()));
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(Response::from_parts(head, bytes))
+}
+
 impl Connector {
-    /// Returns the proxy, unless the URL is on a link-local address, as the metadata of a cloud is.
     fn proxy_for(&self, url: &Uri) -> Option<&(Uri, Option<HeaderValue>)> {
-        let is_link_local = url.host().is_some_and(|host| host.starts_with("169.254."));
-        self.proxy.as_ref().filter(|_| !is_link_local)
+        let is_direct = url.host().is_some_and(is_on_this_link);
+        self.proxy.as_ref().filter(|_| !is_direct)
     }
 
     async fn open(self, url: Uri) -> Result<Stream, BoxError> {
@@ -136,7 +149,11 @@ impl Connector {
         let socket: Box<dyn Socket> = if is_tls(&url) {
             let host = url.host().unwrap_or_default();
             let stream = self.tls.connect(host, tcp.into_inner()).await;
-            Box::new(stream.map_err(|error| go_error_text(&error))?)
+            Box::new(stream.map_err(|error| match error.kind() {
+                // A certificate that is refused stays so.
+                io::ErrorKind::InvalidData => Failure::Final(go_error_text(&error)),
+                _ => Failure::Transient(go_error_text(&error)),
+            })?)
         } else {
             Box::new(tcp.into_inner())
         };
@@ -228,11 +245,36 @@ fn basic_authorization(proxy: &Uri) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// Returns the last error in the chain of sources. Those before it only name layers.
-pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    error.source().map_or(error, root_cause)
+/// Returns true for an address that no proxy can reach: a link-local one, or one of Amazon's metadata and Pod Identity in IPv6.
+fn is_on_this_link(host: &str) -> bool {
+    match host.trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V4(ip)) => ip.is_link_local(),
+        Ok(IpAddr::V6(ip)) => ip.is_unicast_link_local() || ip.segments()[..2] == [0xfd00, 0xec2],
+        Err(_) => false,
+    }
 }
 
-fn http_error(kind: HttpErrorKind, error: &(dyn Error + 'static)) -> HttpError {
-    HttpError::new(kind, io::Error::other(root_cause(error).to_string()))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_addresses_are_kept_off_the_proxy() {
+        for host in [
+            "169.254.170.23",
+            "[fd00:ec2::23]",
+            "[FD00:EC2:0::254]",
+            "[fe80::1]",
+        ] {
+            assert!(is_on_this_link(host), "{host}");
+        }
+        for host in [
+            "169.254.example.com",
+            "10.0.0.1",
+            "[fd00:ec3::23]",
+            "s3.test",
+        ] {
+            assert!(!is_on_this_link(host), "{host}");
+        }
+    }
 }

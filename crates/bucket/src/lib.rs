@@ -5,9 +5,12 @@
 //! Calls block, so they must not come from a thread of a tokio runtime. [`Usage::cancel`] ends those to a bucket.
 
 mod directory;
+mod failure;
 mod http;
 mod s3;
 mod settings;
+#[cfg(test)]
+mod tests;
 mod usage;
 
 pub use settings::{Settings, SettingsError, directory_of};

@@ -1,56 +1,63 @@
 //! The store in a bucket of S3.
-use std::io::{self, Read, Write};
+//!
+//! `object_store` finds the credentials and signs. The requests are our own, because it takes a response that it does not
+//! understand for an empty one.
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::AmazonS3;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
 use object_store::path::Path;
-use object_store::{MultipartUpload, ObjectStore as _, ObjectStoreExt as _};
+use quick_xml::escape::escape;
 use quorate_archive::{Store, StoreError, Upload};
 use tokio::runtime::Runtime;
 
-use crate::http::{TIMEOUT, root_cause};
+use self::client::{Client, Request};
+use self::download::Download;
+use self::listing::Listing;
+pub(crate) use self::patience::Patience;
+use self::response::Document;
+use self::upload::S3Upload;
+use crate::failure::Failure;
 use crate::settings::error;
 use crate::{Settings, SettingsError, Usage};
 
+mod access;
+mod address;
 mod client;
+mod download;
+mod listing;
+pub(crate) mod patience;
+mod response;
+mod upload;
 
-/// Smallest and largest part of an upload, in bytes. Smaller objects, and so all segments, take one request.
-const PART_BYTES_MIN: u64 = 17 << 20;
-const PART_BYTES_MAX: u64 = 64 << 20;
-/// Number of parts from which they get larger. S3 takes 10,000.
-const PARTS: u64 = 1_000;
-/// Longest time for a call that reads whole small objects or one page, also if their bytes trickle.
+/// Longest time for a call that moves whole small objects, a part or one page, also if their bytes trickle.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Largest number of downloads at once.
-const DOWNLOADS_MAX: usize = 16;
-/// Largest number of characters of a server's text in an error.
+/// Largest number of requests at once.
+const REQUESTS_MAX: usize = 16;
+/// Largest number of objects in one `DeleteObjects`.
+const DELETIONS_MAX: usize = 1_000;
+/// Largest number of characters of a cause in an error. It may be a server's text.
 const ERROR_CHARS_MAX: usize = 300;
 
 pub(crate) struct S3 {
     /// The client, or the reason why there are no credentials.
-    client: Result<AmazonS3, StoreError>,
+    client: Result<Client, StoreError>,
+    bucket: String,
     prefix: Path,
     usage: Arc<Usage>,
     /// Runs on the threads that call. `None` only while it is dropped.
     runtime: Option<Runtime>,
 }
 
-struct S3Upload<'a> {
+struct Reader<'a> {
     store: &'a S3,
-    path: Path,
-    part_bytes: usize,
-    buffer: Vec<u8>,
-    /// The upload, from its first full part until it is complete.
-    parts: Option<Box<dyn MultipartUpload>>,
-}
-
-struct Download<'a> {
-    store: &'a S3,
-    pieces: BoxStream<'static, object_store::Result<Bytes>>,
+    key: String,
+    download: Download<'a>,
     piece: Bytes,
 }
 
@@ -60,80 +67,131 @@ impl S3 {
         bucket: &str,
         prefix: &str,
         variable: &dyn Fn(&str) -> Option<String>,
+        patience: Patience,
         usage: Arc<Usage>,
     ) -> Result<Self, SettingsError> {
         let prefix = Path::parse(prefix).map_err(|e| error(format!("bad backup URL: {e}")))?;
-        let client = client::build(settings, bucket, variable, Arc::clone(&usage))?;
+        let access = access::read(settings, bucket, variable, patience.first.silence, &usage)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
         Ok(Self {
-            client,
+            client: access.map(|access| Client::new(access, patience)),
+            bucket: bucket.to_owned(),
             prefix,
             usage,
             runtime: Some(runtime.map_err(|e| error(e.to_string()))?),
         })
     }
 
-    fn client(&self) -> Result<&AmazonS3, StoreError> {
+    fn client(&self) -> Result<&Client, StoreError> {
         self.client.as_ref().map_err(Clone::clone)
     }
 
-    fn path(&self, name: &str) -> Path {
+    fn key(&self, name: &str) -> String {
         let name = Path::from(name);
-        self.prefix.parts().chain(name.parts()).collect()
+        let path: Path = self.prefix.parts().chain(name.parts()).collect();
+        path.into()
     }
 
     /// Runs a call until it ends, takes longer than `timeout`, or is cancelled.
     fn run<T>(
         &self,
         timeout: Duration,
-        call: impl Future<Output = object_store::Result<T>>,
-    ) -> Result<T, StoreError> {
-        let failed = |text: &str| Err(StoreError::Failed(text.to_owned()));
+        call: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let failed = |text: &str| Err(Failure::Final(text.to_owned()));
         let runtime = self.runtime.as_ref().expect("the store is not dropped");
         runtime.block_on(async {
             tokio::select! {
                 biased;
                 () = self.usage.cancelled() => failed("the member stops"),
-                result = call => result.map_err(store_error),
-                () = tokio::time::sleep(timeout) => failed("the server has stopped sending"),
+                result = call => result,
+                () = tokio::time::sleep(timeout) => failed("the server is too slow"),
             }
         })
+    }
+
+    fn failed(&self, action: &str, key: &str, failure: &Failure) -> StoreError {
+        let cause = failure.to_string();
+        let printable = cause.chars().filter(|c| !c.is_control());
+        let cause: String = printable.take(ERROR_CHARS_MAX).collect();
+        StoreError::Failed(format!(
+            "cannot {action} s3://{}/{key}: {cause}",
+            self.bucket
+        ))
+    }
+
+    fn read_failed(&self, key: &str, failure: &Failure) -> StoreError {
+        match failure {
+            Failure::NoSuchKey => StoreError::NotFound,
+            failure => self.failed("read", key, failure),
+        }
+    }
+
+    /// Calls `visit` with the names below `dir` that sort after `after`. If it `groups`, a directory is one name that ends in `/`.
+    fn visit(
+        &self,
+        dir: &str,
+        after: &str,
+        groups: bool,
+        visit: &mut dyn FnMut(&str, u64),
+    ) -> Result<(), StoreError> {
+        let mut prefix = self.key(dir);
+        if !prefix.is_empty() {
+            prefix.push('/');
+        }
+        let after = Path::from(after);
+        let mut listing = Listing::new(self.client()?, &prefix, after.as_ref(), groups);
+        let failed = |failure| self.failed("list", &prefix, &failure);
+        while let Some(page) = (self.run(CALL_TIMEOUT, listing.next_page())).map_err(failed)? {
+            for (name, size) in page {
+                visit(&name, size);
+            }
+        }
+        Ok(())
     }
 }
 
 impl Store for S3 {
     fn create(&self, name: &str, size_bytes: u64) -> Result<Box<dyn Upload + '_>, StoreError> {
-        self.client()?;
-        let part_bytes = (size_bytes / PARTS).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
-        Ok(Box::new(S3Upload {
-            store: self,
-            path: self.path(name),
-            part_bytes: usize::try_from(part_bytes).unwrap_or(usize::MAX),
-            buffer: Vec::new(),
-            parts: None,
-        }))
+        let upload = S3Upload::new(self, self.client()?, self.key(name), size_bytes);
+        Ok(Box::new(upload))
     }
 
     fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, StoreError> {
-        let object = self.run(CALL_TIMEOUT, self.client()?.get(&self.path(name)))?;
-        Ok(Box::new(Download {
+        let key = self.key(name);
+        let download = self.run(CALL_TIMEOUT, Download::open(self.client()?, &key));
+        Ok(Box::new(Reader {
             store: self,
-            pieces: object.into_stream(),
+            download: download.map_err(|failure| self.read_failed(&key, &failure))?,
+            key,
             piece: Bytes::new(),
         }))
     }
 
     fn read_all(&self, names: &[String]) -> Vec<Result<Bytes, StoreError>> {
-        let read = async |name: &String| {
-            let path = self.path(name);
-            let object = self.client()?.get(&path).await.map_err(store_error)?;
-            object.bytes().await.map_err(store_error)
+        let client = match self.client() {
+            Ok(client) => client,
+            Err(error) => return vec![Err(error); names.len()],
         };
-        let all = stream::iter(names).map(read).buffered(DOWNLOADS_MAX);
-        let results = self.run(CALL_TIMEOUT, async { Ok(all.collect().await) });
-        results.unwrap_or_else(|error| vec![Err(error); names.len()])
+        let keys: Vec<_> = names.iter().map(|name| self.key(name)).collect();
+        let read = async |key: &String| Download::open(client, key).await?.read_to_end().await;
+        let mut objects = stream::iter(&keys).map(read).buffered(REQUESTS_MAX);
+        let mut results = Vec::new();
+        for key in &keys {
+            let object = self.run(CALL_TIMEOUT, objects.try_next());
+            let object = object.map(Option::unwrap_or_default);
+            match object.map_err(|failure| self.read_failed(key, &failure)) {
+                // Each of the others would wait as long for the same server.
+                Err(error @ StoreError::Failed(_)) => {
+                    results.resize(keys.len(), Err(error));
+                    break;
+                }
+                result => results.push(result),
+            }
+        }
+        results
     }
 
     fn list(
@@ -142,37 +200,33 @@ impl Store for S3 {
         after: &str,
         visit: &mut dyn FnMut(&str, u64),
     ) -> Result<(), StoreError> {
-        let (client, path) = (self.client()?, self.path(dir));
-        let mut objects = match after {
-            "" => client.list(Some(&path)),
-            after => client.list_with_offset(Some(&path), &self.path(&format!("{dir}/{after}"))),
-        };
-        while let Some(object) = self.run(8 * TIMEOUT, objects.try_next())? {
-            let name = object.location.as_ref().strip_prefix(path.as_ref());
-            if let Some(name) = name.and_then(|name| name.strip_prefix('/')) {
-                visit(name, object.size);
-            }
-        }
-        Ok(())
+        self.visit(dir, after, false, visit)
     }
 
     fn dirs(&self, dir: &str) -> Result<Vec<String>, StoreError> {
-        let path = self.path(dir);
-        let listed = self.run(8 * TIMEOUT, self.client()?.list_with_delimiter(Some(&path)))?;
-        let names = listed.common_prefixes.iter().filter_map(Path::filename);
-        Ok(names.map(str::to_owned).collect())
+        let mut names = BTreeSet::new();
+        self.visit(dir, "", true, &mut |name, _| {
+            names.extend(name.split_once('/').map(|(dir, _)| dir.to_owned()));
+        })?;
+        Ok(names.into_iter().collect())
     }
 
     fn delete(&self, names: &[String]) -> Result<(), StoreError> {
-        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
-        let mut deleted = self.client()?.delete_stream(stream::iter(paths).boxed());
-        loop {
-            match self.run(CALL_TIMEOUT, deleted.try_next()) {
-                Ok(None) => return Ok(()),
-                Ok(Some(_)) | Err(StoreError::NotFound) => {}
-                Err(error) => return Err(error),
+        let client = self.client()?;
+        for names in names.chunks(DELETIONS_MAX) {
+            let mut keys: Vec<_> = names.iter().map(|name| self.key(name)).collect();
+            // Servers without `DeleteObjects` refuse it in many ways. A single deletion then works, or tells the cause.
+            let deleted = self.run(CALL_TIMEOUT, delete_objects(client, &keys));
+            let deleted = deleted.unwrap_or_default();
+            keys.retain(|key| !deleted.contains(key));
+            let delete = async |key: &String| delete_object(client, key).await;
+            let mut deletions = stream::iter(&keys).map(delete).buffered(REQUESTS_MAX);
+            for key in &keys {
+                let deletion = self.run(CALL_TIMEOUT, deletions.try_next());
+                deletion.map_err(|failure| self.failed("delete", key, &failure))?;
             }
         }
+        Ok(())
     }
 }
 
@@ -185,87 +239,38 @@ impl Drop for S3 {
     }
 }
 
-impl S3Upload<'_> {
-    fn send_part(&mut self) -> Result<(), StoreError> {
-        let (store, part) = (self.store, std::mem::take(&mut self.buffer));
-        let parts = match &mut self.parts {
-            Some(parts) => parts,
-            none => {
-                none.insert(store.run(CALL_TIMEOUT, store.client()?.put_multipart(&self.path))?)
-            }
-        };
-        store.run(CALL_TIMEOUT, parts.put_part(part.into()))
-    }
-}
-
-impl Write for S3Upload<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.buffer.len() == self.part_bytes {
-            self.send_part()?;
-            self.buffer.reserve_exact(self.part_bytes);
-        }
-        let count = bytes.len().min(self.part_bytes - self.buffer.len());
-        self.buffer.write(&bytes[..count])
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Upload for S3Upload<'_> {
-    fn finish(mut self: Box<Self>) -> Result<(), StoreError> {
-        let store = self.store;
-        if self.parts.is_some() {
-            self.send_part()?;
-        }
-        let rest = std::mem::take(&mut self.buffer);
-        match &mut self.parts {
-            None => store.run(CALL_TIMEOUT, store.client()?.put(&self.path, rest.into()))?,
-            Some(parts) => store.run(CALL_TIMEOUT, parts.complete())?,
-        };
-        self.parts = None;
-        Ok(())
-    }
-}
-
-impl Drop for S3Upload<'_> {
-    fn drop(&mut self) {
-        // If this fails too, the parts stay until a lifecycle rule of the bucket removes them.
-        if let Some(parts) = &mut self.parts {
-            let _ = self.store.run(TIMEOUT, parts.abort());
-        }
-    }
-}
-
-impl Read for Download<'_> {
+impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            match self.store.run(4 * TIMEOUT, self.pieces.try_next())? {
-                Some(piece) => self.piece = piece,
-                None => return Ok(0),
-            }
+        if self.piece.is_empty() {
+            let piece = self.store.run(CALL_TIMEOUT, self.download.next_piece());
+            let piece = piece.map_err(|failure| self.store.read_failed(&self.key, &failure))?;
+            self.piece = piece.unwrap_or_default();
         }
         (&mut self.piece).reader().read(buffer)
     }
 }
 
-/// Keeps only the cause of an error. A server's response may repeat the request, with its token.
-#[expect(clippy::needless_pass_by_value, reason = "it is for `map_err`")]
-fn store_error(error: object_store::Error) -> StoreError {
-    let text = root_cause(&error).to_string();
-    let element = |name: &str| {
-        let (_, rest) = text.split_once(&format!("<{name}>"))?;
-        rest.split('<').next()
-    };
-    let code = element("Code");
-    if matches!(error, object_store::Error::NotFound { .. }) && code != Some("NoSuchBucket") {
-        return StoreError::NotFound;
+/// Tries once to delete objects with one request, and returns the keys that the server confirms.
+async fn delete_objects(client: &Client, keys: &[String]) -> Result<BTreeSet<String>, Failure> {
+    let mut body = format!("<Delete xmlns=\"{}\">", response::NAMESPACE);
+    for key in keys {
+        let _ = write!(body, "<Object><Key>{}</Key></Object>", escape(key));
     }
-    let cause = match (code, element("Message")) {
-        (Some(code), message) => format!("the server refuses: {code}: {}", message.unwrap_or("")),
-        (None, _) => text.split('<').next().unwrap_or_default().to_owned(),
-    };
-    let printable = cause.chars().filter(|c| !c.is_control());
-    StoreError::Failed(printable.take(ERROR_CHARS_MAX).collect())
+    let request = Request::new(Method::POST, "").query("delete", "");
+    let request = request.xml(body + "</Delete>");
+    let response = client.read(client.send(&request).await?).await?;
+    match Document::of(&response) {
+        Some(Document::DeleteResult(result)) => {
+            Ok(result.deleted.into_iter().map(|entry| entry.key).collect())
+        }
+        _ => Err(response::refusal(&response)),
+    }
+}
+
+async fn delete_object(client: &Client, key: &str) -> Result<(), Failure> {
+    let request = Request::new(Method::DELETE, key);
+    match client.call(&request, response::empty).await {
+        Err(Failure::NoSuchKey) => Ok(()),
+        result => result,
+    }
 }

@@ -9,7 +9,7 @@ use quorate_archive::{Archive, Keys, Store};
 
 use crate::Usage;
 use crate::directory::Directory;
-use crate::s3::S3;
+use crate::s3::{Patience, S3};
 
 /// Place of an archive, and the way to it. Empty values are not set.
 #[derive(Clone, Default)]
@@ -55,7 +55,13 @@ impl Settings {
         let store: Arc<dyn Store> = match self.url.split_once("://") {
             Some(("s3", rest)) => {
                 let (bucket, prefix) = bucket_and_prefix(rest)?;
-                Arc::new(S3::new(self, bucket, prefix, variable, Arc::clone(&usage))?)
+                let patience = if self.is_patient {
+                    Patience::READER
+                } else {
+                    Patience::WRITER
+                };
+                let usage = Arc::clone(&usage);
+                Arc::new(S3::new(self, bucket, prefix, variable, patience, usage)?)
             }
             _ => {
                 let malformed =

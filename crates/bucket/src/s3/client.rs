@@ -1,100 +1,227 @@
-//! Builds the client of a bucket from the settings and the variables of Amazon's tools.
-//!
-//! Every text is checked first, because `object_store` panics at one that does not fit into a URL or a header.
-use std::sync::Arc;
-use std::time::Duration;
+//! Signs and sends requests, follows redirects, and repeats after a failure that may pass.
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use object_store::RetryConfig;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
-use quorate_archive::StoreError;
-use quorate_tls::{ClientTls, TlsOptions};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, LOCATION};
+use http::{Method, Response, StatusCode};
+use hyper::body::Incoming;
+use md5::{Digest as _, Md5};
+use object_store::aws::AwsAuthorizer;
+use object_store::client::HttpRequest;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use url::Url;
 
-use crate::http::Http;
-use crate::settings::{error, given, is_plain, server_url};
-use crate::{Settings, SettingsError, Usage};
+use super::access::{Access, is_printable};
+use super::address::may_follow;
+use super::patience::{Attempts, Limits, Patience};
+use super::response::{Document, header, refusal};
+use crate::failure::Failure;
+use crate::http::read_document;
 
-/// Variables that are passed on.
-#[rustfmt::skip]
-const VARIABLES: [(&str, Key); 9] = [
-    ("AWS_ACCESS_KEY_ID", Key::AccessKeyId),
-    ("AWS_SECRET_ACCESS_KEY", Key::SecretAccessKey),
-    ("AWS_SESSION_TOKEN", Key::Token),
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile),
-    ("AWS_ROLE_ARN", Key::RoleArn),
-    ("AWS_ROLE_SESSION_NAME", Key::RoleSessionName),
-    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", Key::ContainerCredentialsRelativeUri),
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", Key::ContainerCredentialsFullUri),
-    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", Key::ContainerAuthorizationTokenFile),
-];
-const NO_CREDENTIALS: &str = "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
-    --backup-instance-credentials to ask the metadata address of the cloud";
-/// Largest number of repetitions of a request, and the time after which none begins. The writer has retries of its own.
-const RETRIES_MAX: usize = 3;
-const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Characters that are escaped in a query and in a path. Source: Amazon's Signature Version 4, `UriEncode`.
+const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
+/// Largest number of redirects of one request.
+const REDIRECTS_MAX: usize = 3;
 
-/// Returns the client, or the error of all its calls if there are no credentials.
-pub(super) fn build(
-    settings: &Settings,
-    bucket: &str,
-    variable: &dyn Fn(&str) -> Option<String>,
-    usage: Arc<Usage>,
-) -> Result<Result<AmazonS3, StoreError>, SettingsError> {
-    // A value from a file often ends with a line break.
-    let variable = |name: &str| Some(variable(name)?.trim().to_owned()).filter(|v| !v.is_empty());
-    let setting = |value: &str, names: &[&str]| {
-        let given = Some(value.to_owned()).filter(|value| !value.is_empty());
-        given.or_else(|| names.iter().find_map(|name| variable(name)))
-    };
-    let mut builder = AmazonS3Builder::new().with_bucket_name(bucket);
-    for (name, key) in VARIABLES {
-        if let Some(value) = variable(name) {
-            if !name.ends_with("_FILE") && !value.chars().all(|c| c.is_ascii_graphic()) {
-                return Err(error(format!("{name} has a space or a special character")));
+pub(super) struct Client {
+    access: Access,
+    patience: Patience,
+    /// True once a response was in the words of S3.
+    has_answered: AtomicBool,
+}
+
+/// A request before it is signed.
+pub(super) struct Request {
+    method: Method,
+    /// Path below the bucket, escaped. Empty for the bucket itself.
+    path: String,
+    /// Parameters with their values, escaped.
+    query: Vec<String>,
+    headers: Vec<(&'static str, String)>,
+    body: Bytes,
+}
+
+impl Request {
+    pub(super) fn new(method: Method, key: &str) -> Self {
+        let slash = if key.is_empty() { "" } else { "/" };
+        Self {
+            method,
+            path: format!("{slash}{}", utf8_percent_encode(key, IN_PATH)),
+            query: Vec::new(),
+            headers: Vec::new(),
+            body: Bytes::new(),
+        }
+    }
+
+    pub(super) fn query(mut self, name: &str, value: &str) -> Self {
+        self.query.push(match value {
+            "" => name.to_owned(),
+            value => format!("{name}={}", utf8_percent_encode(value, IN_QUERY)),
+        });
+        self
+    }
+
+    pub(super) fn header(mut self, name: &'static str, value: &str) -> Self {
+        self.headers.push((name, value.to_owned()));
+        self
+    }
+
+    /// Sets the body, with the checksum that Object Lock and `DeleteObjects` demand. Of all checksums, this one is the oldest.
+    pub(super) fn body(mut self, body: Vec<u8>) -> Self {
+        let checksum = STANDARD.encode(Md5::digest(&body));
+        self.body = body.into();
+        self.header("content-md5", &checksum)
+    }
+
+    pub(super) fn xml(self, body: String) -> Self {
+        self.header("content-type", "application/xml")
+            .body(body.into())
+    }
+}
+
+impl Client {
+    pub(super) fn new(access: Access, patience: Patience) -> Self {
+        Self {
+            access,
+            patience,
+            has_answered: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        match self.has_answered.load(Ordering::Relaxed) {
+            true => self.patience.later,
+            false => self.patience.first,
+        }
+    }
+
+    /// Returns a request that creates an object, with the headers for the server's encryption.
+    pub(super) fn creation(&self, method: Method, key: &str) -> Request {
+        let request = Request::new(method, key);
+        match self.access.kms_key.as_str() {
+            "" => request,
+            kms_key => request
+                .header("x-amz-server-side-encryption", "aws:kms")
+                .header("x-amz-server-side-encryption-aws-kms-key-id", kms_key),
+        }
+    }
+
+    /// Repeats a request until `understand` takes its response.
+    pub(super) async fn call<T>(
+        &self,
+        request: &Request,
+        understand: impl Fn(&Response<Vec<u8>>) -> Option<T>,
+    ) -> Result<T, Failure> {
+        let attempt = async || {
+            let response = self.read(self.send(request).await?).await?;
+            understand(&response).ok_or_else(|| refusal(&response))
+        };
+        self.repeat(attempt).await
+    }
+
+    /// Repeats `attempt` until it succeeds, fails for good, or has reached the limits.
+    pub(super) async fn repeat<T>(
+        &self,
+        attempt: impl AsyncFn() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut attempts = Attempts::begin();
+        loop {
+            match attempt().await {
+                Ok(value) => {
+                    self.has_answered.store(true, Ordering::Relaxed);
+                    return Ok(value);
+                }
+                Err(failure) => attempts.pause(self.limits(), failure).await?,
             }
-            builder = builder.with_config(key, value);
         }
     }
-    if let Some(region) = setting(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"]) {
-        if !is_plain(&region) {
-            return Err(error(format!("{region:?} is no region")));
+
+    /// Sends a request once, and returns the head of a response with a status of success.
+    pub(super) async fn send(&self, request: &Request) -> Result<Response<Incoming>, Failure> {
+        let mut url = self.access.bucket_url.clone();
+        url.set_path(&[url.path().trim_end_matches('/'), &request.path].concat());
+        url.set_query(Some(request.query.join("&").as_str()).filter(|query| !query.is_empty()));
+        for _ in 0..=REDIRECTS_MAX {
+            let signed = self.sign(request, &url).await?;
+            let response = self.access.http.send(signed, self.limits().silence).await?;
+            if response.status().is_success() {
+                return Ok(response);
+            }
+            let response = self.read(response).await?;
+            let keeps_method = matches!(
+                response.status(),
+                StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT
+            );
+            match header(&response, LOCATION).and_then(|location| url.join(location).ok()) {
+                Some(to) if keeps_method && may_follow(&url, &to, &request.path) => url = to,
+                to => return Err(self.failure(&response, to)),
+            }
         }
-        builder = builder.with_region(region);
+        Err(Failure::Final(
+            "the server redirects again and again".to_owned(),
+        ))
     }
-    let endpoint = setting(
-        &settings.endpoint,
-        &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
-    );
-    if let Some(endpoint) = endpoint {
-        if endpoint.contains('@') {
-            return Err(error("--backup-endpoint must not have credentials"));
+
+    /// Reads the body of a response that is no object.
+    pub(super) async fn read(
+        &self,
+        response: Response<Incoming>,
+    ) -> Result<Response<Vec<u8>>, Failure> {
+        read_document(response, self.limits().silence).await
+    }
+
+    /// Returns the failure for a response without a status of success. `location` is the target of a redirect.
+    fn failure(&self, response: &Response<Vec<u8>>, location: Option<Url>) -> Failure {
+        if Document::of(response).is_some() {
+            self.has_answered.store(true, Ordering::Relaxed);
         }
-        builder = builder.with_endpoint(server_url(&endpoint, "--backup-endpoint")?.to_string());
+        let status = response.status();
+        let region = header(response, "x-amz-bucket-region").filter(|r| *r != self.access.region);
+        match (status.as_u16(), region, location) {
+            (300..=400, Some(region), _) => Failure::Final(format!(
+                "the bucket is in the region {region}, see --backup-region; {}",
+                refusal(response)
+            )),
+            (300..400, _, Some(to)) => Failure::Final(format!(
+                "the redirect ({status}) to {} is not followed, see --backup-endpoint",
+                to.origin().ascii_serialization()
+            )),
+            _ => refusal(response),
+        }
     }
-    let proxy = setting(&settings.proxy, &[]).map(|proxy| server_url(&proxy, "--backup-proxy"));
-    let proxy = proxy.transpose()?;
-    if proxy
-        .as_ref()
-        .is_some_and(|url| url.scheme_str() != Some("http"))
-    {
-        return Err(error("--backup-proxy must begin with http://"));
+
+    async fn sign(&self, request: &Request, url: &Url) -> Result<HttpRequest, Failure> {
+        let credential = self.access.credentials.get_credential().await;
+        let credential = credential.map_err(|error| match Failure::of(&error, Failure::Final) {
+            Failure::Transient(why) => Failure::Transient(format!("cannot get credentials: {why}")),
+            why => Failure::Final(format!("cannot get credentials: {why}")),
+        })?;
+        if !is_printable(&credential.key_id)
+            || !credential.token.as_deref().is_none_or(is_printable)
+        {
+            return Err(Failure::Final("the credentials are malformed".to_owned()));
+        }
+        let mut builder = http::Request::builder()
+            .method(&request.method)
+            .uri(url.as_str());
+        for (name, value) in &request.headers {
+            builder = builder.header(*name, value);
+        }
+        if matches!(request.method, Method::PUT | Method::POST) {
+            builder = builder.header(CONTENT_LENGTH, request.body.len());
+        }
+        let signed = builder.body(request.body.clone().into());
+        let mut signed = signed.map_err(|error| Failure::of(&error, Failure::Final))?;
+        let authorizer = AwsAuthorizer::new(&credential, "s3", &self.access.region);
+        let authorized = authorizer.try_authorize(&mut signed, None);
+        authorized.map_err(|error| Failure::of(&error, Failure::Final))?;
+        Ok(signed)
     }
-    let mut tls = TlsOptions::default();
-    let ca_file = given(&settings.ca_file).map(Into::into);
-    tls.trusted_ca_file = ca_file.or_else(|| variable("AWS_CA_BUNDLE").map(Into::into));
-    let tls = ClientTls::new(&tls, &[]).map_err(|e| error(format!("--backup-ca-file: {e}")))?;
-    let has = |names: [&str; 2]| names.iter().all(|name| variable(name).is_some());
-    if !has(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"])
-        && !has(["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"])
-        && !settings.instance_credentials
-    {
-        return Ok(Err(StoreError::Failed(NO_CREDENTIALS.to_owned())));
-    }
-    let retry = RetryConfig {
-        max_retries: RETRIES_MAX,
-        retry_timeout: RETRY_TIMEOUT,
-        ..RetryConfig::default()
-    };
-    let builder = builder.with_http_connector(Http::new(tls, proxy, usage));
-    let client = builder.with_retry(retry).build();
-    client.map(Ok).map_err(|e| error(e.to_string()))
 }

@@ -1,0 +1,127 @@
+//! The download of an object, which goes on where it was interrupted.
+use bytes::{Buf as _, Bytes};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG};
+use http::{Method, Response, StatusCode};
+use hyper::body::Incoming;
+
+use super::client::{Client, Request};
+use super::patience::Attempts;
+use super::response::{header, not_understood};
+use crate::failure::Failure;
+use crate::http::next_piece;
+
+pub(super) struct Download<'a> {
+    client: &'a Client,
+    key: String,
+    body: Body,
+    /// Number of bytes that were handed out. **Invariant:** `body.offset <= done_bytes`.
+    done_bytes: u64,
+}
+
+/// The body of one response, with bytes of an object up to its end.
+struct Body {
+    pieces: Incoming,
+    /// Place of the next piece in the object.
+    offset: u64,
+    size_bytes: u64,
+    entity_tag: String,
+}
+
+impl<'a> Download<'a> {
+    pub(super) async fn open(client: &'a Client, key: &str) -> Result<Self, Failure> {
+        let request = Request::new(Method::GET, key);
+        let attempt = async || Body::of(client.send(&request).await?, 0);
+        Ok(Self {
+            client,
+            key: key.to_owned(),
+            body: client.repeat(attempt).await?,
+            done_bytes: 0,
+        })
+    }
+
+    /// Returns the next bytes, at least one, or `None` at the end of the object.
+    pub(super) async fn next_piece(&mut self) -> Result<Option<Bytes>, Failure> {
+        let (mut attempts, mut result) = (None, self.receive().await);
+        while let Err(failure) = result {
+            let attempts = attempts.get_or_insert_with(Attempts::begin);
+            attempts.pause(self.client.limits(), failure).await?;
+            result = self.resume().await;
+        }
+        result
+    }
+
+    pub(super) async fn read_to_end(mut self) -> Result<Bytes, Failure> {
+        let mut bytes = Vec::new();
+        while let Some(piece) = self.next_piece().await? {
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(bytes.into())
+    }
+
+    async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
+        while self.done_bytes < self.body.size_bytes {
+            let piece = next_piece(&mut self.body.pieces, self.client.limits().silence).await?;
+            let cut = || Failure::Transient("the response ends before the object".to_owned());
+            let mut piece = piece.ok_or_else(cut)?;
+            // A server that ignores the range sends the known bytes again.
+            let known = usize::try_from(self.done_bytes - self.body.offset).unwrap_or(usize::MAX);
+            self.body.offset += piece.len() as u64;
+            if known < piece.len() {
+                piece.advance(known);
+                self.done_bytes = self.body.offset;
+                return Ok(Some(piece));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn resume(&mut self) -> Result<Option<Bytes>, Failure> {
+        let request = Request::new(Method::GET, &self.key)
+            .header("range", &format!("bytes={}-", self.done_bytes))
+            .header("if-match", &self.body.entity_tag);
+        let body = Body::of(self.client.send(&request).await?, self.done_bytes)?;
+        if body.entity_tag != self.body.entity_tag || body.size_bytes != self.body.size_bytes {
+            return Err(Failure::Final(
+                "the object was replaced meanwhile".to_owned(),
+            ));
+        }
+        self.body = body;
+        self.receive().await
+    }
+}
+
+impl Body {
+    /// Takes a response to the request for the bytes from `start` on.
+    fn of(response: Response<Incoming>, start: u64) -> Result<Self, Failure> {
+        let status = response.status();
+        let span = match status {
+            StatusCode::OK => {
+                header(&response, CONTENT_LENGTH).and_then(|len| Some((0, len.parse().ok()?)))
+            }
+            StatusCode::PARTIAL_CONTENT => {
+                header(&response, CONTENT_RANGE).and_then(start_and_size)
+            }
+            _ => None,
+        };
+        // The page of a proxy would pass for a damaged object.
+        let is_page = header(&response, CONTENT_TYPE).is_some_and(|kind| kind.contains("html"));
+        match (span, header(&response, ETAG).map(str::to_owned)) {
+            (Some((offset, size_bytes)), Some(entity_tag)) if offset <= start && !is_page => {
+                Ok(Self {
+                    pieces: response.into_body(),
+                    offset,
+                    size_bytes,
+                    entity_tag,
+                })
+            }
+            _ => Err(not_understood(status)),
+        }
+    }
+}
+
+/// Parses `bytes START-END/SIZE`.
+fn start_and_size(range: &str) -> Option<(u64, u64)> {
+    let (start, rest) = range.strip_prefix("bytes ")?.split_once('-')?;
+    let (_, size) = rest.split_once('/')?;
+    Some((start.parse().ok()?, size.parse().ok()?))
+}

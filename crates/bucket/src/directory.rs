@@ -6,10 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_archive::{Store, StoreError, Upload};
-use quorate_disk::{Disk as _, RealDisk, create_dir_durable};
+use quorate_disk::{Disk as _, RealDisk};
 use tempfile::NamedTempFile;
 
+use self::root::Root;
 use crate::Usage;
+
+mod root;
 
 /// Directory of the unfinished files, next to the directories of a timeline's objects.
 const UNFINISHED_DIR: &str = "unfinished";
@@ -17,18 +20,19 @@ const UNFINISHED_DIR: &str = "unfinished";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Directory {
-    root: PathBuf,
+    root: Arc<Root>,
     usage: Arc<Usage>,
 }
 
 struct FileUpload<'a> {
     file: BufWriter<NamedTempFile>,
     path: PathBuf,
-    usage: &'a Usage,
+    store: &'a Directory,
 }
 
 impl Directory {
     pub(crate) fn new(root: PathBuf, usage: Arc<Usage>) -> Self {
+        let root = Root::open(root);
         Self { root, usage }
     }
 
@@ -40,6 +44,7 @@ impl Directory {
         visit: &mut dyn FnMut(&str, &fs::Metadata),
     ) -> Result<(), StoreError> {
         self.usage.count_request(0);
+        self.root.check()?;
         let dir = self.root.join(dir);
         let entries = ignore_missing(fs::read_dir(&dir)).map_err(failed("list", &dir))?;
         for entry in entries.into_iter().flatten() {
@@ -51,31 +56,31 @@ impl Directory {
                 visit(name, &metadata);
             }
         }
-        Ok(())
+        self.root.check()
     }
 }
 
 impl Store for Directory {
     fn create(&self, name: &str, _: u64) -> Result<Box<dyn Upload + '_>, StoreError> {
         let path = self.root.join(name);
-        let dir = path.parent().unwrap_or(&self.root);
-        let unfinished = dir.with_file_name(UNFINISHED_DIR);
-        for dir in [dir, &unfinished].into_iter().filter(|dir| !dir.is_dir()) {
-            create_dir_durable(&RealDisk, dir).map_err(failed("create", dir))?;
-        }
+        let dir = Path::new(name).parent().unwrap_or(Path::new(""));
+        self.root.create_dir(dir)?;
+        let unfinished = self.root.create_dir(&dir.with_file_name(UNFINISHED_DIR))?;
         remove_abandoned(&unfinished);
         let file = NamedTempFile::new_in(&unfinished).map_err(failed("write in", &unfinished))?;
         Ok(Box::new(FileUpload {
             file: BufWriter::new(file),
             path,
-            usage: &self.usage,
+            store: self,
         }))
     }
 
     fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, StoreError> {
         self.usage.count_request(0);
         let path = self.root.join(name);
+        self.root.check()?;
         let file = ignore_missing(File::open(&path)).map_err(failed("open", &path))?;
+        self.root.check()?;
         Ok(Box::new(file.ok_or(StoreError::NotFound)?))
     }
 
@@ -98,10 +103,11 @@ impl Store for Directory {
 
     fn delete(&self, names: &[String]) -> Result<(), StoreError> {
         self.usage.count_request(0);
+        self.root.check()?;
         for path in names.iter().map(|name| self.root.join(name)) {
             ignore_missing(fs::remove_file(&path)).map_err(failed("delete", &path))?;
         }
-        Ok(())
+        self.root.check()
     }
 }
 
@@ -120,14 +126,18 @@ impl Write for FileUpload<'_> {
 
 impl Upload for FileUpload<'_> {
     fn finish(self: Box<Self>) -> Result<(), StoreError> {
-        let Self { file, path, usage } = *self;
+        let Self { file, path, store } = *self;
         let finish = || {
             let file = file.into_inner()?;
             file.as_file().sync_all()?;
-            usage.count_request(file.persist(&path)?.metadata()?.len());
+            store
+                .usage
+                .count_request(file.persist(&path)?.metadata()?.len());
             path.parent().map_or(Ok(()), |dir| RealDisk.sync_dir(dir))
         };
-        finish().map_err(failed("write", &path))
+        store.root.check()?;
+        finish().map_err(failed("write", &path))?;
+        store.root.check()
     }
 }
 

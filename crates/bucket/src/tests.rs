@@ -15,6 +15,7 @@ use crate::{Settings, Usage};
 
 mod buckets;
 mod contract;
+mod directory;
 mod hiccups;
 mod mock;
 mod strange_responses;

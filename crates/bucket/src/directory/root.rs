@@ -1,0 +1,140 @@
+//! The top directory of a store, and the check that it is still the same.
+//!
+//! A share that is not mounted leaves nothing or an empty directory in its place. Both must not pass for an empty archive.
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use quorate_archive::StoreError;
+use quorate_disk::{Disk as _, RealDisk, create_dir_durable};
+
+use super::{failed, ignore_missing};
+
+/// Longest wait for the first look at the directory. A share that hangs must not hold up the start of a member.
+const FIRST_LOOK_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct Root {
+    path: PathBuf,
+    /// `None` until the directory has existed.
+    seen: Mutex<Option<Seen>>,
+}
+
+#[derive(Clone)]
+struct Seen {
+    /// Numbers of device and inode.
+    id: (u64, u64),
+    /// Description of the mount, or the number of the device where the system has none. That number may change with a remount.
+    mount: String,
+}
+
+impl Root {
+    /// Takes a first look, because a member may make its first call much later, when it takes over from another.
+    pub(super) fn open(path: PathBuf) -> Arc<Self> {
+        let seen = Mutex::default();
+        let root = Arc::new(Self { path, seen });
+        let (shared, (sender, done)) = (Arc::clone(&root), mpsc::sync_channel(1));
+        let builder = thread::Builder::new().name("backup-dir".to_owned());
+        if builder.spawn(move || sender.send(shared.check())).is_ok() {
+            // The first call finds the same error.
+            let _ = done.recv_timeout(FIRST_LOOK_MAX);
+        }
+        root
+    }
+
+    pub(super) fn join(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// Fails if the directory has existed, and is now missing or on another mount.
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        let gone = |what: &str| {
+            let path = self.path.display();
+            Err(StoreError::Failed(format!(
+                "the directory {path} {what}; mount it again, or restart if that is intended"
+            )))
+        };
+        let before = self.seen().clone();
+        // With the dot, a file in its place is an error.
+        let found = ignore_missing(fs::metadata(self.path.join(".")));
+        let Some(found) = found.map_err(failed("open", &self.path))? else {
+            return before.map_or(Ok(()), |_| gone("has vanished"));
+        };
+        let id = (found.dev(), found.ino());
+        if before.as_ref().is_some_and(|before| before.id == id) {
+            return Ok(());
+        }
+        let real = fs::canonicalize(&self.path).map_err(failed("open", &self.path))?;
+        let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
+        let mount = mount_of(&real, &String::from_utf8_lossy(&table));
+        let mount = mount.unwrap_or_else(|| found.dev().to_string());
+        if before.is_some_and(|before| before.mount != mount) {
+            return gone("is on another file system than before");
+        }
+        *self.seen() = Some(Seen { id, mount });
+        Ok(())
+    }
+
+    /// Creates a directory below the root durably, and returns its path. Creates the root only if it has never existed.
+    pub(super) fn create_dir(&self, dir: &Path) -> Result<PathBuf, StoreError> {
+        self.check()?;
+        if self.seen().is_none() {
+            create_dir_durable(&RealDisk, &self.path).map_err(failed("create", &self.path))?;
+            self.check()?;
+        }
+        let mut parent = self.path.clone();
+        for name in dir {
+            let path = parent.join(name);
+            if !path.is_dir() {
+                match DirBuilder::new().mode(0o700).create(&path) {
+                    Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+                    _ => RealDisk.sync_dir(&parent),
+                }
+                .map_err(failed("create", &path))?;
+            }
+            parent = path;
+        }
+        Ok(parent)
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Option<Seen>> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the fields of the mount of `path` that stay the same with a remount. `table` has the format of `mountinfo` in proc(5).
+fn mount_of(path: &Path, table: &str) -> Option<String> {
+    let mounts = table.lines().filter_map(|line| {
+        let (place, origin) = line.split_once(" - ")?;
+        let (mut place, mut origin) = (place.split(' ').skip(3), origin.split(' '));
+        let fields = [place.next()?, place.next()?, origin.next()?, origin.next()?];
+        let point = fields[1].replace("\\040", " ").replace("\\134", "\\");
+        path.starts_with(&point).then_some((point.len(), fields))
+    });
+    // Of several mounts at one point, the last one is on top.
+    let (_, fields) = mounts.max_by_key(|(len, _)| *len)?;
+    Some(fields.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mount_is_the_same_after_a_remount_and_not_after_an_unmount() {
+        let mount = |line: &str| {
+            let table = format!("20 1 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n{line}");
+            mount_of(Path::new("/mnt/my share/prod"), &table).unwrap()
+        };
+        let shared = mount("31 20 0:50 / /mnt/my\\040share rw - nfs4 nas:/backup rw");
+        let again = mount("47 20 0:61 / /mnt/my\\040share rw shared:9 - nfs4 nas:/backup rw,hard");
+        let bound = mount("31 20 8:1 /srv /mnt/my\\040share rw - ext4 /dev/sda1 rw");
+        assert_eq!(shared, again);
+        assert_ne!(shared, mount(""));
+        assert_ne!(bound, mount(""));
+        assert_eq!(mount("31 20 0:50 / /mnt/my rw - tmpfs none rw"), mount(""));
+    }
+}

@@ -1,5 +1,11 @@
-//! Times at which a member has applied entries, by its wall clock. They are neither stored nor replicated.
+//! Times at which the cluster has committed entries, as far as one member knows them. They are neither stored nor replicated.
+//!
+//! An entry has no time of its own. The time at which a member applies it counts, unless the member may have been behind.
 use std::collections::VecDeque;
+
+mod timekeeper;
+
+pub use timekeeper::{Contact, Observation, Timekeeper, clock_correction};
 
 /// Length of the shortest windows of time, in milliseconds. Of each window only the last mark is kept.
 const WINDOW_MS_MIN: u64 = 10;
@@ -7,8 +13,6 @@ const WINDOW_MS_MIN: u64 = 10;
 const MARKS_MAX: usize = 16_384;
 /// Ratio of the age of a mark to the length of its window, after thinning.
 const AGE_PER_WINDOW: u64 = 256;
-/// Largest step back of the clock that the marks sit out, in milliseconds.
-const STEP_BACK_MS_MAX: u64 = 60_000;
 
 /// Statement that the entries up to an index, and no later ones, were applied at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,61 +25,118 @@ pub struct TimeMark {
     pub time_ms: u64,
 }
 
-/// Marks since the start of a member. Older ones are further apart.
+/// A mark, with what is known of the entries since the mark before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DatedMark {
+    /// The mark.
+    pub mark: TimeMark,
+    /// `None` if they were applied in time. Otherwise the mark is late, and the cluster may have had them from this time on.
+    pub late_since_ms: Option<u64>,
+}
+
+/// Marks since the start of a member, or since its clock has last jumped. Older ones are further apart.
 #[derive(Debug, Default)]
 pub struct AppliedTimes {
     /// **Invariant:** indexes and times ascend.
-    marks: VecDeque<TimeMark>,
+    marks: VecDeque<DatedMark>,
+    /// Time up to which the member has all that the cluster has committed.
+    complete_until_ms: u64,
+    now_ms: u64,
+}
+
+impl DatedMark {
+    /// Returns true if the cluster may have had the entries at a time before the mark.
+    #[must_use]
+    pub fn may_precede(&self, time_ms: u64) -> bool {
+        self.late_since_ms.is_some_and(|since| since < time_ms)
+    }
+
+    /// Makes it stand for the entries of the mark before it too.
+    fn absorb(&mut self, earlier: &Self) {
+        self.late_since_ms = earlier.late_since_ms.or(self.late_since_ms);
+    }
 }
 
 impl AppliedTimes {
-    /// Adds a mark, unless its index is not new.
-    pub fn record(&mut self, mut mark: TimeMark) {
-        if self.newest().is_some_and(|last| last.index >= mark.index) {
+    /// Adds the mark of entries that were applied in time, unless its index is not new.
+    pub fn record(&mut self, mark: TimeMark) {
+        self.push(mark, None);
+    }
+
+    fn push(&mut self, mut mark: TimeMark, late_since_ms: Option<u64>) {
+        let newest = self.newest();
+        if newest.is_some_and(|last| last.index >= mark.index) {
             return;
         }
-        let latest_ms = mark.time_ms.saturating_add(STEP_BACK_MS_MAX);
-        let is_in_future = |last: &mut TimeMark| last.time_ms > latest_ms;
-        while self.marks.pop_back_if(is_in_future).is_some() {}
-        mark.time_ms = mark.time_ms.max(self.newest().unwrap_or_default().time_ms);
-        let window = mark.time_ms / WINDOW_MS_MIN;
-        self.marks
-            .pop_back_if(|last| last.time_ms / WINDOW_MS_MIN == window);
+        mark.time_ms = mark.time_ms.max(newest.unwrap_or_default().time_ms);
+        let mut dated = DatedMark {
+            mark,
+            late_since_ms: newest.map_or(Some(0), |_| late_since_ms),
+        };
+        let is_in_window = |last: &mut DatedMark| {
+            last.mark.time_ms / WINDOW_MS_MIN == mark.time_ms / WINDOW_MS_MIN
+        };
+        if let Some(last) = self.marks.pop_back_if(is_in_window) {
+            dated.absorb(&last);
+        }
         if self.marks.len() >= MARKS_MAX {
             self.thin(mark.time_ms);
         }
-        self.marks.push_back(mark);
+        self.marks.push_back(dated);
     }
 
     /// Returns the newest mark.
     pub fn newest(&self) -> Option<TimeMark> {
-        self.marks.back().copied()
+        self.marks.back().map(|dated| dated.mark)
+    }
+
+    /// Returns the time of the last observation.
+    pub fn now_ms(&self) -> u64 {
+        self.now_ms
     }
 
     /// Returns the newest mark at or before a time. No entry up to it was applied later.
     pub fn at(&self, time_ms: u64) -> Option<TimeMark> {
-        let after = self.marks.partition_point(|mark| mark.time_ms <= time_ms);
-        self.marks.get(after.checked_sub(1)?).copied()
+        let after = self.marks.partition_point(|d| d.mark.time_ms <= time_ms);
+        Some(self.marks.get(after.checked_sub(1)?)?.mark)
+    }
+
+    /// Does the same, unless the cluster may have had a higher revision at that time.
+    pub fn revision_at(&self, time_ms: u64) -> Option<TimeMark> {
+        let found = self.at(time_ms)?;
+        let mut doubtful = (self.dated_after(found.index)).take_while(|d| d.may_precede(time_ms));
+        let is_sure = doubtful.all(|d| d.mark.revision == found.revision);
+        (is_sure && time_ms <= self.complete_until_ms).then_some(found)
     }
 
     /// Returns the marks after an index, the oldest first.
     pub fn after(&self, index: u64) -> impl Iterator<Item = TimeMark> {
-        let first = self.marks.partition_point(|mark| mark.index <= index);
+        self.dated_after(index).map(|dated| dated.mark)
+    }
+
+    /// Does the same, and says which of them are late.
+    pub fn dated_after(&self, index: u64) -> impl Iterator<Item = DatedMark> {
+        let first = self.marks.partition_point(|d| d.mark.index <= index);
         self.marks.range(first..).copied()
     }
 
     /// Keeps the last mark of each window, and at most three quarters of the limit.
     fn thin(&mut self, now_ms: u64) {
-        let marks = std::mem::take(&mut self.marks);
-        for (mark, next) in marks.iter().zip(marks.range(1..)) {
-            let window_ms = ((now_ms - mark.time_ms) / AGE_PER_WINDOW).next_power_of_two();
-            if mark.time_ms / window_ms != next.time_ms / window_ms {
-                self.marks.push_back(*mark);
+        for mut dated in std::mem::take(&mut self.marks) {
+            let is_in_window = |last: &mut DatedMark| {
+                let window_ms = ((now_ms - last.mark.time_ms) / AGE_PER_WINDOW).next_power_of_two();
+                last.mark.time_ms / window_ms == dated.mark.time_ms / window_ms
+            };
+            if let Some(last) = self.marks.pop_back_if(is_in_window) {
+                dated.absorb(&last);
             }
+            self.marks.push_back(dated);
         }
-        self.marks.extend(marks.back());
         let excess = self.marks.len().saturating_sub(MARKS_MAX / 4 * 3);
         self.marks.drain(..excess);
+        if let Some(first) = self.marks.front_mut() {
+            first.late_since_ms = Some(0);
+        }
     }
 }
 
@@ -117,15 +178,5 @@ mod tests {
             let found = index_at(&times, (last - age) * 20).unwrap();
             assert!((last - age - age / 100..=last - age).contains(&found));
         }
-    }
-
-    #[test]
-    fn marks_from_a_clock_that_was_far_ahead_are_dropped() {
-        let mut times = AppliedTimes::default();
-        for (index, time_ms) in [(1, 100), (2, 9_000_000), (3, 300), (4, 250)] {
-            record(&mut times, index, time_ms);
-        }
-        assert_eq!(index_at(&times, 299), Some(1));
-        assert_eq!(index_at(&times, 300), Some(4));
     }
 }

@@ -206,7 +206,9 @@ pub use api::{
     SubmitResult, Token,
 };
 #[doc(hidden)]
-pub use applied_times::{AppliedTimes, TimeMark};
+pub use applied_times::{
+    AppliedTimes, Contact, DatedMark, Observation, TimeMark, Timekeeper, clock_correction,
+};
 #[doc(hidden)]
 pub use applier::{Applier, ApplyError, ApplySettings, CommittedEntry};
 pub use auto_compaction::AutoCompaction;
@@ -235,9 +237,9 @@ pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
     IncomingImage, InitialMember, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,
     RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image, has_new_history,
-    image_file, import_image, install_image, install_image_with, install_rows, is_received_file,
-    mark_new_history, rename_received, rename_received_for_removal, restore_backup, rows_file,
-    unmark_new_history,
+    image_file, import_image, import_image_through, install_image, install_image_with,
+    install_rows, is_received_file, mark_new_history, rename_received, rename_received_for_removal,
+    restore_backup, rows_file, unmark_new_history,
 };
 #[doc(hidden)]
 pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};

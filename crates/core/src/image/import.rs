@@ -81,6 +81,20 @@ pub fn import_image(
     import_image_with(image, backend, import, &mut Sequential)
 }
 
+/// Does the same as [`import_image`], but moves the rows through `pipeline`.
+///
+/// # Errors
+/// Those of [`import_image`], and those of the pipeline.
+#[doc(hidden)]
+pub fn import_image_through(
+    image: &ImageReader,
+    backend: &Backend,
+    import: Import,
+    pipeline: &mut dyn BatchPipeline,
+) -> Result<SnapshotInfo, ImageError> {
+    import_image_with(image, backend, import, pipeline)
+}
+
 /// Does the same as `import_image`, but moves the rows through `pipeline`.
 pub(super) fn import_image_with(
     image: &dyn RowSource,

@@ -17,7 +17,7 @@ mod row_source;
 pub use check::{SnapshotInfo, check_image};
 pub use error::ImageError;
 pub use export::{BboltEncoder, BboltSizer};
-pub use import::{BatchPipeline, Import, Sequential, import_image};
+pub use import::{BatchPipeline, Import, Sequential, import_image, import_image_through};
 pub use new_history_marker::{has_new_history, mark_new_history, unmark_new_history};
 pub use received::{
     BulkLoad, IncomingImage, ROWS_SUFFIX, image_file, install_image, install_image_with,

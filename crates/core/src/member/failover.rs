@@ -12,8 +12,8 @@ use raft::eraftpb::Message;
 use raft::{INVALID_ID, StateRole};
 
 use super::Member;
-use crate::Error;
 use crate::actions::LogEvent;
+use crate::{Contact, Error};
 
 /// Order among candidates: term and index of the last entry, and then the lower id.
 type Rank = (u64, u64, Reverse<u64>);
@@ -64,6 +64,18 @@ impl Member {
         });
         self.campaign_early();
         self.process_ready();
+    }
+
+    /// Returns what this member knows of the entries that its cluster has committed.
+    #[doc(hidden)]
+    pub fn contact(&self) -> Contact {
+        let committed = self.shared_status.leader_committed();
+        match self.is_leader() {
+            true if self.is_sole_voter() => Contact::Alone,
+            true => Contact::Leads(committed),
+            false if self.node.raft.leader_id == INVALID_ID => Contact::None,
+            false => Contact::Follows(committed, self.failover.heard_ms),
+        }
     }
 
     /// Notes a message that may be from the leader, before raft gets it. A leader that is heard again was not gone.

@@ -18,6 +18,9 @@ const NO_SNIFF: (&str, &str) = ("x-content-type-options", "nosniff");
 const DAMAGED_VALUE: &str =
     "the value of a key is damaged; the log has its position and the remedy";
 
+/// Largest difference from a client's clock at which a time is turned into a revision, in milliseconds.
+const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
+
 /// All endpoints, with the paths at which they begin.
 pub(super) const PATHS: [(&str, Endpoint); 7] = [
     ("/health", Endpoint::Health),
@@ -105,23 +108,32 @@ pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> 
             let json = [("content-type", "application/json; charset=utf-8")];
             response(200, &json, context.registry.variables())
         }
-        Some((Endpoint::RevisionAt, time_ms)) => time_ms
-            .parse()
-            .map_or_else(|_| not_found(), |time_ms| revision_at(context, time_ms)),
+        Some((Endpoint::RevisionAt, time_ms)) => time_ms.parse().map_or_else(
+            |_| not_found(),
+            |time_ms| revision_at(context, time_ms, &request.query),
+        ),
         _ => not_found(),
     }
 }
 
-/// Responds with the revision at a time, and the time at which this member has applied it.
-fn revision_at(context: &Context, time_ms: u64) -> HttpResponse {
-    let mark = context.handles.view.applied_times().at(time_ms);
-    match mark {
+/// Responds with the revision at a time, and the time at which this member has applied it. The `query` may have the client's clock.
+fn revision_at(context: &Context, time_ms: u64, query: &str) -> HttpResponse {
+    let times = context.handles.view.applied_times();
+    let client_ms = query.strip_prefix("now=").and_then(|ms| ms.parse().ok());
+    if client_ms.is_some_and(|ms| times.now_ms().abs_diff(ms) > CLOCK_DIFFERENCE_MS_MAX) {
+        return error(404, &[], "the clocks of member and client differ");
+    }
+    match times.revision_at(time_ms) {
         Some(mark) => response(
             200,
             &[PLAIN_TEXT],
             format!("{} {}\n", mark.revision, mark.time_ms),
         ),
-        None => error(404, &[], "the member has started after that time"),
+        None => error(
+            404,
+            &[],
+            "the member has started after that time, or was behind",
+        ),
     }
 }
 

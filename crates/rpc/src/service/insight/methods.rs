@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
 use quorate_auth::Operation;
-use quorate_core::{MemberStatus, TimeMark};
+use quorate_core::{DatedMark, MemberStatus, TimeMark};
 use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse};
 use quorate_insight::Insight;
 use quorate_insight::query::prefix_request;
@@ -173,7 +173,7 @@ async fn history(
 
 fn versions(
     reader: &Reader,
-    marks: &[TimeMark],
+    marks: &[DatedMark],
     key: &Bytes,
     request: &HistoryRequest,
 ) -> Result<History, Error> {
@@ -202,19 +202,20 @@ fn versions(
 }
 
 fn version(
-    marks: &[TimeMark],
+    marks: &[DatedMark],
     (revision, record): (i64, Option<Bytes>),
     is_omitted: bool,
 ) -> Version {
     let kv = record
         .and_then(|record| KeyValue::decode(record).ok())
         .unwrap_or_default();
-    // The first mark is that of the member's start.
-    let first = Some(marks.partition_point(|mark| mark.revision < revision)).filter(|at| *at > 0);
-    let mark = first.and_then(|at| marks.get(at).or(marks.last()));
+    let first = marks.partition_point(|dated| dated.mark.revision < revision);
+    let dated = marks.get(first).or(marks.last());
     Version {
         revision,
-        unix_ms: mark.map(|mark| mark.time_ms),
+        unix_ms: dated
+            .filter(|d| d.late_since_ms.is_none())
+            .map(|d| d.mark.time_ms),
         version: kv.version,
         lease: kv.lease,
         value: Binary(if is_omitted {
@@ -226,8 +227,8 @@ fn version(
     }
 }
 
-fn marks_of(view: &MemberStatus) -> Vec<TimeMark> {
-    view.applied_times().after(0).collect()
+fn marks_of(view: &MemberStatus) -> Vec<DatedMark> {
+    view.applied_times().dated_after(0).collect()
 }
 
 async fn backups(

@@ -51,7 +51,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-core", "quorate-v2"],
         tokio: Tokio::Never },
     Layer { name: "quorate-archive",
-        uses: &["quorate-random", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-core"],
+        uses: &["quorate-random", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-core"],
         tokio: Tokio::Never },
     Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-console", uses: &["quorate-proto", "quorate-kubernetes", "quorate-insight"], tokio: Tokio::Never },

@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::format::encryption::{Decryptor, Encryptor, SALT_BYTES};
+use crate::format::base::Metadata;
+use crate::format::encryption::{Decryptor, Encryptor, SALT_BYTES, read_header};
 use crate::format::envelope;
 use crate::format::segment::{CONTENT_BYTES_MAX, Segment};
-use crate::{Error, Fault, Keys, Name, SegmentName, Store, StoreError, Timeline, TimelineId};
+use crate::{
+    BaseName, Error, Fault, Keys, Name, Note, SegmentName, Store, StoreError, Timeline, TimelineId,
+    Upload,
+};
 
 /// An archive in a store. Cheap to clone.
 #[derive(Clone)]
@@ -18,6 +22,21 @@ pub struct Archive {
 
 /// Metadata of an object, and the reader of its content.
 type Opened<'a> = (Vec<u8>, Box<dyn Read + 'a>);
+
+/// An upload, and the number of its bytes.
+struct Counted<'a>(Box<dyn Upload + 'a>, u64);
+
+impl Write for Counted<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.0.write(bytes)?;
+        self.1 += count as u64;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
 
 impl Archive {
     /// Creates the handle. With keys, it writes and reads only encrypted objects.
@@ -52,6 +71,22 @@ impl Archive {
         Ok(names.len())
     }
 
+    /// Returns the ids of its keys, in the order of the key file.
+    pub fn key_ids(&self) -> Vec<u64> {
+        self.keys.as_deref().map(Keys::ids).unwrap_or_default()
+    }
+
+    /// Returns the id of the key with which an object is encrypted, if it is. That needs no key.
+    ///
+    /// # Errors
+    /// [`Error::Store`], [`Error::Object`].
+    pub fn key_of(&self, timeline: Timeline, name: Name) -> Result<Option<u64>, Error> {
+        let path = timeline.path(name);
+        let read = || Ok(read_header(&mut self.store.open(&path)?)?.1);
+        let id = name.is_encrypted().then(read).transpose();
+        id.map_err(|error| Error::of_read(&path, error))
+    }
+
     /// Returns the timelines of one cluster, the oldest first.
     pub(crate) fn timelines_of(&self, cluster_id: u64) -> Result<Vec<Timeline>, Error> {
         let ids = self.ids_in(&format!("{cluster_id:016x}"))?.into_iter();
@@ -82,7 +117,10 @@ impl Archive {
         names: impl Iterator<Item = Name>,
     ) -> Result<(), Error> {
         let paths: Vec<_> = names.map(|name| timeline.path(name)).collect();
-        Ok(self.store.delete(&paths)?)
+        match paths.is_empty() {
+            true => Ok(()),
+            false => Ok(self.store.delete(&paths)?),
+        }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -95,15 +133,15 @@ impl Archive {
         Ok(u64::from_le_bytes(bytes))
     }
 
-    /// Writes an object with `size_bytes` of content, which comes from `fill`.
+    /// Writes an object with `size_bytes` of content, which comes from `fill`. Returns the size of the object.
     pub(crate) fn write(
         &self,
         path: &str,
         metadata: &[u8],
         size_bytes: u64,
         fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
-    ) -> Result<(), StoreError> {
-        let mut upload = self.store.create(path, size_bytes)?;
+    ) -> Result<u64, StoreError> {
+        let mut upload = Counted(self.store.create(path, size_bytes)?, 0);
         match &self.keys {
             None => envelope::write(&mut upload, path, metadata, size_bytes, fill)?,
             Some(keys) => {
@@ -114,13 +152,31 @@ impl Archive {
                 encryptor.finish()?;
             }
         }
+        upload.0.finish().map(|()| upload.1)
+    }
+
+    /// Writes a small object, and returns its size.
+    pub(crate) fn put(
+        &self,
+        path: &str,
+        metadata: &[u8],
+        content: &[u8],
+    ) -> Result<u64, StoreError> {
+        let mut fill = |output: &mut dyn Write| output.write_all(content);
+        self.write(path, metadata, content.len() as u64, &mut fill)
+    }
+
+    pub(crate) fn put_note(&self, timeline: Timeline, note: Note) -> Result<(), StoreError> {
+        let upload = self.store.create(&timeline.path(Name::Note(note)), 0)?;
         upload.finish()
     }
 
-    /// Writes an object without metadata.
-    pub(crate) fn put(&self, path: &str, content: &[u8]) -> Result<(), StoreError> {
-        let mut fill = |output: &mut dyn Write| output.write_all(content);
-        self.write(path, &[], content.len() as u64, &mut fill)
+    /// Reads the metadata of a base, and nothing after it.
+    pub(crate) fn metadata(&self, timeline: Timeline, base: BaseName) -> Result<Metadata, Error> {
+        let (metadata, _) = self.open(timeline, Name::Base(base))?;
+        let path = timeline.path(Name::Base(base));
+        Metadata::decode(&metadata)
+            .ok_or_else(|| Fault::changed("its metadata is malformed").of(&path))
     }
 
     /// Opens an object. Errors of the reader are for [`Error::of_read`].
@@ -169,12 +225,12 @@ impl Archive {
         name: &SegmentName,
     ) -> io::Result<Segment> {
         let input = Box::new(io::Cursor::new(bytes?));
-        let (_, reader) = self.unwrap(input, path, name.is_encrypted)?;
+        let (metadata, reader) = self.unwrap(input, path, name.is_encrypted)?;
         let mut content = Vec::new();
         if reader.take(CONTENT_BYTES_MAX).read_to_end(&mut content)? as u64 == CONTENT_BYTES_MAX {
             return Err(Fault::changed("it is too large").into());
         }
-        Ok(Segment::decode(content.into(), name)?)
+        Ok(Segment::decode(&metadata, content.into(), name)?)
     }
 
     /// Removes encryption and envelope.

@@ -45,9 +45,9 @@ pub enum Error {
     /// No history has the requested revision or time.
     #[error("the archive does not have that moment")]
     NotCovered,
-    /// The entries around the requested time were archived by a member that has started after them.
+    /// The entries around the requested time were archived by a member that has not applied them in time.
     #[error(
-        "that time had one of the revisions {first} to {last}; they were archived after a restart, without their times"
+        "that time had one of the revisions {first} to {last}; the member that has archived them was behind or restarted, or its clock has jumped"
     )]
     TimeUnknown {
         /// Lowest possible revision.
@@ -72,6 +72,9 @@ pub enum Error {
     /// A local file cannot be written.
     #[error("cannot write a local file: {0}")]
     Local(#[source] io::Error),
+    /// The caller has ended a replay.
+    #[error("the restore was given up")]
+    GivenUp,
     /// The member cannot give its entries or its state.
     #[error("{0}")]
     Source(#[from] SourceError),
@@ -108,11 +111,17 @@ pub enum Fault {
     /// The state in this base is not the result of the entries before it, in this part.
     #[error("differs from the replay of the entries before it: {0}")]
     Differs(String),
+    /// It is a base with the state of a member that was later found to differ from the others.
+    #[error("is suspect: its writer was later found to have another state than the other members")]
+    Suspect,
+    /// It is a base that, with the entries after it, has other keys at this revision than a running member.
+    #[error("and the entries after it have another HashKV at revision {0} than this member")]
+    NotTheClusters(i64),
 }
 
 impl Error {
     /// Returns true if the error concerns one object, so that others may still be sound.
-    pub(crate) fn is_of_object(&self) -> bool {
+    pub fn is_of_object(&self) -> bool {
         matches!(self, Self::Object { .. } | Self::Replay { .. })
     }
 

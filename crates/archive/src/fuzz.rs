@@ -1,7 +1,7 @@
 //! Fuzz target: a plain function of a seed.
 use std::sync::Arc;
 
-use quorate_core::{CommittedEntry, TimeMark};
+use quorate_core::{CommittedEntry, DatedMark, TimeMark};
 use quorate_random::SplitMix64;
 use quorate_wal::Entry;
 
@@ -28,7 +28,9 @@ pub fn fuzz_archive(seed: u64) {
     let name = builder.name(archive.is_encrypted());
     let path = timeline.path(Name::Segment(name));
     let read = || archive.read_segment(timeline, name);
-    archive.put(&path, builder.content()).expect("in memory");
+    archive
+        .put(&path, builder.metadata(), builder.content())
+        .expect("in memory");
     assert!(
         read().is_ok_and(|found| found.entries == entries),
         "seed {seed}"
@@ -40,11 +42,18 @@ pub fn fuzz_archive(seed: u64) {
     assert!(read().is_err(), "seed {seed}: damage is not noticed");
 
     let content = damage(&mut random, builder.content());
-    archive.put(&path, &content).expect("in memory");
+    archive
+        .put(&path, &random.bytes(40), &content)
+        .expect("in memory");
     drop(read());
 
     for _ in 0..random.below(30) {
-        let path = format!("{}/{}", timeline.dir(), draw_name(&mut random));
+        let id = TimelineId(1 + random.below(3));
+        let path = format!(
+            "{}/{}",
+            Timeline { id, ..timeline }.dir(),
+            draw_name(&mut random)
+        );
         store.objects().insert(path, object.clone());
     }
     let catalog = Catalog::load(&archive).expect("in memory");
@@ -77,7 +86,11 @@ fn draw_segment(random: &mut SplitMix64) -> (SegmentBuilder, Vec<CommittedEntry>
                 revision: index.cast_signed(),
                 time_ms: random.below(9),
             };
-            builder.mark(mark, random.one_in(4));
+            let late_since_ms = Some(random.below(9)).filter(|_| random.one_in(4));
+            builder.mark(DatedMark {
+                mark,
+                late_since_ms,
+            });
         }
     }
     (builder, entries)
@@ -94,6 +107,8 @@ fn draw_name(random: &mut SplitMix64) -> String {
     match number() {
         0 | 1 => format!("log/{a:016x}-{:016x}-{end}.zst", b % 2),
         2 => format!("bases/{index:016x}.oldest"),
+        3 => format!("bases/{index:016x}-{a:016x}-{b:x}-{revision:x}-{time:x}.descent"),
+        4 => format!("bases/{index:016x}-{time:x}.suspect"),
         _ => format!("bases/{end}-{a:x}-{b:x}.db.zst"),
     }
 }

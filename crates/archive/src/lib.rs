@@ -27,12 +27,13 @@ mod write;
 pub use archive::Archive;
 pub use error::{Error, Fault};
 pub use format::{
-    BaseName, Checkpoint, KeyFileError, Keys, Name, Position, SegmentName, Timeline, TimelineId,
+    BaseName, Checkpoint, Descent, KeyFileError, Keys, Name, Note, Position, Rehearsed,
+    SegmentName, Timeline, TimelineId,
 };
 pub use memory_store::MemoryStore;
 pub use read::{
-    Catalog, History, Plan, Replay, ReplayOptions, Scope, Selector, Stage, Target, TimelineCatalog,
-    Verified, verify,
+    Catalog, History, Lineage, Plan, Rehearsal, Replay, ReplayOptions, Scope, Selector, Stage,
+    Standing, Target, TimelineCatalog, Verified, last_rehearsal, note_rehearsal, selectors, verify,
 };
 pub use store::{Store, StoreError, Upload};
 pub use write::{

@@ -9,6 +9,7 @@ use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
 use crate::go_values::parse_duration;
 use crate::member_config::{Config, duration};
+use crate::parse_moment;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const DAY_NANOS: i64 = 24 * 3_600 * 1_000_000_000;
@@ -41,6 +42,16 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Largest log that is kept while the archive is behind; then it gets a gap (0: 1GiB, or half the memory limit)."),
     flag("backup-restore", Kind::Bool, "false", FlagSupport::Supported,
         "Starts a single member with an empty data directory from the end of the archive."),
+    flag("backup-restore-timeline", Kind::Text, "", FlagSupport::Supported,
+        "Timeline for --backup-restore, as `quoratectl backup list` shows it (default: the newest)."),
+    flag("backup-restore-revision", Kind::Uint, "0", FlagSupport::Supported,
+        "Revision for --backup-restore (0: the newest)."),
+    flag("backup-restore-time", Kind::Text, "", FlagSupport::Supported,
+        "Time for --backup-restore, such as '2026-12-26 14:05 +01:00'."),
+    flag("backup-rehearsal-interval", Kind::Period, "none", FlagSupport::Supported,
+        "Time after which one member restores the newest moment into scratch space, and compares it with the cluster."),
+    flag("backup-rehearsal-dir", Kind::Text, "", FlagSupport::Supported,
+        "Directory for that scratch space (default: the data directory)."),
 ];
 
 /// Options of the continuous backup. Empty texts and paths are not set.
@@ -60,12 +71,24 @@ pub struct BackupOptions {
     pub retention: Option<Duration>,
     pub log_bytes: Option<u64>,
     pub restores: bool,
+    pub restore_timeline: String,
+    pub restore_revision: Option<i64>,
+    pub restore_time_ms: Option<u64>,
+    pub rehearsal_interval: Option<Duration>,
+    pub rehearsal_dir: PathBuf,
 }
 
 impl BackupOptions {
     /// Returns `None` without `backup-url`.
     pub(crate) fn from_flags(flags: &FlagSet) -> Result<Option<Self>, Error> {
         let text = |name| flags.text(name).to_owned();
+        let period = |name| Some(duration(flags, name)).filter(|time| !time.is_zero());
+        let time = Some(flags.text("backup-restore-time")).filter(|text| !text.is_empty());
+        let restore_time_ms = time.map(|text| {
+            parse_moment(text)
+                .map_err(|why| Error::Invalid(format!("--backup-restore-time {text:?}: {why}")))
+        });
+        let revision = i64::try_from(flags.uint("backup-restore-revision")).unwrap_or(i64::MAX);
         let options = Self {
             url: text("backup-url"),
             endpoint: text("backup-endpoint"),
@@ -77,14 +100,25 @@ impl BackupOptions {
             instance_credentials: flags.bool("backup-instance-credentials"),
             key_file: text("backup-key-file").into(),
             interval: duration(flags, "backup-interval"),
-            retention: Some(duration(flags, "backup-retention")).filter(|time| !time.is_zero()),
+            retention: period("backup-retention"),
             log_bytes: Some(flags.uint("backup-log-bytes")).filter(|bytes| *bytes > 0),
             restores: flags.bool("backup-restore"),
+            restore_timeline: text("backup-restore-timeline"),
+            restore_revision: Some(revision).filter(|revision| *revision > 0),
+            restore_time_ms: restore_time_ms.transpose()?,
+            rehearsal_interval: period("backup-rehearsal-interval"),
+            rehearsal_dir: text("backup-rehearsal-dir").into(),
         };
         let invalid = |text: &str| Err(Error::Invalid(text.to_owned()));
         match options.url.is_empty() {
             true if options.restores => invalid("--backup-restore needs --backup-url"),
+            true if options.rehearsal_interval.is_some() => {
+                invalid("--backup-rehearsal-interval needs --backup-url")
+            }
             true => Ok(None),
+            false if options.restore_revision.is_some() && options.restore_time_ms.is_some() => {
+                invalid("give --backup-restore-revision or --backup-restore-time, not both")
+            }
             false if options.interval < INTERVAL_MIN => {
                 invalid("--backup-interval must be at least 100ms")
             }

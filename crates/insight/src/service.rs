@@ -152,6 +152,8 @@ pub struct Backups {
     pub ranges: Vec<Restorable>,
     /// Objects that are missing.
     pub problems: Vec<String>,
+    /// Time of the last rehearsal that has succeeded in milliseconds since 1970, and its duration in milliseconds.
+    pub rehearsed_ms: Option<(u64, u64)>,
 }
 
 /// Revisions without a gap.
@@ -166,6 +168,8 @@ pub struct Restorable {
     pub revisions: (i64, i64),
     /// Their times in milliseconds since 1970.
     pub unix_ms: (u64, u64),
+    /// Reason why its timeline is not the newest; empty if it is.
+    pub note: String,
 }
 
 /// Bytes, which JSON has in Base64.

@@ -15,6 +15,7 @@ const V2_STORE: &str =
 
 // Meanings that differ from etcd's.
 const BACKUP: &str = "Only with `--backup-url`.";
+const REHEARSAL: &str = "Only with `--backup-rehearsal-interval`.";
 const IDLE: &str = "Mapped memory that is private and writable, and not resident.";
 const NO_GO: &str = "The version is `none (rust)`.";
 const RESIDENT: &str = "Resident anonymous memory.";
@@ -186,11 +187,15 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_backend_damaged_values", Gauge, &[], "Number of stored values that are known to be damaged."),
     own("quorate_backend_flush_duration_seconds", Histogram, &[], "The latency distribution of flushes of applied entries to the database file."),
     own("quorate_backup_base_age_seconds", Gauge, &[], "Age of the newest base in the archive.").note(BACKUP),
-    own("quorate_backup_failing", Gauge, &[], "Whether the last request of this member to the archive has failed. 1 if it has, 0 otherwise.").note(BACKUP),
+    own("quorate_backup_breaks_total", Counter, &[], "The total number of times that this member has found an object of the newest moment missing or unusable.").note(BACKUP),
+    own("quorate_backup_failing", Gauge, &[], "Whether the last request or deletion of this member has failed, or its key file lacks a key in use. 1 if so, 0 otherwise.").note(BACKUP),
     own("quorate_backup_failures_total", Counter, &[], "The total number of failed attempts to reach or write the archive.").note(BACKUP),
     own("quorate_backup_gaps_total", Counter, &[], "The total number of gaps in the archive that this member has closed with a base.").note(BACKUP),
-    own("quorate_backup_lag_seconds", Gauge, &[], "Age of the oldest applied entry that is not in the archive; 0 if there is none.").note(BACKUP),
+    own("quorate_backup_lag_seconds", Gauge, &[], "Age of the oldest applied entry that cannot be restored from the archive; 0 if there is none.").note(BACKUP),
     own("quorate_backup_newest_entry_age_seconds", Gauge, &[], "Age of the newest entry in the archive. It also grows while nobody writes.").note(BACKUP),
+    own("quorate_backup_rehearsal_duration_seconds", Gauge, &[], "Duration of the last rehearsal of a restore that has succeeded.").note(REHEARSAL),
+    own("quorate_backup_rehearsal_failing", Gauge, &[], "Whether the last rehearsal of this member has failed, or had no room. 1 if so, 0 otherwise.").note(REHEARSAL),
+    own("quorate_backup_rehearsal_last_time_seconds", Gauge, &[], "Time of the last rehearsal that has succeeded, in seconds since 1970; 0 if this member knows of none.").note(REHEARSAL),
     own("quorate_backup_requests_total", Counter, &[], "The total number of requests to the store of the archive.").note(BACKUP),
     own("quorate_backup_revision", Gauge, &[], "The newest revision that can be restored from the archive.").note(BACKUP),
     own("quorate_backup_sent_bytes_total", Counter, &[], "The total number of bytes sent to the store of the archive.").note(BACKUP),

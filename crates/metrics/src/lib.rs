@@ -32,6 +32,8 @@ mod text_format;
 pub use counter::{AnyThread, Counter, OneThread};
 pub use histogram::{Histogram, HistogramSnapshot};
 pub use placeholders::write_placeholders;
+#[doc(hidden)]
+pub use process::anonymous_bytes;
 pub use process::{ProcessSource, open_file_limit};
 pub use reference_page::reference_page;
 pub use text_format::{MetricKind, TextEncoder};

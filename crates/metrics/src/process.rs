@@ -132,6 +132,11 @@ pub fn open_file_limit() -> u64 {
 /// Contents of `/proc/self/status`.
 struct Status(String);
 
+/// Returns the resident memory of this process that no file backs, in bytes; `None` if the system does not report it.
+pub fn anonymous_bytes() -> Option<u64> {
+    Some(Status::read().number("RssAnon")? << 10)
+}
+
 impl Status {
     fn read() -> Self {
         Self(fs::read_to_string("/proc/self/status").unwrap_or_default())

@@ -69,14 +69,17 @@ pub enum StartError {
     #[error("{0}")]
     BackupSettings(quorate_bucket::SettingsError),
     /// The member cannot be restored from the archive.
-    #[error("cannot start from the archive: {0}; `quoratectl backup restore` has more options")]
+    #[error(
+        "cannot start from the archive: {0}; `quoratectl backup list` shows what --backup-restore-timeline and --backup-restore-revision can name"
+    )]
     Restore(#[from] quorate_archive::Error),
     /// The directory of the archive does not exist.
     #[error("refusing --backup-restore: {} does not exist; mount it, or create it to start without data", .0.display())]
     NoArchiveDirectory(PathBuf),
     /// The member in the archive has peers.
     #[error(
-        "refusing --backup-restore: the archive shows that this member has peers, which may still run; add it to its cluster anew"
+        "refusing --backup-restore: the archive shows that this member has peers, which may still run; add it to its cluster anew. \
+         If all are gone, name the timeline with --backup-restore-timeline"
     )]
     RestoreWithPeers,
     /// The system cannot start a thread.

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_archive::{Archive, Catalog};
+use quorate_archive::{Archive, Catalog, Lineage};
 use quorate_core::{LogEvent, Member};
 use quorate_insight::Insight;
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
@@ -100,22 +100,26 @@ pub(crate) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, Stri
         url: url.to_owned(),
         ..Backups::default()
     };
-    for catalog in Catalog::load(archive)
-        .map_err(|error| error.to_string())?
-        .timelines
-    {
+    let all = Catalog::load(archive).map_err(|error| error.to_string())?;
+    let lineage = Lineage::of(&all.timelines);
+    for catalog in &all.timelines {
+        let standing = lineage.standing(catalog.timeline.id);
         backups.bytes += catalog.size_bytes;
-        backups
-            .problems
-            .extend(catalog.missing().iter().map(ToString::to_string));
-        backups
-            .ranges
-            .extend(catalog.histories.iter().map(|history| Restorable {
+        (backups.problems).extend(catalog.missing().iter().map(ToString::to_string));
+        let rehearsed = catalog.rehearsed().map(|done| (done.time_ms, done.took_ms));
+        backups.rehearsed_ms = backups.rehearsed_ms.max(rehearsed);
+        for history in catalog
+            .branches(archive)
+            .map_err(|error| error.to_string())?
+        {
+            backups.ranges.push(Restorable {
                 cluster_id: format!("{:x}", catalog.timeline.cluster_id),
                 timeline: catalog.timeline.id.to_string(),
                 revisions: (history.start().revision, history.end().revision),
                 unix_ms: (history.start().time_ms, history.end().time_ms),
-            }));
+                note: standing.to_string(),
+            });
+        }
     }
     Ok(backups)
 }

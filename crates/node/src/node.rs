@@ -155,6 +155,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
     let (insight, activity_calls) = SharedInsight::new(config);
     let peers = peers::start(peers::StartArgs {
         config,
+        history: member.story().history,
         handles: &handles,
         local_client: &LocalClient::new(queue.clone()),
         snapshot_receiver: &snapshot_receiver,
@@ -245,6 +246,7 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
         },
         tick: options.config.heartbeat_interval,
         clock: node.clock,
+        times: crate::raft_loop::times::Times::new(options.config),
         peers: parts.peers,
         snapshot_receiver: parts.snapshot_receiver,
         feeds: parts.feeds,

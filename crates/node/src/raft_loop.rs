@@ -12,9 +12,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::{Actions, Member, ReplySink, SubmitResult, Token};
-use quorate_wal::Synced;
-
 use quorate_net::Clock;
+use quorate_wal::Synced;
 
 use crate::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
 use crate::error::{ExitReason, Failure};
@@ -27,7 +26,7 @@ use crate::wal_thread::{InlineAppend, WalCommand};
 
 mod shutdown;
 mod stopping;
-mod times;
+pub(crate) mod times;
 
 use stopping::Stopping;
 
@@ -61,6 +60,7 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) reply_sink: O,
     pub(crate) tick: Duration,
     pub(crate) clock: Clock,
+    pub(crate) times: times::Times,
     /// Least time between the starts of two batches of linearizable reads, if there is one.
     pub(crate) read_interval: Option<Duration>,
     /// Connections to other members.
@@ -399,7 +399,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 Ok(None) => {
                     // Until it is ready, the member applies entries from before its start.
                     if self.on_ready.is_none() {
-                        times::record(&self.member);
+                        (self.times).record(&self.member, &self.peers.monitor, &self.clock);
                     }
                     self.feeds.deliver_replies(&mut self.member);
                     return None;

@@ -1,112 +1,134 @@
-//! A cluster whose members run the production election and writer. They share one history, and each has its own part of the log.
-use std::ops::RangeInclusive;
-
-use quorate_archive::{
-    Archive, BaseJob, Duty, Election, Report, Snapshot, Source, SourceError, Writer, WriterOptions,
-};
-use quorate_core::{CommittedEntry, TimeMark};
+//! A cluster whose members share one history, and its faults.
+use quorate_archive::{Archive, Archived, Report, WriterOptions};
 
 use super::history::History;
+use super::member::{Machine, Member};
 use crate::Random;
+
+const HOUR_MS: i64 = 3_600_000;
 
 pub(super) struct Cluster {
     pub(super) history: History,
-    members: Vec<Member>,
-    leader: u64,
+    pub(super) members: Vec<Member>,
+    leader: usize,
     /// Time until which the members do not hear each other's reports, so that several write.
     deaf_until_ms: u64,
-    archive: Archive,
     options: WriterOptions,
 }
 
-struct Member {
-    election: Election,
-    report: Report,
-    duty: Duty,
-    writer: Writer,
-    job: Option<BaseJob>,
-    /// Index of the first entry that its log has, and of the first that the writer wants it to keep.
-    first: u64,
-    kept: u64,
-    /// Index before which it knows no times, because it has started since.
-    started: u64,
-}
-
-struct MemberSource<'a> {
-    history: &'a History,
-    first: u64,
-    kept: &'a mut u64,
-    started: u64,
-    time_ms: u64,
+/// Fault of one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    Restart,
+    LoseLog,
+    BecomeLeader,
+    DeafenAll,
+    Stall,
+    /// It comes back under a new id, without a log.
+    Rejoin,
+    ClockAhead,
+    ClockBehind,
+    /// It restarts with another key file.
+    ChangeKeys,
+    /// Its state is wrong until it is repaired.
+    Diverge,
 }
 
 impl Cluster {
     pub(super) fn new(
         history: History,
         members: u64,
-        archive: Archive,
+        archive: &Archive,
         options: WriterOptions,
     ) -> Self {
-        let mut cluster = Self {
-            history,
-            members: Vec::new(),
-            leader: 1,
-            deaf_until_ms: 0,
-            archive,
-            options,
+        let machine = |id| Machine {
+            id,
+            archive: archive.clone(),
+            first: 1,
+            is_wrong: false,
+            diverged: None,
+            clock_error: (0, 0),
         };
-        cluster.members = (1..=members)
-            .map(|id| cluster.start_member(id, 1))
-            .collect();
-        cluster
-    }
-
-    /// Restarts a member, takes its log, changes the leader, or makes all deaf for a while.
-    pub(super) fn inject_fault(&mut self, random: &mut Random, now_ms: u64) {
-        let id = random.between(1, self.members.len() as u64);
-        let at = usize::try_from(id - 1).unwrap_or(0);
-        match random.below(4) {
-            0 => self.members[at] = self.start_member(id, self.members[at].first),
-            1 => self.members[at].first = self.history.last_index() + random.below(2),
-            2 => self.leader = id,
-            _ => self.deaf_until_ms = now_ms + random.below(15_000),
+        Self {
+            history,
+            members: (1..=members)
+                .map(|id| Member::start(machine(id), options))
+                .collect(),
+            leader: 0,
+            deaf_until_ms: 0,
+            options,
         }
     }
 
-    /// Lets each member hear the reports and take a step. Its job may end.
+    /// Injects a fault into any member. `archives` have the key files that it may get.
+    pub(super) fn inject(
+        &mut self,
+        fault: Fault,
+        archives: &[Archive],
+        random: &mut Random,
+        now_ms: u64,
+    ) {
+        let at = usize::try_from(random.below(self.members.len() as u64)).unwrap_or(0);
+        let new_id = self.members.iter().map(|m| m.machine.id).max().unwrap_or(0) + 1;
+        let (last, member) = (self.history.last_index(), &mut self.members[at]);
+        let (machine, until_ms) = (&mut member.machine, now_ms + random.between(2_000, 15_000));
+        match fault {
+            Fault::Restart => {}
+            Fault::LoseLog => return machine.first = last + random.below(2),
+            Fault::BecomeLeader => return self.leader = at,
+            Fault::DeafenAll => return self.deaf_until_ms = until_ms,
+            Fault::Stall => return member.stalled_until_ms = until_ms,
+            Fault::Rejoin if machine.is_wrong || machine.diverged.is_some() => return,
+            Fault::Rejoin => (machine.id, machine.first) = (new_id, last + 1),
+            Fault::ClockAhead => {
+                // A clock that lasts for half the retention is believed.
+                let error_ms = random.pick(&[2, 720]).unwrap_or(0) * HOUR_MS;
+                return machine.clock_error = (error_ms, until_ms.min(now_ms + 4_500));
+            }
+            Fault::ClockBehind => return machine.clock_error = (-2 * HOUR_MS, until_ms),
+            Fault::ChangeKeys => {
+                let chosen = random.pick(&Vec::from_iter(archives));
+                machine.archive = chosen.unwrap_or(&machine.archive).clone();
+            }
+            Fault::Diverge => return machine.is_wrong = true,
+        }
+        self.restart(at, random, now_ms);
+    }
+
+    /// Restarts a member, which publishes itself.
+    fn restart(&mut self, at: usize, random: &mut Random, now_ms: u64) {
+        self.members[at] = Member::start(self.members[at].machine.clone(), self.options);
+        self.history.commit_random(random, now_ms);
+    }
+
+    /// Lets each member that runs apply the entries, hear the reports and take a step. One with a wrong state may be repaired.
     pub(super) fn step(&mut self, random: &mut Random, now_ms: u64) {
-        let reports: Vec<_> = self.members.iter().map(|member| member.report).collect();
-        for member in &mut self.members {
-            let own = &mut member.report;
-            let is_heard =
-                |other: &&Report| other.member_id != own.member_id && now_ms >= self.deaf_until_ms;
-            for report in reports.iter().filter(is_heard) {
-                member.election.handle_report(now_ms, *report);
-            }
-            own.leader = self.leader;
-            member.duty = member.election.decide(now_ms, own, reports.len() == 1);
-            if let Some(job) = member.job.take_if(|_| random.one_in(3)) {
-                let writes = member.duty == Duty::Write;
-                member.writer.finish_base(now_ms, job.run(&mut || writes));
-            }
-            let mut source = MemberSource {
-                history: &self.history,
-                first: member.first,
-                kept: &mut member.kept,
-                started: member.started,
-                time_ms: now_ms,
-            };
-            if let Some(job) = member.writer.step(now_ms, member.duty, &mut source) {
-                assert!(member.job.replace(job).is_none(), "one job at a time");
-            }
-            drop(member.writer.take_notices());
-            member.first = member
-                .first
-                .max(member.kept.min(self.history.last_index().saturating_sub(5)));
-            own.is_writing = member.duty == Duty::Write;
-            own.has_failed = member.writer.has_failed();
-            own.is_busy = member.writer.is_base_running();
-            own.archived = member.writer.archived();
+        if let Some(at) = self.members.iter().position(|m| m.machine.is_wrong)
+            && random.one_in(20)
+        {
+            let machine = &mut self.members[at].machine;
+            (machine.is_wrong, machine.diverged) = (false, Some(self.history.last_index()));
+            self.restart(at, random, now_ms);
+        }
+        let runs = |member: &Member| now_ms >= member.stalled_until_ms;
+        let heard = self
+            .members
+            .iter()
+            .filter(|m| runs(m) && now_ms >= self.deaf_until_ms);
+        let reports = Vec::from_iter(heard.map(|member| member.report));
+        let (leader, is_alone) = (
+            self.members[self.leader].machine.id,
+            self.members.len() == 1,
+        );
+        for member in self.members.iter_mut().filter(|member| runs(member)) {
+            member.apply(&self.history, now_ms);
+            member.report.leader = leader;
+            member.step(
+                &self.history,
+                (&reports, is_alone),
+                now_ms,
+                random.one_in(3),
+            );
         }
     }
 
@@ -116,75 +138,20 @@ impl Cluster {
         reports.filter(|report| report.is_writing).collect()
     }
 
-    fn start_member(&self, member_id: u64, first: u64) -> Member {
-        Member {
-            election: Election::default(),
-            report: Report {
-                member_id,
-                ..Report::default()
-            },
-            duty: Duty::StandBy(None),
-            writer: Writer::new(self.archive.clone(), self.options),
-            job: None,
-            first,
-            kept: 1,
-            started: self.history.last_index(),
-        }
-    }
-}
-
-impl Source for MemberSource<'_> {
-    fn catch_up(&mut self) -> Result<u64, SourceError> {
-        Ok(self.history.last_index())
-    }
-
-    fn read(&mut self, indexes: RangeInclusive<u64>) -> Result<Vec<CommittedEntry>, SourceError> {
-        if *indexes.start() < self.first {
-            return Err(SourceError::Gone);
-        }
-        let step = |index| self.history.step(index).expect("the entry is applied");
-        Ok(indexes
-            .take(4)
-            .map(|index| step(index).entry.clone())
-            .collect())
-    }
-
-    fn marks_after(&self, index: u64) -> Vec<TimeMark> {
-        let mark = |index| {
-            let step = self.history.step(index)?;
-            let is_last_of_batch = self
-                .history
-                .step(index + 1)
-                .is_none_or(|next| next.time_ms > step.time_ms);
-            let (revision, time_ms) = (step.state.revision, step.time_ms);
-            is_last_of_batch.then_some(TimeMark {
-                index,
-                revision,
-                time_ms,
-            })
+    /// Returns the only writer with the end that it reports, if all members run and hear each other, and none is wrong or fails.
+    pub(super) fn sound_writer(&self, now_ms: u64) -> Option<(&Member, Archived)> {
+        let is_sound = |m: &Member| {
+            now_ms >= m.stalled_until_ms && !m.machine.is_wrong && !m.report.has_failed
         };
-        (self.started.max(index + 1)..=self.history.last_index())
-            .filter_map(mark)
-            .collect()
-    }
-
-    fn first_mark_index(&self) -> Option<u64> {
-        Some(self.started)
-    }
-
-    fn keep_from(&mut self, index: u64) {
-        *self.kept = index;
-    }
-
-    fn snapshot(&mut self) -> Result<Snapshot, SourceError> {
-        self.history.snapshot()
-    }
-
-    fn database_bytes(&self) -> u64 {
-        0
-    }
-
-    fn time_ms(&self) -> u64 {
-        self.time_ms
+        let writer = self
+            .members
+            .iter()
+            .find(|member| member.report.is_writing)?;
+        let is_calm = now_ms >= self.deaf_until_ms && self.writers().len() == 1;
+        let archived = writer
+            .report
+            .archived
+            .filter(|a| a.end.position.index > 0)?;
+        (is_calm && self.members.iter().all(is_sound)).then_some((writer, archived))
     }
 }

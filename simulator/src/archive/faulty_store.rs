@@ -47,10 +47,20 @@ impl FaultyStore {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Performs a late put, if there is one.
-    pub(super) fn deliver_late_put(&self) {
-        if let Some((name, bytes)) = self.faults().late.pop() {
-            self.inner.objects().insert(name, bytes.into());
+    /// Performs a late put. Returns false if there is none.
+    pub(super) fn deliver_late_put(&self) -> bool {
+        let late = self.faults().late.pop();
+        late.map(|(name, bytes)| self.inner.objects().insert(name, bytes.into()))
+            .is_some()
+    }
+
+    /// Deletes any objects, at most `count`.
+    pub(super) fn lose_objects(&self, count: u64) {
+        let mut names = Vec::from_iter(self.inner.objects().keys().cloned());
+        for _ in 0..count.min(names.len() as u64) {
+            let at = self.faults().random.below(names.len() as u64);
+            let name = names.swap_remove(usize::try_from(at).unwrap_or(0));
+            self.inner.objects().remove(&name);
         }
     }
 

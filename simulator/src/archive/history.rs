@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use quorate_archive::{Snapshot, SourceError};
 use quorate_backend::Backend;
-use quorate_core::{Applier, ApplySettings, CommittedEntry, Quota, StoreHandles, Stores};
+use quorate_core::{Applier, ApplySettings, CommittedEntry, Origin, Quota, StoreHandles, Stores};
 use quorate_disk::SimDisk;
 use quorate_proto::etcdserverpb as pb;
 use quorate_wal::Entry;
@@ -77,6 +77,31 @@ impl History {
         history
     }
 
+    /// Returns a copy in which each put has had another value.
+    pub(super) fn with_wrong_state(&self) -> Self {
+        let mut wrong = Self::after(&[]);
+        for step in &self.steps {
+            let mut request = pb::InternalRaftRequest::decode(step.entry.entry.data.clone())
+                .expect("it is sound");
+            request
+                .put
+                .iter_mut()
+                .for_each(|put| put.value = "wrong".into());
+            wrong.apply(
+                request.encode_to_vec().into(),
+                wrong.applier.applied().index + 1,
+            );
+        }
+        wrong
+    }
+
+    /// Returns the identity that its members know.
+    pub(super) fn identity(&self) -> quorate_core::History {
+        let origin = Origin { id: 0, revision: 1 };
+        let first = Vec::from_iter(self.steps.first().map(|step| step.entry.entry.clone()));
+        quorate_core::History::recover(None, Some(origin), (Default::default(), &first), 1)
+    }
+
     pub(super) fn last_index(&self) -> u64 {
         self.steps.len() as u64
     }
@@ -140,8 +165,7 @@ impl History {
         })
     }
 
-    fn commit(&mut self, data: bytes::Bytes, time_ms: u64) {
-        let index = self.last_index() + 1;
+    fn apply(&mut self, data: bytes::Bytes, index: u64) -> CommittedEntry {
         let entry = Entry {
             term: 2,
             index,
@@ -154,6 +178,11 @@ impl History {
         };
         (self.applier.apply(0, std::slice::from_ref(&entry))).expect("the entry is sound");
         entry.digest = Some(self.applier.applied().digest);
+        entry
+    }
+
+    fn commit(&mut self, data: bytes::Bytes, time_ms: u64) {
+        let entry = self.apply(data, self.last_index() + 1);
         let state = State::of(self.applier.stores());
         self.steps.push(Step {
             entry,

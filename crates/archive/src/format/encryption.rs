@@ -94,15 +94,7 @@ impl<W: Write> Write for Encryptor<W> {
 
 impl<R: Read> Decryptor<R> {
     pub(crate) fn new(mut input: R, keys: &Keys, name: &str) -> io::Result<Self> {
-        let mut header = [0; HEADER_BYTES];
-        input.read_exact(&mut header)?;
-        let Some(mut fields) = header.strip_prefix(MAGIC) else {
-            return Err(Fault::changed("it does not begin like an encrypted object").into());
-        };
-        let (version, id) = (fields.get_u32_le(), fields.get_u64_le());
-        if version != VERSION {
-            return Err(Fault::Newer(version).into());
-        }
+        let (header, id) = read_header(&mut input)?;
         let key = keys.find(id).ok_or(Fault::UnknownKey(id))?;
         Ok(Self {
             input,
@@ -141,6 +133,19 @@ impl<R: Read> Read for Decryptor<R> {
             self.read_piece()?;
         }
         self.piece.read(buffer)
+    }
+}
+
+/// Reads the header of an object, and returns it with the id of the key.
+pub(crate) fn read_header(input: &mut impl Read) -> io::Result<([u8; HEADER_BYTES], u64)> {
+    let mut header = [0; HEADER_BYTES];
+    input.read_exact(&mut header)?;
+    let Some(mut fields) = header.strip_prefix(MAGIC) else {
+        return Err(Fault::changed("it does not begin like an encrypted object").into());
+    };
+    match (fields.get_u32_le(), fields.get_u64_le()) {
+        (VERSION, id) => Ok((header, id)),
+        (version, _) => Err(Fault::Newer(version).into()),
     }
 }
 

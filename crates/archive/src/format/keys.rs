@@ -53,6 +53,11 @@ impl Keys {
         &self.0[0]
     }
 
+    /// Returns the ids of the keys, in order.
+    pub fn ids(&self) -> Vec<u64> {
+        self.0.iter().map(Key::id).collect()
+    }
+
     pub(crate) fn find(&self, id: u64) -> Option<&Key> {
         self.0.iter().find(|key| key.id() == id)
     }

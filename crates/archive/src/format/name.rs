@@ -5,6 +5,7 @@
 //! | segment | `log/FIRST-FROMHASH-END.zst` |
 //! | base | `bases/END-PREVIOUS-LOGEND.db.zst` |
 //! | mark of the oldest base | `bases/INDEX.oldest` |
+//! | [`Note`] | `bases/NUMBERS.KIND` |
 //!
 //! `END` is `INDEX-HASH-ANCHOR-REVISION-TIME`. Numbers are hexadecimal. The first one has 16 digits, so that names sort by it.
 //! The name of an encrypted object ends with `.enc`.
@@ -13,7 +14,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Checkpoint, Position};
+use super::{Checkpoint, Note, Position};
 
 const ENCRYPTED_SUFFIX: &str = ".enc";
 /// Largest index, revision or time in a name. Sums of them cannot overflow.
@@ -65,6 +66,8 @@ pub enum Name {
     Base(BaseName),
     /// Mark that all before the base at this index has expired, and true if the mark is encrypted.
     Oldest(u64, bool),
+    /// A note.
+    Note(Note),
 }
 
 impl Timeline {
@@ -77,7 +80,7 @@ impl Timeline {
     pub fn path(self, name: Name) -> String {
         let dir = match name {
             Name::Segment(_) => "log",
-            Name::Base(_) | Name::Oldest(..) => "bases",
+            Name::Base(_) | Name::Oldest(..) | Name::Note(_) => "bases",
         };
         format!("{}/{dir}/{name}", self.dir())
     }
@@ -113,7 +116,7 @@ impl Name {
                 is_encrypted,
             }),
             ("oldest", [index]) if *index <= NUMBER_MAX => Self::Oldest(*index, is_encrypted),
-            _ => return None,
+            (kind, numbers) => Self::Note(Note::parse(kind, numbers)?),
         };
         (name.to_string() == text).then_some(name)
     }
@@ -123,6 +126,7 @@ impl Name {
             Self::Segment(segment) => segment.is_encrypted,
             Self::Base(base) => base.is_encrypted,
             Self::Oldest(_, is_encrypted) => *is_encrypted,
+            Self::Note(_) => false,
         }
     }
 }
@@ -156,6 +160,7 @@ impl fmt::Display for Name {
                 write!(f, "{}-{previous:x}-{log_end:x}.db.zst", text(&base.end))?;
             }
             Self::Oldest(index, _) => write!(f, "{index:016x}.oldest")?,
+            Self::Note(note) => note.fmt(f)?,
         }
         if self.is_encrypted() {
             f.write_str(ENCRYPTED_SUFFIX)?;

@@ -7,8 +7,10 @@
 //! | entry | 1: the value 1. 1: entry type. 8: term. 8: running digest after it, 0 if unknown. 4: size of the data. The data |
 //! | mark | 1: the value 2. 8: revision after the entry before it. 8: time at which that was applied, in milliseconds since 1970 |
 //! | late mark | 1: the value 3, and the fields of a mark. The entries since the mark before it were applied at an unknown earlier time |
+//!
+//! The metadata narrows that time down. For some late marks it has the index and the earliest possible time, in 8 bytes each.
 use bytes::{Buf as _, BufMut as _, Bytes};
-use quorate_core::{CommittedEntry, TimeMark};
+use quorate_core::{CommittedEntry, DatedMark, TimeMark};
 use quorate_wal::Entry;
 
 use super::{Checkpoint, Position, SegmentName};
@@ -16,6 +18,8 @@ use crate::Fault;
 
 /// Largest content, in bytes: a full segment and the largest entry.
 pub(crate) const CONTENT_BYTES_MAX: u64 = 320 << 20;
+/// Largest metadata, in bytes.
+const METADATA_BYTES_MAX: usize = 3 << 10;
 const ENTRY: u8 = 1;
 const MARK: u8 = 2;
 const LATE_MARK: u8 = 3;
@@ -25,6 +29,7 @@ pub(crate) struct SegmentBuilder {
     from: Position,
     end: Checkpoint,
     content: Vec<u8>,
+    metadata: Vec<u8>,
 }
 
 /// A segment that was read.
@@ -32,9 +37,7 @@ pub(crate) struct SegmentBuilder {
 pub(crate) struct Segment {
     pub(crate) entries: Vec<CommittedEntry>,
     /// **Invariant:** indexes and times ascend.
-    pub(crate) marks: Vec<TimeMark>,
-    /// Indexes of the late ones among them.
-    pub(crate) late: Vec<u64>,
+    pub(crate) marks: Vec<DatedMark>,
 }
 
 impl SegmentBuilder {
@@ -44,6 +47,7 @@ impl SegmentBuilder {
             from: end.position,
             end,
             content: Vec::new(),
+            metadata: Vec::new(),
         }
     }
 
@@ -61,13 +65,20 @@ impl SegmentBuilder {
     }
 
     /// Adds the mark of the last entry. Its time is raised to that of the mark before it.
-    pub(crate) fn mark(&mut self, mark: TimeMark, is_late: bool) {
+    pub(crate) fn mark(&mut self, dated: DatedMark) {
+        let (mark, is_late) = (dated.mark, dated.late_since_ms.is_some());
         assert_eq!(mark.index, self.end.position.index, "of the last entry");
         self.end.revision = mark.revision;
         self.end.time_ms = self.end.time_ms.max(mark.time_ms);
         self.content.put_u8(if is_late { LATE_MARK } else { MARK });
         self.content.put_i64_le(self.end.revision);
         self.content.put_u64_le(self.end.time_ms);
+        if let Some(since_ms @ 1..) = dated.late_since_ms
+            && self.metadata.len() < METADATA_BYTES_MAX
+        {
+            self.metadata.put_u64_le(mark.index);
+            self.metadata.put_u64_le(since_ms);
+        }
     }
 
     pub(crate) fn end(&self) -> Checkpoint {
@@ -76,6 +87,10 @@ impl SegmentBuilder {
 
     pub(crate) fn content(&self) -> &[u8] {
         &self.content
+    }
+
+    pub(crate) fn metadata(&self) -> &[u8] {
+        &self.metadata
     }
 
     pub(crate) fn name(&self, is_encrypted: bool) -> SegmentName {
@@ -89,7 +104,11 @@ impl SegmentBuilder {
 
 impl Segment {
     /// Decodes the content, and checks that it leads from the first position in the name to the second.
-    pub(crate) fn decode(mut content: Bytes, name: &SegmentName) -> Result<Self, Fault> {
+    pub(crate) fn decode(
+        mut metadata: &[u8],
+        mut content: Bytes,
+        name: &SegmentName,
+    ) -> Result<Self, Fault> {
         let (mut segment, mut position) = (Self::default(), name.from);
         while content.has_remaining() {
             (segment.read_record(&mut content, &mut position))
@@ -97,6 +116,12 @@ impl Segment {
         }
         if position != name.end.position {
             return Err(Fault::changed("its entries are not those of its name"));
+        }
+        while let (Ok(index), Ok(since_ms)) = (metadata.try_get_u64_le(), metadata.try_get_u64_le())
+        {
+            if let Ok(at) = segment.marks.binary_search_by_key(&index, |d| d.mark.index) {
+                segment.marks[at].late_since_ms = Some(since_ms);
+            }
         }
         Ok(segment)
     }
@@ -123,10 +148,12 @@ impl Segment {
                     revision: content.try_get_i64_le().ok()?,
                     time_ms: content.try_get_u64_le().ok()?,
                 };
-                let last = self.marks.last().copied().unwrap_or_default();
+                let last = self.marks.last().copied().unwrap_or_default().mark;
                 (last.index < mark.index && last.time_ms <= mark.time_ms).then_some(())?;
-                self.marks.push(mark);
-                self.late.extend((kind == LATE_MARK).then_some(mark.index));
+                self.marks.push(DatedMark {
+                    mark,
+                    late_since_ms: (kind == LATE_MARK).then_some(0),
+                });
             }
             _ => return None,
         }

@@ -1,5 +1,5 @@
 //! The content of an archive, as its listings show it.
-use crate::{Archive, BaseName, Error, History, Name, SegmentName, Timeline};
+use crate::{Archive, BaseName, Error, History, Name, Note, Rehearsed, SegmentName, Timeline};
 
 /// All timelines of an archive.
 pub struct Catalog {
@@ -17,6 +17,8 @@ pub struct TimelineCatalog {
     pub bases: Vec<BaseName>,
     /// Its segments with their sizes in bytes, ordered by their first index.
     pub segments: Vec<(SegmentName, u64)>,
+    /// Its notes, in order.
+    pub notes: Vec<Note>,
     /// Size of all its objects, in bytes.
     pub size_bytes: u64,
     /// Index of the oldest base that has not expired, and true if its mark is encrypted.
@@ -66,6 +68,7 @@ impl TimelineCatalog {
             histories: Vec::new(),
             bases: Vec::new(),
             segments: Vec::new(),
+            notes: Vec::new(),
             size_bytes: 0,
             oldest: marks.max(),
             expired: Vec::new(),
@@ -77,13 +80,59 @@ impl TimelineCatalog {
                 name if is_before(&name, oldest) => catalog.expired.push(name),
                 Name::Segment(segment) => catalog.segments.push((segment, size_bytes)),
                 Name::Base(base) => catalog.bases.push(base),
+                Name::Note(note) => catalog.notes.push(note),
                 Name::Oldest(..) => {}
             }
         }
         (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
         (catalog.segments).sort_by_key(|(name, _)| (name.from, name.end.position));
-        catalog.histories = History::find(timeline, &catalog.bases, &catalog.segments);
+        catalog.notes.sort_unstable();
+        let mut histories = History::find(timeline, &catalog.bases, &catalog.segments);
+        for history in &mut histories {
+            let bases = history.bases.iter().copied();
+            history.suspects = bases.filter(|base| catalog.is_suspect(base)).collect();
+        }
+        catalog.histories = histories;
         catalog
+    }
+
+    /// Lists the bases and the notes of a timeline, and leaves out its segments.
+    pub(crate) fn load_bases(archive: &Archive, timeline: Timeline) -> Result<Self, Error> {
+        Ok(Self::of_names(
+            timeline,
+            archive.list(timeline, "bases", "")?,
+        ))
+    }
+
+    /// Returns true if the writer of a base was later found to differ from the other members.
+    pub fn is_suspect(&self, base: &BaseName) -> bool {
+        (self.notes).contains(&Note::Suspect(base.end.position.index, base.end.time_ms))
+    }
+
+    /// Returns the last rehearsal that has succeeded.
+    pub fn rehearsed(&self) -> Option<Rehearsed> {
+        self.notes.iter().rev().find_map(|note| match note {
+            Note::Rehearsed(rehearsed) => Some(*rehearsed),
+            _ => None,
+        })
+    }
+
+    /// Returns the histories without those that another one has as a whole, as after two members have written at once. It may read
+    /// a segment for each.
+    ///
+    /// # Errors
+    /// [`Error::Store`].
+    pub fn branches(&self, archive: &Archive) -> Result<Vec<&History>, Error> {
+        let mut kept: Vec<&History> = Vec::new();
+        for history in self.histories.iter().rev() {
+            let mut wider = kept.clone();
+            wider.retain(|other| other.start().position.index <= history.start().position.index);
+            if !history.is_continued(archive, &wider)? {
+                kept.push(history);
+            }
+        }
+        kept.reverse();
+        Ok(kept)
     }
 
     /// Returns an error for each object that the names of others show to be missing.
@@ -128,6 +177,10 @@ impl TimelineCatalog {
         let reached = self.histories.last().map_or(0, |h| h.end().position.index);
         let is_beyond = |(name, _): &&(SegmentName, u64)| name.end.position.index > reached;
         match self.segments.iter().find(is_beyond) {
+            Some(_) if self.bases.is_empty() => Err(Error::MissingBase(format!(
+                "{}/bases/*",
+                self.timeline.dir()
+            ))),
             // Segments that begin earlier are those of a second writer, which have lost their own path.
             Some((name, _)) if name.from.index > reached => Err(Error::MissingEntries {
                 timeline: self.timeline,
@@ -148,6 +201,7 @@ pub(crate) fn is_before(name: &Name, index: u64) -> bool {
     match name {
         Name::Segment(segment) => segment.end.position.index <= index,
         Name::Base(base) => base.end.position.index < index,
-        Name::Oldest(marked, _) => *marked < index,
+        Name::Oldest(marked, _) | Name::Note(Note::Suspect(marked, _)) => *marked < index,
+        Name::Note(_) => false,
     }
 }

@@ -10,6 +10,8 @@ pub struct History {
     pub timeline: Timeline,
     /// Bases on the path, the oldest first. **Invariant:** not empty.
     pub bases: Vec<BaseName>,
+    /// Those of them that are [suspect](crate::Fault::Suspect).
+    pub suspects: Vec<BaseName>,
     /// Segments from the first base on, each with its size in bytes. Each begins where the one before it ends.
     pub segments: Vec<(SegmentName, u64)>,
 }
@@ -37,6 +39,7 @@ impl History {
             let mut history = Self {
                 timeline,
                 bases: Vec::from_iter(bases.get(&at).copied()),
+                suspects: Vec::new(),
                 segments: Vec::new(),
             };
             while let Some(segment) = leads_to.get(&at) {
@@ -64,6 +67,18 @@ impl History {
         let after_base = |end: &Checkpoint| end.position.index > base.position.index;
         let last = self.segments.last().map(|(name, _)| name.end);
         last.filter(after_base).unwrap_or(base)
+    }
+
+    /// Returns the time of its last mark. A later base proves nothing about the time between, because its clock may have jumped.
+    pub(crate) fn last_mark_ms(&self) -> u64 {
+        (self.segments.last()).map_or(self.start().time_ms, |(name, _)| name.end.time_ms)
+    }
+
+    /// Returns true if one of its objects ends at a position.
+    pub(crate) fn has_object_at(&self, position: Position) -> bool {
+        let ends = self.segments.iter().map(|(name, _)| name.end);
+        let mut ends = ends.chain(self.bases.iter().map(|base| base.end));
+        ends.any(|end| end.position == position)
     }
 
     /// Returns the segments after an index.
@@ -113,16 +128,22 @@ impl History {
                 history.end().time_ms,
             )
         });
-        let mut kept: Vec<&Self> = Vec::new();
-        'histories: for history in histories.into_iter().rev() {
-            for longer in &kept {
-                if longer.contains(archive, history.end().position)? {
-                    continue 'histories;
-                }
+        let mut kept = Vec::new();
+        for (at, history) in histories.iter().enumerate() {
+            if !history.is_continued(archive, &histories[at + 1..])? {
+                kept.push(*history);
             }
-            kept.push(history);
         }
-        kept.reverse();
         Ok(kept)
+    }
+
+    /// Returns true if one of the `others` passes through its end.
+    pub(crate) fn is_continued(&self, archive: &Archive, others: &[&Self]) -> Result<bool, Error> {
+        for other in others.iter().rev() {
+            if other.contains(archive, self.end().position)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

@@ -3,12 +3,17 @@
 
 pub(crate) mod catalog;
 mod history;
+mod lineage;
 mod plan;
+mod rehearsal;
 mod replay;
+mod time;
 mod verify;
 
 pub use catalog::{Catalog, TimelineCatalog};
 pub use history::History;
-pub use plan::{Plan, Scope, Selector, Target};
+pub use lineage::{Lineage, Standing};
+pub use plan::{Plan, Scope, Selector, Target, selectors};
+pub use rehearsal::{Rehearsal, last_rehearsal, note_rehearsal};
 pub use replay::{Replay, ReplayOptions, Stage};
 pub use verify::{Verified, verify};

@@ -2,11 +2,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use quorate_core::TimeMark;
-
-use crate::format::segment::Segment;
+use super::time::{Found, mark_at, mark_of};
+use crate::write::FUTURE_MS_MAX;
 use crate::{
-    Archive, BaseName, Catalog, Checkpoint, Error, History, Position, Timeline, TimelineCatalog,
+    Archive, BaseName, Catalog, Error, History, Lineage, Position, Standing, TimelineCatalog,
     TimelineId,
 };
 
@@ -35,8 +34,10 @@ pub struct Selector {
 pub struct Scope {
     /// The only timeline to consider.
     pub selector: Option<Selector>,
-    /// The only cluster to consider.
+    /// The only cluster to consider. Of several with this id it is the one with the latest entry.
     pub cluster_id: Option<u64>,
+    /// The present time, in milliseconds since 1970. Marks after it are from a wrong clock.
+    pub now_ms: Option<u64>,
 }
 
 /// The way to one moment.
@@ -50,8 +51,12 @@ pub struct Plan<'a> {
     pub time_ms: Option<u64>,
     /// True if no other history comes after this one.
     pub is_newest: bool,
+    /// True if the requested time lies after all that the history shows.
+    pub is_past_end: bool,
     /// Index of the last entry; `None` to stop at the revision.
     pub(crate) index: Option<u64>,
+    /// Family of the history's timeline.
+    pub(crate) family: TimelineId,
 }
 
 impl Catalog {
@@ -61,48 +66,88 @@ impl Catalog {
     /// [`Error::Empty`], [`Error::NoTimeline`], [`Error::NotCovered`], [`Error::Ambiguous`]; [`Error::MissingEntries`] if the
     /// moment may lie after a missing segment; the errors of reading a segment.
     pub fn plan(&self, archive: &Archive, target: Target, scope: Scope) -> Result<Plan<'_>, Error> {
-        let histories = self.histories_in(scope)?;
-        let mut newest = History::without_continued(archive, histories.clone())?;
-        newest.retain(|history| !histories.iter().any(|other| other.follows(history)));
+        let mut histories = self.histories_in(scope)?;
+        let is_in_scope = |t: &&TimelineCatalog| histories.iter().any(|h| h.timeline == t.timeline);
+        let lineage = Lineage::of(self.timelines.iter().filter(is_in_scope));
+        histories.retain(|history| lineage.standing(history.timeline.id) != Standing::Trial);
+        let newest = newest(archive, &histories, &lineage)?;
         let is_newest = |history: &History| newest.iter().any(|h| std::ptr::eq(*h, history));
-        let fits = |history: &&History| {
+        let all = histories.clone();
+        histories.retain(|history| {
             let (start, end) = (history.start(), history.end());
             match target {
                 Target::Latest => is_newest(history),
                 Target::Revision(revision) => (start.revision..=end.revision).contains(&revision),
                 Target::Time(ms) => {
-                    start.time_ms <= ms && (ms <= end.time_ms || is_newest(history))
+                    start.time_ms <= ms && (ms <= history.last_mark_ms() || is_newest(history))
                 }
             }
-        };
-        let fitting = histories.iter().copied().filter(fits).collect();
-        let history = match &History::without_continued(archive, fitting)?[..] {
-            [] => return Err(Error::NotCovered),
-            [history] => *history,
-            several => return Err(Error::Ambiguous(selectors(several))),
-        };
-        let end = mark_of(history.end());
-        let mark = match target {
-            Target::Revision(_) => None,
-            Target::Time(time_ms) if time_ms <= end.time_ms => {
-                Some(mark_at(archive, history, time_ms)?)
+        });
+        let longest = History::without_continued(archive, histories.clone())?;
+        let mut chosen = longest.clone();
+        chosen.retain(|earlier| {
+            let continues = |h: &&History| lineage.continues(h.timeline.id, earlier.timeline.id);
+            !longest.iter().any(continues)
+        });
+        let (history, mark) = match (&chosen[..], target) {
+            ([], _) => return Err(Error::NotCovered),
+            ([history], Target::Latest) => {
+                let history = usable_twin(archive, history, &all).unwrap_or(history);
+                (history, Some(mark_of(history.end())))
             }
-            Target::Time(time_ms) => {
-                self.check_end(history, scope)?;
-                Some(mark_at(archive, history, time_ms)?)
+            ([history], Target::Revision(_)) => (*history, None),
+            ([_], Target::Time(time_ms)) => {
+                let (history, found) = date(archive, &histories, &longest, time_ms)?;
+                if found.is_doubtful && self.has_wrong_clock(history, scope) {
+                    let (first, last) = (found.mark.revision, self.highest_revision());
+                    return Err(Error::TimeUnknown { first, last });
+                }
+                (history, Some(found.mark))
             }
-            Target::Latest => self.check_end(history, scope).map(|()| Some(end))?,
+            (several, _) => return Err(Error::Ambiguous(selectors(several))),
         };
+        let (catalog, end) = (self.of(history), history.end());
+        let is_past_end = matches!(target, Target::Time(ms) if ms > history.last_mark_ms());
+        if target == Target::Latest || is_past_end {
+            self.check_end(catalog, scope)?;
+        }
         Ok(Plan {
             history,
             revision: match target {
                 Target::Revision(revision) => revision,
-                _ => mark.unwrap_or(end).revision,
+                _ => mark.map_or(end.revision, |mark| mark.revision),
             },
             time_ms: mark.map(|mark| mark.time_ms),
-            is_newest: is_newest(history),
+            is_newest: target == Target::Latest || is_newest(history),
+            is_past_end,
             index: mark.map(|mark| mark.index),
+            family: catalog.family(),
         })
+    }
+
+    /// Returns the timeline of one of its histories.
+    ///
+    /// # Panics
+    /// Panics for any other history.
+    pub fn of(&self, history: &History) -> &TimelineCatalog {
+        let found = self
+            .timelines
+            .iter()
+            .find(|t| t.timeline == history.timeline);
+        found.expect("the history is from this catalog")
+    }
+
+    /// Returns true if a history has marks after the present, or after the start of a timeline that has all its writes.
+    fn has_wrong_clock(&self, history: &History, scope: Scope) -> bool {
+        let (id, revision) = (history.timeline.id, history.end().revision);
+        let is_child = |other: &&TimelineCatalog| {
+            let parent = other.descent().and_then(|descent| descent.parent);
+            parent.is_some_and(|(parent, reached)| parent == id && reached >= revision)
+        };
+        let children = self.timelines.iter().filter(is_child);
+        let starts = children.filter_map(|child| Some(child.histories.first()?.start().time_ms));
+        (starts.chain(scope.now_ms))
+            .any(|ms| history.last_mark_ms() > ms.saturating_add(FUTURE_MS_MAX))
     }
 
     /// Returns the histories in a scope, at least one.
@@ -117,6 +162,23 @@ impl Catalog {
                 .cluster_id
                 .is_none_or(|id| id == h.timeline.cluster_id)
         });
+        // A cluster that was founded again with the same flags has the same id.
+        let latest = histories
+            .iter()
+            .max_by_key(|h| h.end().time_ms)
+            .map(|h| self.of(h));
+        if let Some(family) = latest
+            .filter(|_| scope.cluster_id.is_some())
+            .map(TimelineCatalog::family)
+        {
+            let is_recorded = self
+                .timelines
+                .iter()
+                .any(|t| t.timeline.id == family && t.descent().is_some());
+            histories.retain(|h| {
+                self.of(h).family() == family || !is_recorded && self.of(h).descent().is_none()
+            });
+        }
         if !histories.is_empty() {
             return Ok(histories);
         }
@@ -129,68 +191,144 @@ impl Catalog {
         })
     }
 
-    /// Fails if entries after a history are missing: in its timeline, or in a later one of its cluster unless it was named.
-    fn check_end(&self, history: &History, scope: Scope) -> Result<(), Error> {
-        let own = history.timeline;
-        let is_later = |other: Timeline| other.cluster_id == own.cluster_id && other.id > own.id;
-        let counts = |other| other == own || scope.selector.is_none() && is_later(other);
-        let mut timelines = self.timelines.iter().filter(|t| counts(t.timeline));
+    /// Fails if entries after the end of a timeline are missing: in it, or in one that may have followed it unless it was named.
+    fn check_end(&self, own: &TimelineCatalog, scope: Scope) -> Result<(), Error> {
+        let may_follow = |other: &TimelineCatalog| {
+            let id = other.timeline.id;
+            let is_kin = other.timeline.cluster_id == own.timeline.cluster_id
+                || other.family() == own.family();
+            let end = own.histories.last().map_or(0, |h| h.end().position.index);
+            let is_covered = own.covers(id).is_some()
+                && other
+                    .segments
+                    .iter()
+                    .all(|(name, _)| name.end.position.index <= end);
+            is_kin
+                && id > own.timeline.id
+                && !own.has_seen(id)
+                && !is_covered
+                && scope.selector.is_none()
+        };
+        let counts = |other: &&TimelineCatalog| other.timeline == own.timeline || may_follow(other);
+        let mut timelines = self.timelines.iter().filter(counts);
         timelines.try_for_each(TimelineCatalog::check_end)
     }
 }
 
 impl Plan<'_> {
-    /// Returns the bases from which the moment can be reached, the nearest first.
-    pub(crate) fn bases(&self) -> impl Iterator<Item = &BaseName> {
-        let bases = self.history.bases.iter().enumerate().rev();
-        let is_before = |(number, base): &(usize, &BaseName)| match self.index {
+    /// Returns the bases from which the moment can be reached, the best first.
+    pub(crate) fn bases(&self) -> Vec<BaseName> {
+        let mut bases = Vec::from_iter(self.history.bases.iter().copied().rev());
+        bases.retain(|base| match self.index {
             Some(index) => base.end.position.index <= index,
-            // A base of that very revision may have later entries, which have changed leases or users.
-            None => base.end.revision < self.revision || *number == 0,
-        };
-        bases.filter(is_before).map(|(_, base)| base)
+            None => base.end.revision <= self.revision,
+        });
+        // A base of the requested revision may have later entries, which have changed leases or users.
+        let is_late = |base: &BaseName| self.index.is_none() && base.end.revision == self.revision;
+        bases.sort_by_key(|base| {
+            let late_index = is_late(base).then_some(base.end.position.index);
+            (self.history.suspects.contains(base), late_index)
+        });
+        bases
     }
 }
 
-/// Returns the newest mark at or before a time, which is not before the first base.
-fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Result<TimeMark, Error> {
-    let mut bases = history.bases.iter().map(|base| base.end);
-    let base = bases.rfind(|base| base.time_ms <= time_ms);
-    let base = base.ok_or(Error::NotCovered)?;
-    let segments = history.segments_after(base.position.index);
-    let first_later = segments.iter().position(|(s, _)| s.end.time_ms > time_ms);
-    let count = first_later.map_or(segments.len(), |at| at + 1);
-    let (mut found, mut next) = (mark_of(base), None);
-    for (name, _) in segments[..count].iter().rev() {
-        let Segment { marks, late, .. } = archive.read_segment(history.timeline, *name)?;
-        let later = marks.iter().find(|mark| mark.time_ms > time_ms);
-        next = later
-            .map(|mark| (*mark, late.contains(&mark.index)))
-            .or(next);
-        if let Some(mark) = marks.iter().rfind(|mark| mark.time_ms <= time_ms) {
-            found = *mark;
-            break;
+/// Returns the histories that nothing comes after.
+fn newest<'a>(
+    archive: &Archive,
+    histories: &[&'a History],
+    lineage: &Lineage<'_>,
+) -> Result<Vec<&'a History>, Error> {
+    let mut last = histories.to_vec();
+    last.retain(|history| {
+        let is_followed = |h: &&History| h.timeline == history.timeline && h.follows(history);
+        lineage.standing(history.timeline.id) == Standing::Newest
+            && !histories.iter().any(is_followed)
+    });
+    let mut newest = Vec::new();
+    for history in History::without_continued(archive, last)? {
+        let mut longer = histories.to_vec();
+        longer.retain(|other| other.end().position.index > history.end().position.index);
+        if !history.is_continued(archive, &longer)? {
+            newest.push(history);
         }
     }
-    match next {
-        Some((late, true)) if late.revision > found.revision => Err(Error::TimeUnknown {
-            first: found.revision,
-            last: late.revision,
-        }),
-        _ => Ok(found),
+    match newest.is_empty() {
+        true => History::without_continued(archive, histories.to_vec()),
+        false => Ok(newest),
     }
 }
 
-fn mark_of(checkpoint: Checkpoint) -> TimeMark {
-    TimeMark {
-        index: checkpoint.position.index,
-        revision: checkpoint.revision,
-        time_ms: checkpoint.time_ms,
+/// Returns another history with the same end if only that one has a last base that the reader can use.
+fn usable_twin<'a>(
+    archive: &Archive,
+    history: &History,
+    others: &[&'a History],
+) -> Option<&'a History> {
+    let is_usable = |history: &History| {
+        let base = history
+            .bases
+            .last()
+            .filter(|base| !history.suspects.contains(base));
+        base.is_some_and(|base| archive.metadata(history.timeline, *base).is_ok())
+    };
+    let mut twins = others.iter().copied().filter(|other| {
+        other.timeline != history.timeline && other.end().position == history.end().position
+    });
+    twins.find(|twin| !is_usable(history) && is_usable(twin))
+}
+
+/// Returns the entry for a time, from `histories` of one cluster that all have that time. No other one continues the `longest`.
+///
+/// Two writers of one timeline have marked the same entries, and the earlier mark is nearer to the truth. Timelines that follow each
+/// other overlap only if a clock was wrong, so they must agree.
+fn date<'a>(
+    archive: &Archive,
+    histories: &[&'a History],
+    longest: &[&History],
+    time_ms: u64,
+) -> Result<(&'a History, Found), Error> {
+    let (mut answers, mut unknown) = (Vec::new(), None);
+    for history in histories {
+        match mark_at(archive, history, time_ms) {
+            Ok(found) => answers.push((*history, found)),
+            Err(Error::TimeUnknown { first, last }) => {
+                let (lowest, highest) = unknown.unwrap_or((first, last));
+                unknown = Some((lowest.min(first), highest.max(last)));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let lowest = answers
+        .iter()
+        .map(|(_, found)| found.mark.revision)
+        .min()
+        .unwrap_or(i64::MAX);
+    if unknown.is_some() || answers.iter().any(|(_, found)| !found.is_doubtful) {
+        answers.retain(|(_, found)| !found.is_doubtful);
+    }
+    let latest = answers
+        .iter()
+        .max_by_key(|(_, found)| (found.mark.revision, found.mark.index));
+    let (history, found) =
+        latest.ok_or(
+            unknown.map_or(Error::NotCovered, |(first, last)| Error::TimeUnknown {
+                first: first.min(lowest),
+                last,
+            }),
+        )?;
+    match longest.len() > 1
+        && answers
+            .iter()
+            .any(|(_, f)| f.mark.revision != found.mark.revision)
+    {
+        true => Err(Error::Ambiguous(selectors(longest))),
+        false => Ok((history, *found)),
     }
 }
 
 /// Returns the shortest selector of each history.
-fn selectors(histories: &[&History]) -> Vec<String> {
+pub fn selectors(histories: &[&History]) -> Vec<String> {
     let selector = |history: &&History| {
         let same = histories.iter().filter(|h| h.timeline == history.timeline);
         let selector = Selector {

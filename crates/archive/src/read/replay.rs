@@ -3,15 +3,19 @@ use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_backend::{Applied, Backend};
+use quorate_backend::{Applied, Backend, Table, TableRow};
 use quorate_core::{
-    Applier, BboltEncoder, CommittedEntry, ImageError, Import, Stores, bump_revision, import_image,
+    Applier, BatchPipeline, BboltEncoder, CommittedEntry, ImageError, Import, Stores,
+    bump_revision, import_image_through,
 };
 use quorate_disk::{Disk, OpenMode};
 use quorate_snap::ImageReader;
 
 use crate::format::base::{Metadata, snapshot_bytes, write_snapshot};
-use crate::{Archive, BaseName, Error, Fault, History, Name, Plan, SegmentName, Timeline};
+use crate::format::restored_from::{self, RestoredFrom};
+use crate::{
+    Archive, BaseName, Error, Fault, History, Name, Plan, SegmentName, Timeline, TimelineId,
+};
 
 /// Largest number of segments that are downloaded together, and their size in bytes from which no further one is added.
 const PREFETCH_SEGMENTS_MAX: usize = 32;
@@ -27,10 +31,12 @@ pub struct ReplayOptions<'a> {
     pub disk: &'a Arc<dyn Disk>,
     /// Directory for them, which the caller removes. It needs room for the database, twice.
     pub dir: &'a Path,
-    /// False to go on if an entry has another digest than on its writer.
+    /// False to go on if an entry has another digest than on its writer, and to use a suspect base if no other one serves.
     pub checks_digests: bool,
     /// Takes the progress.
     pub on_progress: &'a dyn Fn(Stage),
+    /// Is called after each step, and may pause. The replay is given up if it returns false.
+    pub goes_on: &'a dyn Fn() -> bool,
 }
 
 /// Progress of a replay.
@@ -51,6 +57,10 @@ pub struct Replay {
     applier: Applier,
     /// Errors of newer bases, in place of which an older one was used.
     pub skipped: Vec<Error>,
+    /// True if the base that was used is suspect.
+    pub is_suspect: bool,
+    /// Family and timeline of the plan.
+    source: Option<(TimelineId, TimelineId)>,
     _file: TempFile,
 }
 
@@ -70,14 +80,21 @@ impl Replay {
     ) -> Result<Self, Error> {
         let mut skipped = Vec::new();
         for base in plan.bases() {
-            let mut replay = match Self::load(archive, plan.history.timeline, *base, options) {
+            let (timeline, is_suspect) =
+                (plan.history.timeline, plan.history.suspects.contains(&base));
+            if is_suspect && options.checks_digests {
+                skipped.push(Fault::Suspect.of(&timeline.path(Name::Base(base))));
+                continue;
+            }
+            let mut replay = match Self::load(archive, timeline, base, options) {
                 Err(error) if error.is_of_object() => {
                     skipped.push(error);
                     continue;
                 }
                 loaded => loaded?,
             };
-            replay.skipped = skipped;
+            (replay.skipped, replay.is_suspect) = (skipped, is_suspect);
+            replay.source = Some((plan.family, timeline.id));
             let revision = plan.index.is_none().then_some(plan.revision);
             let index = plan.index.unwrap_or(u64::MAX);
             replay.advance(archive, plan.history, index, revision, options)?;
@@ -116,6 +133,17 @@ impl Replay {
         on_progress: &dyn Fn(Stage),
     ) -> Result<i64, Error> {
         let backend = &self.stores().backend;
+        if let Some((family, timeline)) = self.source {
+            let source = RestoredFrom {
+                family,
+                timeline,
+                revision: self.revision(),
+            };
+            let applied = backend.applied();
+            let mut txn = backend.begin_apply(applied.index, applied.term);
+            txn.put(Table::Meta, restored_from::KEY, source.encode());
+            txn.commit(applied.digest);
+        }
         let revision = match bump {
             Some((above, bump)) => bump_revision(backend, above.max(self.revision()), bump)?,
             None => self.revision(),
@@ -159,7 +187,8 @@ impl Replay {
             applied: Some(applied),
             ..Import::default()
         };
-        match import_image(&image, &backend, import) {
+        match import_image_through(&image, &backend, import, &mut { options }) {
+            Err(_) if !(options.goes_on)() => return Err(Error::GivenUp),
             Ok(info) if info.consistent_index == index => {}
             Ok(_) => return Err(Fault::changed("its index is not that of its name").of(&path)),
             Err(error @ (ImageError::Backend(_) | ImageError::Io { .. })) => {
@@ -170,6 +199,8 @@ impl Replay {
         Ok(Self {
             applier: Applier::open(backend, metadata.settings).map_err(|e| damaged(&e))?,
             skipped: Vec::new(),
+            is_suspect: false,
+            source: None,
             _file: file,
         })
     }
@@ -198,7 +229,7 @@ impl Replay {
                     name: history.timeline.path(Name::Segment(name)),
                     source,
                 })?;
-                (options.on_progress)(Stage::Apply(self.revision()));
+                options.step(Stage::Apply(self.revision()))?;
             }
         }
         Ok(())
@@ -229,6 +260,30 @@ impl Replay {
         };
         let count = (revision.map_or(u64::MAX, left)).min(index.saturating_sub(self.index()));
         usize::try_from(count).unwrap_or(usize::MAX)
+    }
+}
+
+impl ReplayOptions<'_> {
+    fn step(&self, stage: Stage) -> Result<(), Error> {
+        (self.on_progress)(stage);
+        (self.goes_on)().then_some(()).ok_or(Error::GivenUp)
+    }
+}
+
+impl BatchPipeline for ReplayOptions<'_> {
+    fn carry(
+        &mut self,
+        read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
+        write: &mut dyn FnMut(&[TableRow]) -> Result<(), ImageError>,
+    ) -> Result<(), ImageError> {
+        while let Some(batch) = read()? {
+            write(&batch)?;
+            if !(self.goes_on)() {
+                let (path, source) = (self.dir.to_owned(), std::io::ErrorKind::Interrupted.into());
+                return Err(ImageError::Io { path, source });
+            }
+        }
+        Ok(())
     }
 }
 
@@ -272,7 +327,7 @@ fn download(
         }
         (file.write_all_at(&buffer[..count], offset)).map_err(Error::Local)?;
         offset += count as u64;
-        (options.on_progress)(Stage::Download(offset));
+        options.step(Stage::Download(offset))?;
     }
 }
 

@@ -44,7 +44,11 @@ pub fn verify(
         replayed: BTreeSet::new(),
     };
     verifier.result.problems = catalog.missing();
-    for history in &catalog.histories {
+    let suspects = catalog.bases.iter().filter(|base| catalog.is_suspect(base));
+    let path = |base: &_| catalog.timeline.path(Name::Base(*base));
+    (verifier.result.problems).extend(suspects.map(|base| Fault::Suspect.of(&path(base))));
+    let branches = catalog.branches(archive)?;
+    for history in &branches {
         verifier.replay(history)?;
     }
     for (name, _) in &catalog.segments {
@@ -53,7 +57,7 @@ pub fn verify(
         }
     }
     for base in &catalog.bases {
-        if !catalog.histories.iter().any(|h| h.bases.contains(base)) {
+        if !branches.iter().any(|h| h.bases.contains(base)) {
             verifier.note(archive.check(catalog.timeline, Name::Base(*base)))?;
         }
     }

@@ -3,7 +3,7 @@ use std::io;
 
 use quorate_core::{ApplySettings, BboltSizer};
 
-use super::retention::{Expiry, expire};
+use super::retention::{Expiry, Window, expire};
 use crate::format::base::{Metadata, snapshot_bytes, write_snapshot};
 use crate::{Archive, BaseName, Error, Name, Snapshot, SourceError, Timeline};
 
@@ -14,8 +14,9 @@ pub struct BaseJob {
     pub(super) name: BaseName,
     pub(super) snapshot: Snapshot,
     pub(super) settings: ApplySettings,
-    /// Time before which objects are deleted afterwards, if that is due.
-    pub(super) expires_before_ms: Option<u64>,
+    pub(super) member_id: u64,
+    /// Window before which objects are deleted afterwards, if that is due.
+    pub(super) window: Option<Window>,
 }
 
 /// Result of a [`BaseJob`], for [`Writer::finish_base`](crate::Writer::finish_base).
@@ -30,14 +31,14 @@ impl BaseJob {
     /// Stores the base, and then deletes what has expired. Calls `pause` after each step, and gives up if it returns false.
     pub fn run(self, pause: &mut dyn FnMut() -> bool) -> BaseOutcome {
         let (archive, timeline, name) = (self.archive.clone(), self.timeline, self.name);
-        let expires_before_ms = self.expires_before_ms;
+        let window = self.window;
         let stored = self.store(pause);
-        let expiry = expires_before_ms.filter(|_| stored.is_ok());
+        let expiry = window.filter(|_| stored.is_ok());
         BaseOutcome {
             timeline,
             name,
             stored,
-            expiry: expiry.map(|before_ms| expire(&archive, timeline, name, before_ms)),
+            expiry: expiry.map(|window| expire(&archive, timeline, name, window)),
         }
     }
 
@@ -48,6 +49,7 @@ impl BaseJob {
             term: applied.term,
             digest: applied.digest,
             settings: self.settings,
+            member_id: self.member_id,
         };
         let mut sizer = BboltSizer::new(self.snapshot.txn);
         while sizer.step()? {
@@ -64,8 +66,7 @@ impl BaseJob {
                 .ok_or_else(|| io::Error::other(given_up()))
         };
         let mut fill = |output: &mut dyn io::Write| write_snapshot(&mut image, output, &mut step);
-        Ok(self
-            .archive
-            .write(&path, &metadata.encode(), size, &mut fill)?)
+        (self.archive).write(&path, &metadata.encode(), size, &mut fill)?;
+        Ok(())
     }
 }

@@ -30,6 +30,14 @@ pub struct Report {
     pub is_busy: bool,
     /// End of the archive, as far as it knows.
     pub archived: Option<Archived>,
+    /// Id of the key with which it encrypts; 0 if it has none, or does not say.
+    pub key_id: u64,
+    /// Id of the last member that it knows to have differed from the others, with the index at which that was found.
+    pub diverged: Option<(u64, u64)>,
+    /// True if it is set to rehearse restores.
+    pub rehearses: bool,
+    /// Time of the base with which its last rehearsal has failed.
+    pub failed_base_ms: Option<u64>,
 }
 
 /// Task of a member.
@@ -53,6 +61,22 @@ impl Election {
     /// Takes in the report of another member. `now_ms` is the time of a monotonic clock.
     pub fn handle_report(&mut self, now_ms: u64, report: Report) {
         self.others.insert(report.member_id, (now_ms, report));
+    }
+
+    /// Returns the reports of the other members with the same archive, as of the last decision.
+    pub fn peers<'a>(&'a self, own: &'a Report) -> impl Iterator<Item = &'a Report> {
+        let others = self.others.values().map(|(_, report)| report);
+        others.filter(|other| other.archive == own.archive)
+    }
+
+    /// Returns true if the member with the report `own` rehearses. That is preferably not the writer, whose keys and state it tests.
+    pub fn may_rehearse(&self, own: &Report) -> bool {
+        let is_able = |report: &Report| report.rehearses && report.leader != 0;
+        let rank = |report: &Report| (report.is_writing, report.rank());
+        is_able(own)
+            && self
+                .peers(own)
+                .all(|other| !is_able(other) || rank(own) < rank(other))
     }
 
     /// Returns the duty of the member with the report `own`. `is_alone` is true if its cluster has no other member.
@@ -95,7 +119,7 @@ impl Report {
         (self.leader == 0, self.has_failed, is_leader)
     }
 
-    fn rank(&self) -> impl Ord {
+    fn rank(&self) -> impl Ord + use<> {
         (self.fitness(), self.member_id)
     }
 }

@@ -10,13 +10,22 @@ pub(super) enum Expiry {
     Forked,
 }
 
-/// Keeps the last base before `before_ms`, and deletes all before it, after it has read that base. `own` is a base of the
-/// caller's history.
+/// The times that decide what has expired, in milliseconds.
+#[derive(Clone, Copy)]
+pub(super) struct Window {
+    /// Time for which each moment is kept.
+    pub(super) retention_ms: u64,
+    /// Time for which a clock must have run before it is believed.
+    pub(super) proof_ms: u64,
+}
+
+/// Keeps the last sound base before the window, and deletes all before it, after it has read that base. `own` is the caller's newest
+/// base. The window ends with an earlier one, so a clock that has just jumped deletes nothing.
 pub(super) fn expire(
     archive: &Archive,
     timeline: Timeline,
     own: BaseName,
-    before_ms: u64,
+    window: Window,
 ) -> Result<Expiry, Error> {
     let catalog = TimelineCatalog::load(archive, timeline)?;
     let histories = History::without_continued(archive, catalog.histories.iter().collect())?;
@@ -24,7 +33,15 @@ pub(super) fn expire(
         return Ok(Expiry::Forked);
     }
     let bases = || histories.iter().flat_map(|history| &history.bases);
-    let kept = bases().rfind(|base| base.end.time_ms <= before_ms);
+    let is_older = |base: &BaseName, than: &BaseName, by_ms: u64| {
+        base.end.time_ms.saturating_add(by_ms) <= than.end.time_ms
+    };
+    let proven = bases().rfind(|base| is_older(base, &own, window.proof_ms));
+    let has_expired =
+        |base: &&BaseName| proven.is_some_and(|end| is_older(base, end, window.retention_ms));
+    let kept = bases()
+        .filter(has_expired)
+        .rfind(|base| !catalog.is_suspect(base));
     // Otherwise a second writer of this history is ahead, and deletes in its turn.
     let Some(kept) = kept.filter(|_| bases().any(|base| *base == own)) else {
         return Ok(Expiry::Deleted(0));
@@ -34,12 +51,14 @@ pub(super) fn expire(
     let mark = (catalog.oldest).map(|(index, is_encrypted)| Name::Oldest(index, is_encrypted));
     let names = segments.chain(catalog.bases.iter().copied().map(Name::Base));
     let names = names.chain(mark).chain(catalog.expired.iter().copied());
+    let names = names.chain(catalog.notes.iter().copied().map(Name::Note));
     let expired: Vec<_> = names.filter(|name| is_before(name, index)).collect();
     if !expired.is_empty() {
         archive.check(timeline, Name::Base(*kept))?;
         // The mark comes first, so that readers do not miss what is half deleted.
         archive.put(
             &timeline.path(Name::Oldest(index, archive.is_encrypted())),
+            &[],
             &[],
         )?;
         archive.delete(timeline, expired.iter().copied())?;

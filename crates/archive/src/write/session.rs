@@ -1,7 +1,8 @@
 //! Appends the entries of one member to a timeline, from a takeover on.
+use super::check::Checks;
 use super::takeover::Tail;
 use crate::format::segment::SegmentBuilder;
-use crate::{Archive, BaseName, Checkpoint, Error, Name, Source, Timeline};
+use crate::{Archive, BaseName, Checkpoint, Descent, Error, Name, Note, Source, Timeline};
 
 /// The end of a timeline, and the segment that will follow it.
 pub(super) struct Session {
@@ -12,6 +13,11 @@ pub(super) struct Session {
     pub(super) base: Option<BaseName>,
     /// Size of the entries after that base, in bytes.
     pub(super) log_bytes: u64,
+    /// Descent of the timeline, if it is known.
+    pub(super) descent: Option<Descent>,
+    pub(super) checks: Checks,
+    /// Revision and time after which the first put of a client must be noted.
+    pub(super) awaits_put: Option<(i64, u64)>,
     builder: SegmentBuilder,
     /// True if a put of the segment has failed. It is repeated unchanged, because it may have arrived.
     is_sealed: bool,
@@ -24,6 +30,9 @@ impl Session {
             end,
             base: tail.map(|tail| tail.base),
             log_bytes: tail.map_or(0, |tail| tail.log_bytes),
+            descent: None,
+            checks: Checks::default(),
+            awaits_put: None,
             builder: SegmentBuilder::after(end),
             is_sealed: false,
         }
@@ -32,6 +41,11 @@ impl Session {
     /// Returns the index of the last entry that was read.
     pub(super) fn filled_index(&self) -> u64 {
         self.builder.end().position.index
+    }
+
+    /// Returns the time of the last mark that was read.
+    pub(super) fn filled_time_ms(&self) -> u64 {
+        self.builder.end().time_ms
     }
 
     pub(super) fn has_entries(&self) -> bool {
@@ -50,13 +64,15 @@ impl Session {
             return Ok(true);
         }
         let marks = source.marks_after(self.filled_index());
-        let last = last.or(marks.last().map(|mark| mark.index)).unwrap_or(0);
-        let (mut marks, late) = (marks.into_iter().peekable(), source.first_mark_index());
+        let last = last
+            .or(marks.last().map(|dated| dated.mark.index))
+            .unwrap_or(0);
+        let mut marks = marks.into_iter().peekable();
         while self.filled_index() < last {
             for entry in source.read(self.filled_index() + 1..=last)? {
                 self.builder.push(&entry);
-                if let Some(mark) = marks.next_if(|mark| mark.index == entry.entry.index) {
-                    self.builder.mark(mark, late == Some(mark.index));
+                if let Some(dated) = marks.next_if(|dated| dated.mark.index == entry.entry.index) {
+                    self.builder.mark(dated);
                 }
                 if self.builder.content().len() >= segment_bytes {
                     return Ok(true);
@@ -66,12 +82,33 @@ impl Session {
         Ok(false)
     }
 
+    /// Notes the put that it awaits, once that has come.
+    pub(super) fn note_put(
+        &mut self,
+        archive: &Archive,
+        source: &mut dyn Source,
+    ) -> Result<(), Error> {
+        let Some((revision, time_ms)) = self.awaits_put.filter(|(at, _)| self.end.revision > *at)
+        else {
+            return Ok(());
+        };
+        let snapshot = source.snapshot()?;
+        self.awaits_put = match snapshot.has_put_after(revision) {
+            true => archive
+                .put_note(self.timeline, Note::Written(time_ms))
+                .map(|()| None)?,
+            false => Some((snapshot.revision, time_ms)),
+        };
+        Ok(())
+    }
+
     /// Stores the segment, and begins the next one.
     pub(super) fn store(&mut self, archive: &Archive) -> Result<(), Error> {
         let name = self.builder.name(archive.is_encrypted());
         self.is_sealed = true;
         let path = self.timeline.path(Name::Segment(name));
-        archive.put(&path, self.builder.content())?;
+        let size_bytes = archive.put(&path, self.builder.metadata(), self.builder.content())?;
+        self.checks.add_stored(name, size_bytes);
         self.log_bytes += self.builder.content().len() as u64;
         (self.end, self.is_sealed) = (name.end, false);
         self.builder = SegmentBuilder::after(name.end);

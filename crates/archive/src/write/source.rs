@@ -2,7 +2,7 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use quorate_backend::{ReadTxn, Revision};
-use quorate_core::{CommittedEntry, StoreHandles, TimeMark};
+use quorate_core::{CommittedEntry, DatedMark, History, StoreHandles};
 
 /// A member, as the writer sees it.
 pub trait Source {
@@ -19,10 +19,10 @@ pub trait Source {
     fn read(&mut self, indexes: RangeInclusive<u64>) -> Result<Vec<CommittedEntry>, SourceError>;
 
     /// Returns the marks of the entries after an index, the oldest first.
-    fn marks_after(&self, index: u64) -> Vec<TimeMark>;
+    fn marks_after(&self, index: u64) -> Vec<DatedMark>;
 
-    /// Returns the index of the first mark. The member does not know when the entries up to it were applied.
-    fn first_mark_index(&self) -> Option<u64>;
+    /// Returns the identity of its history.
+    fn history(&self) -> History;
 
     /// Keeps the log from this entry on, as far as its limit allows.
     fn keep_from(&mut self, index: u64);
@@ -36,7 +36,7 @@ pub trait Source {
     /// Returns the size of the database, in bytes.
     fn database_bytes(&self) -> u64;
 
-    /// Returns the member's wall clock, in milliseconds since 1970.
+    /// Returns the cluster's time, in milliseconds since 1970.
     fn time_ms(&self) -> u64;
 }
 
@@ -73,6 +73,19 @@ impl Snapshot {
         });
         visited.map_err(failed)?;
         Ok(Self { txn, revision })
+    }
+
+    /// Returns true if it has a put after a revision.
+    pub(crate) fn has_put_after(&self, revision: i64) -> bool {
+        let (first, mut has_put) = (Revision::new(revision.saturating_add(1), 0), false);
+        let visited = (self.txn).visit_heads(first, Revision::MAX, |_, is_tombstone, _, _| {
+            has_put = !is_tombstone;
+            match has_put {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        });
+        visited.is_ok() && has_put
     }
 
     pub(crate) fn index(&self) -> u64 {

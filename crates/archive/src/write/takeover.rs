@@ -4,19 +4,19 @@
 //! |---|---|
 //! | is in the member's log | appends to the timeline |
 //! | has left the log, and the member knows that the timeline is its cluster's | records a gap, and stores a base |
-//! | differs, lies beyond the log, or has left it otherwise | tries an older timeline, and in the end begins a new one |
+//! | differs, lies beyond the log or in the future, has left the log otherwise, or needs a key that the member lacks | tries an older timeline, and in the end begins a new one |
 use crate::format::{is_distinctive, mix};
 use crate::{
-    Archive, BaseName, Checkpoint, Error, Name, Notice, Position, Source, SourceError, Timeline,
-    TimelineCatalog, TimelineId,
+    Archive, BaseName, Checkpoint, Error, Fault, History, Name, Notice, Position, Source,
+    SourceError, Timeline, TimelineCatalog, TimelineId,
 };
 
-/// Largest number of timelines that are tried.
-const TIMELINES_MAX: usize = 8;
+/// Largest number of other timelines that a writer looks at.
+pub(super) const TIMELINES_MAX: usize = 8;
 /// Largest number of entries that are searched for the anchor of a base.
 const ANCHOR_DISTANCE_MAX: u64 = 64;
 /// Time in milliseconds by which the end of a timeline may lie in the future. Times never decrease within one.
-const FUTURE_MS_MAX: u64 = 10 * 60_000;
+pub(crate) const FUTURE_MS_MAX: u64 = 5_000;
 
 /// Place at which a writer goes on.
 pub(super) enum Start {
@@ -45,9 +45,9 @@ pub(super) fn find_start(
     notices: &mut Vec<Notice>,
 ) -> Result<Start, Error> {
     let known = known.map(|id| Timeline { cluster_id, id });
-    let mut timelines = archive.timelines_of(cluster_id)?;
-    let newest = timelines.last().map_or(0, |timeline| timeline.id.0);
-    timelines.retain(|timeline| may_search && Some(*timeline) != known);
+    let mut timelines = archive.timelines()?;
+    let newest = timelines.iter().map(|t| t.id.0).max().unwrap_or(0);
+    timelines.retain(|t| may_search && t.cluster_id == cluster_id && Some(*t) != known);
     timelines.extend(known);
     let mut unproved = None;
     for timeline in timelines.into_iter().rev().take(TIMELINES_MAX) {
@@ -59,6 +59,17 @@ pub(super) fn find_start(
         };
         if tail.end.time_ms > source.time_ms().saturating_add(FUTURE_MS_MAX) {
             continue;
+        }
+        match archive.metadata(timeline, tail.base) {
+            Err(Error::Object {
+                fault: Fault::UnknownKey(_),
+                ..
+            }) => {
+                notices.push(Notice::Left(timeline, "its key is not in the key file"));
+                continue;
+            }
+            Err(error) if !error.is_of_object() => return Err(error),
+            _ => {}
         }
         match is_in_log(source, tail.end) {
             Ok(true) => return Ok(Start::Append(timeline, tail)),
@@ -76,18 +87,12 @@ pub(super) fn find_start(
 }
 
 /// Lists the end of a timeline. Returns `None` if it has no base.
-fn read_tail(archive: &Archive, timeline: Timeline) -> Result<Option<Tail>, Error> {
-    let bases = TimelineCatalog::of_names(timeline, archive.list(timeline, "bases", "")?).bases;
+pub(super) fn read_tail(archive: &Archive, timeline: Timeline) -> Result<Option<Tail>, Error> {
+    let bases = TimelineCatalog::load_bases(archive, timeline)?.bases;
     let Some(&base) = bases.last() else {
         return Ok(None);
     };
-    let mut names = archive.list(
-        timeline,
-        "log",
-        &format!("{:016x}", base.end.position.index),
-    )?;
-    names.push((Name::Base(base), 0));
-    let history = TimelineCatalog::of_names(timeline, names).histories.pop();
+    let history = chains_from(archive, timeline, base)?.pop();
     Ok(history.map(|history| Tail {
         base,
         end: history.end(),
@@ -95,10 +100,24 @@ fn read_tail(archive: &Archive, timeline: Timeline) -> Result<Option<Tail>, Erro
     }))
 }
 
+/// Lists the segments after a base, and returns the paths along them, the longest last.
+pub(super) fn chains_from(
+    archive: &Archive,
+    timeline: Timeline,
+    base: BaseName,
+) -> Result<Vec<History>, Error> {
+    let after = format!("{:016x}", base.end.position.index);
+    let mut names = archive.list(timeline, "log", &after)?;
+    names.retain(|(_, size_bytes)| *size_bytes > 0);
+    names.push((Name::Base(base), 0));
+    Ok(TimelineCatalog::of_names(timeline, names).histories)
+}
+
 /// Returns true if the member's own entries lead to the position of `end`.
-fn is_in_log(source: &mut dyn Source, end: Checkpoint) -> Result<bool, SourceError> {
+pub(super) fn is_in_log(source: &mut dyn Source, end: Checkpoint) -> Result<bool, SourceError> {
     let index = end.position.index;
-    if index > source.catch_up()? {
+    let is_applied = !source.marks_after(index.saturating_sub(1)).is_empty();
+    if !is_applied && index > source.catch_up()? {
         return Ok(false);
     }
     if end.anchor == 0 {

@@ -1,44 +1,25 @@
 //! The backup of one member: decides when it stores a segment or a base, and what follows a failure.
-use quorate_core::ApplySettings;
 use serde::{Deserialize, Serialize};
 
-use super::retention::Expiry;
+use super::check::{Check, Doubts, Finding};
+use super::descent::{note_descent, note_stop};
+use super::retention::{Expiry, Window};
 use super::session::Session;
-use super::takeover::{Start, Tail, checkpoint_at, find_start};
+use super::takeover::{FUTURE_MS_MAX, Start, Tail, checkpoint_at, find_start};
 use crate::{
-    Archive, BaseJob, BaseName, BaseOutcome, Checkpoint, Duty, Error, Name, Snapshot, Source,
-    SourceError, Timeline, TimelineId,
+    Archive, BaseJob, BaseName, BaseOutcome, Checkpoint, Duty, Error, Notice, Report, Snapshot,
+    Source, SourceError, Timeline, TimelineId, WriterOptions,
 };
 
-const DAY_MS: u64 = 24 * 3_600_000;
 /// Pause after a failed request, and longest pause after a failed base, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 const BASE_RETRY_MS_MAX: u64 = 60_000;
 /// Time after which a member that does not write tries a failed store again, in milliseconds.
 const PROBE_MS: u64 = 30_000;
-/// Time between two checks that the newest base still exists, while entries are written, in milliseconds.
-const BASE_CHECK_MS: u64 = 5 * 60_000;
+/// Factor by which checks are rarer while nothing is written. Only as often does a check look at the other timelines.
+const IDLE_FACTOR: u64 = 5;
 
-/// Options of a [`Writer`].
-#[derive(Clone, Copy, Debug)]
-pub struct WriterOptions {
-    /// Id of the cluster.
-    pub cluster_id: u64,
-    /// Shortest time between two segments that are not full, in milliseconds.
-    pub interval_ms: u64,
-    /// Time for which each moment is kept, in milliseconds; `None` for ever.
-    pub retention_ms: Option<u64>,
-    /// Size of the entries from which a segment is full, in bytes.
-    pub segment_bytes: usize,
-    /// Smallest size of the entries after which a new base is stored, in bytes.
-    pub base_log_bytes_min: u64,
-    /// True if the member has begun a new history on purpose, and so continues no timeline.
-    pub is_new_history: bool,
-    /// Settings with which the member applies entries.
-    pub settings: ApplySettings,
-}
-
-/// The newest moment that can be restored.
+/// The newest moment that can be restored. Its entry has the index 0 if there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Archived {
     /// Timeline that has it.
@@ -47,25 +28,6 @@ pub struct Archived {
     pub end: Checkpoint,
     /// Time of the newest base, in milliseconds since 1970.
     pub base_time_ms: u64,
-}
-
-/// Event for the operator.
-#[derive(Debug)]
-pub enum Notice {
-    /// The member appends to a timeline after this entry.
-    Continued(Timeline, Checkpoint),
-    /// The log no longer has the last entry of a timeline, so a new timeline begins after a gap.
-    Unproved(Timeline, Checkpoint),
-    /// A base is stored.
-    Base(Timeline, BaseName),
-    /// So many objects have expired, and are deleted.
-    Deleted(usize),
-    /// Expired objects cannot be deleted.
-    NotDeleted(Error),
-    /// Another history is written into the timeline, or its newest base is gone. The member leaves it.
-    Left(Timeline, &'static str),
-    /// A request or a base has failed. It will be repeated.
-    Failed(Error),
 }
 
 /// The backup of one member.
@@ -79,9 +41,13 @@ pub struct Writer {
     may_search: bool,
     /// State for the next base, while the segments up to it are stored.
     next_base: Option<Snapshot>,
+    /// Reason for a base that is not stored yet, and true once its job has begun.
+    finding: Option<(Finding, bool)>,
+    doubts: Doubts,
     is_base_running: bool,
     base_failures: u32,
     has_failed: bool,
+    cannot_delete: bool,
     due: Due,
     notices: Vec<Notice>,
 }
@@ -92,7 +58,9 @@ struct Due {
     request: u64,
     segment: u64,
     base: u64,
-    base_check: u64,
+    check: u64,
+    /// The check that is made although nothing was stored.
+    idle_check: u64,
     expiry: u64,
     /// `None` once the store has responded.
     probe: Option<u64>,
@@ -109,9 +77,12 @@ impl Writer {
             known: None,
             may_search: !options.is_new_history,
             next_base: None,
+            finding: None,
+            doubts: Doubts::default(),
             is_base_running: false,
             base_failures: 0,
             has_failed: false,
+            cannot_delete: false,
             due: Due {
                 probe: Some(0),
                 ..Due::default()
@@ -147,6 +118,37 @@ impl Writer {
         self.due.segment = 0;
     }
 
+    /// Takes in the report of a member with this archive, which may be this one.
+    pub fn hear(&mut self, report: &Report) {
+        if self.doubts.hear(report) {
+            self.due.idle_check = 0;
+        }
+        let is_rival = report.is_writing && report.member_id != self.options.member_id;
+        if let Some(session) = self.session.as_mut().filter(|_| is_rival) {
+            session.checks.unsettle();
+        }
+    }
+
+    /// Notes that the member is stopped, if it writes and has stored all that it has read.
+    ///
+    /// # Errors
+    /// [`Error::Store`].
+    pub fn close(&mut self, source: &mut dyn Source) -> Result<(), Error> {
+        let Some(session) = self
+            .session
+            .take()
+            .filter(|s| s.base.is_some() && !s.has_entries())
+        else {
+            return Ok(());
+        };
+        note_stop(
+            &self.archive,
+            source,
+            session.timeline,
+            session.end.position.index,
+        )
+    }
+
     /// Takes in the outcome of the job.
     pub fn finish_base(&mut self, now_ms: u64, outcome: BaseOutcome) {
         let (timeline, name) = (outcome.timeline, outcome.name);
@@ -164,6 +166,8 @@ impl Writer {
         }
         session.base = Some(name);
         self.base_failures = 0;
+        self.finding.take_if(|(_, has_begun)| *has_begun);
+        self.cannot_delete = (outcome.expiry.as_ref()).map_or(self.cannot_delete, Result::is_err);
         self.notices.push(Notice::Base(timeline, name));
         self.update_archived();
         match outcome.expiry {
@@ -184,6 +188,11 @@ impl Writer {
         self.has_failed || self.base_failures > 0
     }
 
+    /// Returns true if this member writes, and its last attempt to delete expired objects has failed.
+    pub fn cannot_delete(&self) -> bool {
+        self.cannot_delete
+    }
+
     /// Returns true if a job runs.
     pub fn is_base_running(&self) -> bool {
         self.is_base_running
@@ -201,6 +210,7 @@ impl Writer {
         source: &mut dyn Source,
     ) -> Result<(), Error> {
         (self.session, self.next_base) = (None, None);
+        (self.finding, self.cannot_delete) = (None, false);
         if let Some(archived) = archived {
             (self.archived, self.known) = (Some(archived), Some(archived.timeline));
             keep_after(source, archived.end);
@@ -220,24 +230,31 @@ impl Writer {
                 false => Ok(None),
             };
         };
-        let is_retry = self.base_failures > 0 && session.base.is_some();
-        let wants_base = is_retry || is_base_due(session, &self.options, source);
+        let is_needed =
+            (self.base_failures > 0 || self.finding.is_some()) && session.base.is_some();
+        let wants_base = is_needed || is_base_due(session, &self.options, source);
         if may_begin_base && wants_base && self.next_base.is_none() {
             self.next_base = Some(source.snapshot()?);
         }
         let last = self.next_base.as_ref().map(Snapshot::index);
         let is_full = session.fill(source, last, self.options.segment_bytes)?;
+        if session.filled_time_ms() > source.time_ms().saturating_add(FUTURE_MS_MAX) {
+            let timeline = session.timeline;
+            self.leave(timeline, "it ends in the future, so a clock was wrong");
+            return Ok(None);
+        }
         self.has_failed &= session.has_entries();
         // Without a base nothing can be restored, so segments only keep the log short.
         let is_due = session.base.is_some() && (last.is_some() || now_ms >= self.due.segment);
         if session.has_entries() && (is_full || is_due) {
             session.store(&self.archive)?;
+            session.note_put(&self.archive, source)?;
             keep_after(source, session.end);
             self.has_failed = false;
             self.due.segment = now_ms + self.options.interval_ms;
             self.update_archived();
-            self.check_base(now_ms)?;
         }
+        self.check(now_ms, source)?;
         Ok(self.begin_next_base(now_ms, source))
     }
 
@@ -255,7 +272,7 @@ impl Writer {
             self.may_search,
             &mut self.notices,
         )?;
-        self.due.base_check = now_ms + BASE_CHECK_MS;
+        self.due.idle_check = 0;
         let (timeline, tail) = match start {
             Start::Base(timeline, tail) => (timeline, tail),
             Start::Append(timeline, tail) => {
@@ -263,8 +280,9 @@ impl Writer {
                 self.session = Some(Session::new(timeline, tail.end, Some(tail)));
                 self.notices.push(Notice::Continued(timeline, tail.end));
                 self.has_failed = false;
-                self.update_archived();
                 keep_after(source, tail.end);
+                self.check(now_ms, source)?;
+                self.update_archived();
                 return Ok(None);
             }
         };
@@ -273,7 +291,14 @@ impl Writer {
         let snapshot = source.snapshot()?;
         let end = checkpoint_at(archive, source, snapshot.index())?;
         let name = self.name_of(&snapshot, end, tail, source.time_ms());
-        self.session = Some(Session::new(timeline, name.end, None));
+        let mut session = Session::new(timeline, name.end, None);
+        if tail.is_none() {
+            let descent = note_descent(archive, source, timeline, &snapshot)?;
+            (session.descent, session.awaits_put) =
+                (Some(descent), Some((descent.origin_revision, 0)));
+            session.note_put(archive, source)?;
+        }
+        self.session = Some(session);
         self.has_failed = false;
         keep_after(source, end);
         Ok(Some(self.job(now_ms, timeline, name, snapshot)))
@@ -326,33 +351,70 @@ impl Writer {
             self.due.expiry = now_ms + self.options.base_period_ms() / 4;
         }
         self.is_base_running = true;
+        self.finding = self.finding.take().map(|(finding, _)| (finding, true));
         BaseJob {
             archive: self.archive.clone(),
             timeline,
             name,
             snapshot,
             settings: self.options.settings,
-            expires_before_ms: retention_ms.map(|ms| name.end.time_ms.saturating_sub(ms)),
+            member_id: self.options.member_id,
+            window: retention_ms.map(|retention_ms| Window {
+                retention_ms,
+                proof_ms: self.options.base_period_ms(),
+            }),
         }
     }
 
-    /// Leaves the timeline if somebody has deleted its newest base, without which no segment is of use.
-    fn check_base(&mut self, now_ms: u64) -> Result<(), Error> {
-        let session = self
-            .session
-            .as_ref()
-            .filter(|_| now_ms >= self.due.base_check);
-        let Some((timeline, base)) = session.and_then(|s| Some((s.timeline, s.base?))) else {
+    /// Checks the archive if that is due, unless a base will replace what it would find.
+    fn check(&mut self, now_ms: u64, source: &mut dyn Source) -> Result<(), Error> {
+        let is_unusable = self.is_unusable();
+        let Some(session) = self.session.as_mut().filter(|_| !is_unusable) else {
             return Ok(());
         };
-        let before = format!("{:016x}", base.end.position.index);
-        let names = self.archive.list(timeline, "bases", &before)?;
-        self.due.base_check = now_ms + BASE_CHECK_MS;
-        if !names.iter().any(|(name, _)| matches!(name, Name::Base(_))) {
-            self.archived = None;
-            self.leave(timeline, "its newest base was deleted");
+        let looks_around = now_ms >= self.due.idle_check;
+        let is_due = looks_around || now_ms >= self.due.check && !session.checks.stored.is_empty();
+        let (timeline, Some(base)) = (session.timeline, session.base.filter(|_| is_due)) else {
+            return Ok(());
+        };
+        let check = Check {
+            archive: &self.archive,
+            options: &self.options,
+            doubts: &self.doubts,
+            session,
+        };
+        let finding = check.run(base, source, looks_around)?;
+        self.due.check = now_ms + self.options.check_ms();
+        if looks_around {
+            self.due.idle_check = now_ms + IDLE_FACTOR * self.options.check_ms();
         }
+        let (end, reason) = match &finding {
+            None => return Ok(()),
+            Some(Finding::Outdated) => {
+                self.finding.get_or_insert((Finding::Outdated, false));
+                return Ok(());
+            }
+            Some(Finding::Missing(end)) => {
+                (self.session, self.next_base) = (None, None);
+                (
+                    *end,
+                    "its newest base, or a segment after it, is missing".to_owned(),
+                )
+            }
+            Some(Finding::Unusable(reason)) => (Checkpoint::default(), reason.clone()),
+        };
+        self.archived = Some(Archived {
+            timeline: timeline.id,
+            end,
+            base_time_ms: base.end.time_ms,
+        });
+        self.finding = finding.map(|finding| (finding, false));
+        self.notices.push(Notice::Broken(timeline, reason));
         Ok(())
+    }
+
+    fn is_unusable(&self) -> bool {
+        matches!(self.finding, Some((Finding::Unusable(_), _)))
     }
 
     fn leave(&mut self, timeline: Timeline, reason: &'static str) {
@@ -362,7 +424,8 @@ impl Writer {
     }
 
     fn update_archived(&mut self) {
-        if let Some((session, base)) = self.session.as_ref().and_then(|s| Some((s, s.base?))) {
+        let session = self.session.as_ref().filter(|_| !self.is_unusable());
+        if let Some((session, base)) = session.and_then(|s| Some((s, s.base?))) {
             self.archived = Some(Archived {
                 timeline: session.timeline.id,
                 end: session.end,
@@ -372,18 +435,10 @@ impl Writer {
     }
 }
 
-impl WriterOptions {
-    /// Returns the age of a base after which new entries get another one, in milliseconds.
-    fn base_period_ms(&self) -> u64 {
-        let half = self.retention_ms.map_or(DAY_MS, |ms| ms / 2);
-        half.min(DAY_MS).max(self.interval_ms)
-    }
-}
-
 /// Returns true if there are entries after the newest base, and it is old or they are larger than the database.
 fn is_base_due(session: &Session, options: &WriterOptions, source: &dyn Source) -> bool {
     session.base.is_some_and(|base| {
-        let is_old = source.time_ms().saturating_sub(base.end.time_ms) >= options.base_period_ms();
+        let is_old = source.time_ms().abs_diff(base.end.time_ms) >= options.base_period_ms();
         let is_long = session.log_bytes >= source.database_bytes().max(options.base_log_bytes_min);
         session.filled_index() > base.end.position.index && (is_old || is_long)
     })

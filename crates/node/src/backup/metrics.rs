@@ -2,21 +2,28 @@
 use std::time::Duration;
 
 use quorate_archive::Duty;
+use quorate_bucket::Usage;
 use quorate_metrics::TextEncoder;
 
 use super::Shared;
-use crate::crate_options::unix_time_ms;
 
 pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
-    let (state, usage) = (shared.state(), &shared.usage);
-    let revision = state.archived.map_or(0, |archived| archived.end.revision);
+    let state = shared.state();
+    let sum = |count: fn(&Usage) -> u64| shared.usages.iter().map(|usage| count(usage)).sum();
+    let archived = state
+        .archived
+        .filter(|archived| archived.end.position.index > 0);
+    let is_failing =
+        state.has_failed || state.cannot_delete || state.lacks_key || state.has_lost_key;
+    let revision = archived.map_or(0, |archived| archived.end.revision);
     for (name, value) in [
-        ("quorate_backup_failing", u64::from(state.has_failed)),
+        ("quorate_backup_breaks_total", state.breaks),
+        ("quorate_backup_failing", u64::from(is_failing)),
         ("quorate_backup_failures_total", state.failures),
         ("quorate_backup_gaps_total", state.gaps),
-        ("quorate_backup_requests_total", usage.requests()),
+        ("quorate_backup_requests_total", sum(Usage::requests)),
         ("quorate_backup_revision", revision.unsigned_abs()),
-        ("quorate_backup_sent_bytes_total", usage.sent_bytes()),
+        ("quorate_backup_sent_bytes_total", sum(Usage::sent_bytes)),
         (
             "quorate_backup_writer",
             u64::from(state.duty == Duty::Write),
@@ -24,9 +31,9 @@ pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
     ] {
         text.own_metric(name).sample(&[], value);
     }
-    let age = |time_ms| Duration::from_millis(unix_time_ms().saturating_sub(time_ms));
-    let entry_age = state.archived.map(|archived| age(archived.end.time_ms));
-    let base_age = state.archived.map(|archived| age(archived.base_time_ms));
+    let age = |time_ms| Duration::from_millis(shared.clock.now_ms().saturating_sub(time_ms));
+    let entry_age = archived.map(|archived| age(archived.end.time_ms));
+    let base_age = archived.map(|archived| age(archived.base_time_ms));
     for (name, time) in [
         ("quorate_backup_base_age_seconds", base_age),
         (
@@ -39,5 +46,14 @@ pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
         if let Some(time) = time {
             text.own_metric(name).float_sample(&[], time.as_secs_f64());
         }
+    }
+    if shared.options.rehearsal_interval.is_some() {
+        let last = state.rehearsals.last.unwrap_or_default();
+        (text.own_metric("quorate_backup_rehearsal_duration_seconds"))
+            .float_sample(&[], Duration::from_millis(last.took_ms).as_secs_f64());
+        (text.own_metric("quorate_backup_rehearsal_failing"))
+            .sample(&[], state.rehearsals.warning.is_some().into());
+        (text.own_metric("quorate_backup_rehearsal_last_time_seconds"))
+            .sample(&[], last.time_ms / 1_000);
     }
 }

@@ -3,6 +3,7 @@
 //! Nothing waits for it: the raft loop only keeps its log, up to a limit.
 mod first_start;
 mod metrics;
+mod rehearsals;
 mod rounds;
 mod source;
 mod writer_thread;
@@ -11,16 +12,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use quorate_archive::{Archive, Archived, Duty, Writer, WriterOptions};
+use quorate_archive::{Archive, Archived, Duty, Rehearsed, Report, Writer, WriterOptions};
 use quorate_bucket::{Settings, Usage};
 use quorate_core::{ApplySettings, Handles, MemberStatus};
 use quorate_metrics::TextEncoder;
 
-use crate::config::{BackupOptions, Config, Gate, MemoryBudgets, Resources};
-use crate::crate_options::{min_ttl_s, ms, unix_time_ms};
+use crate::config::{BackupOptions, Config, Gate, GoDuration, MemoryBudgets, Resources};
+use crate::crate_options::{min_ttl_s, ms};
 use crate::error::StartError;
 use crate::feed::Feeds;
-use crate::peers::Monitor;
+use crate::peers::{ClusterClock, Monitor};
 
 pub(crate) use first_start::restore;
 pub(crate) use rounds::{BACKUP_TOPIC, OwnReport};
@@ -28,6 +29,10 @@ use source::MemberSource;
 
 /// Longest time for which a stop waits until the last entries are archived.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a member with `--backup-restore`, whose disk may not outlast it. It may have to finish its first base.
+const DISKLESS_STOP_TIMEOUT: Duration = Duration::from_secs(600);
+/// Retention below which a member warns, because its unit may be a mistake.
+const RETENTION_USUAL_MIN: Duration = Duration::from_secs(3_600);
 /// Size of the entries from which a segment is full, in bytes, if there is plenty of memory.
 const SEGMENT_BYTES: usize = 16 << 20;
 /// Smallest size of the entries after which a new base is stored, in bytes.
@@ -59,10 +64,15 @@ pub(crate) struct StartArgs<'a> {
 
 struct Shared {
     view: Arc<MemberStatus>,
-    usage: Arc<Usage>,
+    clock: ClusterClock,
+    /// Those of the writer, and of the rehearsals if there are any.
+    usages: Vec<Arc<Usage>>,
     options: BackupOptions,
+    key_ids: Vec<u64>,
     started: Instant,
     state: Mutex<State>,
+    /// The last reports of the members with this archive, and this one's.
+    reports: Mutex<Vec<Report>>,
     /// Wakes the thread `backup`, and a stop that waits for it.
     changed: Condvar,
 }
@@ -73,11 +83,29 @@ struct State {
     phase: Phase,
     archived: Option<Archived>,
     has_failed: bool,
+    cannot_delete: bool,
+    /// True if another member encrypts with a key that this one lacks.
+    lacks_key: bool,
+    /// True if the key file no longer has the key with which this member encrypts.
+    has_lost_key: bool,
     is_base_running: bool,
     /// Begin of the step that the writer is in.
     busy_since: Option<Instant>,
     failures: u64,
     gaps: u64,
+    breaks: u64,
+    rehearsals: Rehearsals,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Rehearsals {
+    /// True if this member has the turn.
+    has_turn: bool,
+    last: Option<Rehearsed>,
+    /// Warning about its last attempt, if that has failed.
+    warning: Option<&'static str>,
+    /// Time of the base that has made it fail.
+    failed_base_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,9 +119,18 @@ enum Phase {
 impl OpenArchive {
     /// Checks the settings of the archive. Returns `None` if the member has none.
     pub(crate) fn open(config: &Config) -> Result<Option<Self>, StartError> {
-        let Some(options) = config.backup().cloned() else {
-            return Ok(None);
-        };
+        let options = config.backup().cloned();
+        options
+            .map(|options| Self::with(options, false))
+            .transpose()
+    }
+
+    /// Opens the archive once more, for a reader that has no retries of its own.
+    fn patient(&self) -> Result<Self, StartError> {
+        Self::with(self.options.clone(), true)
+    }
+
+    fn with(options: BackupOptions, is_patient: bool) -> Result<Self, StartError> {
         let settings = Settings {
             url: options.url.clone(),
             endpoint: options.endpoint.clone(),
@@ -104,15 +141,15 @@ impl OpenArchive {
             instance_credentials: options.instance_credentials,
             virtual_hosted: options.virtual_hosted,
             kms_key: options.kms_key.clone(),
-            is_patient: false,
+            is_patient,
         };
         let opened = settings.open(&|name| std::env::var(name).ok());
         let (archive, usage) = opened.map_err(StartError::BackupSettings)?;
-        Ok(Some(Self {
+        Ok(Self {
             archive,
             usage,
             options,
-        }))
+        })
     }
 
     /// Returns the URL without credentials, and the store.
@@ -128,6 +165,7 @@ impl OpenArchive {
         let (config, view) = (args.config, &args.handles.view);
         let writer_options = WriterOptions {
             cluster_id: view.cluster_id().0,
+            member_id: view.member_id().0,
             interval_ms: ms(self.options.interval),
             retention_ms: self.options.retention.map(ms),
             segment_bytes: SEGMENT_BYTES.min(args.budgets.cache),
@@ -151,29 +189,71 @@ impl OpenArchive {
             "kept-log-bytes" = kept_bytes,
             "starting the continuous backup"
         );
-        let shared = Arc::new(Shared::new(Arc::clone(view), self.usage, self.options));
+        if let Some(retention) = self
+            .options
+            .retention
+            .filter(|time| *time < RETENTION_USUAL_MIN)
+        {
+            let retention = GoDuration::from(retention);
+            tracing::warn!(%retention, "--backup-retention is below an hour; m means minutes, and d days");
+        }
+        let reader = self
+            .options
+            .rehearsal_interval
+            .map(|_| self.patient())
+            .transpose()?;
+        let shared = Arc::new(Shared::new(&args, &self, reader.as_ref()));
+        if let Some(reader) = reader {
+            rehearsals::spawn(&args, Arc::clone(&shared), reader.archive)
+                .map_err(StartError::Thread)?;
+        }
+        let diverged = crate::repair::diverged_index(config);
         let source = MemberSource::new(&args, kept_bytes);
         let writer = Writer::new(self.archive, writer_options);
         writer_thread::spawn(&args.monitor.workers, Arc::clone(&shared), writer, source)
             .map_err(StartError::Thread)?;
         let runtime = args.monitor.runtime.clone();
-        runtime.spawn(rounds::run(Arc::clone(&shared), args.monitor));
+        runtime.spawn(rounds::run(Arc::clone(&shared), args.monitor, diverged));
         Ok(Backup(shared))
     }
 }
 
 impl Backup {
-    /// Lets the writer store the last entries, and waits for that a short time. The raft loop should still run.
+    /// Lets the writer store the last entries, and waits for that. The raft loop should still run.
     pub(crate) fn finish(&self) {
-        let mut state = self.0.state.lock();
-        if state.phase == Phase::Running && state.duty == Duty::Write {
-            state.phase = Phase::Stopping;
-            self.0.changed.notify_all();
+        let shared = &self.0;
+        let is_alone = shared.view.members().len() == 1;
+        // Without a leader, nobody has the duty.
+        let is_last = is_alone
+            || shared.view.leader().0 == 0 && !shared.reports.lock().iter().any(|r| r.is_writing);
+        let is_needed = is_last && shared.lag().is_some();
+        let mut state = shared.state.lock();
+        let writes = state.phase == Phase::Running && (state.duty == Duty::Write || is_needed);
+        if writes {
+            (state.phase, state.duty) = (Phase::Stopping, Duty::Write);
+            shared.changed.notify_all();
             let is_stopping = |state: &mut State| state.phase == Phase::Stopping;
-            (self.0.changed).wait_while_for(&mut state, is_stopping, STOP_TIMEOUT);
+            (shared.changed).wait_while_for(&mut state, is_stopping, STOP_TIMEOUT);
+            if is_alone && shared.options.restores && is_stopping(&mut state) {
+                tracing::warn!("the stop waits until the archive has all writes");
+                (shared.changed).wait_while_for(&mut state, is_stopping, DISKLESS_STOP_TIMEOUT);
+            }
         }
+        let archived = state.archived.map_or(0, |archived| archived.end.revision);
         drop(state);
-        self.0.stop();
+        shared.stop();
+        let revision = shared
+            .view
+            .applied_times()
+            .newest()
+            .map_or(0, |mark| mark.revision);
+        if is_needed && revision > archived {
+            tracing::warn!(
+                revision,
+                "archived-revision" = archived,
+                "this member stops with writes that are not in the archive"
+            );
+        }
     }
 
     /// Returns the source of its metrics.
@@ -186,26 +266,38 @@ impl Backup {
 impl Drop for Backup {
     fn drop(&mut self) {
         self.0.stop();
-        self.0.usage.cancel();
+        self.0.usages.iter().for_each(|usage| usage.cancel());
     }
 }
 
 impl Shared {
-    fn new(view: Arc<MemberStatus>, usage: Arc<Usage>, options: BackupOptions) -> Self {
+    fn new(args: &StartArgs<'_>, opened: &OpenArchive, reader: Option<&OpenArchive>) -> Self {
         let state = State {
             duty: Duty::StandBy(None),
             phase: Phase::Running,
             archived: None,
             has_failed: false,
+            cannot_delete: false,
+            lacks_key: false,
+            has_lost_key: false,
             is_base_running: false,
             busy_since: None,
             failures: 0,
             gaps: 0,
+            breaks: 0,
+            rehearsals: Rehearsals::default(),
         };
         Self {
-            view,
-            usage,
-            options,
+            view: Arc::clone(&args.handles.view),
+            clock: args.monitor.clock.clone(),
+            usages: [opened]
+                .into_iter()
+                .chain(reader)
+                .map(|o| Arc::clone(&o.usage))
+                .collect(),
+            options: opened.options.clone(),
+            key_ids: opened.archive.key_ids(),
+            reports: Mutex::default(),
             started: Instant::now(),
             state: Mutex::new(state),
             changed: Condvar::new(),
@@ -225,7 +317,7 @@ impl Shared {
         let archived = self.state().archived.map_or(0, |a| a.end.position.index);
         let oldest = self.view.applied_times().after(archived).next()?;
         Some(Duration::from_millis(
-            unix_time_ms().saturating_sub(oldest.time_ms),
+            self.clock.now_ms().saturating_sub(oldest.time_ms),
         ))
     }
 

@@ -5,6 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_archive::{Duty, Election, Report};
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::AlarmType;
 use tokio::task::JoinSet;
 
 use super::{Phase, Shared};
@@ -20,31 +22,53 @@ const HANG_TIME: Duration = Duration::from_secs(60);
 const APPLY_LAG_MAX: u64 = 10_000;
 /// Lag beyond the interval from which the status has a warning. It covers a change of the writer.
 const LAG_SLACK: Duration = Duration::from_secs(15);
-pub(super) const FAILS: &str = "warning: the backup fails on this member; the log has the cause";
+const FAILS: &str = "warning: the backup fails on this member; the log has the cause";
 const IS_BEHIND: &str = "warning: the backup is behind; the newest writes are not in the archive";
 
-/// The encoded report of this member. Cheap to clone.
+const CANNOT_DELETE: &str =
+    "warning: the backup cannot delete expired objects; the log has the cause";
+const HAS_LOST_KEY: &str = "warning: the key file no longer has the key of the backup; put it back, or restart this member";
+const LACKS_KEY: &str =
+    "warning: another member encrypts the backup with a key that is not in this member's key file";
+
+/// The report of this member. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct OwnReport(Arc<Mutex<Bytes>>);
+pub(crate) struct OwnReport {
+    encoded: Arc<Mutex<Bytes>>,
+    /// See [`Report::diverged`].
+    diverged: Arc<Mutex<Option<(u64, u64)>>>,
+}
 
 impl OwnReport {
     pub(crate) fn bytes(&self) -> Bytes {
-        self.0.lock().clone()
+        self.encoded.lock().clone()
+    }
+
+    /// Makes the writer distrust the bases that a member has stored up to an index.
+    pub(crate) fn note_divergence(&self, id: MemberId, index: u64) {
+        *self.diverged.lock() = Some((id.0, index));
     }
 }
 
-pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor) {
-    let mut election = Election::default();
+/// Runs the rounds. `diverged` is the index up to which this member's state has differed before a repair.
+pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor, diverged: Option<u64>) {
+    let (mut election, report) = (Election::default(), &monitor.backup_report);
+    if let Some(index) = diverged {
+        report.note_divergence(shared.view.member_id(), index);
+    }
+    let mut accused = None;
     while shared.state().phase == Phase::Running {
         for report in reports_of_others(&monitor).await {
             election.handle_report(shared.now_ms(), report);
         }
-        let mut own = own_report(&shared);
+        let before = std::mem::replace(&mut accused, accused_by_alarm(&shared));
+        if let Some(id) = accused.filter(|_| accused != before) {
+            report.note_divergence(id, shared.view.applied());
+        }
+        let mut own = own_report(&shared, *report.diverged.lock());
+        own.has_failed |= accused == Some(shared.view.member_id());
         let is_alone = monitor.view.members().len() == 1;
         let duty = election.decide(shared.now_ms(), &own, is_alone);
-        if std::mem::replace(&mut shared.state.lock().duty, duty) != duty {
-            shared.changed.notify_all();
-        }
         if own.is_writing != (duty == Duty::Write) {
             own.is_writing = !own.is_writing;
             tracing::info!(
@@ -52,11 +76,33 @@ pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor) {
                 "the duty to write the archive has changed"
             );
         }
-        *monitor.backup_report.0.lock() = serde_json::to_vec(&own).unwrap_or_default().into();
+        *report.encoded.lock() = serde_json::to_vec(&own).unwrap_or_default().into();
+        publish(&shared, &election, &own, duty);
         update_warning(&shared, own.has_failed);
         tokio::time::sleep(INTERVAL).await;
     }
-    *monitor.backup_report.0.lock() = Bytes::new();
+    *report.encoded.lock() = Bytes::new();
+}
+
+/// Returns the member that an alarm `CORRUPT` names.
+fn accused_by_alarm(shared: &Shared) -> Option<MemberId> {
+    let alarms = shared.view.alarms();
+    let mut named = alarms.iter().filter(|alarm| alarm.member_id != 0);
+    named
+        .find(|alarm| alarm.alarm() == AlarmType::Corrupt)
+        .map(|alarm| MemberId(alarm.member_id))
+}
+
+/// Passes the results of a round to the threads.
+fn publish(shared: &Shared, election: &Election, own: &Report, duty: Duty) {
+    *shared.reports.lock() = election.peers(own).chain([own]).copied().collect();
+    let mut keys = election.peers(own).map(|other| other.key_id);
+    let mut state = shared.state.lock();
+    state.lacks_key = keys.any(|id| id != 0 && !shared.key_ids.contains(&id));
+    state.rehearsals.has_turn = election.may_rehearse(own);
+    if state.phase == Phase::Running && std::mem::replace(&mut state.duty, duty) != duty {
+        shared.changed.notify_all();
+    }
 }
 
 async fn reports_of_others(monitor: &Monitor) -> Vec<Report> {
@@ -74,7 +120,7 @@ async fn reports_of_others(monitor: &Monitor) -> Vec<Report> {
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-fn own_report(shared: &Shared) -> Report {
+fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
     let (view, state, options) = (&shared.view, shared.state(), &shared.options);
     let is_current = view.committed().saturating_sub(view.applied()) <= APPLY_LAG_MAX;
     let hangs = state
@@ -90,11 +136,16 @@ fn own_report(shared: &Shared) -> Report {
         has_failed: state.has_failed || hangs,
         is_busy: state.is_base_running,
         archived: state.archived,
+        key_id: shared.key_ids.first().copied().unwrap_or(0),
+        diverged,
+        rehearses: options.rehearsal_interval.is_some(),
+        failed_base_ms: state.rehearsals.failed_base_ms,
     }
 }
 
 fn update_warning(shared: &Shared, has_failed: bool) {
     let lag_max = shared.options.interval.saturating_add(LAG_SLACK);
+    let state = shared.state();
     let warning = match shared.lag().filter(|lag| *lag > lag_max) {
         Some(lag) => {
             if shared.view.backup_warning() != Some(IS_BEHIND) {
@@ -102,7 +153,11 @@ fn update_warning(shared: &Shared, has_failed: bool) {
             }
             Some(IS_BEHIND)
         }
-        None => has_failed.then_some(FAILS),
+        None if has_failed => Some(FAILS),
+        None if state.cannot_delete => Some(CANNOT_DELETE),
+        None if state.has_lost_key => Some(HAS_LOST_KEY),
+        None if state.lacks_key => Some(LACKS_KEY),
+        None => state.rehearsals.warning,
     };
     shared.view.set_backup_warning(warning);
 }

@@ -4,13 +4,13 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_archive::{Snapshot, Source, SourceError};
-use quorate_core::{CommittedEntry, FeedError, Handles, Submission, SubmitResult, TimeMark};
-use tokio::runtime::Handle;
+use quorate_core::{
+    CommittedEntry, DatedMark, FeedError, Handles, History, Submission, SubmitResult,
+};
 
 use super::StartArgs;
-use crate::crate_options::unix_time_ms;
 use crate::feed::{Feed, Feeds};
-use crate::local_client::LocalClient;
+use crate::peers::Monitor;
 
 /// Longest time for a response of the raft loop.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,8 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct MemberSource {
     handles: Handles,
     feeds: Feeds,
-    client: LocalClient,
-    runtime: Handle,
+    monitor: Monitor,
     kept_bytes_max: u64,
     /// Feed that nobody reads. It keeps the log; `None` if the member has stopped already.
     kept: Option<Feed>,
@@ -35,8 +34,7 @@ impl MemberSource {
         Self {
             handles: args.handles.clone(),
             feeds: args.feeds.clone(),
-            client: args.monitor.local_client.clone(),
-            runtime: args.monitor.runtime.clone(),
+            monitor: args.monitor.clone(),
             kept_bytes_max,
             kept: args.feeds.open(1, kept_bytes_max).ok(),
             reader: None,
@@ -58,7 +56,7 @@ impl MemberSource {
 impl Source for MemberSource {
     fn catch_up(&mut self) -> Result<u64, SourceError> {
         let (sender, result) = std::sync::mpsc::sync_channel(1);
-        let client = self.client.clone();
+        let client = self.monitor.local_client.clone();
         let read = async move {
             sender.send(
                 client
@@ -66,7 +64,7 @@ impl Source for MemberSource {
                     .await,
             )
         };
-        let task = self.runtime.spawn(read);
+        let task = self.monitor.runtime.spawn(read);
         let result = result.recv_timeout(TIMEOUT);
         task.abort();
         match result {
@@ -92,13 +90,16 @@ impl Source for MemberSource {
         }
     }
 
-    fn marks_after(&self, index: u64) -> Vec<TimeMark> {
-        self.handles.view.applied_times().after(index).collect()
+    fn marks_after(&self, index: u64) -> Vec<DatedMark> {
+        self.handles
+            .view
+            .applied_times()
+            .dated_after(index)
+            .collect()
     }
 
-    fn first_mark_index(&self) -> Option<u64> {
-        let first = self.handles.view.applied_times().after(0).next();
-        first.map(|mark| mark.index)
+    fn history(&self) -> History {
+        self.monitor.history()
     }
 
     fn keep_from(&mut self, index: u64) {
@@ -120,7 +121,7 @@ impl Source for MemberSource {
     }
 
     fn time_ms(&self) -> u64 {
-        unix_time_ms()
+        self.monitor.clock.now_ms()
     }
 }
 

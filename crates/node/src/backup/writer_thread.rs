@@ -1,11 +1,11 @@
-//! The threads `backup`, which runs the writer, and `backup-base`, which stores a base.
-use std::io;
+//! The threads `backup`, which runs the writer, and `backup-base`, which stores the bases.
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use quorate_archive::{BaseJob, BaseOutcome, Duty, Notice, Writer};
+use quorate_archive::{BaseJob, BaseOutcome, Duty, Keys, Notice, Writer};
 use quorate_background::{Throttle, lower_thread_priority};
 
 use super::{MemberSource, Phase, Shared};
@@ -15,17 +15,20 @@ use crate::workers::Workers;
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 /// Time between two steps otherwise.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
+/// Time between two readings of the key file.
+const KEY_FILE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which a lasting failure is logged again.
 const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 struct WriterThread {
     shared: Arc<Shared>,
-    workers: Workers,
     writer: Writer,
     source: MemberSource,
     /// At most one job runs.
-    outcomes: (SyncSender<BaseOutcome>, Receiver<BaseOutcome>),
+    jobs: SyncSender<BaseJob>,
+    outcomes: Receiver<BaseOutcome>,
     failure_logged: Option<Instant>,
+    keys_read: Instant,
 }
 
 pub(super) fn spawn(
@@ -34,15 +37,41 @@ pub(super) fn spawn(
     writer: Writer,
     source: MemberSource,
 ) -> io::Result<()> {
+    let ((jobs, waiting), (done, outcomes)) = (sync_channel(1), sync_channel(1));
     let thread = WriterThread {
-        shared,
-        workers: workers.clone(),
+        shared: Arc::clone(&shared),
         writer,
         source,
-        outcomes: sync_channel(1),
+        jobs,
+        outcomes,
         failure_logged: None,
+        keys_read: Instant::now(),
     };
+    // One thread for all bases uses its memory again, which the allocators would keep for each new one.
+    workers.spawn("backup-base", move || {
+        lower_thread_priority();
+        for job in waiting {
+            let _ = done.try_send(store_base(&shared, job));
+            shared.changed.notify_all();
+        }
+    })?;
     workers.spawn("backup", || thread.run())
+}
+
+fn store_base(shared: &Shared, job: BaseJob) -> BaseOutcome {
+    let mut throttle = Throttle::new(Arc::clone(&shared.view));
+    let mut step_begun = Instant::now();
+    // The database cannot reuse pages while the base reads it, so a slow store must not fill the disk.
+    let mut first_room = u64::MAX;
+    job.run(&mut || {
+        thread::sleep(throttle.delay_after(step_begun.elapsed()));
+        step_begun = Instant::now();
+        let (state, room) = (shared.state(), shared.view.disk_room());
+        if first_room == u64::MAX {
+            first_room = room;
+        }
+        state.phase != Phase::Stopped && state.duty == Duty::Write && room >= first_room / 2
+    })
 }
 
 impl WriterThread {
@@ -59,7 +88,12 @@ impl WriterThread {
             if is_behind && self.writer.archived() != before.archived {
                 continue;
             }
-            if before.phase == Phase::Stopping {
+            let goes_on =
+                is_behind && (self.writer.is_base_running() || self.shared.options.restores);
+            if before.phase == Phase::Stopping && !goes_on {
+                if !is_behind && let Err(error) = self.writer.close(&mut self.source) {
+                    tracing::warn!(%error, "cannot note the stop in the archive");
+                }
                 return self.shared.stop();
             }
             let pause = if is_behind { BUSY_PAUSE } else { IDLE_PAUSE };
@@ -72,56 +106,45 @@ impl WriterThread {
 
     fn step(&mut self, duty: Duty) {
         self.shared.state.lock().busy_since = Some(Instant::now());
-        if let Ok(outcome) = self.outcomes.1.try_recv() {
+        if let Ok(outcome) = self.outcomes.try_recv() {
             self.writer.finish_base(self.shared.now_ms(), outcome);
+        }
+        for report in self.shared.reports.lock().iter() {
+            self.writer.hear(report);
         }
         if let Some(job) = self
             .writer
             .step(self.shared.now_ms(), duty, &mut self.source)
         {
-            self.start_base(job);
+            // The other thread ends only by a panic, which stops the member.
+            let _ = self.jobs.try_send(job);
         }
         for notice in self.writer.take_notices() {
             self.log(notice);
         }
+        let has_lost_key =
+            (self.keys_read.elapsed() >= KEY_FILE_INTERVAL).then(|| self.has_lost_key());
         let mut state = self.shared.state.lock();
+        state.has_lost_key = has_lost_key.unwrap_or(state.has_lost_key);
         let has_progressed = duty != Duty::Write || state.archived != self.writer.archived();
         state.busy_since = None;
         state.archived = self.writer.archived();
         state.has_failed = self.writer.has_failed();
+        state.cannot_delete = self.writer.cannot_delete();
         state.is_base_running = self.writer.is_base_running();
         if !state.has_failed && has_progressed && self.failure_logged.take().is_some() {
             tracing::info!("the backup reaches its archive again");
         }
     }
 
-    fn start_base(&self, job: BaseJob) {
-        let (shared, outcomes) = (Arc::clone(&self.shared), self.outcomes.0.clone());
-        let run = move || {
-            lower_thread_priority();
-            let mut throttle = Throttle::new(Arc::clone(&shared.view));
-            let mut step_begun = Instant::now();
-            // The database cannot reuse pages while the base reads it, so a slow store must not fill the disk.
-            let mut first_room = u64::MAX;
-            let outcome = job.run(&mut || {
-                thread::sleep(throttle.delay_after(step_begun.elapsed()));
-                step_begun = Instant::now();
-                let (state, room) = (shared.state(), shared.view.disk_room());
-                if first_room == u64::MAX {
-                    first_room = room;
-                }
-                state.phase != Phase::Stopped && state.duty == Duty::Write && room >= first_room / 2
-            });
-            let _ = outcomes.try_send(outcome);
-            shared.changed.notify_all();
+    /// Returns true if the key file has been changed, and no longer has the key in use.
+    fn has_lost_key(&mut self) -> bool {
+        self.keys_read = Instant::now();
+        let Some(used) = self.shared.key_ids.first() else {
+            return false;
         };
-        if let Err(error) = self.workers.spawn("backup-base", run) {
-            tracing::error!(%error, "the backup has ended: cannot start a thread");
-            self.shared
-                .view
-                .set_backup_warning(Some(super::rounds::FAILS));
-            self.shared.stop();
-        }
+        let bytes = fs::read(&self.shared.options.key_file).unwrap_or_default();
+        Keys::parse(&bytes).is_ok_and(|keys| !keys.ids().contains(used))
     }
 
     fn log(&mut self, notice: Notice) {
@@ -157,7 +180,12 @@ impl WriterThread {
                 tracing::info!(objects, "deleted expired objects of the archive")
             }
             Notice::NotDeleted(error) => {
+                self.shared.state.lock().failures += 1;
                 tracing::warn!(%error, "cannot delete expired objects of the archive");
+            }
+            Notice::Broken(timeline, reason) => {
+                self.shared.state.lock().breaks += 1;
+                tracing::error!(timeline = %timeline.id, reason, "the archive cannot restore the newest moment; a new base mends that");
             }
             Notice::Left(timeline, reason) => {
                 tracing::warn!(timeline = %timeline.id, reason, "leaving the timeline of the archive");

@@ -71,6 +71,7 @@ impl Monitor {
     async fn tell_diverged(&self, ids: &[MemberId], index: u64) {
         for id in ids {
             tracing::error!("member-id" = %id, "a member's state differs from that of a majority; it is told to stop");
+            self.backup_report.note_divergence(*id, self.view.applied());
             let body = Bytes::copy_from_slice(&index.to_be_bytes());
             let response = self
                 .transport

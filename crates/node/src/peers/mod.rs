@@ -1,5 +1,6 @@
 //! Connects the raft loop with the other members.
 mod capabilities;
+mod clock;
 mod comparison;
 mod digests;
 mod lag;
@@ -28,6 +29,7 @@ use crate::snapshot::SnapshotEncoder;
 
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
+pub(crate) use clock::ClusterClock;
 pub use learners::CatchUp;
 pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;

@@ -43,5 +43,6 @@ pub(crate) struct Monitor {
     pub(crate) rejoin_turn: Arc<tokio::sync::Mutex<()>>,
     /// Time of this member's last rejoin, in milliseconds since 1970.
     pub(crate) rejoined_ms: Option<u64>,
+    pub(crate) clock: super::ClusterClock,
     pub(crate) stories: super::stories::Stories,
 }

@@ -41,6 +41,7 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) remotes: &'a [pb::Member],
     /// True if this is the first start of the member.
     pub(crate) is_new: bool,
+    pub(crate) history: quorate_core::History,
     pub(crate) insight: &'a crate::insight::SharedInsight,
 }
 
@@ -100,7 +101,8 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         allows_rejoins: args.config.healing().rejoins || authenticates_peers(args.config),
         rejoin_turn: Arc::default(),
         rejoined_ms: crate::repair::last_rejoin_ms(args.config),
-        stories: super::stories::Stories::new(args.config),
+        clock: super::ClusterClock::default(),
+        stories: super::stories::Stories::new(args.config, args.history.clone()),
     };
     // This cannot fail, because nothing else sets the cell.
     let _ = shared_monitor.set(monitor.clone());
@@ -171,6 +173,7 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
     }
     monitor.collect_capabilities();
     monitor.store_histories();
+    monitor.follow_clocks();
     monitor.watch_learners();
     if config.healing().promotes_itself {
         monitor.promote_when_caught_up();

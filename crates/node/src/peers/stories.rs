@@ -53,13 +53,13 @@ pub(crate) fn decode_story(body: &[u8]) -> Option<Story> {
 }
 
 impl Stories {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Config, history: History) -> Self {
         Self {
             disk: plain_disk(config),
             data_dir: config.data_dir.clone(),
             token: Flags::token_checksum(&config.initial_cluster_token),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            unstored: watch::Sender::default(),
+            unstored: watch::Sender::new(history),
             has_ended: Arc::default(),
         }
     }
@@ -131,6 +131,11 @@ impl Monitor {
         if let Some(history) = member.take_unstored_history() {
             self.stories.unstored.send_replace(history);
         }
+    }
+
+    /// Returns the member's history, as of its newest branch.
+    pub(crate) fn history(&self) -> History {
+        self.stories.unstored.borrow().clone()
     }
 
     /// Starts the task that stores the newest history whenever there is one.

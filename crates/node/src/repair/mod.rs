@@ -68,6 +68,8 @@ pub(crate) fn run(
     let index = repair.install(&mut rows, facts, decision)?;
     let mut repairs = facts.repairs.clone();
     repairs.add(fault, cause, unix_time_ms());
+    let old_index = facts.copy.as_ref().map(|copy| copy.longest().index);
+    repairs.set_last_index(old_index.unwrap_or(0).max(index));
     dir.note_repairs(&repairs);
     let old = dir.replaced_database();
     tracing::warn!(
@@ -104,6 +106,11 @@ pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &s
 pub(crate) fn last_rejoin_ms(config: &Config) -> Option<u64> {
     let repairs: Repairs = notes::read(&RealDisk, &config.data_dir, notes::REPAIRS);
     repairs.last_ms(Fault::Loss, unix_time_ms())
+}
+
+/// Returns the last entry that the member may have applied before it was last repaired for a state that differed.
+pub(crate) fn diverged_index(config: &Config) -> Option<u64> {
+    notes::read::<Repairs>(&RealDisk, &config.data_dir, notes::REPAIRS).diverged_index()
 }
 
 /// Returns the source of the metrics of repairs. It leaves out those that a wrong clock has put into the future.

@@ -31,6 +31,8 @@ struct Repaired {
     cause: String,
     /// Id that the member has left in a rejoin.
     old_id: Option<u64>,
+    /// Index of the last entry that the old state may have had.
+    index: Option<u64>,
 }
 
 impl Fault {
@@ -70,8 +72,21 @@ impl Repairs {
             fault,
             cause: cause.to_owned(),
             old_id: None,
+            index: None,
         });
         self.0.drain(..self.0.len().saturating_sub(REMEMBERED_MAX));
+    }
+
+    /// Notes the last entry that the state before the last repair may have had.
+    pub(super) fn set_last_index(&mut self, index: u64) {
+        if let Some(added) = self.0.last_mut() {
+            added.index = Some(index);
+        }
+    }
+
+    /// Returns that entry for the last state that has differed.
+    pub(super) fn diverged_index(&self) -> Option<u64> {
+        self.0.iter().rfind(|r| r.fault == Fault::Divergence)?.index
     }
 
     /// Adds a rejoin.

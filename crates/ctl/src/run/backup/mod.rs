@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use quorate_archive::{Target, TimelineCatalog};
 use quorate_disk::{Disk as _, RealDisk};
 
+use self::listing::Described;
 use self::opened::{Location, Opened, failure, progress, temp_dir, understood, until_signal};
 use super::Invocation;
 use crate::cli::command_tree::Action;
@@ -27,7 +28,7 @@ pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
     let Invocation { flags, args, .. } = invocation;
     let location = Location::of(&flags)?.ok_or_else(|| Failure::bad_args("--url is missing"))?;
     let is_json = flags.string("write-out") == "json";
-    let show: fn(&Opened) -> Vec<u8> = match (action, &args[..]) {
+    let show: fn(&Opened) -> Outcome<Vec<u8>> = match (action, &args[..]) {
         (Action::BackupRestore, [file]) => {
             let file = PathBuf::from(OsString::from_vec(file.clone()));
             return until_signal(restore(location, &flags, file)).await;
@@ -44,12 +45,36 @@ pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
         }
         (Action::BackupVerify, _) => return until_signal(verify(location)).await,
         (Action::BackupDelete, _) => return delete(location, &flags).await,
-        _ if is_json => listing::json,
+        (Action::BackupList, _) if is_json => {
+            |opened| Ok(listing::json(&listing::describe(opened)?))
+        }
         (Action::BackupList, _) => listing::table,
-        _ => listing::status,
+        _ => return location.read(move |opened| status(opened, is_json)).await,
     };
-    print(&location.read(move |opened| Ok(show(opened))).await?);
+    print(&location.read(show).await?);
     Ok(())
+}
+
+/// Prints the state of each timeline. Fails if one has a problem.
+fn status(opened: &Opened, is_json: bool) -> Outcome {
+    let mut timelines = listing::describe(opened)?;
+    timelines
+        .iter_mut()
+        .try_for_each(|timeline| timeline.examine(opened))?;
+    print(&match is_json {
+        true => listing::json(&timelines),
+        false => Vec::from_iter(timelines.iter().map(Described::paragraph))
+            .join("\n")
+            .into_bytes(),
+    });
+    match timelines
+        .iter()
+        .map(|timeline| timeline.problems.len())
+        .sum()
+    {
+        0_usize => Ok(()),
+        count => Err(Failure::error(format!("problems in the archive: {count}"))),
+    }
 }
 
 /// Asks a question on standard error, unless `--yes` is given. Fails unless the answer is yes.
@@ -112,7 +137,7 @@ fn write_snapshot(
     let plan = opened.plan(target, None)?;
     if let (Target::Time(time_ms), Some(applied_ms)) = (target, plan.time_ms) {
         print(understood(time_ms, plan.revision, applied_ms).as_bytes());
-        if time_ms > plan.history.end().time_ms {
+        if plan.is_past_end {
             print_error(
                 "Warning: the archive ends before that time; writes that it has not got are missing",
             );
@@ -192,9 +217,19 @@ async fn delete(location: Location, flags: &Flags) -> Outcome {
         return Err(Failure::bad_args("--timeline must name one whole timeline"));
     }
     let describe = |opened: &Opened| {
-        Ok(String::from_iter(
-            selected(opened)?.into_iter().map(listing::paragraph),
-        ))
+        let (named, mut text) = (selected(opened)?, String::new());
+        let is_named = |timeline: &Described<'_>| {
+            named
+                .iter()
+                .any(|n| n.timeline == timeline.catalog.timeline)
+        };
+        for timeline in listing::describe(opened)?.into_iter().filter(is_named) {
+            text += &timeline.paragraph();
+            if timeline.may_be_written() {
+                text += "A cluster may still write this timeline. It then has no backup until it has stored a new base.\n";
+            }
+        }
+        Ok(text)
     };
     print(location.clone().read(describe).await?.as_bytes());
     confirm(flags, "Delete this timeline for good?").await?;

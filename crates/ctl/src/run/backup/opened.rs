@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_archive::{
-    Archive, Catalog, Error, Plan, Replay, ReplayOptions, Scope, Selector, Stage, Target, Timeline,
+    Archive, Catalog, Error, Fault, Plan, Replay, ReplayOptions, Scope, Selector, Stage, Target,
 };
 use quorate_bucket::Settings;
 use quorate_core::{ApplyError, humanized};
@@ -122,12 +122,14 @@ impl Opened {
     ) -> Outcome<Plan<'_>> {
         let selector = self.selector;
         let cluster_id = cluster_id.filter(|_| selector.is_none());
-        let is_foreign =
-            |timeline: Timeline| cluster_id.is_some_and(|id| id != timeline.cluster_id);
-        let mut timelines = self.catalog.timelines.iter().map(|t| t.timeline);
+        let timelines = &self.catalog.timelines;
+        let has_others = cluster_id.is_some_and(|id| {
+            timelines.len() > 1 || timelines.iter().any(|t| t.timeline.cluster_id != id)
+        });
         let scope = Scope {
             selector,
             cluster_id,
+            now_ms: u64::try_from(jiff::Timestamp::now().as_millisecond()).ok(),
         };
         let error = match self.catalog.plan(&self.archive, target, scope) {
             Ok(plan) => return Ok(plan),
@@ -137,13 +139,13 @@ impl Opened {
             Error::Ambiguous(_) => "; choose one with --timeline",
             Error::MissingEntries { .. } => "; choose a revision before that with --to-revision",
             Error::TimeUnknown { .. } => "; choose one with --to-revision",
-            Error::NotCovered if timelines.any(is_foreign) => {
-                " for this cluster; name a timeline of another cluster id with --timeline"
+            Error::NotCovered if has_others => {
+                " for this cluster; name a timeline of another cluster with --timeline"
             }
             Error::NotCovered | Error::NoTimeline(_) => "",
             error => return Err(failure(error)),
         };
-        print_error(String::from_utf8_lossy(&listing::table(self)).trim_end());
+        print_error(String::from_utf8_lossy(&listing::table(self)?).trim_end());
         Err(Failure::error(format!("{error}{hint}")))
     }
 
@@ -155,6 +157,9 @@ impl Opened {
         let replay = replay.map_err(failure)?;
         for error in &replay.skipped {
             print_error(&format!("Warning: {error}; an older base was used"));
+        }
+        if replay.is_suspect {
+            print_error(&format!("Warning: the base {}", Fault::Suspect));
         }
         Ok(replay)
     }
@@ -169,6 +174,7 @@ impl Opened {
             dir,
             checks_digests: self.checks_digests,
             on_progress,
+            goes_on: &|| true,
         }
     }
 }
@@ -242,6 +248,10 @@ pub(super) fn failure(error: Error) -> Failure {
     let hint = match &error {
         Error::Replay {
             source: ApplyError::Diverged { .. },
+            ..
+        }
+        | Error::Object {
+            fault: Fault::Suspect,
             ..
         } => "; --skip-digest-check goes on anyway",
         _ => "",

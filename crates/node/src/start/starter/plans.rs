@@ -13,6 +13,7 @@ use crate::data_dir::in_use::when_unused;
 use crate::data_dir::{Content, DataDir, Facts, Fate, checks, store_loss};
 use crate::disk_threads::free_space::has_room_to_start;
 use crate::metrics::{MeteredDisk, Metrics};
+use crate::rejoin::Reply;
 use crate::start::ask::{ANSWER_TIMEOUT, HASTY_TIMEOUT};
 use crate::start::{Answer, Decision, Initial, Last, Plan, Planner, Refusal};
 use crate::startup_log::url_texts;
@@ -45,13 +46,7 @@ impl Round<'_> {
                 Ok(Next::Wait(String::new()))
             }
             Plan::TakeOver => self.take_over(decision.start),
-            Plan::Restore => {
-                self.dir.unlock();
-                if !backup::restore(config, &reading.facts, reading.initial.as_ref().ok())? {
-                    planner.hear_empty_archive();
-                }
-                Ok(Next::Read)
-            }
+            Plan::Restore => self.restore(reading),
             Plan::NoteLoss => self.note_loss(&reading.facts),
             Plan::SetAside(fate) => self.set_aside(fate, &reading.facts),
             Plan::Repair(_) => Ok(self.repair(&decision, &reading.facts)),
@@ -141,6 +136,27 @@ impl Round<'_> {
             .map_err(StartError::Open)?;
         if quorate_etcd_data::needs_take_over(&RealDisk, &etcd_files::directories(&options)) {
             return Err(StartError::Open(bootstrap::Error::Etcd(options.data_dir)));
+        }
+        Ok(Next::Read)
+    }
+
+    fn restore(&mut self, reading: &Reading) -> Result<Next, StartError> {
+        self.dir.unlock();
+        let is_running = |cluster_id, members: Vec<Vec<String>>| {
+            let is_in = |answer: &Answer| matches!(&answer.reply, Reply::Members(list) if list.cluster_id.0 == cluster_id);
+            let members = members.into_iter().map(|urls| (urls, false));
+            self.asker
+                .ask(members, ANSWER_TIMEOUT, is_in)
+                .iter()
+                .any(is_in)
+        };
+        if !backup::restore(
+            self.means.config,
+            &reading.facts,
+            reading.initial.as_ref().ok(),
+            &is_running,
+        )? {
+            self.starter.planner.hear_empty_archive();
         }
         Ok(Next::Read)
     }

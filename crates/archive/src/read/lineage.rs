@@ -1,0 +1,212 @@
+//! The relations between timelines, by their notes. Where these prove nothing, several timelines are the newest.
+//!
+//! | a timeline | is |
+//! |---|---|
+//! | still has the revision at which its cluster began, and was founded empty, or an older one of its family has run after it began | a trial |
+//! | has ended, and another one has all its writes | replaced |
+//! | has ended before another one of its family began, in which a client has put a key; and it was stopped, or has not shown itself for [`SILENCE_MS`] | replaced |
+//! | was stopped, and a client has put a key in an older one of its family after that | replaced |
+//! | was followed by one without notes, in cluster id, time and revision | replaced |
+use std::fmt;
+
+use crate::{Descent, History, Note, TimelineCatalog, TimelineId};
+
+/// Time within which a running cluster notes a later timeline for certain, in milliseconds.
+const SILENCE_MS: u64 = 15 * 60_000;
+
+/// Place of a timeline among the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// Nothing shows that another one has taken its place.
+    Newest,
+    /// No client has written to it, and the data lives on elsewhere.
+    Trial,
+    /// This other one has taken its place.
+    Replaced(TimelineId),
+}
+
+impl fmt::Display for Standing {
+    /// Writes nothing for the newest.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Newest => Ok(()),
+            Self::Trial => f.write_str("a trial without writes"),
+            Self::Replaced(id) => write!(f, "replaced by {id}"),
+        }
+    }
+}
+
+/// Timelines that have something to restore.
+pub struct Lineage<'a> {
+    lines: Vec<Line<'a>>,
+}
+
+#[derive(Clone, Copy)]
+struct Line<'a> {
+    catalog: &'a TimelineCatalog,
+    id: TimelineId,
+    descent: Option<Descent>,
+    first: &'a History,
+    last: &'a History,
+    is_trial: bool,
+}
+
+impl TimelineCatalog {
+    /// Returns its descent, unless an earlier release has begun it.
+    pub fn descent(&self) -> Option<Descent> {
+        self.notes.iter().find_map(|note| match note {
+            Note::Descent(descent) => Some(*descent),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn family(&self) -> TimelineId {
+        self.descent()
+            .map_or(self.timeline.id, |descent| descent.family)
+    }
+
+    /// Returns true if its cluster has run while a later timeline existed.
+    pub(crate) fn has_seen(&self, later: TimelineId) -> bool {
+        let sees = |note: &Note| matches!(note, Note::Seen(seen) if *seen >= later);
+        self.timeline.id < later && self.notes.iter().any(sees)
+    }
+
+    /// Returns the index up to which another timeline is known to have the same history.
+    pub(crate) fn covers(&self, other: TimelineId) -> Option<u64> {
+        self.notes.iter().rev().find_map(|note| match note {
+            Note::Covers(id, index) if *id == other => Some(*index),
+            _ => None,
+        })
+    }
+
+    /// Returns the latest time after which a client is known to have put a key.
+    pub(crate) fn written_ms(&self) -> Option<u64> {
+        self.notes.iter().rev().find_map(|note| match note {
+            Note::Written(time_ms) => Some(*time_ms),
+            _ => None,
+        })
+    }
+
+    /// Returns true if its last writer was stopped at its end.
+    pub fn is_stopped(&self) -> bool {
+        let end = self.histories.last().map_or(0, |h| h.end().position.index);
+        (self.notes.iter()).any(|note| matches!(note, Note::Stopped(index) if *index >= end))
+    }
+}
+
+impl<'a> Lineage<'a> {
+    /// Relates these timelines to each other.
+    pub fn of(timelines: impl IntoIterator<Item = &'a TimelineCatalog>) -> Self {
+        let line = |catalog: &'a TimelineCatalog| {
+            Some(Line {
+                catalog,
+                id: catalog.timeline.id,
+                descent: catalog.descent(),
+                first: catalog.histories.first()?,
+                last: catalog.histories.last()?,
+                is_trial: false,
+            })
+        };
+        let all = Vec::from_iter(timelines.into_iter().filter_map(line));
+        let mut lines = all.clone();
+        for line in &mut lines {
+            let is_founded = line.descent.is_some_and(|d| d.origin_revision == 1);
+            let is_outlived = all.iter().any(|older| older.has_outlived(line));
+            line.is_trial = !line.has_changed() && (is_founded || is_outlived);
+        }
+        if lines.iter().all(|line| line.is_trial)
+            && let Some(newest) = lines.iter_mut().max_by_key(|line| line.id)
+        {
+            newest.is_trial = false;
+        }
+        Self { lines }
+    }
+
+    /// Returns the place of a timeline.
+    pub fn standing(&self, id: TimelineId) -> Standing {
+        let Some(line) = self.line(id).filter(|line| !line.is_trial) else {
+            return Standing::Trial;
+        };
+        let mut others = self.lines.iter().filter(|other| !other.is_trial);
+        let successor = others.find(|other| other.id != id && other.replaces(line));
+        successor.map_or(Standing::Newest, |other| Standing::Replaced(other.id))
+    }
+
+    /// Returns true if a timeline has taken over all writes of an earlier one, through any number of others.
+    pub(crate) fn continues(&self, later: TimelineId, earlier: TimelineId) -> bool {
+        let takes_over = |line: &Line<'_>, other: &Line<'_>| {
+            line.has_all_of(other) && !other.catalog.has_seen(line.id)
+        };
+        let parent = |line: &&Line<'a>| {
+            let parent = self.line(line.descent?.parent?.0)?;
+            (parent.id < line.id && takes_over(line, parent)).then_some(parent)
+        };
+        let mut ancestors = std::iter::successors(self.line(later), parent);
+        let earlier = self.line(earlier).filter(|earlier| earlier.id != later);
+        earlier.is_some_and(|earlier| ancestors.any(|line| takes_over(line, earlier)))
+    }
+
+    fn line(&self, id: TimelineId) -> Option<&Line<'a>> {
+        self.lines.iter().find(|line| line.id == id)
+    }
+}
+
+impl Line<'_> {
+    fn has_changed(&self) -> bool {
+        (self.descent).is_none_or(|descent| self.last.end().revision > descent.origin_revision)
+    }
+
+    fn has_all_of(&self, other: &Self) -> bool {
+        let parent = self.descent.and_then(|descent| descent.parent);
+        let has_all = |(id, revision)| id == other.id && other.last.end().revision <= revision;
+        let (own, its) = (
+            self.last.end().position.index,
+            other.last.end().position.index,
+        );
+        let covers = self.catalog.covers(other.id) >= Some(its) && its <= own;
+        let is_covered = other.catalog.covers(self.id) >= Some(own) && own <= its;
+        match (covers, is_covered) {
+            (true, true) => other.id < self.id,
+            (false, false) => other.id < self.id && parent.is_some_and(has_all),
+            _ => covers,
+        }
+    }
+
+    fn is_kin(&self, other: &Self) -> bool {
+        self.catalog.family() == other.catalog.family()
+    }
+
+    /// Returns true if it has run after a later timeline of its family began.
+    fn has_outlived(&self, later: &Self) -> bool {
+        // A writer that is stopped looks at the timelines first, so no clocks need to be compared then.
+        let has_written =
+            !self.catalog.is_stopped() && self.last.end().time_ms > later.first.start().time_ms;
+        self.id < later.id
+            && self.is_kin(later)
+            && (self.catalog.has_seen(later.id) || has_written && !later.has_all_of(self))
+    }
+
+    fn replaces(&self, other: &Self) -> bool {
+        if other.catalog.has_seen(self.id) {
+            return false;
+        }
+        if self.descent.is_none() && self.catalog.histories.iter().any(|h| h.follows(other.last)) {
+            return true;
+        }
+        // A revision also grows when a lease expires.
+        let (written_ms, ended_ms) = (self.catalog.written_ms(), other.last.end().time_ms);
+        let has_ended = match self.id > other.id {
+            true => {
+                let begun_ms = self.first.start().time_ms.min((self.id.0 >> 32) * 1_000);
+                let ran_ms = self.last.end().time_ms.saturating_sub(begun_ms);
+                !other.has_outlived(self) && (other.catalog.is_stopped() || ran_ms >= SILENCE_MS)
+            }
+            false => {
+                self.catalog.has_seen(other.id)
+                    && other.catalog.is_stopped()
+                    && written_ms >= Some(ended_ms)
+            }
+        };
+        self.has_all_of(other) || self.is_kin(other) && written_ms.is_some() && has_ended
+    }
+}

@@ -1,0 +1,116 @@
+//! A rehearsal: restores the newest moment as an operator would, and compares it with a member's state.
+use quorate_core::StoreHandles;
+use quorate_mvcc::HashKv;
+
+use crate::{
+    Archive, Archived, Error, Fault, Name, Note, Plan, Rehearsed, Replay, ReplayOptions,
+    SourceError, Timeline, TimelineCatalog,
+};
+
+/// The state that a restore must have.
+#[derive(Clone, Copy, Debug)]
+pub struct Rehearsal {
+    /// Index of an entry that the archive must reach first.
+    pub index: u64,
+    /// True if a base with other keys is marked as suspect.
+    pub accuses: bool,
+    expected: HashKv,
+}
+
+impl Rehearsal {
+    /// Hashes a member's keys.
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub fn begin(stores: &StoreHandles) -> Result<Self, Error> {
+        let failed = |error: &dyn std::error::Error| SourceError::Failed(error.to_string());
+        Ok(Self {
+            expected: stores.reader.hash_kv(0).map_err(|e| failed(&e))?,
+            index: stores.backend.applied().index,
+            accuses: true,
+        })
+    }
+
+    /// Restores from the `archived` end, and returns the revision that has the member's hash. Returns `None` if a compaction has come
+    /// between, so that nothing can be compared.
+    ///
+    /// # Errors
+    /// The restore fails, needs an older base, or has other keys.
+    pub fn run(
+        self,
+        archive: &Archive,
+        timeline: Timeline,
+        archived: Archived,
+        options: ReplayOptions<'_>,
+    ) -> Result<Option<i64>, Error> {
+        let catalog = TimelineCatalog::load(archive, timeline)?;
+        catalog.check_end()?;
+        let mut histories = catalog.histories.iter().rev();
+        let history = histories.find(|h| h.has_object_at(archived.end.position));
+        let plan = Plan {
+            history: history.ok_or(Error::NotCovered)?,
+            revision: self.expected.revision,
+            time_ms: None,
+            is_newest: true,
+            is_past_end: false,
+            index: Some(self.index),
+            family: catalog.family(),
+        };
+        let Some(base) = plan.bases().first().copied() else {
+            return Ok(None);
+        };
+        let mut replay = Replay::run(archive, &plan, options)?;
+        if let Some(error) = replay.skipped.pop() {
+            return Err(error);
+        }
+        let revision = self.expected.revision;
+        let asked = if replay.revision() == revision {
+            0
+        } else {
+            revision
+        };
+        let is_comparable =
+            |found: &HashKv| found.compact_revision <= self.expected.compact_revision;
+        match replay
+            .stores()
+            .kv
+            .reader()
+            .hash_kv(asked)
+            .ok()
+            .filter(is_comparable)
+        {
+            None if replay.revision() >= revision => Ok(None),
+            Some(found) if found.hash == self.expected.hash => Ok(Some(revision)),
+            _ => {
+                if self.accuses {
+                    archive.put_note(
+                        timeline,
+                        Note::Suspect(base.end.position.index, base.end.time_ms),
+                    )?;
+                }
+                Err(Fault::NotTheClusters(revision).of(&timeline.path(Name::Base(base))))
+            }
+        }
+    }
+}
+
+/// Returns the last rehearsal of a timeline that has succeeded.
+///
+/// # Errors
+/// [`Error::Store`].
+pub fn last_rehearsal(archive: &Archive, timeline: Timeline) -> Result<Option<Rehearsed>, Error> {
+    Ok(TimelineCatalog::load_bases(archive, timeline)?.rehearsed())
+}
+
+/// Notes a rehearsal in place of the earlier ones.
+///
+/// # Errors
+/// [`Error::Store`].
+pub fn note_rehearsal(archive: &Archive, timeline: Timeline, done: Rehearsed) -> Result<(), Error> {
+    let mut earlier = TimelineCatalog::load_bases(archive, timeline)?.notes;
+    earlier.retain(|note| matches!(note, Note::Rehearsed(other) if *other != done));
+    archive.put_note(timeline, Note::Rehearsed(done))?;
+    // A store may refuse all deletions, and the newest note counts.
+    let _ = archive.delete(timeline, earlier.into_iter().map(Name::Note));
+    Ok(())
+}

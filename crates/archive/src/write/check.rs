@@ -1,0 +1,352 @@
+//! Checks that the store has what a restore of the newest moment needs, with the writer's own keys.
+//!
+//! | finding | remedy |
+//! |---|---|
+//! | the base or a segment after it is missing | a new takeover stores again what the log still has, and a base follows |
+//! | the base or a segment cannot be read, or has another size. Each check reads one segment, in turn | a base; nothing counts as archived until then |
+//! | the base is from a member that was found to differ, or a rehearsal has failed with it | the same. Notes mark all bases of such a member |
+//! | the base has an older key, or other settings | a base |
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::descent::note_others;
+use super::session::Session;
+use super::takeover::{TIMELINES_MAX, chains_from};
+use crate::{
+    Archive, BaseName, Checkpoint, Error, Fault, History, Name, Note, Report, SegmentName, Source,
+    Timeline, TimelineCatalog, WriterOptions,
+};
+
+/// Number of names in one response of a store. Long chains are listed as a whole so rarely that a check takes one response on average.
+const PAGE_NAMES: usize = 1_000;
+/// Largest number of other writers' segments whose keys are tried. Beyond that a base is cheaper.
+const FOREIGN_SEGMENTS_MAX: usize = 64;
+/// Largest number of stored segments whose names, and whose sizes, are remembered.
+const STORED_MAX: usize = 1_024;
+const SIZES_MAX: usize = 32_768;
+/// Largest number of members that are remembered as having differed.
+const DIVERGED_MAX: usize = 64;
+
+/// Reason for a new base.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// The newest moment can be restored, and the base is outdated.
+    Outdated,
+    /// Objects are missing. The archive reaches as far as this.
+    Missing(Checkpoint),
+    /// An object cannot be used, for this reason.
+    Unusable(String),
+}
+
+/// Objections to bases, from the reports of members.
+#[derive(Default)]
+pub(super) struct Doubts {
+    /// Index at which each member was found to differ, by its id.
+    diverged: BTreeMap<u64, u64>,
+    /// Time of the base with which a rehearsal has failed.
+    failed_base_ms: Option<u64>,
+}
+
+/// Progress of the checks in one session.
+#[derive(Default)]
+pub(super) struct Checks {
+    /// End of the chain at the last check.
+    end: Option<Checkpoint>,
+    /// Number of checks that may begin at that end, and not at the base.
+    short_checks: usize,
+    /// Segments that the session has stored since.
+    pub(super) stored: Vec<SegmentName>,
+    /// Sizes of the segments that it has stored, in bytes.
+    sizes: BTreeMap<SegmentName, u64>,
+    /// Last index of the segment that the last check has read.
+    read_index: u64,
+    /// Other timelines that are noted as they are.
+    settled: BTreeSet<Timeline>,
+    /// True if these are all.
+    are_settled: bool,
+    /// Bases that are known to be from sound members, as of these findings.
+    trusted: (Vec<BaseName>, BTreeMap<u64, u64>),
+}
+
+/// One check.
+pub(super) struct Check<'a> {
+    pub(super) archive: &'a Archive,
+    pub(super) options: &'a WriterOptions,
+    pub(super) doubts: &'a Doubts,
+    pub(super) session: &'a mut Session,
+}
+
+impl Checks {
+    pub(super) fn add_stored(&mut self, name: SegmentName, size_bytes: u64) {
+        self.stored.push(name);
+        self.stored
+            .drain(..self.stored.len().saturating_sub(STORED_MAX));
+        self.sizes.insert(name, size_bytes);
+        if self.sizes.len() > SIZES_MAX {
+            self.sizes.pop_first();
+        }
+    }
+
+    /// Compares the sizes of a chain's segments, and reads the one whose turn it is.
+    fn examine(&mut self, archive: &Archive, chain: &History) -> Result<(), Error> {
+        let is_changed =
+            |(name, size): &&(SegmentName, u64)| self.sizes.get(name).is_some_and(|s| s != size);
+        if let Some((name, _)) = chain.segments.iter().find(is_changed) {
+            let path = chain.timeline.path(Name::Segment(*name));
+            return Err(Fault::changed("it has another size than it was stored with").of(&path));
+        }
+        let next = chain.segments_after(self.read_index).first();
+        if let Some((name, _)) = next.or(chain.segments.first()) {
+            archive.check(chain.timeline, Name::Segment(*name))?;
+            self.read_index = name.end.position.index;
+        }
+        Ok(())
+    }
+
+    /// Makes the next check look at all other timelines again.
+    pub(super) fn unsettle(&mut self) {
+        (self.settled, self.are_settled) = (BTreeSet::new(), false);
+    }
+}
+
+impl Doubts {
+    /// Takes in a report. Returns true if it has news.
+    pub(super) fn hear(&mut self, report: &Report) -> bool {
+        let mut is_news = report.failed_base_ms > self.failed_base_ms;
+        self.failed_base_ms = self.failed_base_ms.max(report.failed_base_ms);
+        if let Some((id, index)) = report.diverged
+            && self.diverged.get(&id).is_none_or(|known| *known < index)
+            && self.diverged.len() < DIVERGED_MAX
+        {
+            self.diverged.insert(id, index);
+            is_news = true;
+        }
+        is_news
+    }
+}
+
+impl Check<'_> {
+    /// Checks the chain from `base` to the session's end. With `looks_around` it also notes the other timelines.
+    pub(super) fn run(
+        mut self,
+        base: BaseName,
+        source: &mut dyn Source,
+        looks_around: bool,
+    ) -> Result<Option<Finding>, Error> {
+        let mut catalog = TimelineCatalog::load_bases(self.archive, self.session.timeline)?;
+        self.mark_suspects(&mut catalog, source, looks_around)?;
+        self.update_notes(&catalog)?;
+        let checks = &mut self.session.checks;
+        if looks_around || !checks.are_settled {
+            checks.are_settled = note_others(self.archive, source, &catalog, &mut checks.settled)?;
+        }
+        self.await_put(&catalog, source, looks_around)?;
+        if !catalog.bases.contains(&base) {
+            return Ok(Some(Finding::Missing(Checkpoint::default())));
+        }
+        let found = match self.check_base(&catalog, base, looks_around) {
+            Ok(outdated @ (None | Some(Finding::Outdated))) => {
+                self.check_chain(base).map(|found| found.or(outdated))
+            }
+            other => other,
+        };
+        match found {
+            Err(error) if error.is_of_object() => Ok(Some(Finding::Unusable(error.to_string()))),
+            found => found,
+        }
+    }
+
+    /// Makes the session note the first put of the timeline, and one after each look while a later timeline exists.
+    fn await_put(
+        &mut self,
+        catalog: &TimelineCatalog,
+        source: &mut dyn Source,
+        looks_around: bool,
+    ) -> Result<(), Error> {
+        let has_rival = catalog
+            .notes
+            .iter()
+            .any(|note| matches!(note, Note::Seen(_)));
+        let after = match (catalog.written_ms(), self.session.descent) {
+            (None, Some(descent)) => Some((descent.origin_revision, 0)),
+            _ if has_rival && looks_around => Some((source.snapshot()?.revision, source.time_ms())),
+            _ => None,
+        };
+        self.session.awaits_put = after.or(self.session.awaits_put);
+        self.session.note_put(self.archive, source)
+    }
+
+    /// Puts a lost descent back, and removes the signs of a stop and the earlier ones of a put.
+    fn update_notes(&mut self, catalog: &TimelineCatalog) -> Result<(), Error> {
+        let (archive, timeline) = (self.archive, catalog.timeline);
+        match (catalog.descent(), self.session.descent) {
+            (None, Some(known)) => archive.put_note(timeline, Note::Descent(known))?,
+            (found, _) => self.session.descent = found,
+        }
+        let is_outdated = |note: &Note| match note {
+            Note::Written(time_ms) => Some(*time_ms) < catalog.written_ms(),
+            note => matches!(note, Note::Stopped(_)),
+        };
+        // In a store that refuses deletions, later notes and segments outweigh them.
+        let _ = archive.delete(
+            timeline,
+            catalog
+                .notes
+                .iter()
+                .copied()
+                .filter(is_outdated)
+                .map(Name::Note),
+        );
+        Ok(())
+    }
+
+    /// Marks the bases of members that have differed. With `looks_around` it does that in the cluster's other timelines too.
+    fn mark_suspects(
+        &mut self,
+        own: &mut TimelineCatalog,
+        source: &dyn Source,
+        looks_around: bool,
+    ) -> Result<(), Error> {
+        let (archive, diverged) = (self.archive, &self.doubts.diverged);
+        let (known, findings) = &self.session.checks.trusted;
+        let known = if findings == diverged {
+            &known[..]
+        } else {
+            &[]
+        };
+        let mut trusted = self.mark_in(own, known)?;
+        if looks_around && !diverged.is_empty() {
+            let (history, mut others) = (
+                source.history(),
+                archive.timelines_of(own.timeline.cluster_id)?,
+            );
+            others.retain(|other| *other != own.timeline);
+            for other in others.into_iter().rev().take(TIMELINES_MAX) {
+                let mut other = TimelineCatalog::load_bases(archive, other)?;
+                if other
+                    .descent()
+                    .is_none_or(|descent| history.has_part(descent.branch))
+                {
+                    trusted.extend(self.mark_in(&mut other, known)?);
+                }
+            }
+        } else if !looks_around {
+            trusted.extend(known.iter().filter(|base| !own.bases.contains(base)));
+        }
+        self.session.checks.trusted = (trusted, diverged.clone());
+        Ok(())
+    }
+
+    /// Marks each base whose writer was found to differ later, or is unknown while any member was. Returns the others.
+    fn mark_in(
+        &self,
+        catalog: &mut TimelineCatalog,
+        trusted: &[BaseName],
+    ) -> Result<Vec<BaseName>, Error> {
+        for base in catalog.bases.clone() {
+            let index = base.end.position.index;
+            let later = self.doubts.diverged.iter().filter(|(_, at)| **at >= index);
+            let ids = Vec::from_iter(later.map(|(id, _)| *id));
+            if ids.is_empty() || trusted.contains(&base) || catalog.is_suspect(&base) {
+                continue;
+            }
+            let writer = match self.archive.metadata(catalog.timeline, base) {
+                Err(error) if error.is_of_object() => 0,
+                metadata => metadata?.member_id,
+            };
+            if writer == 0 || ids.contains(&writer) {
+                let note = Note::Suspect(index, base.end.time_ms);
+                self.archive.put_note(catalog.timeline, note)?;
+                catalog.notes.push(note);
+            }
+        }
+        let sound = catalog
+            .bases
+            .iter()
+            .filter(|base| !catalog.is_suspect(base));
+        Ok(sound.copied().collect())
+    }
+
+    fn check_base(
+        &self,
+        catalog: &TimelineCatalog,
+        own: BaseName,
+        reads_it: bool,
+    ) -> Result<Option<Finding>, Error> {
+        let (archive, timeline) = (self.archive, catalog.timeline);
+        // A restore takes a later base that a second writer has stored.
+        let is_reached = |b: &&BaseName| b.end.position.index <= self.session.end.position.index;
+        let newest = catalog
+            .bases
+            .iter()
+            .rfind(is_reached)
+            .copied()
+            .unwrap_or(own);
+        let unusable = |why: &str| Ok(Some(Finding::Unusable(why.to_owned())));
+        if catalog.is_suspect(&own) {
+            return unusable("its newest base is from a member that was found to differ");
+        }
+        if self.doubts.failed_base_ms == Some(own.end.time_ms) {
+            return unusable("a rehearsal has failed with its newest base");
+        }
+        if newest != own {
+            archive.metadata(timeline, newest)?;
+        }
+        if !reads_it {
+            return Ok(None);
+        }
+        let settings = archive.metadata(timeline, own)?.settings;
+        let has_old_key = self.session.checks.end.is_none()
+            && archive.key_of(timeline, Name::Base(own))? != archive.key_ids().first().copied();
+        Ok((has_old_key || settings != self.options.settings).then_some(Finding::Outdated))
+    }
+
+    fn check_chain(&mut self, base: BaseName) -> Result<Option<Finding>, Error> {
+        let Session {
+            timeline,
+            end,
+            checks,
+            ..
+        } = &mut *self.session;
+        let is_after_base = |end: &Checkpoint| end.position.index > base.end.position.index;
+        let from = checks
+            .end
+            .filter(|end| checks.short_checks > 0 && is_after_base(end));
+        let start = BaseName {
+            end: from.unwrap_or(base.end),
+            ..base
+        };
+        let chains = chains_from(self.archive, *timeline, start)?;
+        let Some(chain) = chains
+            .iter()
+            .rfind(|chain| chain.has_object_at(end.position))
+        else {
+            let ends = chains.iter().map(History::end);
+            let mut reached = ends.filter(|reached| reached.position.index < end.position.index);
+            return Ok(Some(Finding::Missing(
+                reached.next_back().unwrap_or(start.end),
+            )));
+        };
+        checks.examine(self.archive, chain)?;
+        // An earlier writer has checked all but its last segments.
+        let recent_ms = end.time_ms.saturating_sub(2 * self.options.check_ms());
+        let is_unchecked = |name: &SegmentName| match checks.end {
+            Some(checked) => name.end.position.index > checked.position.index,
+            None => name.end.time_ms >= recent_ms,
+        };
+        let names = chain.segments.iter().map(|(name, _)| *name);
+        let foreign =
+            names.filter(|n| n.is_encrypted && is_unchecked(n) && !checks.stored.contains(n));
+        let foreign = Vec::from_iter(foreign);
+        let is_many = foreign.len() > FOREIGN_SEGMENTS_MAX;
+        for name in foreign.into_iter().rev().take(FOREIGN_SEGMENTS_MAX) {
+            self.archive.open(*timeline, Name::Segment(name))?;
+        }
+        checks.short_checks = match from {
+            Some(_) => checks.short_checks - 1,
+            None => chain.segments.len() / PAGE_NAMES,
+        };
+        checks.stored.clear();
+        checks.end = Some(*end);
+        Ok(is_many.then_some(Finding::Outdated))
+    }
+}

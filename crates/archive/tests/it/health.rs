@@ -1,0 +1,177 @@
+//! Tests of the writer's checks, and of rehearsals.
+use quorate_archive::{Catalog, Error, Notice, Rehearsal, Report, Target, Timeline, WriterOptions};
+
+use crate::member::{Member, OPTIONS, with_keys, with_options};
+
+const IDLE_CHECK_MS: u64 = 305_000;
+
+fn breaks(member: &Member) -> usize {
+    let is_break = |notice: &&Notice| matches!(notice, Notice::Broken(..));
+    member.notices.iter().filter(is_break).count()
+}
+
+#[test]
+fn lost_segment_is_noticed_within_a_minute_of_writes_and_mended() {
+    let mut member = Member::start("", "a");
+    (0..3).for_each(|_| _ = member.put());
+    let lost = member.names("/log/").remove(1);
+    member.store.objects().remove(&lost);
+    assert!(member.restore(Target::Latest).is_err());
+    let revision = (0..11).map(|_| member.put()).last();
+    assert_eq!(member.restore(Target::Latest).ok(), revision);
+    assert_eq!((breaks(&member), member.names(".db").len()), (1, 2));
+}
+
+#[test]
+fn segment_that_is_cut_or_changed_gets_a_base_after_it() {
+    for is_cut in [true, false] {
+        let mut member = Member::start("", "a");
+        (0..3).for_each(|_| _ = member.put());
+        let name = member.names("/log/").remove(1);
+        let mut bytes = member.store.objects()[&name].to_vec();
+        match is_cut {
+            true => _ = bytes.pop(),
+            false => *bytes.last_mut().unwrap() ^= 1,
+        }
+        member.store.objects().insert(name, bytes.into());
+        let revision = (0..if is_cut { 11 } else { 22 })
+            .map(|_| member.put())
+            .last();
+        assert_eq!(member.restore(Target::Latest).ok(), revision);
+    }
+}
+
+#[test]
+fn emptied_store_is_mended_while_nobody_writes() {
+    let mut member = Member::start("", "a");
+    let revision = member.put();
+    member.store.objects().clear();
+    member.run(IDLE_CHECK_MS);
+    assert_eq!(member.restore(Target::Latest), Ok(revision));
+}
+
+#[test]
+fn nothing_counts_as_archived_while_the_base_cannot_be_read() {
+    let mut member = Member::start("", "a");
+    let (revision, base) = (member.put(), member.names(".db").remove(0));
+    member.store.objects().insert(base, "damaged".into());
+    let is_reported = |_| {
+        member.run(1_000);
+        member.archived().end.revision == 0
+    };
+    assert!((0..IDLE_CHECK_MS / 1_000).any(is_reported));
+    member.run(2_000);
+    assert_eq!(member.archived().end.revision, revision);
+    assert_eq!(member.restore(Target::Latest), Ok(revision));
+}
+
+#[test]
+fn member_whose_key_was_replaced_restores_with_the_new_one() {
+    let mut member = Member::start("1", "a");
+    member.put();
+    member.restart("2", OPTIONS);
+    let revision = member.put();
+    assert_eq!(member.restore(Target::Latest), Ok(revision));
+}
+
+#[test]
+fn new_first_key_gets_a_base_in_the_same_timeline() {
+    let mut member = Member::start("1", "a");
+    let timeline = member.archived().timeline;
+    member.restart("21", OPTIONS);
+    member.put();
+    let revision = member.put();
+    assert_eq!((member.archived().timeline, breaks(&member)), (timeline, 0));
+    member.archive = with_keys(&member.store, "2");
+    assert_eq!(member.restore(Target::Latest), Ok(revision));
+}
+
+#[test]
+fn other_settings_get_a_base() {
+    let mut member = Member::start("", "a");
+    let mut options = OPTIONS;
+    for (min_ttl_s, bases) in [(2, 1), (8, 2)] {
+        options.settings.min_ttl_s = min_ttl_s;
+        member.restart("", options);
+        member.put();
+        assert_eq!(member.names(".db").len(), bases);
+    }
+}
+
+#[test]
+fn base_of_a_member_that_has_differed_is_replaced_and_refused() {
+    let mut member = Member::start("", "a");
+    let options = WriterOptions {
+        member_id: 2,
+        ..OPTIONS
+    };
+    member.restart("", options);
+    let (before, _) = (member.put(), member.put());
+    for (id, bases) in [(3, 1), (1, 2)] {
+        member.writer.hear(&Report {
+            diverged: Some((id, 3)),
+            ..Report::default()
+        });
+        member.run(3_000);
+        assert_eq!(member.names(".db").len(), bases);
+    }
+    assert!(member.replay(Target::Latest).unwrap().skipped.is_empty());
+    let refusal = member.restore(Target::Revision(before)).unwrap_err();
+    assert!(refusal.contains("is suspect"), "{refusal}");
+}
+
+#[test]
+fn rehearsal_finds_another_state_and_its_report_brings_a_base() {
+    let (mut member, mut other) = (Member::start("", "a"), Member::start("", "b"));
+    let revision = member.put();
+    other.put();
+    let rehearse = |of: &Member| -> Result<Option<i64>, Error> {
+        let (archived, rehearsal) = (member.archived(), Rehearsal::begin(&of.state.handles())?);
+        let timeline = Timeline {
+            cluster_id: OPTIONS.cluster_id,
+            id: archived.timeline,
+        };
+        with_options(|options| rehearsal.run(&member.archive, timeline, archived, options))
+    };
+    assert_eq!(rehearse(&member).unwrap(), Some(revision));
+    let error = rehearse(&other).unwrap_err().to_string();
+    assert!(error.contains("another HashKV"), "{error}");
+    assert_eq!(member.names(".suspect").len(), 1);
+    member.writer.hear(&Report {
+        failed_base_ms: Some(member.archived().base_time_ms),
+        ..Report::default()
+    });
+    member.run(IDLE_CHECK_MS);
+    assert_eq!(member.names(".db").len(), 2);
+}
+
+#[test]
+fn stop_is_noted_until_a_writer_goes_on() {
+    let mut member = Member::start("", "a");
+    let is_stopped =
+        |member: &Member| Catalog::load(&member.archive).unwrap().timelines[0].is_stopped();
+    member.writer.close(&mut member.state).unwrap();
+    assert!(is_stopped(&member));
+    member.restart("", OPTIONS);
+    member.run(1_000);
+    assert!(!is_stopped(&member));
+}
+
+#[test]
+fn entries_that_two_writers_have_stored_are_one_branch() {
+    let mut member = Member::start("", "a");
+    member.put();
+    let others = member.names("/log/");
+    let hidden = Vec::from_iter(
+        others
+            .iter()
+            .map(|name| member.store.objects().remove_entry(name).unwrap()),
+    );
+    member.put_value("later");
+    member.restart("", OPTIONS);
+    member.run(6_000);
+    member.store.objects().extend(hidden);
+    let catalog = Catalog::load(&member.archive).unwrap().timelines.remove(0);
+    let branches = catalog.branches(&member.archive).unwrap();
+    assert_eq!((catalog.histories.len(), branches.len()), (2, 1));
+}

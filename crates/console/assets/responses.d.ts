@@ -60,8 +60,8 @@ interface Changes { revision: number; changes: Change[]; has_gap: boolean }
 interface Lease { id: string; remaining_s: number; granted_s: number; keys: number; first_keys: string[] }
 interface User { name: string; roles: string[]; role_count: number }
 interface Role { name: string; permissions: { type: string; keys: string }[]; permission_count: number }
-interface Restorable { cluster_id: string; timeline: string; revisions: [number, number]; unix_ms: [number, number] }
-interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: string[] }
+interface Restorable { cluster_id: string; timeline: string; revisions: [number, number]; unix_ms: [number, number]; note: string }
+interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: string[]; rehearsed_ms: [number, number] | null }
 
 interface Responses {
   session: Session;

@@ -9,12 +9,13 @@ use serde::Serialize;
 use crate::Metrics;
 use crate::text::escape;
 
+mod backup;
+
 const DAY_S: f64 = 86_400.0;
 /// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
 const LAG_ENTRIES_MAX: u64 = 5_000;
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
-const BACKUP_LAG_S_MAX: f64 = 60.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
 const FOREIGN_REMEDY: &str = "keep clients away from the wrong one, and stop it; the logs name it. See \"Two histories\" in the manual";
 /// Histograms with the bound in seconds below which 99 % of their observations should lie, their check, and what they measure.
@@ -131,7 +132,7 @@ impl Report {
         }
         report.check_cluster_ids(members);
         report.check_settings(members);
-        report.check_backup(members);
+        report.check_backup(members, now_s);
         report
     }
 
@@ -400,42 +401,6 @@ impl Report {
             }
         }
     }
-
-    fn check_backup(&mut self, members: &[Examined]) {
-        let metrics = members
-            .iter()
-            .filter_map(|examined| examined.metrics.as_ref());
-        let least = |name| {
-            metrics
-                .clone()
-                .filter_map(|m| m.value(name))
-                .reduce(f64::min)
-        };
-        match (
-            least("quorate_backup_lag_seconds"),
-            least("quorate_backup_newest_entry_age_seconds"),
-        ) {
-            (Some(lag_s), _) if lag_s > BACKUP_LAG_S_MAX => {
-                let problem = format!(
-                    "the writes of the last {} are not in the backup",
-                    age(lag_s)
-                );
-                self.add(
-                    "backup",
-                    None,
-                    problem,
-                    "read the members' logs, and run: quoratectl backup status",
-                );
-            }
-            (_, Some(age_s)) => self.notes.push(format!(
-                "The newest entry in the backup is {} old.",
-                age(age_s)
-            )),
-            _ => self
-                .notes
-                .push("No member reports a continuous backup.".to_owned()),
-        }
-    }
 }
 
 fn age(seconds: f64) -> String {
@@ -451,9 +416,9 @@ fn age(seconds: f64) -> String {
 mod tests {
     use super::*;
 
-    const NOW_S: f64 = 100.0 * DAY_S;
+    pub(super) const NOW_S: f64 = 100.0 * DAY_S;
 
-    fn member(id: u64, metrics: &str) -> Examined {
+    pub(super) fn member(id: u64, metrics: &str) -> Examined {
         Examined {
             member: pb::Member {
                 id,
@@ -497,6 +462,11 @@ mod tests {
                 "backup",
                 "quorate_backup_lag_seconds 61",
                 "quorate_backup_lag_seconds 4",
+            ),
+            (
+                "backup",
+                "quorate_backup_breaks_total 1\nquorate_backup_revision 0",
+                "quorate_backup_breaks_total 1\nquorate_backup_revision 7",
             ),
         ] {
             let checks = |metrics| {

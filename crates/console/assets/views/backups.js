@@ -8,19 +8,22 @@ import { Empty, Notice, whenLoaded } from "../parts/states.js";
 import { table } from "../parts/table.js";
 
 /** @param {{backups: Backups}} props */
-function Ranges({ backups: { ranges, bytes: size } }) {
+function Ranges({ backups: { ranges, bytes: size, rehearsed_ms: rehearsed } }) {
   const oldest = ranges.reduce((a, b) => (b.unix_ms[0] < a.unix_ms[0] ? b : a));
-  const newest = ranges.reduce((a, b) => (b.unix_ms[1] >= a.unix_ms[1] ? b : a));
-  const [from, to] = [oldest.unix_ms[0], newest.unix_ms[1]];
+  const current = ranges.filter((range) => !range.note);
+  const newest = (current.length > 0 ? current : ranges).reduce((a, b) => (b.unix_ms[1] >= a.unix_ms[1] ? b : a));
+  const [from, to] = [oldest.unix_ms[0], Math.max(...ranges.map((range) => range.unix_ms[1]))];
   /** @param {Restorable} range */
   const place = ({ unix_ms: [first, last] }) =>
     to > from ? { left: `${(100 * (first - from)) / (to - from)}%`, width: `${(100 * (last - first)) / (to - from)}%` } : { width: "100%" };
   return html`
     <div class="stats">
-      <${Stat} label="Newest point" value=${moment(to)} note="Revision ${count(newest.revisions[1])}" />
+      <${Stat} label="Newest point" value=${moment(newest.unix_ms[1])} note="Revision ${count(newest.revisions[1])}" />
       <${Stat} label="Oldest point" value=${moment(from)} note="Revision ${count(oldest.revisions[0])}" />
       <${Stat} label="Reaches over" value=${duration((to - from) / 1000)} note=${ranges.length > 1 ? `In ${ranges.length} ranges` : "Without a gap"} />
       <${Stat} label="Archive" value=${bytes(size)} note="All its objects" />
+      <${Stat} label="Last rehearsal" value=${rehearsed ? moment(rehearsed[0]) : "None"}
+        note=${rehearsed ? `Took ${duration(rehearsed[1] / 1000)}` : "See --backup-rehearsal-interval"} />
     </div>
     <${Card} title="What can be restored" foot="Each revision within a range can be restored. Times are local.">
       <div class="timeline" aria-hidden="true">
@@ -32,7 +35,8 @@ function Ranges({ backups: { ranges, bytes: size } }) {
         { title: "To", cell: (range) => dateTime(range.unix_ms[1]) },
         { title: "Revisions", cell: (range) => range.revisions.map(count).join(" to ") },
         { title: "Cluster", cell: (range) => html`<span class="key">${range.cluster_id}</span>` },
-        { title: "Timeline", kind: "wide", cell: (range) => html`<span class="key">${range.timeline}</span>` },
+        { title: "Timeline", cell: (range) => html`<span class="key">${range.timeline}</span>` },
+        { title: "Note", kind: "wide", cell: (range) => range.note },
       ])}
     <//>`;
 }

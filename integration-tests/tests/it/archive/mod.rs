@@ -1,8 +1,10 @@
 //! Tests of the continuous backup and of `rollback`, with an archive in a directory.
 
+mod health;
 mod outages;
 mod rollback;
 mod s3;
+mod timelines;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -115,7 +117,7 @@ impl Site {
         serde_json::from_str::<serde_json::Value>(&json).unwrap()["kvs"].take()
     }
 
-    /// Returns the files in `dir` of all timelines, in order.
+    /// Returns the bases or the segments of all timelines, in order.
     fn files(&self, dir: &str) -> Vec<PathBuf> {
         let entries = |dir: PathBuf| {
             fs::read_dir(dir)
@@ -126,6 +128,7 @@ impl Site {
         let timelines = entries(self.path("archive").into()).flat_map(entries);
         let mut files: Vec<_> = timelines
             .flat_map(|timeline| entries(timeline.join(dir)))
+            .filter(|file| file.to_string_lossy().contains(".zst"))
             .collect();
         files.sort();
         files

@@ -59,7 +59,7 @@ fn outage_beyond_the_log(restarts: bool, notice: &str) -> String {
     mend_store(&site);
     wait_for(notice, || server.log_since_start());
     site.ctl(&member.endpoint(), "put /a 2").unwrap();
-    wait_for("revision 153,", || site.backup("status").unwrap());
+    site.wait_archived(153);
     site.backup("restore out.db --to-revision 2").unwrap();
     let refused = site.backup("restore out.db --to-revision 80").unwrap_err();
     assert!(refused.contains("does not have"), "{refused}");

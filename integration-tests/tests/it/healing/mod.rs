@@ -1,5 +1,6 @@
 //! Tests of members that look after themselves, and of the commands that go with that.
 
+mod backup;
 mod behind;
 mod check;
 mod failover;

@@ -1,0 +1,77 @@
+//! Tests of the continuous backup together with repairs, and with clusters that grow after a restore.
+
+use std::fs;
+
+use super::site::{ALL, Site};
+use super::{assert_has, wait_for};
+use crate::machine::share_machine;
+
+const FAST: &str = "--backup-interval=200ms";
+
+#[test]
+fn base_of_a_member_that_is_repaired_for_its_state_is_replaced() {
+    let _turn = share_machine();
+    let mut site = Site::new();
+    // The last record is the same, so both are one history.
+    for (value, members) in [("WRONG", &ALL[..1]), ("RIGHT", &ALL[1..])] {
+        let mut source = Site::new();
+        source.serve(
+            &[0],
+            &[&format!("--initial-cluster=m0={}", source.peer_url(0))],
+        );
+        assert_has(&source.ctl(0, &format!("put k {value}")), &["exit 0"]);
+        source.put(0, "last");
+        let backup = source.save_backup(0);
+        members.iter().for_each(|n| site.restore(*n, &backup));
+    }
+    let url = format!("--backup-url=file://{}", site.shelf("archive").display());
+    // Two members are no majority against each other.
+    site.start(&[1], &[]);
+    site.start(&[0], &[&url, FAST]);
+    site.wait_logged(0, "stored a base");
+    site.start(&[2], &[]);
+    site.wait_logged(0, "repaired this member");
+    site.wait_logged(0, "a new base mends that");
+    wait_for("exit 0", || site.ctl(0, &format!("backup status {url}")));
+    let file = site.shelf("out.db");
+    assert_has(
+        &site.ctl(0, &format!("backup restore {url} {}", file.display())),
+        &["exit 0"],
+    );
+    let has = |part: &[u8]| {
+        fs::read(&file)
+            .unwrap()
+            .windows(5)
+            .any(|bytes| bytes == part)
+    };
+    assert!(has(b"RIGHT") && !has(b"WRONG"));
+}
+
+#[test]
+fn cluster_that_has_grown_from_one_member_is_restored_twice() {
+    let _turn = share_machine();
+    let mut site = Site::new();
+    fs::create_dir(site.shelf("archive")).unwrap();
+    let url = format!("--backup-url=file://{}", site.shelf("archive").display());
+    let initial = format!("--initial-cluster=m0={}", site.peer_url(0));
+    let join = format!("--join={}", site.peer_url(0));
+    for key in ["first", "second"] {
+        site.serve(
+            &[0],
+            &["--rejoin", "--backup-restore", &url, FAST, &initial],
+        );
+        site.serve(&[1], &[&url, FAST, &join]);
+        site.put(0, key);
+        let response: serde_json::Value = {
+            let text = site.ctl(0, "get none -w json");
+            serde_json::from_str(text.lines().next().unwrap()).unwrap()
+        };
+        let newest = format!("newest entry: revision {},", response["header"]["revision"]);
+        wait_for(&newest, || site.ctl(0, &format!("backup status {url}")));
+        site.kill(&[0, 1]);
+        site.take_volumes(&[0, 1], key);
+    }
+    site.serve(&[0], &["--rejoin", "--backup-restore", &url, &initial]);
+    site.expect_key(&[0], "first");
+    site.expect_key(&[0], "second");
+}

@@ -8,6 +8,8 @@ tests:
       - {series: 'quorate_backup_lag_seconds{job="a"}', values: 300x6}
       - {series: quorate_backup_failing, values: 1x6}
       - {series: quorate_backup_gaps_total, values: 0 1x5}
+      - {series: quorate_backup_breaks_total, values: 0 1x5}
+      - {series: quorate_backup_rehearsal_failing, values: 1x6}
       - {series: 'quorate_repair_last_time_seconds{fault="damage"}', values: 60x6}
       - {series: 'quorate_repair_last_time_seconds{fault="loss"}', values: 60x6}
       - {series: quorate_scrub_findings, values: 1x6}
@@ -25,6 +27,8 @@ tests:
           - {labels: '{alertname="QuorateBackupBehind"}', value: 1}
           - {labels: '{alertname="QuorateBackupFailing"}', value: 1}
           - {labels: '{alertname="QuorateBackupGap"}', value: 1}
+          - {labels: '{alertname="QuorateBackupBroken"}', value: 1}
+          - {labels: '{alertname="QuorateBackupRehearsalFailing"}', value: 1}
           - {labels: '{alertname="QuorateMemberRepaired"}', value: 1}
           - {labels: '{alertname="QuorateScrubFoundDamage"}', value: 1}
           - {labels: '{alertname="QuorateMemberRejoined"}', value: 1}

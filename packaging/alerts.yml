@@ -8,19 +8,32 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Writes of {{ $labels.job }} have not reached the archive for {{ $value | humanizeDuration }}."
+          summary: "Writes of {{ $labels.job }} cannot be restored from the archive for {{ $value | humanizeDuration }}."
       - alert: QuorateBackupFailing
         expr: avg_over_time(quorate_backup_failing[10m]) > 0.2
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot use the archive. Its log has the cause."
+          summary: "{{ $labels.instance }} cannot use the archive. `quoratectl doctor` and its log have the cause."
       - alert: QuorateBackupGap
         expr: increase(quorate_backup_gaps_total[1h]) > 0
         labels:
           severity: warning
         annotations:
           summary: "The archive of {{ $labels.job }} has a gap. `quoratectl backup list` shows what can be restored."
+      - alert: QuorateBackupBroken
+        expr: increase(quorate_backup_breaks_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has found an object of the archive missing or unusable, and stores a new base. Find out why."
+      - alert: QuorateBackupRehearsalFailing
+        expr: quorate_backup_rehearsal_failing == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot rehearse a restore. Its log has the cause."
   - name: quorate-healing
     rules:
       - alert: QuorateMemberRepaired

@@ -122,7 +122,7 @@ def check_servers(quorate, prometheus, queries, work):
         work / "quorate.log", quorate, f"--data-dir={work}/data", f"--initial-cluster=default=http://{peer}",
         f"--listen-client-urls=http://{client}", f"--advertise-client-urls=http://{client}",
         f"--listen-peer-urls=http://{peer}", f"--initial-advertise-peer-urls=http://{peer}",
-        f"--backup-url=file://{work}/archive", "--backup-interval=1s", "--scrub-interval=2s",
+        f"--backup-url=file://{work}/archive", "--backup-interval=1s", "--backup-rehearsal-interval=2s", "--scrub-interval=2s",
     )
     monitor = running(
         work / "prometheus.log", prometheus, f"--config.file={work}/prometheus.yml",

@@ -243,7 +243,8 @@ pub(crate) fn is_one_history(
     // A restore writes a log that begins after its database.
     let is_restored = (1..=INITIAL_TERM).contains(&applied.term)
         && backend.is_some_and(|backend| backend.flushed_revision().is_some());
-    !(is_restored && log.snapshot.is_none_or(|mark| mark.index == 0)
+    let has_led = log.entries.iter().any(|entry| entry.term > INITIAL_TERM);
+    !(is_restored && has_led && log.snapshot.is_none_or(|mark| mark.index == 0)
         || applied.term > 0 && log.entries.iter().any(has_other_term)
         || stored.is_some_and(|stored| stored.is_contradicted_by(&log.entries[..count])))
 }

@@ -229,7 +229,9 @@ impl Round<'_> {
                 continue;
             }
             self.log(&decision, &reading.facts);
-            if !self.host.announce(decision.plan, decision.reason) {
+            // A member that was removed ends at once, and says why.
+            let is_ending = self.starter.planner.last() == Last::Dismissed;
+            if !self.host.announce(decision.plan, decision.reason) && !is_ending {
                 return Err(Stop::Exit(ExitReason::Stopped));
             }
             let next = self

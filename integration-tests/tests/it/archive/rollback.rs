@@ -166,7 +166,7 @@ fn the_archive_of_another_cluster_is_read_only_if_its_timeline_is_named() {
         ctl(line).unwrap();
     }
     let refused = ctl("rollback / --yes --to-revision 2").unwrap_err();
-    assert!(refused.contains("another cluster id"), "{refused}");
+    assert!(refused.contains("of another cluster"), "{refused}");
     assert!(!refused.contains("retrying"), "{refused}");
     let named = |moment| ctl(&format!("rollback / --yes --timeline {timeline} {moment}"));
     let refused = named("--to-time 1ms~ago").unwrap_err();

@@ -316,7 +316,7 @@ fn seed_3716889_limited_expiry_rate_delays_revocations() {
 #[test]
 fn seed_6005446_rejected_membership_changes_do_not_fill_log() {
     assert_clean(6_005_446, 10);
-    assert_clean(6_003_723, 8);
+    assert_clean(6_003_723, 10);
 }
 
 /// The state of a member cannot be corrupted before it has applied an entry, so the check must not wait for it to be found.

@@ -21,9 +21,10 @@ fn write_after_the_end_of_the_leader(binaries: Vec<Binary>) {
     sleep(Duration::from_secs(1));
     let term = cluster.status(0).unwrap().raft_term;
     cluster.kill(2).unwrap();
+    // A put that is forwarded before this is lost with the leader.
+    wait_for("the leader's process has ended", || log(&cluster, 0));
     assert_eq!(ctl(&cluster.member(0).endpoint(), "put a 1"), "OK\nexit 0");
     assert_eq!(cluster.status(0).unwrap().raft_term, term + 1);
-    assert_has(&log(&cluster, 0), &["the leader's process has ended"]);
 }
 
 #[test]

@@ -3,7 +3,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_disk::{CrashPolicy, SimDisk};
+use memchr::memmem;
+use quorate_disk::SimDisk;
 use quorate_wal::Wal;
 
 use super::{CheckResult, Run};
@@ -24,7 +25,7 @@ pub(super) enum Entries {
 #[derive(Default)]
 pub(super) struct Holdings {
     all: BTreeSet<u64>,
-    /// Those in files without the mark that lets a member remove them.
+    /// Those in files that a member may not remove.
     kept: BTreeSet<u64>,
 }
 
@@ -34,9 +35,8 @@ pub(super) fn value_of(write: u64) -> String {
 }
 
 fn writes_in(bytes: &[u8]) -> impl Iterator<Item = u64> {
-    let starts = bytes.split(|byte| *byte == b'<');
-    starts.filter_map(|rest| {
-        let digits = rest.strip_prefix(&MARK.as_bytes()[1..])?.get(..8)?;
+    memmem::find_iter(bytes, MARK).filter_map(|at| {
+        let digits = bytes[at + MARK.len()..].get(..8)?;
         str::from_utf8(digits).ok()?.parse().ok()
     })
 }
@@ -46,42 +46,52 @@ fn paths_in(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     names.into_iter().map(|name| dir.join(name)).collect()
 }
 
+fn is_named(path: &Path, part: &str) -> bool {
+    let name = path.file_name();
+    name.is_some_and(|name| name.to_string_lossy().contains(part))
+}
+
+fn writes_in_file(disk: &SimDisk, path: &Path) -> Vec<u64> {
+    writes_in(&disk.peek(path).unwrap_or_default()).collect()
+}
+
+/// Returns the writes in a log. If it does not open, these are all that its segments show.
+fn writes_in_log(machine: &Machine, dir: &Path, entries: Entries) -> Vec<u64> {
+    let (disk, copy) = (&machine.disk, SimDisk::new(0));
+    let mut segments = paths_in(disk, dir);
+    segments.retain(|path| is_named(path, ".wal"));
+    for path in &segments {
+        let name = Path::new("/").join(path.file_name().unwrap_or_default());
+        let _ = copy.poke(&name, disk.peek(path).unwrap_or_default());
+    }
+    let Ok((_, log)) = Wal::open(Arc::new(copy), Path::new("/"), machine.limits.wal_options())
+    else {
+        let writes = segments.iter().flat_map(|path| writes_in_file(disk, path));
+        return writes.collect();
+    };
+    let counts = |index| entries == Entries::All || index <= log.hard_state.commit;
+    let counted = log.entries.iter().filter(|entry| counts(entry.index));
+    counted.flat_map(|entry| writes_in(&entry.data)).collect()
+}
+
 /// Returns the writes in all databases and logs of a machine, also in replaced and damaged ones.
 fn holdings(machine: &Machine, entries: Entries) -> Holdings {
-    let disk = machine.disk.crash(&CrashPolicy::KeepAll);
-    disk.set_capacity(None);
-    let is_named = |path: &PathBuf, part| {
-        path.file_name()
-            .is_some_and(|n| n.to_string_lossy().contains(part))
-    };
-    let mut files = paths_in(&disk, &Path::new(DATA_DIR).join("member"));
-    files.extend(paths_in(&disk, &Machine::snap_dir()));
+    let disk = &machine.disk;
+    let mut files = paths_in(disk, &Path::new(DATA_DIR).join("member"));
+    files.extend(paths_in(disk, &Machine::snap_dir()));
     files.retain(|path| is_named(path, "quorate.db") || is_named(path, "state.db"));
-    let mut logs = paths_in(&disk, &Machine::wal_dir());
+    let mut logs = paths_in(disk, &Machine::wal_dir());
     logs.retain(|path| is_named(path, "replaced"));
+    logs.push(Machine::wal_dir());
+    let in_files = files.iter().map(|path| (path, writes_in_file(disk, path)));
+    let in_logs = (logs.iter()).map(|dir| (dir, writes_in_log(machine, dir, entries)));
     let mut holdings = Holdings::default();
-    let mut add = |place: &Path, writes: Vec<u64>| {
-        let is_marked = disk.peek(&place.with_added_extension("history")).is_ok();
-        holdings.kept.extend(writes.iter().filter(|_| !is_marked));
+    for (place, writes) in in_files.chain(in_logs) {
+        // A received state is a copy of another member's, and any start may remove it.
+        let is_spare = is_named(place, "state.db")
+            || disk.peek(&place.with_added_extension("history")).is_ok();
+        holdings.kept.extend(writes.iter().filter(|_| !is_spare));
         holdings.all.extend(writes);
-    };
-    let search = |path: &PathBuf| Vec::from_iter(writes_in(&disk.peek(path).unwrap_or_default()));
-    files.iter().for_each(|path| add(path, search(path)));
-    for dir in logs.into_iter().chain([Machine::wal_dir()]) {
-        let Ok((_, log)) = Wal::open(Arc::new(disk.clone()), &dir, machine.limits.wal_options())
-        else {
-            let segments = paths_in(&disk, &dir)
-                .into_iter()
-                .filter(|path| is_named(path, ".wal"));
-            add(&dir, segments.flat_map(|path| search(&path)).collect());
-            continue;
-        };
-        let counts = |index| entries == Entries::All || index <= log.hard_state.commit;
-        let counted = log.entries.iter().filter(|entry| counts(entry.index));
-        add(
-            &dir,
-            counted.flat_map(|entry| writes_in(&entry.data)).collect(),
-        );
     }
     holdings
 }

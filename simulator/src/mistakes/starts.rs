@@ -1,4 +1,5 @@
 //! Carries out the plans of the real table, as `node/src/start/starter.rs` does.
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -295,13 +296,13 @@ impl Run {
             .filter(agrees)
             .and_then(|to| self.hosts[&to].member());
         let state = source.and_then(|member| member.stores().backend.read().ok());
-        let mut may_recover = true;
         let install = |host: &Host| {
             let mut dir = host.data_dir();
             let repair = Repair::begin(&mut dir).map_err(InstallError::from);
             Ok(repair.and_then(|repair| {
-                may_recover = repair.check_log().is_ok();
-                let state = state.ok_or(InstallError::Unfit("no majority agrees".to_owned()))?;
+                repair.check_log().map_err(InstallError::Unfit)?;
+                let refusal = || InstallError::Receive(io::Error::other("no majority agrees"));
+                let state = state.ok_or_else(refusal)?;
                 repair.install(&mut RowEncoder::new(state), facts, decision)
             }))
         };
@@ -317,7 +318,7 @@ impl Run {
                 planner.fail(Last::LostLog, [])
             }
             Some(Err(error)) => {
-                planner.fail_repair(&decision.source, may_recover);
+                planner.fail_repair(&decision.source, error.may_recover());
                 self.note(&format!("m{number} is not repaired: {error}"));
                 return Ok(false);
             }

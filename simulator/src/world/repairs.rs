@@ -64,7 +64,9 @@ impl World {
             }
             Err(error) => {
                 self.write_trace(|| format!("m{number} is not repaired: {error}"));
-                starting.planner.fail_repair(&decision.source, true);
+                starting
+                    .planner
+                    .fail_repair(&decision.source, error.may_recover());
                 return self.wait_and_ask_again(starting);
             }
         }
@@ -76,27 +78,26 @@ impl World {
         starting: &Starting,
         decision: &Decision,
     ) -> Result<(), InstallError> {
-        let (number, unfit) = (starting.number, |why: &str| {
-            InstallError::Unfit(why.to_owned())
-        });
+        let number = starting.number;
+        let refusal = |why: &str| InstallError::Receive(std::io::Error::other(why));
         let asked = decision.source.iter().find_map(|url| machine_at(url));
         let source = self
             .sources(number)
             .into_iter()
             .find(|m| Some(m.number) == asked);
-        let source = source.ok_or_else(|| unfit("it is no source"))?;
+        let source = source.ok_or_else(|| refusal("it is no source"))?;
         if source.damage == Some(STATE_DIVERGED) {
             let text = format!(
                 "m{number} gets the state of m{}, which differs",
                 source.number
             );
             self.fail(Violation::new("repairs copy a majority", text));
-            return Err(unfit("it differs"));
+            return Err(refusal("it differs"));
         }
         let txn = source
             .member()
             .and_then(|member| member.stores().backend.read().ok());
-        let txn = txn.ok_or_else(|| unfit("it cannot be read"))?;
+        let txn = txn.ok_or_else(|| refusal("it cannot be read"))?;
         let state = txn.applied();
         if self.random.one_in(3) && !self.nemesis.is_over() {
             let operations = self.random.below(TORN_OPERATIONS);
@@ -106,7 +107,7 @@ impl World {
         let machine = self
             .machines
             .get_mut(&number)
-            .ok_or_else(|| unfit("it is gone"))?;
+            .ok_or_else(|| refusal("it is gone"))?;
         machine.durable.allow_mark(state.index, state.term);
         let mut dir = machine.data_dir(machine.disk.clone());
         Repair::begin(&mut dir)?.install(&mut RowEncoder::new(txn), &starting.facts, decision)?;

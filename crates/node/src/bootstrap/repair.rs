@@ -51,6 +51,15 @@ pub enum InstallError {
     Directory(#[from] Error),
 }
 
+impl InstallError {
+    /// Returns true if a later attempt with the same source may succeed. A source sends only a current state, so one that does not
+    /// fit this member's log never will.
+    #[must_use]
+    pub fn may_recover(&self) -> bool {
+        matches!(self, Self::Receive(_) | Self::Load(_))
+    }
+}
+
 impl Error {
     /// Returns true if the database is damaged, missing or too old, so that a [`Repair`] helps.
     #[must_use]

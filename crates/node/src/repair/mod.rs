@@ -47,8 +47,8 @@ impl RepairError {
     pub(crate) fn may_recover(&self) -> bool {
         match self {
             Self::Source(error) => !error.is_unknown_topic(),
-            Self::NewLog(_) | Self::Install(InstallError::Directory(_)) => false,
-            Self::Install(_) => true,
+            Self::NewLog(_) => false,
+            Self::Install(error) => error.may_recover(),
         }
     }
 }

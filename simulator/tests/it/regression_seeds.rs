@@ -1,6 +1,6 @@
 //! Seeds that reproduced bugs of the product, of the checks or of the simulator. Each runs long enough to reach its case.
 use quorate_simulator::plan::{FaultKind, ShrinkOptions};
-use quorate_simulator::{RunResult, Trace, run_seed};
+use quorate_simulator::{ARCHIVE_SEEDS_FROM, MISTAKE_SEEDS_FROM, RunResult, Trace, run_seed};
 
 /// Returns options without the questions before a first start, which would lead the seeds away from their cases.
 fn unasked() -> ShrinkOptions {
@@ -470,4 +470,22 @@ fn seed_1006060_new_log_gets_no_repair() {
         run_seed(1_006_060, &options, Trace::Off).ended,
         RunResult::Clean
     );
+}
+
+/// Checks seeds of a world that has no options, by their distance from its first one.
+fn assert_all_clean(first: u64, distances: &[u64]) {
+    for seed in distances.iter().map(|distance| first + distance) {
+        let report = run_seed(seed, &ShrinkOptions::default(), Trace::Off);
+        assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
+    }
+}
+
+#[test]
+fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {
+    assert_all_clean(MISTAKE_SEEDS_FROM, &[7_180, 9_114]);
+}
+
+#[test]
+fn base_of_a_writer_without_a_log_is_no_fork() {
+    assert_all_clean(ARCHIVE_SEEDS_FROM, &[586, 2_077]);
 }

@@ -140,10 +140,42 @@ impl History {
     /// Returns true if one of the `others` passes through its end.
     pub(crate) fn is_continued(&self, archive: &Archive, others: &[&Self]) -> Result<bool, Error> {
         for other in others.iter().rev() {
-            if other.contains(archive, self.end().position)? {
+            if other.contains(archive, self.end().position)?
+                || self.end().anchor == 0 && other.has_last_base_of(archive, self)?
+            {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Returns true if it reaches as far as another history, and has the digest of that one's last base. That relates a base whose
+    /// writer had no log, and so has given it a random position.
+    fn has_last_base_of(&self, archive: &Archive, other: &Self) -> Result<bool, Error> {
+        let base = other.bases[other.bases.len() - 1];
+        let index = base.end.position.index;
+        let is_inside = self.start().position.index <= index
+            && other.end().position.index <= self.end().position.index;
+        if !is_inside || self.timeline != other.timeline {
+            return Ok(false);
+        }
+        let has_digest = || {
+            let digest = archive.metadata(other.timeline, base)?.digest;
+            Ok(digest != 0 && self.digest_at(archive, index)? == Some(digest))
+        };
+        has_digest().or_else(|error: Error| error.is_of_object().then_some(false).ok_or(error))
+    }
+
+    /// Reads the running digest after one of its entries.
+    fn digest_at(&self, archive: &Archive, index: u64) -> Result<Option<u64>, Error> {
+        if let Some(base) = self.bases.iter().find(|b| b.end.position.index == index) {
+            return Ok(Some(archive.metadata(self.timeline, *base)?.digest));
+        }
+        let Some((name, _)) = self.segments_after(index.saturating_sub(1)).first() else {
+            return Ok(None);
+        };
+        let entries = archive.read_segment(self.timeline, *name)?.entries;
+        let found = entries.iter().find(|found| found.entry.index == index);
+        Ok(found.and_then(|found| found.digest))
     }
 }

@@ -53,6 +53,7 @@ impl Run {
         }
         // Only the rarer check looks at the bases of other timelines.
         self.may_be_wrong &= has_stored;
+        self.store.faults().has_lost_warning &= has_stored;
         self.restored_ms = self.now_ms;
         Ok(())
     }
@@ -204,7 +205,8 @@ impl Run {
                 }
             })
         };
-        match self.may_be_wrong || self.clusters.iter().any(is_exact) {
+        let may_be_wrong = self.may_be_wrong || self.store.faults().has_lost_warning;
+        match may_be_wrong || self.clusters.iter().any(is_exact) {
             true => Ok(()),
             false => Err(Violation::new(
                 "restores are exact",

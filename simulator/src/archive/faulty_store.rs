@@ -19,6 +19,8 @@ pub(super) struct Faults {
     pub(super) deletes_one_in: u64,
     /// Puts that have failed for their caller, and are still on their way.
     late: Vec<(String, Vec<u8>)>,
+    /// True if a note was lost that has marked a base as suspect. No reader can make up for that, until a writer puts it back.
+    pub(super) has_lost_warning: bool,
     pub(super) count: u64,
 }
 
@@ -35,6 +37,7 @@ impl FaultyStore {
             one_in: 0,
             deletes_one_in: 0,
             late: Vec::new(),
+            has_lost_warning: false,
             count: 0,
         };
         Self {
@@ -61,6 +64,7 @@ impl FaultyStore {
             let at = self.faults().random.below(names.len() as u64);
             let name = names.swap_remove(usize::try_from(at).unwrap_or(0));
             self.inner.objects().remove(&name);
+            self.faults().has_lost_warning |= name.ends_with(".suspect");
         }
     }
 
@@ -85,11 +89,9 @@ impl Store for FaultyStore {
 
     fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, StoreError> {
         self.call()?;
-        let faults = &mut *self.faults();
-        if faults.random.one_in(faults.deletes_one_in) {
-            let names: Vec<_> = self.inner.objects().keys().cloned().collect();
-            let name = faults.random.pick(&Vec::from_iter(&names));
-            self.inner.delete(&Vec::from_iter(name.cloned()))?;
+        let one_in = self.faults().deletes_one_in;
+        if self.faults().random.one_in(one_in) {
+            self.lose_objects(1);
         }
         self.inner.open(name)
     }

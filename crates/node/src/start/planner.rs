@@ -24,6 +24,9 @@ const SURVIVOR_ELECTIONS: u64 = 20;
 
 const USED_SURVIVOR: &str = "this value of --survivor was used at an earlier start; remove it, or add a new tag to use it again";
 
+const UNLISTED: &str =
+    "the members that have a leader do not list this one; it will end if they have removed it";
+
 /// The time of a decision, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
@@ -310,6 +313,7 @@ impl Planner {
             detail: match row.plan {
                 Plan::Refuse(why) => refusal::describe(why, survey, is_first),
                 Plan::Wait | Plan::Exit if is_about_place => wait,
+                Plan::Restart if survey.is_removed() => UNLISTED.to_owned(),
                 Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {
                     USED_SURVIVOR.to_owned()
                 }

@@ -239,14 +239,16 @@ pub(crate) fn is_one_history(
     let applied = backend.map(Backend::durable).unwrap_or_default();
     let count = (log.entries)
         .partition_point(|entry| entry.index <= log.hard_state.commit.max(applied.index));
+    let contradicts_history = stored.is_some_and(|h| h.is_contradicted_by(&log.entries[..count]));
     let has_other_term = |entry: &Entry| entry.index == applied.index && entry.term != applied.term;
+    let contradicts_database = applied.term > 0 && log.entries.iter().any(has_other_term);
     // A restore writes a log that begins after its database.
     let is_restored = (1..=INITIAL_TERM).contains(&applied.term)
         && backend.is_some_and(|backend| backend.flushed_revision().is_some());
-    let has_led = log.entries.iter().any(|entry| entry.term > INITIAL_TERM);
-    !(is_restored && has_led && log.snapshot.is_none_or(|mark| mark.index == 0)
-        || applied.term > 0 && log.entries.iter().any(has_other_term)
-        || stored.is_some_and(|stored| stored.is_contradicted_by(&log.entries[..count])))
+    let precedes_restore = is_restored
+        && log.snapshot.is_none_or(|mark| mark.index == 0)
+        && log.entries.iter().any(|entry| entry.term > INITIAL_TERM);
+    !(contradicts_history || contradicts_database || precedes_restore)
 }
 
 /// Returns the fingerprint of a database that is still as the first leader will find it.

@@ -1,5 +1,5 @@
 //! Measures the continuous backup, with an archive in a directory: its cost against the same cluster without it, the writes that
-//! are lost with all members or with the writer, its requests, and the time and memory of a restore.
+//! are lost with all members or with the writer, and the time and memory of a restore.
 //!
 //! ```text
 //! compare_archive --server quorate --quorate PATH --quoratectl PATH [--only cost|takeover|restore|memory] [--rounds 3] [--scale 1.0]
@@ -95,23 +95,11 @@ fn steady_load(settings: &Settings, has_backup: bool) -> Outcome<(f64, f64)> {
     Ok((cpu_s, p99_ms))
 }
 
-/// Counts the requests while idle and under load. Then kills the writer just before an upload, and waits for the next one.
+/// Kills the writer under load just before an upload, and waits for the next one.
 fn takeover(settings: &Settings) -> Outcome<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = start(settings, 3, &[&format!("--backup-url={}", url(dir.path()))])?;
     wait_archived(settings, dir.path(), 1)?;
-    sleep(2 * INTERVAL);
-    let requests_per_day = |cluster: &Cluster| -> Outcome<f64> {
-        let sum = || {
-            (0..3)
-                .map(|place| metric(cluster, place, "requests_total"))
-                .sum::<Outcome<f64>>()
-        };
-        let before = sum()?;
-        sleep(4 * INTERVAL);
-        Ok((sum()? - before) * 86_400.0 / (4 * INTERVAL).as_secs_f64())
-    };
-    let idle = requests_per_day(&cluster)?;
     let load = Load::new(
         Requests::puts("key", 100_000, 256),
         Pace::Rate(PUTS_PER_SECOND),
@@ -119,8 +107,6 @@ fn takeover(settings: &Settings) -> Outcome<()> {
     );
     let _load = load.start(&cluster.member(cluster.wait_leader()?).endpoint());
     wait_archived(settings, dir.path(), 2)?;
-    let busy = requests_per_day(&cluster)?;
-    println!("requests per day: {idle:.0} while idle, {busy:.0} under load");
     let writer = (0..3).find(|place| metric(&cluster, *place, "writer").is_ok_and(|is| is > 0.0));
     wait_archived(
         settings,

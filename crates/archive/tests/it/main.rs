@@ -1,6 +1,7 @@
 //! Tests of writer and readers, with a store in memory.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod cost;
 mod health;
 mod lineage;
 mod member;

@@ -210,8 +210,12 @@ impl Source for State {
     }
 
     fn read(&mut self, indexes: RangeInclusive<u64>) -> Result<Vec<CommittedEntry>, SourceError> {
-        let wanted = self.log.iter().filter(|e| indexes.contains(&e.entry.index));
-        Ok(wanted.cloned().collect())
+        let first = (self.log).partition_point(|e| e.entry.index < *indexes.start());
+        let later = self.log[first..].iter();
+        Ok(later
+            .take_while(|e| e.entry.index <= *indexes.end())
+            .cloned()
+            .collect())
     }
 
     fn marks_after(&self, index: u64) -> Vec<DatedMark> {

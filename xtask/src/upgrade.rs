@@ -9,7 +9,7 @@ use crate::workspace::{cargo, root, run_command};
 
 /// Commits of the releases, each with the tests that do not apply to it.
 const RELEASES: [(&str, &[&str]); 2] = [
-    ("a8118e6a", &[]),
+    ("a8118e6a", &["archive::"]),
     ("01413906", &["upgrade_ends_a_false_alarm_for_good"]),
 ];
 /// Filter for the tests that need a release.

@@ -20,7 +20,7 @@ const VERDICTS: [&str; 3] = [
     "told to stop",
 ];
 
-fn released() -> Binary {
+pub(crate) fn released() -> Binary {
     Binary::at(Path::new(&env::var_os("QUORATE_RELEASED_BIN").unwrap())).unwrap()
 }
 

@@ -5,6 +5,7 @@ mod outages;
 mod rollback;
 mod s3;
 mod timelines;
+mod upgrade;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,0 +1,31 @@
+//! Tests of an archive that an earlier release has begun. `cargo xtask upgrade` builds that release and runs them.
+
+use quorate_integration_tests::{Binary, ServerSetup};
+
+use super::{FAST, Site};
+use crate::upgrade::released;
+
+#[test]
+#[ignore = "needs the last release: cargo xtask upgrade"]
+fn archive_is_continued_by_the_upgraded_member_and_on_the_way_back() {
+    let (site, current) = (Site::in_directory(), Binary::quorate().unwrap());
+    let url = format!("--backup-url={}", site.url);
+    let data_dir = site.dir.path().join("data");
+    for (revision, binary) in (2..).zip([&released(), &current, &released(), &current]) {
+        let setup = ServerSetup::new(binary).unwrap().with_data_dir(&data_dir);
+        let member = setup.with_args(&[&url, FAST]);
+        let mut server = member.start().unwrap();
+        site.wait_archived(revision - 1);
+        site.ctl(&member.endpoint(), &format!("put /{revision} x"))
+            .unwrap();
+        site.wait_archived(revision);
+        server.terminate().unwrap();
+    }
+    assert_eq!(site.files("bases").len(), 1);
+    site.backup("verify").unwrap();
+    for (moment, count) in [("--to-revision 2", 1), ("--to-revision 4", 3), ("", 4)] {
+        let (restored, _server) = site.start_restored(&current, moment);
+        let keys = site.keys(&restored.endpoint());
+        assert_eq!(keys.as_array().unwrap().len(), count, "{moment}");
+    }
+}

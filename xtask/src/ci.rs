@@ -271,7 +271,6 @@ fn test(scope: &Scope) -> Outcome {
         "--workspace",
         "--features",
         FEATURES,
-        "--bins",
         "--tests",
         "--no-fail-fast",
         "--",

@@ -61,7 +61,7 @@ fn with(variable: &str, step: impl FnOnce(OsString) -> Outcome) -> Outcome {
 }
 
 fn ignored_tests(filters: &[&str]) -> Outcome {
-    let targets = ["--workspace", "--features", FEATURES, "--bins", "--tests"];
+    let targets = ["--workspace", "--features", FEATURES, "--tests"];
     run_command(
         cargo()
             .arg("test")

@@ -2,10 +2,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::takeover::{TIMELINES_MAX, is_in_log, read_tail};
+use super::takeover::{TIMELINES_MAX, is_in_log};
 use crate::format::restored_from::RestoredFrom;
 use crate::{
-    Archive, Descent, Error, Note, Snapshot, Source, SourceError, Timeline, TimelineCatalog,
+    Archive, Checkpoint, Descent, Error, Name, Note, Snapshot, Source, SourceError, Timeline,
+    TimelineCatalog,
 };
 
 /// Notes the descent of a timeline that begins with `snapshot`, unless it has one.
@@ -109,14 +110,30 @@ fn own_end(
     other: &TimelineCatalog,
     is_later: bool,
 ) -> Result<Option<u64>, Error> {
-    let tail = read_tail(archive, other.timeline)?;
-    let is_own = match tail.map_or(Err(SourceError::Gone), |tail| is_in_log(source, tail.end)) {
+    let end = furthest_end(archive, other)?;
+    let is_own = match end.map_or(Err(SourceError::Gone), |end| is_in_log(source, end)) {
         Err(SourceError::Gone) => other
             .descent()
-            .map_or(!is_later || tail.is_none(), |descent| {
+            .map_or(!is_later || end.is_none(), |descent| {
                 descent.branch != 0 && source.history().has_part(descent.branch)
             }),
         found => found?,
     };
-    Ok(is_own.then(|| tail.map_or(0, |tail| tail.end.position.index)))
+    Ok(is_own.then(|| end.map_or(0, |end| end.position.index)))
+}
+
+/// Returns the furthest end of any object in a timeline with a base. The segments of a second writer may pass the newest base
+/// without ending there, so the listing begins at the base before it.
+fn furthest_end(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<Checkpoint>, Error> {
+    let Some(base) = catalog.bases.last() else {
+        return Ok(None);
+    };
+    let names = archive.list(catalog.timeline, "log", &format!("{:016x}", base.previous))?;
+    let ends = names.into_iter().filter_map(|(name, _)| match name {
+        Name::Segment(segment) => Some(segment.end),
+        _ => None,
+    });
+    // Of equal ends, one with an anchor can be proved.
+    let rank = |end: &Checkpoint| (end.position.index, end.anchor);
+    Ok(ends.chain([base.end]).max_by_key(rank))
 }

@@ -87,7 +87,7 @@ pub(super) fn find_start(
 }
 
 /// Lists the end of a timeline. Returns `None` if it has no base.
-pub(super) fn read_tail(archive: &Archive, timeline: Timeline) -> Result<Option<Tail>, Error> {
+fn read_tail(archive: &Archive, timeline: Timeline) -> Result<Option<Tail>, Error> {
     let bases = TimelineCatalog::load_bases(archive, timeline)?.bases;
     let Some(&base) = bases.last() else {
         return Ok(None);

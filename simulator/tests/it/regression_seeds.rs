@@ -489,3 +489,13 @@ fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {
 fn base_of_a_writer_without_a_log_is_no_fork() {
     assert_all_clean(ARCHIVE_SEEDS_FROM, &[586, 2_077]);
 }
+
+#[test]
+fn timeline_of_two_writers_is_replaced_as_a_whole() {
+    assert_all_clean(ARCHIVE_SEEDS_FROM, &[5_167, 5_839, 6_474]);
+}
+
+#[test]
+fn time_before_a_mark_from_a_wrong_clock_is_refused() {
+    assert_all_clean(ARCHIVE_SEEDS_FROM, &[3_874]);
+}

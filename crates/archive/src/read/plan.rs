@@ -98,7 +98,12 @@ impl Catalog {
             ([history], Target::Revision(_)) => (*history, None),
             ([_], Target::Time(time_ms)) => {
                 let (history, found) = date(archive, &histories, &longest, time_ms)?;
-                if found.is_doubtful && self.has_wrong_clock(history, scope) {
+                // The revision may have changed at any time before a mark from a wrong clock.
+                let next_ms = match found.is_doubtful {
+                    true => Some(history.last_mark_ms()),
+                    false => found.next_ms,
+                };
+                if next_ms.is_some_and(|ms| self.is_from_wrong_clock(history, ms, scope)) {
                     let (first, last) = (found.mark.revision, self.highest_revision());
                     return Err(Error::TimeUnknown { first, last });
                 }
@@ -137,8 +142,8 @@ impl Catalog {
         found.expect("the history is from this catalog")
     }
 
-    /// Returns true if a history has marks after the present, or after the start of a timeline that has all its writes.
-    fn has_wrong_clock(&self, history: &History, scope: Scope) -> bool {
+    /// Returns true if a time in a history lies after the present, or after the start of a timeline that has all its writes.
+    fn is_from_wrong_clock(&self, history: &History, time_ms: u64, scope: Scope) -> bool {
         let (id, revision) = (history.timeline.id, history.end().revision);
         let is_child = |other: &&TimelineCatalog| {
             let parent = other.descent().and_then(|descent| descent.parent);
@@ -146,8 +151,7 @@ impl Catalog {
         };
         let children = self.timelines.iter().filter(is_child);
         let starts = children.filter_map(|child| Some(child.histories.first()?.start().time_ms));
-        (starts.chain(scope.now_ms))
-            .any(|ms| history.last_mark_ms() > ms.saturating_add(FUTURE_MS_MAX))
+        (starts.chain(scope.now_ms)).any(|ms| time_ms > ms.saturating_add(FUTURE_MS_MAX))
     }
 
     /// Returns the histories in a scope, at least one.

@@ -9,6 +9,8 @@ pub(super) struct Found {
     pub(super) mark: TimeMark,
     /// True if the next entries are late, although they have not changed the revision.
     pub(super) is_doubtful: bool,
+    /// Earliest time that the next mark allows for its entries.
+    pub(super) next_ms: Option<u64>,
 }
 
 /// Finds the entry for a time that is not before the first base.
@@ -34,10 +36,12 @@ pub(super) fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Res
             break;
         }
     }
-    let mut doubtful = None;
+    let (mut doubtful, mut next_ms) = (None, None);
     for segment in &segments[first_later..] {
         let mut later = marks_of(segment)?;
         later.retain(|dated| dated.mark.time_ms > time_ms);
+        let next = later.first();
+        next_ms = next_ms.or(next.map(|d| d.late_since_ms.unwrap_or(d.mark.time_ms)));
         let count = later.iter().take_while(|d| d.may_precede(time_ms)).count();
         doubtful = later[..count].last().map(|d| d.mark.revision).or(doubtful);
         if count < later.len() || doubtful > Some(mark.revision) {
@@ -52,6 +56,7 @@ pub(super) fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Res
         _ => Ok(Found {
             mark,
             is_doubtful: doubtful.is_some(),
+            next_ms,
         }),
     }
 }

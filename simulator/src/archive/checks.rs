@@ -38,7 +38,14 @@ impl Run {
         }
         self.green = (self.now_ms, None);
         let one_in = std::mem::take(&mut self.store.faults().one_in);
-        let restored = self.restore(&writer.machine.archive, Target::Latest, None);
+        let restore = |selector| self.restore(&writer.machine.archive, Target::Latest, selector);
+        let restored = match restore(None) {
+            Err(Error::Ambiguous(_)) if self.has_lost_a_descent() => restore(Some(Selector {
+                timeline: archived.timeline,
+                branch: None,
+            })),
+            restored => restored,
+        };
         self.store.faults().one_in = one_in;
         let is_exact = |restored: &Restored| {
             restored.index >= archived.end.position.index
@@ -56,6 +63,12 @@ impl Run {
         self.store.faults().has_lost_warning &= has_stored;
         self.restored_ms = self.now_ms;
         Ok(())
+    }
+
+    /// Returns true if the store has lost the note of a timeline's descent. Nothing may then show that it is the cluster's own.
+    fn has_lost_a_descent(&self) -> bool {
+        let lacks_one = |catalog: Catalog| catalog.timelines.iter().any(|t| t.descent().is_none());
+        self.loses_objects && Catalog::load(&self.archive).is_ok_and(lacks_one)
     }
 
     /// Asks each member for the revision at a recent time.

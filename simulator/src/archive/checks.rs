@@ -2,7 +2,8 @@
 use std::path::Path;
 
 use quorate_archive::{
-    Archive, Catalog, Error, Replay, ReplayOptions, Scope, Selector, Target, verify,
+    Archive, Archived, Catalog, Error, Replay, ReplayOptions, Scope, Selector, Target,
+    TimelineCatalog, verify,
 };
 
 use super::cluster::{Cluster, Fault};
@@ -40,7 +41,7 @@ impl Run {
         let one_in = std::mem::take(&mut self.store.faults().one_in);
         let restore = |selector| self.restore(&writer.machine.archive, Target::Latest, selector);
         let restored = match restore(None) {
-            Err(Error::Ambiguous(_)) if self.has_lost_a_descent() => restore(Some(Selector {
+            Err(error) if self.needs_name(&error, archived) => restore(Some(Selector {
                 timeline: archived.timeline,
                 branch: None,
             })),
@@ -65,10 +66,20 @@ impl Run {
         Ok(())
     }
 
-    /// Returns true if the store has lost the note of a timeline's descent. Nothing may then show that it is the cluster's own.
-    fn has_lost_a_descent(&self) -> bool {
-        let lacks_one = |catalog: Catalog| catalog.timelines.iter().any(|t| t.descent().is_none());
-        self.loses_objects && Catalog::load(&self.archive).is_ok_and(lacks_one)
+    /// Returns true if the store has lost so much of another timeline that a restore rightly chooses none by itself.
+    fn needs_name(&self, error: &Error, archived: Archived) -> bool {
+        let explains = |other: &TimelineCatalog| match error {
+            // Nothing else shows that it is the cluster's own.
+            Error::Ambiguous(_) => other.descent().is_none(),
+            // It shows entries that the writer has yet to store.
+            Error::MissingBase(_) => (other.segments.iter())
+                .any(|(name, _)| name.end.position.index > archived.end.position.index),
+            _ => false,
+        };
+        let timelines = Catalog::load(&self.archive).map(|catalog| catalog.timelines);
+        let mut others =
+            (timelines.iter().flatten()).filter(|t| t.timeline.id != archived.timeline);
+        self.loses_objects && others.any(explains)
     }
 
     /// Asks each member for the revision at a recent time.

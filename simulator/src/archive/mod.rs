@@ -4,7 +4,7 @@
 //!
 //! | check | holds if |
 //! |---|---|
-//! | green means restorable | when a cluster has reported no trouble for a whole round of checks, the writer's keys restore its newest moment exactly. Only the loss of a timeline's descent may make that need a name |
+//! | green means restorable | when a cluster has reported no trouble for a whole round of checks, the writer's keys restore its newest moment exactly. Only lost objects of another timeline may make that need a name |
 //! | restores are exact | each restore, at any time and also of a damaged archive, has the state of one history at the requested moment, or is refused |
 //! | a time is the cluster's | each member has the right revision for a time, or refuses |
 //! | the archive catches up | after the faults, one member of each cluster writes, and its newest state can be restored |

@@ -499,3 +499,8 @@ fn timeline_of_two_writers_is_replaced_as_a_whole() {
 fn time_before_a_mark_from_a_wrong_clock_is_refused() {
     assert_all_clean(ARCHIVE_SEEDS_FROM, &[3_874]);
 }
+
+#[test]
+fn idle_writer_reports_the_end_once_its_first_check_succeeds() {
+    assert_all_clean(ARCHIVE_SEEDS_FROM, &[2_142]);
+}

@@ -255,6 +255,7 @@ impl Writer {
             self.update_archived();
         }
         self.check(now_ms, source)?;
+        self.update_archived();
         Ok(self.begin_next_base(now_ms, source))
     }
 

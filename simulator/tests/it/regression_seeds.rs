@@ -504,3 +504,8 @@ fn time_before_a_mark_from_a_wrong_clock_is_refused() {
 fn idle_writer_reports_the_end_once_its_first_check_succeeds() {
     assert_all_clean(ARCHIVE_SEEDS_FROM, &[2_142]);
 }
+
+#[test]
+fn member_without_writes_is_not_repaired_from_another_history() {
+    assert_all_clean(MISTAKE_SEEDS_FROM, &[14_520]);
+}

@@ -1,7 +1,7 @@
 //! The state of a start between two decisions: the last failure, the answers, and what has been tried.
 use std::collections::BTreeSet;
 
-use quorate_core::{Relation, Story};
+use quorate_core::Story;
 use quorate_proto::{ClusterId, MemberId};
 
 use super::survey::Survey;
@@ -378,7 +378,9 @@ impl Planner {
     ) -> (Repair, Option<&'a Answer>) {
         let (Survey { flags, facts, .. }, attempt) = (survey, &self.attempt);
         let is_of_use = |urls: &Vec<String>| {
-            facts.sources.contains(urls) && !attempt.useless_sources.contains(urls)
+            facts.sources.contains(urls)
+                && !attempt.useless_sources.contains(urls)
+                && !survey.is_apart_from(urls)
         };
         let has_source = facts.sources.iter().any(is_of_use);
         // Without a rejoin to turn to, a repair whose sources have all failed must be reported.
@@ -393,9 +395,7 @@ impl Planner {
         {
             return (Repair::Failed, None);
         }
-        let is_source =
-            |a: &&Answer| is_of_use(&a.urls) && survey.relation_to(a) != Relation::Another;
-        let sources = Vec::from_iter(survey.running().filter(is_source));
+        let sources = Vec::from_iter(survey.running().filter(|a| is_of_use(&a.urls)));
         match sources.get(attempt.repairs % sources.len().max(1)) {
             Some(source) => (Repair::Source, Some(source)),
             None => (Repair::Waiting, None),

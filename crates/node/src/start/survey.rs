@@ -133,7 +133,7 @@ impl<'a> Survey<'a> {
                     continue;
                 }
                 Some(list) if !self.is_own(answer, list) => format!(
-                    "{urls} is in cluster {}, which the flags and files of this member do not name; use --join if it is the right one",
+                    "{urls} is in cluster {}, which the flags and files of this member do not name; use --join with an empty directory if it is the right one",
                     list.cluster_id
                 ),
                 Some(list) if lacks_survivor(list) => {
@@ -284,6 +284,16 @@ impl<'a> Survey<'a> {
         let stories = self.copy().zip(answer.story.as_ref());
         stories
             .is_some_and(|(own, its)| own.story.history.is_in_line_with(&its.history) == Some(true))
+    }
+
+    /// Returns true if a running member is known to have committed other entries than this one, even if no client has written them.
+    pub(super) fn is_apart_from(self, urls: &[String]) -> bool {
+        let mut stories =
+            (self.running().filter(|a| a.urls == urls)).filter_map(|a| a.story.as_ref());
+        let is_apart = |own: &DataCopy| {
+            stories.any(|its| own.story.history.is_in_line_with(&its.history) == Some(false))
+        };
+        self.copy().is_some_and(is_apart)
     }
 
     /// Returns the standing beside the cluster, or beside the `source` of a repair if there is one.

@@ -384,7 +384,12 @@ impl Run {
                 None => replaces,
                 Some(own) => own != leader,
             };
-            if host.story().or(stopped).is_some_and(is_apart) {
+            // A member that has only the note of a rejoin tells no story.
+            let awaits_rejoin = host
+                .facts
+                .as_ref()
+                .is_some_and(|facts| facts.note.is_some());
+            if (host.story().or(stopped)).map_or(awaits_rejoin && replaces, is_apart) {
                 self.note(&format!("the operator empties m{number}"));
                 self.stop(number, None);
                 self.swap_volume(number, SimDisk::new(self.now_ms));

@@ -8,7 +8,7 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use tonic::Status;
 
-use crate::machine::share_machine;
+use crate::machine::{lock_machine, share_machine};
 use crate::membership::eventually;
 use crate::operators::wait_for_line;
 
@@ -18,7 +18,6 @@ const LOST: &str = "data was lost; remove this member and add it anew";
 /// Runs a test on a cluster of Quorate members. If etcd is available, runs it again on a cluster in which every second member is
 /// etcd.
 fn on_clusters_of(members: usize, test: fn(&mut Cluster)) {
-    let _machine_share = share_machine();
     let quorate = Binary::quorate().unwrap();
     let mut kinds = vec![vec![quorate.clone()]];
     kinds.extend(Binary::reference().unwrap().map(|etcd| vec![quorate, etcd]));
@@ -69,6 +68,7 @@ fn assert_stops_for_lost_data(cluster: &mut Cluster, place: Place) {
 /// The flags of this member name no other member that it could ask, but the members that joined later contact it.
 #[test]
 fn initial_member_without_data_does_not_form_second_cluster() {
+    let _machine_share = share_machine();
     on_clusters_of(1, |cluster| {
         eventually("a put", || Ok(put(cluster, 0, "a")?));
         cluster.add(1, None, false).unwrap();
@@ -85,6 +85,8 @@ fn initial_member_without_data_does_not_form_second_cluster() {
 /// Two of three members are a majority, so they can serve clients while the third is down.
 #[test]
 fn majority_without_data_stops_when_member_with_data_returns() {
+    // The follower finds its loss only by a read in the half election timeout before its leader stops.
+    let _machine_lock = lock_machine();
     on_clusters_of(3, |cluster| {
         eventually("a put", || Ok(put(cluster, 0, "a")?));
         cluster.converge().unwrap();

@@ -159,3 +159,25 @@ fn member_that_has_stood_still_gives_no_wrong_revision_for_that_time() {
     let history = site.ctl(&stalled, "history /b -w json").unwrap();
     assert!(history.contains(r#""unix_ms":null"#), "{history}");
 }
+
+/// The allocators keep the memory of a thread that has ended, so a thread for each base would let the writer grow.
+#[test]
+fn one_thread_stores_all_bases() {
+    let site = Site::in_directory();
+    let member = site.member(&["--backup-retention=1s"]);
+    let server = member.start().unwrap();
+    let threads_after = |bases: usize| {
+        wait_for("true", || {
+            site.ctl(&member.endpoint(), "put /a 1").unwrap();
+            (member.log().matches("stored a base").count() >= bases).to_string()
+        });
+        let tasks = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
+        let paths = tasks.filter_map(|task| Some(task.ok()?.path()));
+        Vec::from_iter(paths.filter(|path| {
+            fs::read_to_string(path.join("comm")).is_ok_and(|name| name == "backup-base\n")
+        }))
+    };
+    let first = threads_after(1);
+    assert_eq!(first.len(), 1);
+    assert_eq!(threads_after(3), first);
+}

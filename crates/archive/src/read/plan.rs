@@ -97,7 +97,8 @@ impl Catalog {
             }
             ([history], Target::Revision(_)) => (*history, None),
             ([_], Target::Time(time_ms)) => {
-                let (history, found) = date(archive, &histories, &longest, time_ms)?;
+                let (history, found) = date(archive, &histories, &longest, time_ms)
+                    .map_err(|error| with_earlier_ends(error, &all, &histories, time_ms))?;
                 // The revision may have changed at any time before a mark from a wrong clock.
                 let next_ms = match found.is_doubtful {
                     true => Some(history.last_mark_ms()),
@@ -328,6 +329,24 @@ fn date<'a>(
     {
         true => Err(Error::Ambiguous(selectors(longest))),
         false => Ok((history, *found)),
+    }
+}
+
+/// Extends the revisions of a refused time back to the end of each timeline that has ended before it, but after one of the `dated`
+/// histories has begun. The clock of that one may have been behind.
+fn with_earlier_ends(error: Error, all: &[&History], dated: &[&History], time_ms: u64) -> Error {
+    let Error::TimeUnknown { first, last } = error else {
+        return error;
+    };
+    let is_overlapped = |ended: &&&History| {
+        let end_ms = ended.last_mark_ms();
+        let overlaps = |h: &&History| h.timeline > ended.timeline && h.start().time_ms < end_ms;
+        end_ms <= time_ms && dated.iter().any(overlaps)
+    };
+    let ends = all.iter().filter(is_overlapped).map(|h| h.end().revision);
+    Error::TimeUnknown {
+        first: ends.fold(first, i64::min),
+        last,
     }
 }
 

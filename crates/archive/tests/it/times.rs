@@ -73,3 +73,21 @@ fn time_that_really_passes_deletes_what_is_before_the_window() {
     assert!(member.restore(Revision(4)).is_err());
     assert!(member.restore(Time(member.now_ms - 7 * DAY_MS)).is_ok());
 }
+
+#[test]
+fn refusal_of_a_time_before_a_clock_fell_behind_names_its_revision() {
+    let mut member = Member::start("", "a");
+    member.ahead_ms = 2 * HOUR_MS;
+    let (_, before) = (member.put(), member.put());
+    let time_ms = member.now_ms + member.ahead_ms - 2_000;
+    member.ahead_ms = 0;
+    member.put();
+    member.ahead_ms = 2 * HOUR_MS;
+    member.run(2_000);
+    let last = member.put();
+    let refusal = member.restore(Time(time_ms)).unwrap_err();
+    assert!(
+        refusal.contains(&format!("revisions {before} to {last}")),
+        "{refusal}"
+    );
+}

@@ -31,21 +31,12 @@ fn base_of_a_member_that_is_repaired_for_its_state_is_replaced() {
     site.wait_logged(0, "stored a base");
     site.start(&[2], &[]);
     site.wait_logged(0, "repaired this member");
-    // The repaired member goes on in its timeline, or begins one if its log no longer reaches back.
-    let timelines = || {
-        let clusters = fs::read_dir(site.shelf("archive")).unwrap().flatten();
-        let dirs = clusters.filter_map(|cluster| fs::read_dir(cluster.path()).ok());
-        dirs.flatten().count()
-    };
+    // The repaired member stores a base in its timeline, or begins another one if its log no longer reaches back.
     wait_for("true", || {
         let status = site.ctl(0, &format!("backup status {url}"));
         let has_second = status.contains("bases: 2") || status.matches("bases: 1").count() == 2;
-        has_second.to_string()
+        (has_second && status.contains("exit 0")).to_string()
     });
-    if timelines() == 1 {
-        site.wait_logged(0, "a new base mends that");
-        wait_for("exit 0", || site.ctl(0, &format!("backup status {url}")));
-    }
     let file = site.shelf("out.db");
     assert_has(
         &site.ctl(0, &format!("backup restore {url} {}", file.display())),

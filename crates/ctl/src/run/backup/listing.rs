@@ -100,11 +100,9 @@ impl Described<'_> {
         if is_plain && !known.is_empty() && self.standing == Standing::Newest {
             self.problems.push(format!("it {}", Fault::NotEncrypted));
         }
-        if self
-            .ranges
-            .last()
-            .is_some_and(|last| last.suspects == last.bases)
-        {
+        // Nobody stores a new base in a timeline that another one has replaced.
+        let is_suspect = |last: &&History| last.suspects == last.bases;
+        if self.standing == Standing::Newest && self.ranges.last().is_some_and(is_suspect) {
             self.problems
                 .push("its newest moment has no base that is not suspect".to_owned());
         }

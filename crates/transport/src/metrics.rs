@@ -17,6 +17,10 @@ const ROUND_TRIP_BUCKETS: (f64, usize) = (0.0001, 16);
 /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/metrics.go `snapshotSendSeconds`.
 const SNAPSHOT_BUCKETS: (f64, usize) = (0.1, 10);
 
+/// Longest probe that measures the peer's clock. The result may be wrong by half the round-trip time, and a member that has stood
+/// still would find all other clocks ahead by the same amount.
+const CLOCK_ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+
 /// Maximum number of peers with counters of their own.
 const TRACKED_PEERS_MAX: usize = 64;
 
@@ -98,6 +102,7 @@ pub struct PeerMetrics {
     /// Smoothed round-trip time of the probes; `None` before the first response.
     pub smoothed_round_trip: Option<Duration>,
     /// Time by which the peer's clock is ahead of the local clock, in nanoseconds. Half the round-trip time is subtracted.
+    /// It is that of the last probe which took at most a second.
     pub clock_difference_ns: Option<i64>,
     /// True if the last probe succeeded.
     pub probe_is_healthy: bool,
@@ -215,7 +220,9 @@ impl Counters {
         let smoothed = times.smoothed_round_trip;
         times.smoothed_round_trip =
             Some(smoothed.map_or(round_trip, |old| (old * 7 + round_trip) / 8));
-        times.clock_difference_ns = Some(clock_difference_ns);
+        if round_trip <= CLOCK_ROUND_TRIP_MAX {
+            times.clock_difference_ns = Some(clock_difference_ns);
+        }
     }
 
     /// Returns a copy of the current values, combined with the peer's id and status.
@@ -300,6 +307,20 @@ impl Registry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slow_probe_leaves_the_difference_of_the_clocks_alone() {
+        let counters = Counters::new();
+        let after_probe = |round_trip_ms, difference_ns| {
+            counters.record_probe(Some((Duration::from_millis(round_trip_ms), difference_ns)));
+            counters
+                .read(MemberId(1), PeerStatus::default())
+                .clock_difference_ns
+        };
+        assert_eq!(after_probe(5_800, 2_900_000_000), None);
+        assert_eq!(after_probe(300, 7), Some(7));
+        assert_eq!(after_probe(5_800, 2_900_000_000), Some(7));
+    }
 
     #[test]
     fn new_peer_gets_own_counters_even_if_peer_limit_is_reached() {

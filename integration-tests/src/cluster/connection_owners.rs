@@ -69,26 +69,29 @@ fn answer_lookups(
     lookups: Vec<(ConnectionEnds, oneshot::Sender<Option<Place>>)>,
 ) {
     // If a table cannot be read, no owner is found, and the caller tries again.
-    let inodes = socket_inodes().unwrap_or_default();
+    let table = fs::read("/proc/net/tcp").unwrap_or_default();
     let owners = inode_owners(processes);
     for ((from, local), sender) in lookups {
-        let inode = inodes.get(&(from.port(), local.port()));
-        let place = inode.and_then(|inode| owners.get(inode)).copied();
+        let inode = socket_inode(&table, from.port(), local.port());
+        let place = inode.and_then(|inode| owners.get(&inode)).copied();
         // The caller may be gone.
         let _ = sender.send(place);
     }
 }
 
-/// Returns the inodes of all connected sockets, by local and remote port.
-fn socket_inodes() -> io::Result<BTreeMap<(u16, u16), u64>> {
-    let table = fs::read_to_string("/proc/net/tcp")?;
-    let port = |address: &str| u16::from_str_radix(address.rsplit_once(':')?.1, 16).ok();
-    let entry = |line: &str| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let inode = fields.get(9)?.parse().ok().filter(|inode| *inode != 0)?;
-        Some(((port(fields.get(1)?)?, port(fields.get(2)?)?), inode))
-    };
-    Ok(table.lines().skip(1).filter_map(entry).collect())
+/// Returns the inode of the socket with these ports. Only its line is parsed: the table has thousands for closed connections.
+fn socket_inode(table: &[u8], own_port: u16, remote_port: u16) -> Option<u64> {
+    let own = format!(":{own_port:04X} ");
+    memchr::memmem::find_iter(table, &own).find_map(|at| {
+        let line = table[at..].split(|byte| *byte == b'\n').next()?;
+        let fields = Vec::from_iter(str::from_utf8(line).ok()?.split_whitespace());
+        let is_own = fields.get(1)?.ends_with(&format!(":{remote_port:04X}"));
+        fields
+            .get(8)?
+            .parse()
+            .ok()
+            .filter(|inode| is_own && *inode != 0)
+    })
 }
 
 /// Returns the owners of socket inodes.

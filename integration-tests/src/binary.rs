@@ -39,6 +39,20 @@ impl Binary {
         Ok(Binary { path, tls: None })
     }
 
+    /// Returns the client under test: `QUORATECTL_BIN`, or `quoratectl` next to the server.
+    pub(crate) fn quoratectl(&self) -> Outcome<Binary> {
+        let path = env::var_os("QUORATECTL_BIN");
+        Binary::at(&path.map_or_else(|| self.path.with_file_name("quoratectl"), PathBuf::from))
+    }
+
+    /// Returns the server of the last release in `QUORATE_RELEASED_BIN`.
+    ///
+    /// # Errors
+    /// The variable does not name a file.
+    pub fn released() -> Outcome<Binary> {
+        Binary::named_by("QUORATE_RELEASED_BIN")
+    }
+
     /// Returns the real etcd 3.7 in `QUORATE_REFERENCE_ETCD`, for a test that is marked as ignored because it needs one.
     ///
     /// # Errors

@@ -21,6 +21,9 @@
 //! and this order agrees with real time. A request without a response may have taken effect at any time after it began, or never.
 //! If it did, the checker finds it in the history by the value that it wrote.
 //!
+//! Revisions that change only keys with [`UNRECORDED_PREFIX`] need no request. [`check_watch_responses`] has two further rules, which
+//! are no promises of etcd's API, but on which real clients rely.
+//!
 //! The checker sorts the history and then reads it once or twice: O(n log n) for n operations.
 
 mod corruptions;
@@ -33,11 +36,14 @@ mod revision_history;
 mod state;
 #[cfg(test)]
 mod tests;
+mod watch_responses;
 mod watches;
 
 pub use corruptions::Corruption;
 pub use linearizability::{Rule, Verdict, Violation, check};
 pub use record::{
     Answer, Call, Comparison, Event, Hash, KeyRange, Kv, Message, Op, OpResult, ReadMode,
-    Recording, Relation, Reply, Request, Txn, Watch, shorten,
+    Recording, Relation, Reply, Request, Txn, UNRECORDED_PREFIX, Watch, shorten,
 };
+pub use revision_history::state_at;
+pub use watch_responses::check_watch_responses;

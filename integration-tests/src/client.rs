@@ -1,5 +1,6 @@
 //! gRPC client for the generated messages.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
@@ -15,6 +16,7 @@ use tonic_prost::ProstCodec;
 
 use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
+use crate::login::Login;
 
 /// Time limit of a unary call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -32,6 +34,7 @@ pub type Sender<T> = mpsc::Sender<T>;
 #[derive(Debug, Clone)]
 pub struct Client {
     channel: Channel,
+    login: Option<Arc<Login>>,
 }
 
 impl Client {
@@ -47,7 +50,10 @@ impl Client {
             .connect_timeout(CONNECT_TIMEOUT)
             .connect()
             .await?;
-        Ok(Client { channel })
+        Ok(Client {
+            channel,
+            login: None,
+        })
     }
 
     /// Connects to a server with TLS.
@@ -58,20 +64,14 @@ impl Client {
     /// # Cancel safety
     /// A cancelled call has no effect.
     pub async fn connect_tls(endpoint: &str, files: &TlsFiles) -> Outcome<Client> {
-        let (tls, address) = (files.client("h2")?, endpoint.to_owned());
-        let connector = tower::service_fn(move |_| {
-            let (tls, address) = (tls.clone(), address.clone());
-            async move {
-                let socket = TcpStream::connect(address).await?;
-                socket.set_nodelay(true)?;
-                tls.connect("127.0.0.1", socket).await.map(TokioIo::new)
-            }
-        });
         let channel = Endpoint::from_shared(format!("http://{endpoint}"))?
             .connect_timeout(CONNECT_TIMEOUT)
-            .connect_with_connector(connector)
+            .connect_with_connector(tls_connector(endpoint, files)?)
             .await?;
-        Ok(Client { channel })
+        Ok(Client {
+            channel,
+            login: None,
+        })
     }
 
     /// Creates a client that connects on demand, and again whenever the connection is lost.
@@ -79,11 +79,23 @@ impl Client {
     /// # Errors
     /// The endpoint is no valid address.
     pub fn lazy(endpoint: &str) -> Outcome<Client> {
-        let channel = Endpoint::from_shared(format!("http://{endpoint}"))?
+        Client::lazy_with(endpoint, None, None)
+    }
+
+    /// Creates a client as [`Client::lazy`] does. It may use TLS, and may log in before its calls.
+    pub(crate) fn lazy_with(
+        endpoint: &str,
+        tls: Option<&TlsFiles>,
+        login: Option<Arc<Login>>,
+    ) -> Outcome<Client> {
+        let builder = Endpoint::from_shared(format!("http://{endpoint}"))?
             .connect_timeout(LAZY_CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            .connect_lazy();
-        Ok(Client { channel })
+            .tcp_nodelay(true);
+        let channel = match tls {
+            Some(files) => builder.connect_with_connector_lazy(tls_connector(endpoint, files)?),
+            None => builder.connect_lazy(),
+        };
+        Ok(Client { channel, login })
     }
 
     fn grpc(&self) -> tonic::client::Grpc<Channel> {
@@ -128,7 +140,7 @@ impl Client {
         request.set_timeout(limit);
         let (path, codec) = (etcd_path(method), ProstCodec::<Q, A>::default());
         let call = async {
-            let mut grpc = self.ready().await?;
+            let mut grpc = self.ready(request.metadata_mut()).await?;
             grpc.unary(request, path_and_query(&path), codec).await
         };
         let answer = tokio::time::timeout(limit, call).await;
@@ -148,14 +160,14 @@ impl Client {
         path: &str,
         request: C::Encode,
         codec: C,
-        metadata: MetadataMap,
+        mut metadata: MetadataMap,
     ) -> Result<C::Decode, Status>
     where
         C: Codec,
         C::Encode: Send + Sync + 'static,
         C::Decode: Send + Sync + 'static,
     {
-        let mut grpc = self.ready().await?;
+        let mut grpc = self.ready(&mut metadata).await?;
         let mut request = Request::from_parts(metadata, tonic::Extensions::default(), request);
         request.set_timeout(CALL_TIMEOUT);
         let answer = tokio::time::timeout(
@@ -179,14 +191,14 @@ impl Client {
         path: &str,
         request: C::Encode,
         codec: C,
-        metadata: MetadataMap,
+        mut metadata: MetadataMap,
     ) -> Result<Streaming<C::Decode>, Status>
     where
         C: Codec,
         C::Encode: Send + Sync + 'static,
         C::Decode: Send + Sync + 'static,
     {
-        let mut grpc = self.ready().await?;
+        let mut grpc = self.ready(&mut metadata).await?;
         let request = Request::from_parts(metadata, tonic::Extensions::default(), request);
         let answer = grpc
             .server_streaming(request, path_and_query(path), codec)
@@ -233,20 +245,27 @@ impl Client {
         path: &str,
         requests: mpsc::Receiver<C::Encode>,
         codec: C,
-        metadata: MetadataMap,
+        mut metadata: MetadataMap,
     ) -> Result<Streaming<C::Decode>, Status>
     where
         C: Codec,
         C::Encode: Send + Sync + 'static,
         C::Decode: Send + Sync + 'static,
     {
-        let mut grpc = self.ready().await?;
+        let mut grpc = self.ready(&mut metadata).await?;
         let request = Request::from_parts(metadata, tonic::Extensions::default(), Outbox(requests));
         let answer = grpc.streaming(request, path_and_query(path), codec).await?;
         Ok(answer.into_inner())
     }
 
-    async fn ready(&self) -> Result<tonic::client::Grpc<Channel>, Status> {
+    /// Waits until a call can be sent, and adds the token of the login to its metadata.
+    async fn ready(
+        &self,
+        metadata: &mut MetadataMap,
+    ) -> Result<tonic::client::Grpc<Channel>, Status> {
+        if let Some(login) = &self.login {
+            login.add_token(self.grpc(), metadata).await?;
+        }
         let mut grpc = self.grpc();
         grpc.ready()
             .await
@@ -254,6 +273,27 @@ impl Client {
         Ok(grpc)
     }
 }
+
+fn tls_connector(
+    endpoint: &str,
+    files: &TlsFiles,
+) -> Outcome<
+    impl tower::Service<http::Uri, Response = TlsSocket, Error = std::io::Error, Future: Send>
+    + Send
+    + use<>,
+> {
+    let (tls, address) = (files.client("h2")?, endpoint.to_owned());
+    Ok(tower::service_fn(move |_| {
+        let (tls, address) = (tls.clone(), address.clone());
+        async move {
+            let socket = TcpStream::connect(address).await?;
+            socket.set_nodelay(true)?;
+            tls.connect("127.0.0.1", socket).await.map(TokioIo::new)
+        }
+    }))
+}
+
+type TlsSocket = TokioIo<quorate_tls::ClientStream<TcpStream>>;
 
 /// Queue as a stream of requests.
 struct Outbox<T>(mpsc::Receiver<T>);

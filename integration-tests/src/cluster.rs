@@ -3,10 +3,13 @@
 //! [`Cluster`] starts members with one or several programs. It can kill, pause, remove and add members, fill or slow down their
 //! disks, and cut or delay their links. [`Load`] runs concurrent clients that use the whole API and record their results.
 //! [`crate::checker`] checks the recording. [`run`] combines all this for a [`Scenario`], which is a list of steps.
+//! [`run_drawn`] does it with settings, faults and procedures that are drawn from a seed.
 
 mod chaos;
 mod connection_owners;
 mod disk;
+mod drawn;
+mod endpoint;
 mod harness;
 mod lease_clients;
 mod load;
@@ -20,7 +23,9 @@ mod watchers;
 
 pub use chaos::{ChaosOptions, FailedRun, RecordedRun, Report, chaos, record, run};
 pub use disk::Stall;
-pub use harness::{Cluster, ClusterSetup, MemberEndpoint, RecoveryTime};
+pub use drawn::{DrawnOptions, DrawnReport, Finding, Procedure, Programs, Settings, run_drawn};
+pub use endpoint::MemberEndpoint;
+pub use harness::{Cluster, ClusterSetup, RecoveryTime};
 pub use load::{Load, LoadOptions};
 pub use member::{DiskKind, Member};
 pub use overload::{OverloadReport, overload};

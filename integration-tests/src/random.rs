@@ -34,6 +34,20 @@ impl Random {
         self.below(times) == 0
     }
 
+    /// Returns one of the items.
+    ///
+    /// # Panics
+    /// There is none.
+    pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        *self.0.pick(items)
+    }
+
+    /// Returns the items in any order.
+    pub fn shuffled<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
+        items.sort_by_cached_key(|_| self.number());
+        items
+    }
+
     /// Returns a duration between two others, in whole microseconds.
     pub fn between(&mut self, from: Duration, to: Duration) -> Duration {
         let span = to.saturating_sub(from).as_micros();

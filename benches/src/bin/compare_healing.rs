@@ -16,7 +16,11 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Probe};
 const PUTS_PER_SECOND: u64 = 2_000;
 /// Keys of 4 KiB at scale 1.
 const KEYS: u64 = 250_000;
-const ARGS: [&str; 2] = ["--quota-backend-bytes=8000000000", "--rejoin"];
+const ARGS: [&str; 3] = [
+    "--quota-backend-bytes=8000000000",
+    "ETCD_REJOIN=true",
+    "ETCD_REJOIN_INTERVAL=none",
+];
 
 fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--quoratectl", "--server"])?;

@@ -6,23 +6,31 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_integration_tests::checker::Corruption;
-use quorate_integration_tests::cluster::{ChaosOptions, SCENARIOS, Scenario, chaos, overload};
+use quorate_integration_tests::cluster::{
+    ChaosOptions, DrawnOptions, Programs, SCENARIOS, Scenario, chaos, overload, run_drawn,
+};
 use quorate_integration_tests::{Binary, Failure, Outcome};
 
-const USAGE: &str = "usage: chaos [--minutes N] [--seed S] [--members N] [--binaries PATH,PATH,..] [--scenario NAME] [--seconds N] [--lie NAME] [--overload N]
+const USAGE: &str = "usage: chaos [--minutes N] [--seed S]
+       chaos [--minutes N] [--seed S] --scenario NAME|all [--members N] [--binaries PATH,PATH,..] [--seconds N] [--lie NAME]
+       chaos [--minutes N] [--seed S] --overload N
 
-  --minutes   how long, ten unless said; with less than it takes the last scenarios are left out
-  --seed      what the run is made of
+With no other options than the first two, each run draws its settings, faults and procedures from its seed.
+
+  --minutes   how long runs begin, ten unless said; 0 is one drawn run
+  --seed      what the first run is made of
+  --scenario  scripted faults: this scenario, or all in rotation
   --members   members of a cluster, three unless said
   --binaries  programs of the members, in turn: Quorate's unless said, or any that take etcd's flags
-  --scenario  only this one
   --seconds   how long the faults of one scenario go on, fifteen unless said
   --lie       makes the recording wrong, to see that the checker notices
-  --overload  in place of the scenarios: so many times the writes that a cluster can do, with kills";
+  --overload  so many times the writes that a cluster can do, with kills";
 
 struct Arguments {
     options: ChaosOptions,
     only: Option<&'static Scenario>,
+    /// True if no option asks for scripted faults.
+    is_drawn: bool,
     minutes: f64,
     /// Multiple of the possible writes that is offered, in place of the scenarios.
     overload: Option<u32>,
@@ -55,6 +63,9 @@ fn run(arguments: &Arguments) -> Outcome {
     ));
     let (mut runs, mut writes) = (0, 0);
     let total = Duration::from_secs_f64(arguments.minutes * 60.0);
+    if arguments.is_drawn {
+        return run_drawn_clusters(options.seed, total);
+    }
     if let Some(times) = arguments.overload {
         return run_overloads(options, times, total);
     }
@@ -78,6 +89,41 @@ fn run(arguments: &Arguments) -> Outcome {
             broken.scenario, broken.seed, arguments.rest
         ))),
     }
+}
+
+/// Draws one run after the other, until the time is over. It goes on after a run with findings.
+fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
+    let (begun, programs) = (Instant::now(), Programs::of_environment()?);
+    if programs.others.len() < 2 || !programs.has_proxies {
+        print_line(
+            "left out: what QUORATE_REFERENCE_ETCD, QUORATE_RELEASED_BIN and QUORATE_REVERSE_PROXIES do not name",
+        );
+    }
+    let (mut runs, mut writes, mut failed) = (0, 0, Vec::new());
+    for seed in first_seed.. {
+        let options = DrawnOptions::draw(&programs, seed);
+        print_line(&format!(
+            "seed {seed}: {}; {:?}",
+            options.settings, options.procedures
+        ));
+        let report = run_drawn(&options)?;
+        print_line(&format!("  {report}"));
+        (runs, writes) = (runs + 1, writes + report.acknowledged);
+        failed.extend(report.findings.first().map(|_| seed));
+        if begun.elapsed() >= total {
+            break;
+        }
+    }
+    if let Some(seed) = failed.first() {
+        let text = format!(
+            "FAILED with the seeds {failed:?}, again with:\n  cargo xtask chaos --seed {seed} --minutes 0"
+        );
+        return Err(Failure::new(text));
+    }
+    print_line(&format!(
+        "clean: {runs} clusters, {writes} acknowledged writes, all found"
+    ));
+    Ok(())
 }
 
 /// Overloads one new cluster after the other, until the time is over.
@@ -109,7 +155,7 @@ fn arguments() -> Outcome<Arguments> {
         lie: None,
     };
     let (mut only, mut minutes, mut rest) = (None, 10.0, String::new());
-    let mut overload = None;
+    let (mut overload, mut is_drawn) = (None, true);
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let value = args.next().ok_or_else(|| Failure::new(USAGE))?;
@@ -123,6 +169,7 @@ fn arguments() -> Outcome<Arguments> {
                 let paths = value.split(',').map(|path| Binary::at(Path::new(path)));
                 options.binaries = paths.collect::<Outcome<_>>()?;
             }
+            "--scenario" if value == "all" => only = None,
             "--scenario" => only = Some(Scenario::named(&value).ok_or_else(|| unknown(&value))?),
             "--overload" => overload = Some(value.parse().map_err(|_| bad())?),
             "--lie" => {
@@ -133,6 +180,7 @@ fn arguments() -> Outcome<Arguments> {
             }
             _ => return Err(Failure::new(USAGE)),
         }
+        is_drawn &= ["--seed", "--minutes"].contains(&arg.as_str());
         if !["--seed", "--scenario", "--minutes"].contains(&arg.as_str()) {
             rest.push_str(&format!("{arg} {value} "));
         }
@@ -143,6 +191,7 @@ fn arguments() -> Outcome<Arguments> {
     Ok(Arguments {
         options,
         only,
+        is_drawn,
         minutes,
         overload,
         rest: format!("{rest}--minutes 1"),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::evaluate::{TxnOutcome, evaluate, has_changes};
 use super::leases::{check_lease_attachments, check_leases};
 use super::real_time_order::{RealTimeOrder, check_real_time_order, check_serializable_reads};
-use super::record::{Call, Hash, Op, ReadMode, Recording, Reply, Request, Txn};
+use super::record::{Call, Hash, Op, ReadMode, Recording, Reply, Request, Txn, UNRECORDED_PREFIX};
 use super::revision_history::RevisionHistory;
 use super::state::{Change, State};
 use super::watches::{check_watches, compactions};
@@ -39,6 +39,10 @@ pub enum Rule {
     Backwards,
     /// Watches are complete and in order.
     Watch,
+    /// A watcher that resumes after the revision in a header misses no event.
+    Header,
+    /// A watcher that keeps up gets a response for each revision.
+    Merged,
     /// Leases do not expire early.
     Lease,
     /// Only compacted revisions are rejected as compacted.
@@ -107,7 +111,7 @@ pub(super) enum HistoryPosition {
 /// List of violations.
 #[derive(Debug, Default)]
 pub(super) struct Violations {
-    kept: Vec<Violation>,
+    pub(super) kept: Vec<Violation>,
     count: usize,
 }
 
@@ -335,6 +339,11 @@ impl<'a> HistoryWalk<'a> {
 
     /// Finds the writer of a revision that no response contains.
     fn find_writer(&mut self, state: &State, revision: i64) {
+        let is_unrecorded =
+            |change: &Change| change.key().starts_with(UNRECORDED_PREFIX.as_bytes());
+        if self.revisions.changes(revision).all(is_unrecorded) {
+            return;
+        }
         if let Some(lease) = self.ended_lease(state, revision) {
             self.ended.push((lease, revision));
             return;

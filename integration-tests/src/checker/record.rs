@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 
+/// Prefix of the keys of an operator, whose calls are not recorded.
+pub const UNRECORDED_PREFIX: &str = "u/";
+
 /// Maximum length of a stored value. Longer values are stored as a prefix and a hash.
 const VALUE_BYTES_MAX: usize = 48;
 /// Length of this prefix.
@@ -82,7 +85,7 @@ pub struct Kv {
 #[must_use]
 pub fn shorten(value: &Bytes) -> Bytes {
     if value.len() <= VALUE_BYTES_MAX {
-        return value.clone();
+        return Bytes::copy_from_slice(value);
     }
     // FNV-1a, 64 bits.
     let hash = value.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::linearizability::{Rule, Violations};
-use super::record::{Event, KeyRange, Kv, Watch};
+use super::record::{Event, KeyRange, Kv, Recording, Watch};
 use super::state::{Change, State};
 
 /// Change of a key, with its previous pair.
@@ -96,6 +96,19 @@ impl RevisionHistory {
     pub(super) fn revisions(&self) -> impl Iterator<Item = i64> + use<> {
         EMPTY_STORE_REVISION + 1..=self.last()
     }
+}
+
+/// Returns all pairs at a revision in the order of their keys, or `None` if the watches have not reached it.
+#[must_use]
+pub fn state_at(recording: &Recording, revision: i64) -> Option<Vec<Kv>> {
+    let history = RevisionHistory::new(&recording.watches, &mut Violations::default());
+    let mut state = State::default();
+    for earlier in history.revisions().take_while(|at| *at <= revision) {
+        history
+            .changes(earlier)
+            .for_each(|change| state.apply(change));
+    }
+    (revision <= history.last()).then(|| state.range(&KeyRange::all()).cloned().collect())
 }
 
 /// Returns the change of an event, without the previous pair.

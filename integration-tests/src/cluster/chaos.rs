@@ -611,7 +611,7 @@ impl Run {
     fn end(self) -> Outcome<(Recording, String)> {
         let Run {
             cluster,
-            load,
+            mut load,
             scenario,
             ..
         } = self;
@@ -625,10 +625,8 @@ impl Run {
         });
         let recording = collected.map_err(|failure| cluster.failure(&failure.to_string()))?;
         let is_logged = |text: &str| {
-            cluster.places().into_iter().any(|place| {
-                fs::read(cluster.member(place).log_path())
-                    .is_ok_and(|log| String::from_utf8_lossy(&log).contains(text))
-            })
+            let mut places = cluster.places().into_iter();
+            places.any(|place| cluster.member(place).log().contains(text))
         };
         if let Some(text) = scenario.logged.filter(|text| !is_logged(text)) {
             return Err(cluster.failure(&format!("no member has logged {text:?}")));
@@ -642,7 +640,7 @@ impl Run {
 }
 
 /// Waits until all abandoned leases have expired and deleted their keys.
-fn wait_leases(cluster: &Cluster) -> Outcome {
+pub(super) fn wait_leases(cluster: &Cluster) -> Outcome {
     let deadline = Instant::now() + LEASES_TIMEOUT;
     loop {
         let request = RangeRequest {
@@ -691,7 +689,7 @@ fn violations_failure(verdict: &Verdict, recording: &Recording, logs: &str) -> F
     ))
 }
 
-fn save_recording(recording: &Recording, logs: &str) -> Outcome<String> {
+pub(super) fn save_recording(recording: &Recording, logs: &str) -> Outcome<String> {
     let dir = tempfile::Builder::new()
         .prefix("quorate-chaos-")
         .disable_cleanup(true)

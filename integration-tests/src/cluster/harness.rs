@@ -5,7 +5,7 @@ use std::future::Future;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -26,6 +26,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::disk::Stall;
+use super::endpoint::{ClientSetup, MemberEndpoint};
 use super::member::{DiskKind, Member};
 use super::proxy::{Network, Place};
 use crate::binary::Binary;
@@ -82,31 +83,6 @@ impl ClusterSetup {
     }
 }
 
-/// Information for clients about a place in the cluster.
-#[derive(Debug)]
-pub struct MemberEndpoint {
-    /// Host and port for clients. They stay the same if another member takes the place.
-    pub endpoint: String,
-    /// Number of starts and stops of the process. Odd while it runs.
-    epoch: AtomicU64,
-    is_in_use: AtomicBool,
-}
-
-impl MemberEndpoint {
-    /// Returns the epoch of the running process, or `None` if there is none.
-    #[must_use]
-    pub fn epoch(&self) -> Option<u64> {
-        let life = self.epoch.load(Ordering::SeqCst);
-        (life % 2 == 1).then_some(life)
-    }
-
-    /// Returns true if the place has a member, or will have one soon.
-    #[must_use]
-    pub fn is_in_use(&self) -> bool {
-        self.is_in_use.load(Ordering::SeqCst)
-    }
-}
-
 /// Recovery time of a cluster.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RecoveryTime {
@@ -137,6 +113,13 @@ impl Cluster {
     /// # Errors
     /// A member does not start. The text contains the end of its log.
     pub fn start(setup: &ClusterSetup) -> Outcome<Cluster> {
+        let mut cluster = Cluster::new(setup, &ClientSetup::default())?;
+        cluster.found()?;
+        Ok(cluster)
+    }
+
+    /// Creates the members of a cluster without starting them.
+    pub(super) fn new(setup: &ClusterSetup, clients: &ClientSetup) -> Outcome<Cluster> {
         let dir = tempfile::Builder::new().prefix("quorate-it-").tempdir()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -153,29 +136,44 @@ impl Cluster {
             dir,
         };
         for place in 0..=setup.members {
-            let member = cluster.new_member(place)?;
+            let mut member = cluster.new_member(place)?;
+            member.client_tls.clone_from(&clients.tls);
             let (proxy_port, peer) = (member.proxy_port, member.peer_port);
             if proxy_port != peer {
                 cluster.network.open_listener(place, proxy_port, peer)?;
             }
             cluster.members.push(member);
         }
-        let endpoint = |(place, member): (usize, &Member)| MemberEndpoint {
-            endpoint: member.endpoint(),
-            epoch: AtomicU64::new(0),
-            is_in_use: AtomicBool::new(place < setup.members),
-        };
-        cluster.endpoints = Arc::new(cluster.members.iter().enumerate().map(endpoint).collect());
-        let first = &cluster.members[..setup.members];
-        let initial = initial_cluster(first.iter().map(|m| (m.name.clone(), m.peer_url())));
-        for place in 0..setup.members {
-            cluster.members[place].initial_cluster.clone_from(&initial);
-            cluster.spawn(place)?;
-        }
-        for place in 0..setup.members {
-            cluster.wait_ready(place)?;
-        }
+        let endpoint = |member: &Member| MemberEndpoint::new(member.endpoint(), clients);
+        let endpoints = cluster.members.iter().map(endpoint);
+        cluster.endpoints = Arc::new(endpoints.collect::<Outcome<_>>()?);
         Ok(cluster)
+    }
+
+    /// Starts the initial members, and waits until each serves.
+    pub(super) fn found(&mut self) -> Outcome {
+        let initial = self.initial_cluster(0..self.setup.members);
+        for place in 0..self.setup.members {
+            self.members[place].initial_cluster.clone_from(&initial);
+            self.spawn(place)?;
+        }
+        (0..self.setup.members).try_for_each(|place| self.wait_ready(place))
+    }
+
+    /// Returns the value of `--initial-cluster` that names the members at these places.
+    pub(super) fn initial_cluster(&self, places: impl IntoIterator<Item = Place>) -> String {
+        let pair = |member: &Member| format!("{}={}", member.name, member.peer_url());
+        let pairs = places.into_iter().map(|place| pair(&self.members[place]));
+        Vec::from_iter(pairs).join(",")
+    }
+
+    /// Returns the places of the listed members.
+    pub(super) fn places_of(&self, listed: &[Listed]) -> Vec<Place> {
+        let is_listed = |place: &Place| {
+            let url = self.members[*place].peer_url();
+            listed.iter().any(|member| member.peer_ur_ls.contains(&url))
+        };
+        (0..self.members.len()).filter(is_listed).collect()
     }
 
     fn new_member(&mut self, place: Place) -> Outcome<Member> {
@@ -211,6 +209,11 @@ impl Cluster {
     #[must_use]
     pub fn member(&self, place: Place) -> &Member {
         &self.members[place]
+    }
+
+    /// Returns the member at a place, for a change of its settings.
+    pub(super) fn member_mut(&mut self, place: Place) -> &mut Member {
+        &mut self.members[place]
     }
 
     /// Returns the programs of the configuration.
@@ -249,16 +252,14 @@ impl Cluster {
     fn spawn(&mut self, place: Place) -> Outcome {
         self.members[place].spawn()?;
         self.network.set_process(place, self.members[place].pid());
-        self.endpoints[place]
-            .is_in_use
-            .store(true, Ordering::SeqCst);
+        self.endpoints[place].set_in_use(true);
         self.advance_epoch(place);
         Ok(())
     }
 
     /// Records the start or stop of a process.
     fn advance_epoch(&self, place: Place) {
-        self.endpoints[place].epoch.fetch_add(1, Ordering::SeqCst);
+        self.endpoints[place].advance_epoch();
     }
 
     fn wait_ready(&mut self, place: Place) -> Outcome {
@@ -336,9 +337,7 @@ impl Cluster {
 
     /// Marks the place of a stopped member as unused, without removing the member from the cluster.
     pub fn mark_unused(&self, place: Place) {
-        self.endpoints[place]
-            .is_in_use
-            .store(false, Ordering::SeqCst);
+        self.endpoints[place].set_in_use(false);
     }
 
     /// Opens another peer port for a member and returns its URL. The member uses it from its next start on.
@@ -440,7 +439,6 @@ impl Cluster {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        let endpoint = &self.endpoints[place].endpoint;
         let mut metadata = MetadataMap::new();
         if let Some(token) = token {
             let token = token.parse().map_err(|_| Status::internal("no token"))?;
@@ -448,7 +446,8 @@ impl Cluster {
         }
         let path = format!("/etcdserverpb.{method}");
         self.block_on(async {
-            let client = Client::lazy(endpoint).map_err(|e| Status::internal(e.to_string()))?;
+            let client = self.endpoints[place].direct_client();
+            let client = client.map_err(|e| Status::internal(e.to_string()))?;
             let codec = ProstCodec::<Q, A>::default();
             let answer = client.unary(&path, request, codec, metadata);
             let late = |_| Status::deadline_exceeded("no answer in time");
@@ -463,7 +462,12 @@ impl Cluster {
     }
 
     /// Sends a request to each running member until one succeeds. Skips the member `not`.
-    fn call_any<Q, A>(&self, not: Option<Place>, method: &str, request: &Q) -> Result<A, Status>
+    pub(super) fn call_any<Q, A>(
+        &self,
+        not: Option<Place>,
+        method: &str,
+        request: &Q,
+    ) -> Result<A, Status>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
@@ -612,13 +616,13 @@ impl Cluster {
     where
         F: Future<Output = ()>,
     {
-        let endpoint = self.endpoints[place].endpoint.clone();
+        let endpoints = self.endpoints();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         Ok(thread::Builder::new().spawn(move || {
             runtime.block_on(async {
-                if let Ok(client) = Client::lazy(&endpoint) {
+                if let Ok(client) = endpoints[place].direct_client() {
                     // The member may be killed or paused in the meantime.
                     let _ = tokio::time::timeout(BACKGROUND_TIMEOUT, call(client)).await;
                 }
@@ -662,9 +666,7 @@ impl Cluster {
             }
             thread::sleep(RETRY);
         }
-        self.endpoints[place]
-            .is_in_use
-            .store(false, Ordering::SeqCst);
+        self.endpoints[place].set_in_use(false);
         Ok(())
     }
 
@@ -697,12 +699,7 @@ impl Cluster {
                 cluster.call_any(Some(place), "Cluster/MemberAdd", &request)?;
             Ok(added.members)
         })?;
-        let urls = listed.iter().filter_map(|m| m.peer_ur_ls.first());
-        let named = urls.filter_map(|url| {
-            let of_url = self.members.iter().find(|m| m.peer_url() == *url)?;
-            Some((of_url.name.clone(), url.clone()))
-        });
-        self.members[place].initial_cluster = initial_cluster(named);
+        self.members[place].initial_cluster = self.initial_cluster(self.places_of(&listed));
         let id = listed.iter().find(|m| m.peer_ur_ls.contains(&url));
         self.ids[place] = id.map_or(0, |member| member.id);
         self.spawn(place)?;
@@ -832,9 +829,4 @@ async fn first_read(client: &Client, begun: Instant, limit: Duration) -> Option<
         tokio::time::sleep(READ_PAUSE).await;
     }
     None
-}
-
-fn initial_cluster(members: impl Iterator<Item = (String, String)>) -> String {
-    let pairs = members.map(|(name, url)| format!("{name}={url}"));
-    pairs.collect::<Vec<_>>().join(",")
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::harness::MemberEndpoint;
+use super::endpoint::MemberEndpoint;
 use super::lease_clients::run_lease_client;
 use super::translate::{reply, send, shortened, unique_value};
 use super::watchers::{WatcherResult, watch_everything, watch_range};
@@ -98,6 +98,10 @@ pub(super) struct Shared {
     /// Time of the last acknowledged write, in microseconds since the start.
     last_write_us: AtomicU64,
     writes: AtomicU64,
+    /// True while the clients are kept away from the cluster.
+    is_held: AtomicBool,
+    /// Each call and each open watch has a clone.
+    visits: Arc<()>,
 }
 
 impl Shared {
@@ -107,6 +111,22 @@ impl Shared {
 
     pub(super) fn is_working(&self) -> bool {
         *self.stage.borrow() == Stage::Work
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::SeqCst)
+    }
+
+    /// Waits while the clients are kept away. The result counts as a visit to the cluster until it is dropped.
+    pub(super) async fn visit(&self) -> Arc<()> {
+        loop {
+            let visit = Arc::clone(&self.visits);
+            if !self.is_held() {
+                return visit;
+            }
+            drop(visit);
+            sleep(ERROR_BACKOFF.1).await;
+        }
     }
 
     /// Returns a random place that has a member.
@@ -176,13 +196,14 @@ impl LoadClient {
         if let Some(client) = self.connections.get(&self.place) {
             return Ok(client.clone());
         }
-        let client = Client::lazy(&self.shared.endpoints[self.place].endpoint)?;
+        let client = self.shared.endpoints[self.place].client()?;
         self.connections.insert(self.place, client.clone());
         Ok(client)
     }
 
     /// Sends a request to the current member and records the result.
     pub(super) async fn call(&mut self, request: Request) -> Reply {
+        let _visit = self.shared.visit().await;
         let epoch = self.shared.endpoints[self.place].epoch();
         let begun_us = self.shared.now_us();
         let answer = match self.connection() {
@@ -466,6 +487,8 @@ impl Load {
             seen: endpoints.iter().map(|_| Default::default()).collect(),
             last_write_us: AtomicU64::new(0),
             writes: AtomicU64::new(0),
+            is_held: AtomicBool::new(false),
+            visits: Arc::new(()),
         });
         let (of_thread, options) = (Arc::clone(&shared), options.clone());
         let thread = thread::Builder::new()
@@ -491,6 +514,21 @@ impl Load {
         Duration::from_micros(self.shared.now_us().saturating_sub(last))
     }
 
+    /// Returns the moment from which the recording counts its times.
+    pub(super) fn begin(&self) -> std::time::Instant {
+        self.shared.begin.into_std()
+    }
+
+    /// Keeps the clients away from the cluster, or lets them back.
+    pub(super) fn hold(&self, is_held: bool) {
+        self.shared.is_held.store(is_held, Ordering::SeqCst);
+    }
+
+    /// Returns true if a call or a watch is open.
+    pub(super) fn has_visits(&self) -> bool {
+        Arc::strong_count(&self.shared.visits) > 1
+    }
+
     /// Stops all clients after their current request. Watches continue.
     pub fn rest(&self) {
         self.stage.send_replace(Stage::Rest);
@@ -500,7 +538,7 @@ impl Load {
     ///
     /// # Errors
     /// A watch does not reach the revision in time.
-    pub fn finish(mut self, revision: i64) -> Outcome<Recording> {
+    pub fn finish(&mut self, revision: i64) -> Outcome<Recording> {
         self.stage.send_replace(Stage::CatchUp(revision));
         let thread = self.thread.take();
         let joined = thread.map(JoinHandle::join);
@@ -514,6 +552,7 @@ impl Load {
 impl Drop for Load {
     fn drop(&mut self) {
         self.stage.send_replace(Stage::CatchUp(0));
+        self.hold(false);
         if let Some(thread) = self.thread.take() {
             // The caller does not need the result.
             let _ = thread.join();

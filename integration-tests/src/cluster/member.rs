@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::disk::{SlowDisk, SmallDisk, Stall};
 use crate::binary::Binary;
+use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
 
 /// Log message of a server that serves.
@@ -25,7 +26,6 @@ const POLL: Duration = Duration::from_millis(5);
 const TAIL_BYTES: u64 = 3_000;
 /// Size of a disk that will be filled, in MiB. It has space for a few preallocated log segments.
 const SMALL_DISK_MIB: u64 = 320;
-const REJOIN: &str = "--rejoin";
 
 /// Kind of a member's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,8 +66,11 @@ pub struct Member {
     pub(super) peer_port: u16,
     /// Port to which other members connect.
     pub(super) proxy_port: u16,
-    /// Additional arguments.
+    /// Additional arguments. Those of the form `ETCD_NAME=value` become variables: etcd ignores a variable that it does not know,
+    /// but no flag.
     pub(super) args: Vec<String>,
+    /// Files with which it demands TLS of its clients.
+    pub(super) client_tls: Option<TlsFiles>,
     /// Members of the cluster when it joined.
     pub(super) initial_cluster: String,
     /// True if it joined an existing cluster.
@@ -101,6 +104,7 @@ impl Member {
             peer_port,
             proxy_port,
             args: Vec::new(),
+            client_tls: None,
             initial_cluster: String::new(),
             is_joining: false,
             small: small.transpose()?,
@@ -116,6 +120,12 @@ impl Member {
     #[must_use]
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.client_port)
+    }
+
+    /// Returns the URL for clients.
+    pub(super) fn client_url(&self) -> String {
+        let scheme = self.client_tls.as_ref().map_or("http", |_| "https");
+        format!("{scheme}://{}", self.endpoint())
     }
 
     /// Returns the URL for other members.
@@ -162,7 +172,7 @@ impl Member {
     }
 
     fn command(&self) -> Outcome<Command> {
-        let client = format!("http://{}", self.endpoint());
+        let client = self.client_url();
         let state = if self.is_joining { "existing" } else { "new" };
         let mut command = match &self.slow {
             Some(slow) => slow.command(self.binary.path())?,
@@ -184,16 +194,18 @@ impl Member {
             .arg(format!("--initial-cluster={}", self.initial_cluster))
             .arg(format!("--initial-cluster-state={state}"))
             .args(self.binary.tls_args("peer-"))
-            .args(self.args.iter().filter(|arg| *arg != REJOIN))
+            .args(self.client_tls.iter().flat_map(|files| files.args("")))
             .stdin(Stdio::null());
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("ETCD_") {
                 command.env_remove(name);
             }
         }
-        // etcd ignores a variable that it does not know, but no flag.
-        if self.args.iter().any(|arg| arg == REJOIN) {
-            command.envs([("ETCD_REJOIN", "true"), ("ETCD_REJOIN_INTERVAL", "none")]);
+        for arg in &self.args {
+            match arg.split_once('=').filter(|_| arg.starts_with("ETCD_")) {
+                Some((name, value)) => command.env(name, value),
+                None => command.arg(arg),
+            };
         }
         Ok(command)
     }
@@ -242,6 +254,11 @@ impl Member {
     pub(super) fn is_ready(&self) -> bool {
         let log = read_from(&self.log_path(), self.log_start).unwrap_or_default();
         log.windows(READY.len()).any(|window| window == READY)
+    }
+
+    /// Returns its output of all starts.
+    pub(super) fn log(&self) -> String {
+        String::from_utf8_lossy(&read_from(&self.log_path(), 0).unwrap_or_default()).into_owned()
     }
 
     /// Waits until it serves.

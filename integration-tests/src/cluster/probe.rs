@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::harness::MemberEndpoint;
+use super::endpoint::MemberEndpoint;
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 

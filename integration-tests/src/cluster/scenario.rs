@@ -415,7 +415,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rejoin",
         rows: "D6: an emptied member rejoins, also if it is interrupted",
-        args: &["--rejoin"],
+        args: &["ETCD_REJOIN=true", "ETCD_REJOIN_INTERVAL=none"],
         logged: Some("rejoining the cluster under a new id"),
         steps: &[
             Lead(Runs(Program::Last)),

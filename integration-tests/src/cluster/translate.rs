@@ -220,7 +220,8 @@ fn compare(comparison: &Comparison) -> Compare {
 fn kv(kv: KeyValue) -> Kv {
     Kv {
         value: shorten(&kv.value),
-        key: kv.key,
+        // A part of the response would keep its large values in memory.
+        key: Bytes::copy_from_slice(&kv.key),
         created: kv.create_revision,
         modified: kv.mod_revision,
         version: kv.version,
@@ -228,7 +229,7 @@ fn kv(kv: KeyValue) -> Kv {
     }
 }
 
-fn kvs(kvs: Vec<KeyValue>) -> Vec<Kv> {
+pub(super) fn kvs(kvs: Vec<KeyValue>) -> Vec<Kv> {
     kvs.into_iter().map(kv).collect()
 }
 

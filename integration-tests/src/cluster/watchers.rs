@@ -13,7 +13,7 @@ use tonic::Streaming;
 use super::load::{Shared, Stage};
 use super::translate::{message, watch_request};
 use crate::checker::{KeyRange, Watch};
-use crate::client::{Client, Sender};
+use crate::client::Sender;
 use crate::random::Random;
 
 /// Time limit for opening a watch.
@@ -66,7 +66,7 @@ impl Watcher {
         let Stage::CatchUp(last) = *self.shared.stage.borrow() else {
             return None;
         };
-        if self.next > last {
+        if self.next > last || last == 0 {
             return Some(StopReason::Finished);
         }
         let since = self
@@ -105,6 +105,7 @@ impl Watcher {
         stay: Option<Duration>,
         watch: &mut Watch,
     ) -> Option<StopReason> {
+        let _visit = self.shared.visit().await;
         let (requests, mut answers) = self.open(place, watch).await?;
         let until = stay.map(|stay| Instant::now() + stay);
         let mut last = Instant::now();
@@ -112,8 +113,8 @@ impl Watcher {
             if let Some(reason) = self.check_stage() {
                 return Some(reason);
             }
-            if until.is_some_and(|until| Instant::now() > until) || last.elapsed() > SILENCE_TIMEOUT
-            {
+            let has_stayed = until.is_some_and(|until| Instant::now() > until);
+            if has_stayed || last.elapsed() > SILENCE_TIMEOUT || self.shared.is_held() {
                 return None;
             }
             let Ok(answer) = timeout(CHECK_INTERVAL, answers.message()).await else {
@@ -122,7 +123,12 @@ impl Watcher {
                 continue;
             };
             last = Instant::now();
-            let message = message(answer.ok()??, self.shared.now_us());
+            let answer = answer.ok()??;
+            // The member has refused the watch, for example for a token that it has forgotten.
+            if answer.canceled && answer.compact_revision == 0 {
+                return None;
+            }
+            let message = message(answer, self.shared.now_us());
             let is_over = message.compacted > 0;
             self.record_message(&message, watch.from);
             watch.messages.push(message);
@@ -137,7 +143,7 @@ impl Watcher {
         place: usize,
         watch: &Watch,
     ) -> Option<(Sender<WatchRequest>, Streaming<WatchResponse>)> {
-        let client = Client::lazy(&self.shared.endpoints[place].endpoint).ok()?;
+        let client = self.shared.endpoints[place].client().ok()?;
         let opening = client.stream("Watch/Watch", watch_request(watch));
         timeout(OPEN_TIMEOUT, opening).await.ok()?.ok()
     }

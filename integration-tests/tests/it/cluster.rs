@@ -1,6 +1,6 @@
 //! Clusters under load with faults. The definition of each scenario names its rows of the fault catalogue.
 //!
-//! Continuous integration runs some scenarios for a short time. `cargo xtask chaos` runs all of them for any time. If a real etcd
+//! Continuous integration runs some scenarios for a short time. `cargo xtask chaos` runs all of them, or drawn runs, for any time. If a real etcd
 //! is available, the same runs check the harness and the checker themselves, and mixed clusters are tested too.
 #![expect(clippy::print_stdout, reason = "figures are shown")]
 
@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use quorate_integration_tests::checker::{Corruption, check};
 use quorate_integration_tests::cluster::{
-    ChaosOptions, RecordedRun, Report, Scenario, overload, record, run,
+    ChaosOptions, DrawnOptions, Procedure, Programs, RecordedRun, Report, Scenario, Settings,
+    overload, record, run, run_drawn,
 };
 use quorate_integration_tests::{Binary, skip};
 
@@ -86,6 +87,23 @@ fn three_members_keep_guarantees_under_the_main_faults() {
     run_each(
         &options(vec![quorate()], 3, SCENARIO_TIME),
         scenarios_named(MAIN_SCENARIOS),
+    );
+}
+
+#[test]
+fn cluster_with_everything_on_keeps_guarantees_under_drawn_faults() {
+    let _machine_lock = lock_machine();
+    let options = DrawnOptions {
+        settings: Settings::everything(&Programs::of_environment().unwrap()),
+        procedures: vec![Procedure::Undo, Procedure::LoseDisk],
+        seed: 1,
+    };
+    let report = run_drawn(&options).unwrap();
+    println!("{report}");
+    assert!(report.findings.is_empty(), "{report}");
+    assert!(
+        report.faults > 0 && report.acknowledged > 100 && report.restores > 0,
+        "{report}"
     );
 }
 

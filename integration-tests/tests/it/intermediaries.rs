@@ -1,19 +1,17 @@
 //! A member with 256 MiB behind HAProxy, nginx, or a link with a long round trip.
 
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use std::{env, fs};
 
-use quorate_integration_tests::{Binary, Client, Server, ServerSetup, free_port};
+use quorate_integration_tests::{
+    Binary, Client, ReverseProxy, ReverseProxyKind, Server, ServerSetup,
+};
 use quorate_proto::etcdserverpb as pb;
-use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
 use crate::overload::memory_mib;
@@ -163,80 +161,11 @@ async fn distant_client_gets_the_values_of_all_its_deletions() {
     assert_within_limit(&server);
 }
 
-/// Running reverse proxy, killed when dropped.
-struct ReverseProxy {
-    process: Child,
-    endpoint: String,
-    _dir: TempDir,
-}
-
-impl ReverseProxy {
-    /// Starts `program` of the unpacked packages with `args` and the path of `config`, in which `LISTEN` stands for its endpoint.
-    fn start(program: &str, args: &[&str], config: &str) -> Self {
-        let root = PathBuf::from(env::var_os("QUORATE_REVERSE_PROXIES").unwrap());
-        let libraries = format!("usr/lib/{}-linux-gnu", env::consts::ARCH);
-        let (dir, endpoint) = (
-            TempDir::new().unwrap(),
-            format!("127.0.0.1:{}", free_port()),
-        );
-        let path = dir.path().join("config");
-        fs::write(&path, config.replace("LISTEN", &endpoint)).unwrap();
-        let mut command = Command::new(root.join("usr/sbin").join(program));
-        command.args(args).arg(path).current_dir(dir.path());
-        command.env("LD_LIBRARY_PATH", root.join(libraries));
-        Self {
-            process: command.stdin(Stdio::null()).spawn().unwrap(),
-            endpoint,
-            _dir: dir,
-        }
-    }
-
-    fn haproxy(member: &str) -> Self {
-        let config = format!(
-            "global\n nbthread 1\n maxconn 100\n\
-             defaults\n mode http\n timeout connect 1m\n timeout client 5m\n timeout server 5m\n\
-             listen member\n bind LISTEN proto h2\n server member {member} proto h2\n"
-        );
-        Self::start("haproxy", &["-db", "-f"], &config)
-    }
-
-    fn nginx(member: &str) -> Self {
-        let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-        let paths = paths
-            .map(|name| format!("{name}_temp_path {name};"))
-            .concat();
-        let config = format!(
-            "daemon off; master_process off; pid pid; error_log stderr; events {{}}
-             http {{ access_log off; client_max_body_size 0; {paths}
-                 server {{ listen LISTEN http2; location / {{ grpc_pass grpc://{member}; }} }} }}"
-        );
-        Self::start("nginx", &["-p", ".", "-e", "stderr", "-c"], &config)
-    }
-
-    async fn client(&self) -> Client {
-        let listening = async {
-            while TcpStream::connect(&self.endpoint).await.is_err() {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(STUCK, listening).await.unwrap();
-        Client::connect(&self.endpoint).await.unwrap()
-    }
-}
-
-impl Drop for ReverseProxy {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 /// The second burst has large responses too, and more of them than a connection may leave unread.
-async fn serves_bursts_of_large_writes(start: fn(&str) -> ReverseProxy) {
+async fn serves_bursts_of_large_writes(kind: ReverseProxyKind) {
     let (setup, server) = start_member();
-    let proxy = start(&setup.endpoint());
-    let client = proxy.client().await;
+    let proxy = ReverseProxy::start(kind, &setup.endpoint(), None).unwrap();
+    let client = Client::connect(&proxy.endpoint).await.unwrap();
     let work = async {
         for _ in 0..2 {
             assert_eq!(put_at_once(&client, 30, 1_000_000).await, []);
@@ -250,21 +179,21 @@ async fn serves_bursts_of_large_writes(start: fn(&str) -> ReverseProxy) {
 #[tokio::test]
 #[ignore = "needs HAProxy"]
 async fn reverse_proxy_haproxy_passes_bursts_of_large_writes() {
-    serves_bursts_of_large_writes(ReverseProxy::haproxy).await;
+    serves_bursts_of_large_writes(ReverseProxyKind::Haproxy).await;
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
 async fn reverse_proxy_nginx_passes_bursts_of_large_writes() {
-    serves_bursts_of_large_writes(ReverseProxy::nginx).await;
+    serves_bursts_of_large_writes(ReverseProxyKind::Nginx).await;
 }
 
 #[tokio::test]
 #[ignore = "needs HAProxy"]
 async fn reverse_proxy_haproxy_gets_refusals_only_beyond_the_memory() {
     let (setup, server) = start_member();
-    let proxy = ReverseProxy::haproxy(&setup.endpoint());
-    let client = proxy.client().await;
+    let proxy = ReverseProxy::start(ReverseProxyKind::Haproxy, &setup.endpoint(), None).unwrap();
+    let client = Client::connect(&proxy.endpoint).await.unwrap();
     let work = async {
         let failed = put_at_once(&client, 90, 1_000_000).await;
         let is_refused = |code: &Code| *code == Code::ResourceExhausted;

@@ -456,7 +456,7 @@ impl Rolling {
     }
 
     /// Checks the history of the clients, and that no member was reported as diverged.
-    fn finish(self) {
+    fn finish(mut self) {
         self.load.rest();
         let revision = self.cluster.converge().unwrap();
         thread::sleep(DIGEST_COMPARE_TIME);

@@ -1,8 +1,6 @@
 //! Rolling upgrades from the last release under load, and the way back. `cargo xtask upgrade` builds that release and runs them.
 
 use std::collections::BTreeSet;
-use std::env;
-use std::path::Path;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
 
@@ -21,7 +19,7 @@ const VERDICTS: [&str; 3] = [
 ];
 
 pub(crate) fn released() -> Binary {
-    Binary::at(Path::new(&env::var_os("QUORATE_RELEASED_BIN").unwrap())).unwrap()
+    Binary::released().unwrap()
 }
 
 fn current() -> Binary {

@@ -12,7 +12,14 @@ use crate::machine::share_machine;
 
 /// Starts a cluster that has the key `marked`, and stops the first member, as a follower of the last.
 fn cluster_without_first(binaries: Vec<Binary>) -> Cluster {
-    let mut cluster = direct_cluster(binaries, &["--rejoin", "--election-timeout=500"]);
+    let mut cluster = direct_cluster(
+        binaries,
+        &[
+            "ETCD_REJOIN=true",
+            "ETCD_REJOIN_INTERVAL=none",
+            "--election-timeout=500",
+        ],
+    );
     lead(&cluster, 2);
     for line in ["put marked MARK", "put a 1", "put b 2"] {
         assert_has(&ctl(&cluster.member(2).endpoint(), line), &["exit 0"]);

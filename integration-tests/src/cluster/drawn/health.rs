@@ -1,0 +1,180 @@
+//! Questions about the health of the members, and the checks of their answers.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+
+use super::ctl::Ctl;
+use super::site::{STEP_TIMEOUT, Site, VOTERS};
+use crate::checker::{Kv, UNRECORDED_PREFIX};
+use crate::cluster::Place;
+use crate::cluster::translate::kvs;
+use crate::failure::{Failure, Outcome};
+
+const HTTP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which a member must refuse writes. It is longer than an election, and than a member needs to notice that it is behind.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the response to a request at the metrics port, if its status is 200.
+fn fetch(site: &Site, place: Place, path: &str) -> Option<String> {
+    let mut socket = TcpStream::connect(("127.0.0.1", site.metrics_ports[place])).ok()?;
+    socket.set_read_timeout(Some(HTTP_TIMEOUT)).ok()?;
+    write!(socket, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
+    let mut response = String::new();
+    socket.read_to_string(&mut response).ok()?;
+    (response.split(' ').nth(1) == Some("200")).then_some(response)
+}
+
+pub(super) fn is_ready(site: &Site, place: Place) -> bool {
+    site.cluster.running().contains(&place) && fetch(site, place, "/readyz").is_some()
+}
+
+/// Returns the value of a metric without labels.
+pub(super) fn metric(site: &Site, place: Place, name: &str) -> Option<f64> {
+    let text = fetch(site, place, "/metrics")?;
+    let mut lines = text.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+}
+
+/// Checks that these members are ready and follow one leader, whose cluster has them, and has the three voters and no other.
+pub(super) fn check_whole(site: &Site, places: &[Place]) -> Outcome {
+    if let Some(place) = places.iter().find(|place| !is_ready(site, **place)) {
+        return Err(Failure::new(format!("m{place} is not ready")));
+    }
+    let (listed, leader) = (site.cluster.list()?, site.cluster.status(places[0])?.leader);
+    for place in places {
+        let status = site.cluster.status(*place)?;
+        let id = status.header.unwrap_or_default().member_id;
+        if status.leader != leader || listed.iter().all(|member| member.id != id) {
+            return Err(Failure::new(format!(
+                "m{place} is apart from m{}",
+                places[0]
+            )));
+        }
+    }
+    let voters = Vec::from_iter(listed.into_iter().filter(|member| !member.is_learner));
+    match voters.len() == VOTERS.len() && site.cluster.places_of(&voters) == VOTERS {
+        true => Ok(()),
+        false => Err(Failure::new(format!("the voters are {voters:?}"))),
+    }
+}
+
+/// Waits until the faults are over, and then until the cluster is whole with these members.
+pub(super) fn wait_whole(site: &mut Site, places: &[Place], limit: Duration) -> Outcome {
+    site.wait_until("the faults end", |site| site.faults.is_calm())?;
+    site.retry(limit, |site| check_whole(site, places))
+}
+
+/// Waits until the faults are over, all members are whole, and the clients write.
+pub(super) fn settle(site: &mut Site) -> Outcome {
+    wait_whole(site, &site.cluster.places(), STEP_TIMEOUT)?;
+    let goal = site.load.writes() + 50;
+    site.wait_until("clients write", |site| site.load.writes() >= goal)
+}
+
+/// Returns the revision of a member, and the keys of the load at `revision`, or at the newest one for 0.
+pub(super) fn read_keys(site: &Site, place: Place, revision: i64) -> Outcome<(i64, Vec<Kv>)> {
+    let request = RangeRequest {
+        key: "a".into(),
+        range_end: UNRECORDED_PREFIX.into(),
+        revision,
+        ..RangeRequest::default()
+    };
+    let response: RangeResponse = site.cluster.call(place, "KV/Range", request)?;
+    Ok((
+        response.header.unwrap_or_default().revision,
+        kvs(response.kvs),
+    ))
+}
+
+/// Puts a key through a member.
+pub(super) fn write(site: &Site, place: Place) -> Outcome {
+    let request = PutRequest {
+        key: format!("{UNRECORDED_PREFIX}probe").into(),
+        ..PutRequest::default()
+    };
+    let _: PutResponse = site.cluster.call(place, "KV/Put", request)?;
+    Ok(())
+}
+
+/// Checks that `doctor` is content only if each member takes a write. The faults stay as they are meanwhile.
+pub(super) fn check_doctor(site: &mut Site) -> Outcome {
+    site.faults.is_frozen = true;
+    if Ctl::run(site, "doctor").is_ok() {
+        for place in site.cluster.places() {
+            let written = site.retry(WRITE_TIMEOUT, |site| write(site, place));
+            if written.is_err()
+                && Ctl::run(site, "doctor").is_ok()
+                && let Err(failure) = write(site, place)
+            {
+                site.find(
+                    "doctor",
+                    format!("it is content, and m{place} takes no write: {failure}"),
+                );
+            }
+        }
+    }
+    site.faults.is_frozen = false;
+    Ok(())
+}
+
+/// Checks that ready members which have applied the same entry of the same leader have the same keys. No client may write meanwhile.
+pub(super) fn compare_histories(site: &mut Site) -> Outcome {
+    let position = |place| {
+        let status = site.cluster.status(place).ok()?;
+        Some((
+            status.header?.cluster_id,
+            status.leader,
+            status.raft_term,
+            status.raft_applied_index,
+        ))
+    };
+    let view = |place| {
+        let before = is_ready(site, place).then(|| position(place))??;
+        let keys = read_keys(site, place, 0).ok()?;
+        // A member may count an entry as applied a moment after its keys can be read.
+        std::thread::sleep(Duration::from_millis(100));
+        (position(place)? == before).then_some((place, before, keys))
+    };
+    // All logins come first, because each is an entry.
+    site.cluster
+        .running()
+        .into_iter()
+        .for_each(|place| drop(site.cluster.status(place)));
+    let views = Vec::from_iter(site.cluster.places().into_iter().filter_map(view));
+    for (one, position, keys) in &views {
+        if let Some((other, _, theirs)) = views
+            .iter()
+            .find(|view| view.1 == *position && view.2 != *keys)
+        {
+            let (revision, other_revision) = (keys.0, theirs.0);
+            site.find("histories", format!("m{one} at revision {revision} and m{other} at {other_revision} are ready, and differ"));
+            return Err(Failure::new("the members serve different histories"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the members for panics, and for the most memory that they have had.
+pub(super) fn check_logs(site: &mut Site) {
+    for place in site.tested_places() {
+        let log = site.cluster.member(place).log();
+        if let Some((_, rest)) = log.split_once("panicked at") {
+            site.find("panic", format!("m{place}:{rest:.300}"));
+        }
+        let mib = site
+            .supervisor
+            .memory_bytes
+            .get(&place)
+            .map_or(0, |bytes| bytes >> 20);
+        if site
+            .settings
+            .memory_limit_mib
+            .is_some_and(|limit| mib > limit)
+        {
+            site.find("memory", format!("m{place} has had {mib} MiB"));
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! The list of an operator's procedures, and those of them that need no module of their own.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb as pb;
+
+use super::ctl::Ctl;
+use super::health::{check_doctor, is_ready, settle, wait_whole};
+use super::mistakes::{self, Mistake};
+use super::settings::Settings;
+use super::site::{STEP_TIMEOUT, Site, VOTERS};
+use super::{archive, bursts, membership};
+use crate::checker::{KeyRange, UNRECORDED_PREFIX};
+use crate::cluster::translate::kvs;
+use crate::cluster::{DiskKind, Place};
+use crate::failure::{Failure, Outcome};
+use crate::random::Random;
+
+/// Number of procedures in a run.
+const PROCEDURES: usize = 4;
+/// Longest time for which faults begin during one procedure.
+const STORM_TIME_MAX: Duration = Duration::from_secs(18);
+/// Time in which damaged members must have repaired themselves, or have said that they cannot.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Something that an operator does, or that happens to one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Procedure {
+    /// Asks `doctor` again and again during faults.
+    Doctor,
+    /// Restarts one member after the other.
+    RollingRestart,
+    /// Replaces a member.
+    Replace,
+    /// Empties the directory of a member that has `--rejoin`.
+    LoseDisk,
+    /// Flips bits in the databases of members, and scrubs them.
+    Damage,
+    /// Deletes keys, and undoes that.
+    Undo,
+    /// Sends many large calls at once.
+    Burst,
+    /// Starts members without their volumes, and may return these later.
+    MissVolumes,
+    /// Starts members on older copies of their volumes.
+    RollBackVolumes,
+    /// Starts members with `--force-new-cluster` while others live.
+    Force,
+    /// Restores a snapshot on some members, or on all.
+    RestoreSnapshot,
+    /// Changes the key of the archive by the manual.
+    RotateKey,
+    /// Overwrites the key file of the archive.
+    OverwriteKey,
+    /// Deletes objects of the archive.
+    LoseObjects,
+    /// Takes the directory of the archive away for a while.
+    MissArchive,
+    /// Tries a restored moment with a member that inherits the URL of the archive.
+    Trial,
+}
+
+impl Procedure {
+    /// Draws the procedures of a run from those that apply to its settings.
+    pub(super) fn draw_list(settings: &Settings, random: &mut Random) -> Vec<Procedure> {
+        use Procedure::*;
+        let groups = [
+            (true, &[Doctor, RollingRestart, Replace, Damage, Undo][..]),
+            (settings.rejoins, &[LoseDisk]),
+            (settings.disk != DiskKind::Small, &[Burst]),
+            // Members of etcd and of the last release tell no history, so two histories mix among them.
+            (
+                settings.other.is_none(),
+                &[MissVolumes, RollBackVolumes, Force, RestoreSnapshot],
+            ),
+            (settings.has_backup, &[LoseObjects, MissArchive, Trial]),
+            (settings.is_encrypted, &[RotateKey, OverwriteKey]),
+        ];
+        let groups = groups.into_iter().filter(|(applies, _)| *applies);
+        let all = Vec::from_iter(groups.flat_map(|(_, procedures)| procedures.iter().copied()));
+        (0..PROCEDURES).map(|_| random.pick(&all)).collect()
+    }
+
+    /// Runs the procedure, mostly among faults, and waits until the cluster is whole.
+    pub(super) fn run(self, site: &mut Site) -> Outcome {
+        site.note(format_args!("== {self:?}"));
+        let storm = site.random.between(Duration::ZERO, STORM_TIME_MAX);
+        site.faults
+            .begin_storm(storm * u32::from(!site.random.one_in(4)));
+        site.linger(0, 2_000)?;
+        let voter = site.random.pick(&VOTERS);
+        match self {
+            Procedure::Doctor => ask_doctor(site),
+            Procedure::RollingRestart => restart_each(site),
+            Procedure::Replace if site.random.one_in(2) => membership::enrol(site, voter),
+            Procedure::Replace => membership::replace(site, voter),
+            Procedure::LoseDisk => lose_disk(site),
+            Procedure::Damage => damage(site),
+            Procedure::Undo => undo(site),
+            Procedure::Burst => bursts::run(site),
+            Procedure::MissVolumes => mistakes::run(site, Mistake::MissingVolume),
+            Procedure::RollBackVolumes => mistakes::run(site, Mistake::OldCopy),
+            Procedure::Force => mistakes::run(site, Mistake::Force),
+            Procedure::RestoreSnapshot => mistakes::run(site, Mistake::Restore),
+            Procedure::RotateKey => archive::rotate_key(site),
+            Procedure::OverwriteKey => archive::overwrite_key(site),
+            Procedure::LoseObjects => archive::lose_objects(site),
+            Procedure::MissArchive => archive::miss_directory(site),
+            Procedure::Trial => archive::try_restore(site),
+        }?;
+        settle(site)?;
+        membership::reset_flags(site);
+        Ok(())
+    }
+}
+
+fn ask_doctor(site: &mut Site) -> Outcome {
+    for _ in 0..4 {
+        site.faults.begin_storm(STORM_TIME_MAX / 4);
+        site.linger(1_000, 4_000)?;
+        check_doctor(site)?;
+    }
+    Ok(())
+}
+
+/// Restarts each member when the one before is ready.
+pub(super) fn restart_each(site: &mut Site) -> Outcome {
+    for place in site.random.shuffled(site.cluster.places()) {
+        site.stop(&[place])?;
+        site.start_members(&[place])?;
+        site.wait_until("a restarted member is ready", |site| is_ready(site, place))?;
+    }
+    Ok(())
+}
+
+/// Returns the voters that run the server under test, in any order.
+fn tested_voters(site: &mut Site) -> Vec<Place> {
+    let voters = VOTERS
+        .into_iter()
+        .filter(|place| site.settings.is_tested(*place));
+    site.random.shuffled(voters.collect())
+}
+
+fn lose_disk(site: &mut Site) -> Outcome {
+    let place = tested_voters(site)[0];
+    membership::discard(site, place)?;
+    site.start_members(&[place])
+}
+
+/// Damages one member, or two if the third can repair them. A member that says that it cannot be repaired is replaced.
+fn damage(site: &mut Site) -> Outcome {
+    let mut damaged = tested_voters(site);
+    damaged.truncate(site.random.pick(&[1, damaged.len() - 1]));
+    site.damaged.extend(&damaged);
+    for place in &damaged {
+        let is_stopped = site.random.one_in(3);
+        site.stop(&[*place][..usize::from(is_stopped)])?;
+        flip_bits(site, *place)?;
+        site.start_members(&[*place])?;
+    }
+    let places = site.cluster.places();
+    site.retry(2 * STEP_TIMEOUT, |site| {
+        if let Err(failure) = wait_whole(site, &places, REPAIR_TIMEOUT) {
+            let gives_up = |place: &&Place| {
+                site.cluster
+                    .member(**place)
+                    .log()
+                    .contains("cannot repair this member")
+            };
+            let unready = damaged
+                .iter()
+                .filter(|place| !is_ready(site, **place))
+                .find(gives_up);
+            membership::enrol(site, *unready.ok_or(failure)?)?;
+        }
+        site.sleep(Duration::from_secs(1))?;
+        Ctl::run(site, "scrub --cluster").map(drop)
+    })
+}
+
+/// Flips a bit in some of the pages that a member's database has written.
+fn flip_bits(site: &mut Site, place: Place) -> Outcome {
+    const PAGE_BYTES: u64 = 4_096;
+    let path = site
+        .cluster
+        .member(place)
+        .data_dir()
+        .join("member/snap/quorate.db");
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    let (one_in, mut random) = (
+        site.random.pick(&[2, 20]),
+        Random::new(site.random.number()),
+    );
+    site.note(format_args!("damage one page in {one_in} of m{place}"));
+    for page in 1..file.metadata()?.len() / PAGE_BYTES {
+        let (at, mut byte) = (page * PAGE_BYTES + random.below(256), [0]);
+        if random.one_in(one_in) && file.read_at(&mut byte, at)? == 1 && byte != [0] {
+            file.write_all_at(&[byte[0] ^ 1], at)?;
+        }
+    }
+    Ok(())
+}
+
+fn undo(site: &mut Site) -> Outcome {
+    use pb::request_op::Request::{RequestDeleteRange, RequestPut};
+    let prefix = format!("{UNRECORDED_PREFIX}undo-{:x}/", site.random.number());
+    let KeyRange {
+        key,
+        end: range_end,
+    } = KeyRange::prefix(prefix.as_bytes());
+    let put = |number| {
+        RequestPut(pb::PutRequest {
+            key: format!("{prefix}{number}").into(),
+            value: format!("{number}").into(),
+            ..pb::PutRequest::default()
+        })
+    };
+    let range = pb::RangeRequest {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        ..pb::RangeRequest::default()
+    };
+    let read = |site: &mut Site| -> Outcome<_> {
+        let response: pb::RangeResponse = site.cluster.call_any(None, "KV/Range", &range)?;
+        let pairs = kvs(response.kvs).into_iter().map(|kv| (kv.key, kv.value));
+        Ok((
+            response.header.unwrap_or_default().revision,
+            Vec::from_iter(pairs),
+        ))
+    };
+    write_once(site, (0..100).map(put).collect())?;
+    let (revision, before) = site.retry(STEP_TIMEOUT, read)?;
+    write_once(
+        site,
+        vec![RequestDeleteRange(pb::DeleteRangeRequest {
+            key,
+            range_end,
+            prev_kv: false,
+        })],
+    )?;
+    write_once(site, (90..110).map(put).collect())?;
+    site.linger(0, 4_000)?;
+    let line = format!("rollback {prefix} --to-revision {revision} --yes");
+    Ctl::interrupt(site, &line)?;
+    // The load compacts the history within seconds, and then only a whole archive has the keys.
+    let may_be_gone = !site.settings.has_backup || site.has_lost_moments;
+    match site.retry(STEP_TIMEOUT * u32::from(!may_be_gone), |site| {
+        Ctl::run(site, &line)
+    }) {
+        Err(_) if may_be_gone => return Ok(()),
+        result => result?,
+    };
+    if site.retry(STEP_TIMEOUT, read)?.1 != before {
+        site.find("undo", format!("{line} has succeeded with other keys"));
+    }
+    Ok(())
+}
+
+/// Repeats a transaction until it succeeds. Only one of the attempts has an effect, even if others arrive late.
+fn write_once(site: &mut Site, requests: Vec<pb::request_op::Request>) -> Outcome {
+    let key: bytes::Bytes = format!("{UNRECORDED_PREFIX}done-{:x}", site.random.number()).into();
+    let mark = pb::request_op::Request::RequestPut(pb::PutRequest {
+        key: key.clone(),
+        ..pb::PutRequest::default()
+    });
+    let is_missing = pb::Compare {
+        key,
+        target_union: Some(pb::compare::TargetUnion::Version(0)),
+        ..pb::Compare::default()
+    };
+    let operations = requests
+        .into_iter()
+        .chain([mark])
+        .map(|request| pb::RequestOp {
+            request: Some(request),
+        });
+    let txn = pb::TxnRequest {
+        compare: vec![is_missing],
+        success: operations.collect(),
+        failure: Vec::new(),
+    };
+    site.retry(STEP_TIMEOUT, |site| {
+        let response = site
+            .cluster
+            .call_any::<_, pb::TxnResponse>(None, "KV/Txn", &txn);
+        response.map(drop).map_err(Failure::from)
+    })
+}

@@ -93,6 +93,7 @@ const LAYERS: &[Layer] = &[
 const TOOLS: &[&str] = &[
     "xtask",
     "quorate-benches",
+    "quorate-fuzz",
     "quorate-integration-tests",
     "quorate-simulator",
 ];

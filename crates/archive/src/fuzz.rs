@@ -1,13 +1,15 @@
-//! Fuzz target: a plain function of a seed.
+//! A fuzz target as a plain function of a seed, and the writers that the target on bytes needs.
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_core::{CommittedEntry, DatedMark, TimeMark};
 use quorate_random::SplitMix64;
 use quorate_wal::Entry;
 
 use crate::format::segment::SegmentBuilder;
 use crate::{
-    Archive, Catalog, Checkpoint, Keys, MemoryStore, Name, Scope, Target, Timeline, TimelineId,
+    Archive, Catalog, Checkpoint, History, Keys, MemoryStore, Name, Scope, Target, Timeline,
+    TimelineId,
 };
 
 /// Tests the readers of names, envelopes and segments. A segment must come back, a damaged object must be refused, and neither
@@ -66,6 +68,51 @@ pub fn fuzz_archive(seed: u64) {
     ] {
         drop(catalog.plan(&archive, target, Scope::default()));
     }
+}
+
+/// Stores any content in a sound envelope.
+///
+/// # Panics
+/// The store fails.
+pub fn put_content(archive: &Archive, path: &str, metadata: &[u8], content: &[u8]) {
+    archive.put(path, metadata, content).expect("in memory");
+}
+
+/// Stores entries, each a type with any data, as a segment after the end of the last history.
+///
+/// # Panics
+/// The store fails.
+pub fn append_segment(archive: &Archive, entries: Vec<(u8, Bytes)>) {
+    let catalog = Catalog::load(archive).expect("in memory");
+    let histories = catalog.timelines.iter().flat_map(|t| &t.histories);
+    let has_room = |history: &&History| history.end().position.index < 1 << 62;
+    let Some(history) = histories
+        .last()
+        .filter(has_room)
+        .filter(|_| !entries.is_empty())
+    else {
+        return;
+    };
+    let mut builder = SegmentBuilder::after(history.end());
+    for (kind, data) in entries {
+        let entry = Entry {
+            term: 9,
+            index: builder.end().position.index + 1,
+            kind,
+            data,
+        };
+        builder.push(&CommittedEntry {
+            entry,
+            digest: None,
+        });
+    }
+    let name = Name::Segment(builder.name(archive.is_encrypted()));
+    put_content(
+        archive,
+        &history.timeline.path(name),
+        &[],
+        builder.content(),
+    );
 }
 
 fn draw_segment(random: &mut SplitMix64) -> (SegmentBuilder, Vec<CommittedEntry>) {

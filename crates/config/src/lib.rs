@@ -86,6 +86,8 @@ pub use resource_limits::parse_byte_count;
 pub use resources::Resources;
 pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
+#[doc(hidden)]
+pub use yaml::check_yaml;
 
 #[cfg(test)]
 mod reference_page;

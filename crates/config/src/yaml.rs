@@ -104,6 +104,15 @@ pub(crate) fn read(
     Ok(())
 }
 
+/// Reads a configuration file, and drops its settings. It touches nothing that they name.
+///
+/// # Errors
+///
+/// Returns an error if the bytes are not text, the text is not YAML, or a value has the wrong type.
+pub fn check_yaml(bytes: &[u8]) -> Result<(), Error> {
+    read(bytes, &mut FlagSet::new(), &mut Vec::new())
+}
+
 /// Clears the default initial cluster if discovery is set, and replaces an empty cluster state or a certificate
 /// validity of 0 by the default. These rules are for configuration files only.
 fn apply_file_defaults(flags: &mut FlagSet) {

@@ -2,6 +2,8 @@
 //!
 //! A target generates input from the seed, feeds it to a decoder, and checks invariants that hold for any input. It
 //! panics on a violation, which the same seed reproduces.
+#[doc(hidden)]
+pub mod parsers;
 mod websocket;
 
 pub use websocket::websocket;

@@ -132,7 +132,7 @@ where
 ///
 /// hyper has the connection only while a request or a response is under way. It is dropped with its buffers while the
 /// connection waits for the next request, or for the next chunk of a response such as a watch.
-async fn serve_with<T, F>(
+pub(crate) async fn serve_with<T, F>(
     io: &SharedIo<T>,
     answer: impl Fn(hyper::Request<RequestBody>) -> F,
     log: &ClientLog,

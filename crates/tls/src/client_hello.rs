@@ -54,7 +54,7 @@ pub(crate) async fn read_hello<IO: AsyncRead + AsyncWrite + Unpin>(
 /// Returns the server name of a `ClientHello`, if it lies in the first record.
 ///
 /// Source: RFC 8446, sections 4.1.2 and 5.1; RFC 6066, section 3.
-fn find_server_name(bytes: &[u8]) -> Option<&[u8]> {
+pub(crate) fn find_server_name(bytes: &[u8]) -> Option<&[u8]> {
     // Type and version of the record come before its length.
     let (len, record) = bytes.get(3..)?.split_first_chunk()?;
     let record = (record.get(..u16::from_be_bytes(*len).into())).unwrap_or(record);

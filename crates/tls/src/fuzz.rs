@@ -1,6 +1,9 @@
 //! Fuzz targets as plain functions of a seed, for the readers of PEM, certificates, keys and revocation lists.
 //!
 //! Each target damages valid input as the seed says, and reads it. A panic is a failure, and the same seed reproduces it.
+#[doc(hidden)]
+pub mod parsers;
+
 use std::path::Path;
 use std::time::Duration;
 

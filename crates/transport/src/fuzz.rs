@@ -2,6 +2,8 @@
 //!
 //! Each target generates input from the seed, decodes it, and checks conditions that hold for every input. A violation panics.
 //! The same seed reproduces it.
+pub mod parsers;
+
 use bytes::{Buf as _, Bytes};
 use quorate_go_std::time::parse_rfc3339;
 use quorate_proto::MemberId;

@@ -170,37 +170,13 @@ pub(super) fn poll_read<T: AsyncRead + Unpin>(
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::sync::watch;
-
     use super::*;
-    use crate::gateway::{HttpBody, RequestBody};
-    use crate::http1::serve_with;
+    use crate::fuzz::parsers::http1_requests;
 
-    /// Sends bytes through a pipe that holds `capacity` of them. Returns the target and the body of each request.
     async fn received(sent: &[u8], capacity: usize) -> Vec<String> {
-        let (client, server) = tokio::io::duplex(capacity);
-        let (mut responses, mut requests) = tokio::io::split(client);
-        let (_stop, stopped) = watch::channel(false);
-        let seen = std::cell::RefCell::new(Vec::new());
-        let answer = async |request: hyper::Request<RequestBody>| {
-            let (head, mut body) = request.into_parts();
-            let mut text = format!("{} ", head.uri);
-            while let Some(data) = std::future::poll_fn(|cx| body.poll_data(cx)).await {
-                text += str::from_utf8(&data.unwrap()).unwrap();
-            }
-            seen.borrow_mut().push(text);
-            hyper::Response::new(HttpBody::full(""))
-        };
-        let log = crate::close_log::ClientLog::default();
-        let serve = async { serve_with(&SharedIo::new(server), &answer, &log, stopped).await };
-        let send = async {
-            requests.write_all(sent).await.unwrap();
-            requests.shutdown().await.unwrap();
-        };
-        let mut ignored = Vec::new();
-        let _ = tokio::join!(serve, send, responses.read_to_end(&mut ignored));
-        seen.into_inner()
+        let requests = http1_requests(sent, capacity).await.into_iter();
+        let text = |(target, body)| format!("{target} {}", String::from_utf8(body).unwrap());
+        requests.map(text).collect()
     }
 
     #[tokio::test]

@@ -1,11 +1,18 @@
-//! Runs all steps of continuous integration in order, until one fails.
+//! Runs the steps of continuous integration.
+//!
+//! After the build, two queues of steps run side by side. Tests with real processes mostly wait for timers, and fail if they get no
+//! processor in time. So the steps that only compute run with the lowest priority, and take what those leave.
 
-use std::time::{Duration, Instant};
-use std::{env, thread};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Instant;
 
+use crate::optional::LeftOut;
 use crate::reference::Reference;
+use crate::test_programs::{self, TestProgram};
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, dependencies, fuzz, layers, optional, sim, tidy, upgrade};
+use crate::{Outcome, dependencies, layers, optional, sim, tidy, upgrade};
 
 /// Crates that can be used outside of this repository, and the crates that they depend on.
 const PACKAGES: &[&str] = &[
@@ -30,11 +37,8 @@ const PROTOGEN: &str = "tools/protogen/Cargo.toml";
 /// Tests with third-party clients. They are outside of the workspace too.
 const CLIENTS: &str = "integration-tests/third-party";
 
-/// Variable with the number of tests that run at once.
-const TEST_THREADS: &str = "RUST_TEST_THREADS";
-
-/// Smallest number of tests that run at once. Those with processes mostly wait for timers.
-const TEST_THREADS_MIN: usize = 4;
+/// Highest nice value.
+const NICE_MAX: i32 = 19;
 
 /// Ignored tests that do not need etcd. Other commands run them.
 const TESTS_OF_OTHER_COMMANDS: [&str; 7] = [
@@ -44,8 +48,11 @@ const TESTS_OF_OTHER_COMMANDS: [&str; 7] = [
     optional::REVERSE_PROXY_TESTS,
     upgrade::TESTS,
     "all_bit_flips_in_fixed_log_are_detected_or_harmless",
-    "short_run_of_all_targets",
+    FUZZ_SMOKE_TEST,
 ];
+
+/// Runs each seeded fuzz target for a short time, and the canary, which must fail.
+const FUZZ_SMOKE_TEST: &str = "tests::short_run_of_all_targets";
 
 /// A step with its name.
 struct Step {
@@ -55,118 +62,80 @@ struct Step {
     run: fn(&Scope) -> Outcome,
 }
 
-/// Extent of a run.
+const fn step(name: &'static str, run: fn(&Scope) -> Outcome) -> Step {
+    Step {
+        name,
+        is_slow: false,
+        run,
+    }
+}
+
+const fn slow(name: &'static str, run: fn(&Scope) -> Outcome) -> Step {
+    Step {
+        name,
+        is_slow: true,
+        run,
+    }
+}
+
+/// Extent and progress of a run.
 #[derive(Default)]
 struct Scope {
     /// True if it includes what is slow and rarely breaks.
     is_full: bool,
     /// Programs of etcd, if it includes the tests that need them.
     reference: Option<Reference>,
+    /// Result of the build.
+    programs: OnceLock<Vec<TestProgram>>,
+    /// True once a step has failed. No further one begins then.
+    has_failed: AtomicBool,
 }
 
-/// All steps, the fast ones first.
-const STEPS: &[Step] = &[
-    Step {
-        name: "tidy",
-        is_slow: false,
-        run: |_| tidy::run(&[]),
-    },
-    Step {
-        name: "layers",
-        is_slow: false,
-        run: |_| layers::run(&[]),
-    },
-    Step {
-        name: "fmt",
-        is_slow: false,
-        run: |_| fmt(),
-    },
-    Step {
-        name: "clippy",
-        is_slow: false,
-        run: |_| clippy(),
-    },
-    Step {
-        name: "proxy alone",
-        is_slow: true,
-        run: |_| proxy_alone(),
-    },
-    Step {
-        name: "package",
-        is_slow: true,
-        run: |_| package(),
-    },
-    Step {
-        name: "doc",
-        is_slow: true,
-        run: |_| doc(),
-    },
-    Step {
-        name: "build",
-        is_slow: false,
-        run: |_| build(),
-    },
-    Step {
-        name: "test",
-        is_slow: false,
-        run: test,
-    },
-    Step {
-        name: "s3",
-        is_slow: false,
-        run: |_| optional::s3(),
-    },
-    Step {
-        name: "reverse proxies",
-        is_slow: false,
-        run: |_| optional::reverse_proxies(),
-    },
-    Step {
-        name: "scripts",
-        is_slow: false,
-        run: |_| optional::scripts(),
-    },
-    Step {
-        name: "browser",
-        is_slow: false,
-        run: |_| optional::browser(),
-    },
-    Step {
-        name: "monitoring",
-        is_slow: false,
-        run: |_| optional::monitoring(),
-    },
-    Step {
-        name: "examples",
-        is_slow: true,
-        run: |_| examples(),
-    },
-    Step {
-        name: "protogen",
-        is_slow: true,
-        run: |_| protogen(),
-    },
-    Step {
-        name: "clients",
-        is_slow: true,
-        run: clients,
-    },
-    Step {
-        name: "dependencies",
-        is_slow: true,
-        run: |_| dependencies::run(&[]),
-    },
-    Step {
-        name: "fuzz smoke",
-        is_slow: false,
-        run: |_| fuzz::smoke(),
-    },
-    Step {
-        name: "sim",
-        is_slow: false,
-        run: |_| sim::smoke(),
-    },
+impl Scope {
+    fn programs(&self) -> &[TestProgram] {
+        self.programs
+            .get()
+            .expect("the build comes before the tests")
+    }
+}
+
+/// Steps before the two queues.
+const FIRST: &[Step] = &[
+    step("tidy", |_| tidy::run(&[])),
+    step("layers", |_| layers::run(&[])),
+    step("fmt", |_| fmt()),
+    step("build", build),
 ];
+
+/// Steps that depend on timers.
+const TIMED: &[Step] = &[
+    step("tests with timers", |scope| test(scope, false)),
+    step("s3", |scope| optional::s3(scope.programs())),
+    step("reverse proxies", |scope| {
+        optional::reverse_proxies(scope.programs())
+    }),
+    step("browser", |scope| optional::browser(scope.programs())),
+    step("monitoring", |_| optional::monitoring()),
+];
+
+/// Steps whose result does not depend on their speed.
+const COMPUTING: &[Step] = &[
+    step("clippy", |_| clippy()),
+    step("scripts", |_| optional::scripts()),
+    step("tests without timers", |scope| test(scope, true)),
+    step("fuzz smoke", |scope| {
+        test_programs::run_ignored(scope.programs(), &[FUZZ_SMOKE_TEST])
+    }),
+    step("sim", |_| sim::smoke()),
+    slow("proxy alone", |_| proxy_alone()),
+    slow("package", |_| package()),
+    slow("doc", |_| doc()),
+    slow("protogen", |_| protogen()),
+    slow("dependencies", |_| dependencies::run(&[])),
+];
+
+/// Steps after the two queues. They build, and then depend on timers.
+const LAST: &[Step] = &[slow("examples", |_| examples()), slow("clients", clients)];
 
 /// Runs the steps: with `--full` also the slow ones, and with `--reference DIR` all of them and the tests that need etcd.
 pub(crate) fn run(args: &[String]) -> Outcome {
@@ -178,44 +147,54 @@ pub(crate) fn run(args: &[String]) -> Outcome {
         }
         _ => return Err("usage: cargo xtask ci [--full] [--reference DIR]".into()),
     };
-    let is_full = !args.is_empty();
-    run_steps(STEPS, &Scope { is_full, reference })
+    let scope = Scope {
+        is_full: !args.is_empty(),
+        reference,
+        ..Scope::default()
+    };
+    let begun = Instant::now();
+    let mut results = run_queue(FIRST, &scope)?;
+    let (timed, computing) = thread::scope(|threads| {
+        let computing = threads.spawn(|| {
+            // Linux has a value for each thread, which the processes that it starts inherit.
+            rustix::process::setpriority_process(None, NICE_MAX).map_err(|e| e.to_string())?;
+            run_queue(COMPUTING, &scope)
+        });
+        (run_queue(TIMED, &scope), computing.join())
+    });
+    results.extend(timed?);
+    results.extend(computing.map_err(|_| "a step has panicked")??);
+    results.extend(run_queue(LAST, &scope)?);
+    println!("{}", results.join("\n"));
+    if !scope.is_full {
+        println!("ci: LEFT OUT the slow steps and tests: --full runs them");
+    }
+    if scope.reference.is_none() {
+        println!("ci: LEFT OUT the tests with a real etcd: --reference runs them");
+    }
+    println!("ci: passed in {:.0} s", begun.elapsed().as_secs_f64());
+    Ok(())
 }
 
-fn run_steps(steps: &[Step], scope: &Scope) -> Outcome {
-    let steps: Vec<_> = steps
-        .iter()
-        .filter(|step| scope.is_full || !step.is_slow)
-        .collect();
-    let begun = Instant::now();
-    let mut times: Vec<(&str, Duration)> = Vec::new();
-    for (i, step) in steps.iter().enumerate() {
-        println!("ci: {}/{} {}", i + 1, steps.len(), step.name);
-        let step_begun = Instant::now();
-        let outcome = (step.run)(scope);
-        let time = step_begun.elapsed();
-        if let Err(error) = outcome {
-            return Err(format!(
-                "FAILED in {} after {:.1} s: {error}",
-                step.name,
-                time.as_secs_f64()
-            )
-            .into());
-        }
-        println!("ci: {} passed in {:.1} s", step.name, time.as_secs_f64());
-        times.push((step.name, time));
+/// Runs steps in order, until one fails here or in the other queue. Returns a line for each.
+fn run_queue(steps: &[Step], scope: &Scope) -> Result<Vec<String>, String> {
+    let steps = steps.iter().filter(|step| scope.is_full || !step.is_slow);
+    let mut results = Vec::new();
+    for Step { name, run, .. } in steps.take_while(|_| !scope.has_failed.load(Relaxed)) {
+        println!("ci: {name}");
+        let begun = Instant::now();
+        let outcome = run(scope);
+        let seconds = begun.elapsed().as_secs_f64();
+        results.push(match outcome {
+            Ok(()) => format!("ci: {name} passed in {seconds:.0} s"),
+            Err(error) if error.is::<LeftOut>() => format!("ci: LEFT OUT in {name}: {error}"),
+            Err(error) => {
+                scope.has_failed.store(true, Relaxed);
+                return Err(format!("FAILED in {name} after {seconds:.0} s: {error}"));
+            }
+        });
     }
-    let parts: Vec<String> = times
-        .iter()
-        .map(|(name, time)| format!("{name} {:.1}", time.as_secs_f64()))
-        .collect();
-    println!(
-        "ci: passed, {} steps in {:.1} s ({})",
-        steps.len(),
-        begun.elapsed().as_secs_f64(),
-        parts.join(", ")
-    );
-    Ok(())
+    Ok(results)
 }
 
 fn fmt() -> Outcome {
@@ -248,43 +227,36 @@ fn proxy_alone() -> Outcome {
     )
 }
 
-/// Builds all programs and tests with one command. Another selection of targets would enable other features of the
-/// dependencies, and so compile the workspace once more.
-pub(crate) fn build() -> Outcome {
-    let targets = ["--bins", "--tests"];
-    run_command(
-        cargo()
-            .args(["build", "--workspace", "--features", FEATURES])
-            .args(targets),
-    )
+fn build(scope: &Scope) -> Outcome {
+    let programs = test_programs::build()?;
+    scope.programs.get_or_init(|| programs);
+    Ok(())
 }
 
-/// Runs unit tests and integration tests.
-fn test(scope: &Scope) -> Outcome {
-    let mut command = cargo();
-    if env::var_os(TEST_THREADS).is_none() {
-        let processors = thread::available_parallelism().map_or(1, usize::from);
-        command.env(TEST_THREADS, processors.max(TEST_THREADS_MIN).to_string());
-    }
-    command.args([
-        "test",
-        "--workspace",
-        "--features",
-        FEATURES,
-        "--tests",
-        "--no-fail-fast",
-        "--",
-    ]);
+/// Runs the test programs that only compute, or the others. A failure of one does not stop the rest.
+fn test(scope: &Scope, only_computes: bool) -> Outcome {
     let skip = |name| ["--skip", name];
-    if let Some(reference) = &scope.reference {
-        reference.pass_to(&mut command);
-        command.arg("--include-ignored");
-        command.args(TESTS_OF_OTHER_COMMANDS.into_iter().flat_map(skip));
+    let mut failed = Vec::new();
+    for program in scope
+        .programs()
+        .iter()
+        .filter(|p| p.only_computes() == only_computes)
+    {
+        let mut command = program.command();
+        if let Some(reference) = &scope.reference {
+            reference.pass_to(&mut command);
+            command.arg("--include-ignored");
+            command.args(TESTS_OF_OTHER_COMMANDS.into_iter().flat_map(skip));
+        }
+        if !scope.is_full {
+            command.arg("--exact").args(slow_tests().flat_map(skip));
+        }
+        failed.extend(program.run(command).err().map(|error| error.to_string()));
     }
-    if !scope.is_full {
-        command.arg("--exact").args(slow_tests().flat_map(skip));
+    match failed.is_empty() {
+        true => Ok(()),
+        false => Err(failed.join("; ").into()),
     }
-    run_command(&mut command)
 }
 
 /// Returns the names of the tests that only a full run has.
@@ -348,56 +320,39 @@ fn package() -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-
     use super::*;
 
     #[test]
-    fn first_failed_step_stops_run_and_is_reported() {
-        static RAN: AtomicUsize = AtomicUsize::new(0);
-        fn good(_: &Scope) -> Outcome {
-            RAN.fetch_add(1, Relaxed);
-            Ok(())
-        }
+    fn failed_step_is_reported_and_stops_both_queues() {
+        let never = || step("never", |_| panic!("it ran"));
         let steps = [
-            Step {
-                name: "one",
-                is_slow: false,
-                run: good,
-            },
-            Step {
-                name: "two",
-                is_slow: false,
-                run: |_| Err("broken".into()),
-            },
-            Step {
-                name: "three",
-                is_slow: false,
-                run: good,
-            },
+            step("one", |_| Ok(())),
+            step("two", |_| Err("broken".into())),
+            never(),
         ];
-        let error = run_steps(&steps, &Scope::default())
-            .unwrap_err()
-            .to_string();
-        assert!(
-            error.starts_with("FAILED in two after ") && error.ends_with(": broken"),
-            "{error}"
-        );
-        assert_eq!(RAN.load(Relaxed), 1);
+        let scope = Scope::default();
+        let error = run_queue(&steps, &scope).unwrap_err();
+        assert_eq!(error, "FAILED in two after 0 s: broken");
+        assert_eq!(run_queue(&[never()], &scope), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn step_without_its_program_passes_and_says_so() {
+        let steps = [step("one", |_| {
+            Err(LeftOut("X is not set".to_owned()).into())
+        })];
+        let results = run_queue(&steps, &Scope::default()).unwrap();
+        assert_eq!(results, ["ci: LEFT OUT in one: X is not set"]);
     }
 
     #[test]
     fn only_a_full_run_has_the_slow_steps() {
-        let steps = [Step {
-            name: "slow",
-            is_slow: true,
-            run: |_| Err("it ran".into()),
-        }];
-        assert!(run_steps(&steps, &Scope::default()).is_ok());
+        let steps = [slow("slow", |_| Err("it ran".into()))];
+        assert!(run_queue(&steps, &Scope::default()).is_ok());
         let full = Scope {
             is_full: true,
-            reference: None,
+            ..Scope::default()
         };
-        assert!(run_steps(&steps, &full).is_err());
+        assert!(run_queue(&steps, &full).is_err());
     }
 }

@@ -17,6 +17,7 @@ mod processor;
 mod record;
 mod reference;
 mod sim;
+mod test_programs;
 mod tidy;
 mod upgrade;
 mod workspace;
@@ -53,7 +54,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "dependencies",
-        usage: "dependencies         licences of all dependencies, and their vulnerabilities if QUORATE_ADVISORY_DB=PATH is set",
+        usage: "dependencies         licences, sources and advisories of all dependencies, by cargo-deny",
         run: dependencies::run,
     },
     Command {
@@ -78,7 +79,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "chaos",
-        usage: "chaos [--minutes N] [--seed S] [--members N] [--binaries PATH,..] [--scenario NAME]   clusters under load and fault",
+        usage: "chaos [--minutes N] [--seed S] [--scenario NAME|all] [--members N] [--binaries PATH,..]   clusters under load, with drawn or scripted faults",
         run: |args| run_release_program("quorate-integration-tests", "chaos", args),
     },
     Command {
@@ -118,7 +119,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "fuzz",
-        usage: "fuzz TARGET [SEED] | smoke | canary | list",
+        usage: "fuzz bytes [--minutes N] [--keep] [TARGET..] | TARGET [SEED] | smoke | canary | list   parsers under libFuzzer; state machines by seeds",
         run: fuzz::run,
     },
 ];
@@ -138,7 +139,13 @@ fn run_release_program(package: &str, program: &str, args: &[String]) -> Outcome
 }
 
 fn build_server(profile: &str) -> Outcome {
-    run_command(cargo().args(["build", "--profile", profile, "--bin", "quorate"]))
+    run_command(cargo().args([
+        "build",
+        "--profile",
+        profile,
+        "--bin=quorate",
+        "--bin=quoratectl",
+    ]))
 }
 
 fn run_program(profile: &str, package: &str, program: &str, args: &[String]) -> Outcome {

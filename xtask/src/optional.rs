@@ -1,12 +1,12 @@
-//! Steps of continuous integration that need other programs. Each is skipped unless a variable has the path of its program.
+//! Steps of continuous integration that need other programs. Each is left out unless a variable has the path of its program.
 
-use std::env;
 use std::ffi::OsString;
 use std::process::Command;
+use std::{env, fmt};
 
 use crate::Outcome;
-use crate::ci::FEATURES;
-use crate::workspace::{cargo, root, run_command};
+use crate::test_programs::{TestProgram, run_ignored};
+use crate::workspace::{root, run_command};
 
 /// Tests that need an S3 server.
 pub(crate) const S3_TESTS: &str = "archive::s3::";
@@ -17,19 +17,33 @@ pub(crate) const BROWSER_TESTS: &str = "pages_work_in_a_browser";
 /// Tests that need HAProxy and nginx.
 pub(crate) const REVERSE_PROXY_TESTS: &str = "intermediaries::reverse_proxy_";
 
-pub(crate) fn s3() -> Outcome {
+/// Error of a check that this machine cannot run, with the reason. Continuous integration reports it, and goes on.
+#[derive(Debug)]
+pub(crate) struct LeftOut(pub(crate) String);
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for LeftOut {}
+
+pub(crate) fn s3(programs: &[TestProgram]) -> Outcome {
     with("QUORATE_MINIO", |_| {
-        ignored_tests(&[S3_TESTS, S3_CONTRACT_TEST])
+        run_ignored(programs, &[S3_TESTS, S3_CONTRACT_TEST])
     })
 }
 
-pub(crate) fn browser() -> Outcome {
-    with("QUORATE_CHROMIUM", |_| ignored_tests(&[BROWSER_TESTS]))
+pub(crate) fn browser(programs: &[TestProgram]) -> Outcome {
+    with("QUORATE_CHROMIUM", |_| {
+        run_ignored(programs, &[BROWSER_TESTS])
+    })
 }
 
-pub(crate) fn reverse_proxies() -> Outcome {
+pub(crate) fn reverse_proxies(programs: &[TestProgram]) -> Outcome {
     with("QUORATE_REVERSE_PROXIES", |_| {
-        ignored_tests(&[REVERSE_PROXY_TESTS])
+        run_ignored(programs, &[REVERSE_PROXY_TESTS])
     })
 }
 
@@ -53,20 +67,5 @@ pub(crate) fn monitoring() -> Outcome {
 }
 
 fn with(variable: &str, step: impl FnOnce(OsString) -> Outcome) -> Outcome {
-    let Some(value) = env::var_os(variable) else {
-        println!("ci: SKIPPED: {variable} is not set");
-        return Ok(());
-    };
-    step(value)
-}
-
-fn ignored_tests(filters: &[&str]) -> Outcome {
-    let targets = ["--workspace", "--features", FEATURES, "--tests"];
-    run_command(
-        cargo()
-            .arg("test")
-            .args(targets)
-            .args(["--", "--ignored"])
-            .args(filters),
-    )
+    step(env::var_os(variable).ok_or_else(|| LeftOut(format!("{variable} is not set")))?)
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, ci, mutants};
+use crate::{Outcome, mutants};
 
 const PROGRAM: [&str; 8] = [
     "run",
@@ -27,7 +27,6 @@ pub(crate) fn run(args: &[String]) -> Outcome {
 /// Runs a few seeds of both kinds of clients and of the archive, and the canary: wrong answers that the checks must find. Uses the build
 /// of the tests, which exists already and is nearly as fast.
 pub(crate) fn smoke() -> Outcome {
-    ci::build()?;
     let program = root().join("target/debug/simulator");
     let runs = [
         "canary",

@@ -6,7 +6,7 @@ use std::{env, fmt};
 
 use crate::Outcome;
 use crate::test_programs::{TestProgram, run_ignored};
-use crate::workspace::{root, run_command};
+use crate::workspace::{cargo, root, run_command};
 
 /// Tests that need an S3 server.
 pub(crate) const S3_TESTS: &str = "archive::s3::";
@@ -28,6 +28,14 @@ impl fmt::Display for LeftOut {
 }
 
 impl std::error::Error for LeftOut {}
+
+/// Checks that a command of cargo is installed.
+pub(crate) fn require_cargo_command(name: &str) -> Outcome {
+    match cargo().args([name, "--version"]).output()?.status.success() {
+        true => Ok(()),
+        false => Err(LeftOut(format!("cargo-{name} is not installed")).into()),
+    }
+}
 
 pub(crate) fn s3(programs: &[TestProgram]) -> Outcome {
     with("QUORATE_MINIO", |_| {

@@ -12,7 +12,7 @@ use crate::optional::LeftOut;
 use crate::reference::Reference;
 use crate::test_programs::{self, TestProgram};
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, dependencies, layers, optional, sim, tidy, upgrade};
+use crate::{Outcome, dependencies, layers, optional, promises, sim, tidy, upgrade};
 
 /// Crates that can be used outside of this repository, and the crates that they depend on.
 const PACKAGES: &[&str] = &[
@@ -132,6 +132,7 @@ const COMPUTING: &[Step] = &[
     slow("doc", |_| doc()),
     slow("protogen", |_| protogen()),
     slow("dependencies", |_| dependencies::run(&[])),
+    slow("promises", |_| promises::run(&[])),
 ];
 
 /// Steps after the two queues. They build, and then depend on timers.

@@ -14,6 +14,7 @@ mod mutants;
 mod optional;
 mod pgo;
 mod processor;
+mod promises;
 mod record;
 mod reference;
 mod sim;
@@ -56,6 +57,11 @@ const COMMANDS: &[Command] = &[
         name: "dependencies",
         usage: "dependencies         licences, sources and advisories of all dependencies, by cargo-deny",
         run: dependencies::run,
+    },
+    Command {
+        name: "promises",
+        usage: "promises             the offered crates against the last release, by cargo-semver-checks",
+        run: promises::run,
     },
     Command {
         name: "pgo",

@@ -7,10 +7,12 @@ use std::process::Command;
 use crate::Outcome;
 use crate::workspace::{cargo, root, run_command};
 
+/// Commit of the last release.
+pub(crate) const LAST_RELEASE: &str = "01413906";
 /// Commits of the releases, each with the tests that do not apply to it.
 const RELEASES: [(&str, &[&str]); 2] = [
     ("a8118e6a", &["archive::"]),
-    ("01413906", &["upgrade_ends_a_false_alarm_for_good"]),
+    (LAST_RELEASE, &["upgrade_ends_a_false_alarm_for_good"]),
 ];
 /// Filter for the tests that need a release.
 pub(crate) const TESTS: &str = "upgrade::";

@@ -10,6 +10,7 @@ mod dependencies;
 mod evidence;
 mod fuzz;
 mod layers;
+mod libfuzzer;
 mod mutants;
 mod optional;
 mod pgo;

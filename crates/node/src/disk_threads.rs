@@ -19,6 +19,9 @@ use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
 use crate::workers::Workers;
 
 mod cache_trimmer;
+
+pub use cache_trimmer::CacheTrimmer;
+use cache_trimmer::{EVENT_BYTES_MIN, TRIM_INTERVAL};
 pub(crate) mod free_space;
 pub(crate) mod removed_segments;
 
@@ -166,13 +169,17 @@ fn run_backend(
     compacted: &SyncSender<()>,
 ) {
     let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
-    let (mut next_step, mut caches) = (Instant::now(), cache_trimmer::CacheTrimmer::new());
+    let (mut next_step, mut next_trim) = (Instant::now(), Instant::now() + TRIM_INTERVAL);
+    let mut caches = CacheTrimmer::new(EVENT_BYTES_MIN);
     loop {
-        caches.trim_when_due(handles);
+        if Instant::now() >= next_trim {
+            caches.trim(&handles.live);
+            next_trim = Instant::now() + TRIM_INTERVAL;
+        }
         let due = if compaction.is_some() {
             next_step
         } else {
-            caches.due
+            next_trim
         };
         match commands.recv_timeout(due.saturating_duration_since(Instant::now())) {
             Ok(BackendCommand::Flush(job)) => {

@@ -64,6 +64,8 @@ pub use data_dir::checks::{
 pub use defragment::{
     log_finished as log_defragment_finished, log_started as log_defragment_started,
 };
+#[doc(hidden)]
+pub use disk_threads::CacheTrimmer;
 pub(crate) use disk_threads::free_space::is_of_full_disk;
 pub use error::{ExitReason, Failure, StartError};
 #[doc(hidden)]

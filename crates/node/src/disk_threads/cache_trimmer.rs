@@ -1,36 +1,37 @@
 //! Lets the caches follow the load: frees the events and values that nobody has needed lately.
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorate_core::Handles;
+use quorate_core::CurrentStores;
 
-const INTERVAL: Duration = Duration::from_secs(5);
-/// Size of the newest events that stay however old they are, in bytes. All stay while a watcher waits for events.
-const EVENT_BYTES_MIN: usize = 1 << 20;
+/// Time between two rounds of a server.
+pub(super) const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+/// Size of the newest events that a server keeps however old they are, in bytes.
+pub(super) const EVENT_BYTES_MIN: usize = 1 << 20;
 
-pub(super) struct CacheTrimmer {
-    pub(super) due: Instant,
+/// Trimmer of a member's caches, in rounds.
+#[derive(Debug)]
+pub struct CacheTrimmer {
+    event_bytes_min: usize,
     /// Newest revision at the last round.
     revision: i64,
 }
 
 impl CacheTrimmer {
-    pub(super) fn new() -> Self {
+    /// Creates a trimmer that keeps the newest `event_bytes_min` of events. All stay while a watcher waits for events.
+    #[must_use]
+    pub fn new(event_bytes_min: usize) -> Self {
         Self {
-            due: Instant::now() + INTERVAL,
+            event_bytes_min,
             revision: 0,
         }
     }
 
-    pub(super) fn trim_when_due(&mut self, handles: &Handles) {
-        let now = Instant::now();
-        if now < self.due {
-            return;
-        }
-        let reader = handles.live.reader();
-        reader
-            .event_log()
-            .forget_before(self.revision, EVENT_BYTES_MIN);
-        handles.live.backend().shrink_unused_cache();
-        (self.due, self.revision) = (now + INTERVAL, reader.current_revision());
+    /// Frees the events from before the last round, and values if none was read since.
+    pub fn trim(&mut self, stores: &CurrentStores) {
+        let reader = stores.reader();
+        let events = reader.event_log();
+        events.forget_before(self.revision, self.event_bytes_min);
+        stores.backend().shrink_unused_cache();
+        self.revision = reader.current_revision();
     }
 }

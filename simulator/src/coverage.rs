@@ -33,7 +33,7 @@ pub const NAMES: &[&str] = &[
     "snapshot installed while defragmenting", "database defragmented", "defragmented while compacting",
     "defragmented while flushing", "snapshot not wanted when it came",
     "compaction ended", "compaction in several steps", "history compacted by itself", "entry overwritten in a log",
-    "leader's flush was far behind", "follower's flush was far behind",
+    "events were trimmed", "leader's flush was far behind", "follower's flush was far behind",
     // Messages.
     "message lost", "message lost to a cut link", "message came twice", "message overtook another", "message damaged and refused", "image damaged and refused",
     "message for another member dropped", "link cut one way", "member cut off", "leader cut off",

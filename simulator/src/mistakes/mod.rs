@@ -85,6 +85,7 @@ impl Run {
             snapshot_count: random.choose(&[6, 6, 1_000]),
             catchup_entries: random.choose(&[2, 20]),
             flush_ms: random.choose(&[300, 2_000, 5_000]),
+            small_flush_ms: Random::for_purpose(seed, "flushes").choose(&[1_000, 5_000]),
             ..Limits::default()
         };
         let count = random.choose(&[3, 3, 3, 3, 3, 5]);

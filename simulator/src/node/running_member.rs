@@ -8,6 +8,7 @@ use quorate_core::{
 };
 use quorate_disk::File;
 use quorate_mvcc::{CompactionJob, CompactionProgress, Reader, WatchHub};
+use quorate_node::CacheTrimmer;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_server::bootstrap::SnapshotDir;
@@ -71,6 +72,9 @@ pub(crate) struct RunningMember {
     pub(crate) compared_index: u64,
     /// Time of the next tick on the member's own clock.
     pub(crate) next_tick_ms: u64,
+    pub(crate) cache_trimmer: CacheTrimmer,
+    /// Time of the next trim of the caches on the member's own clock.
+    pub(crate) next_trim_ms: u64,
     /// Start of the waiting time after which a removed member stops. It starts again while the member reaches nobody.
     pub(crate) removed_ms: Option<u64>,
     pub(crate) was_leader: bool,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_core::{Config, Member, ROWS_SUFFIX, RecoveredLog, Stores, has_new_history, rows_file};
 use quorate_disk::{Disk, SimDisk};
 use quorate_mvcc::WatchHub;
+use quorate_node::CacheTrimmer;
 use quorate_node::data_dir::DataDir;
 use quorate_node::repair::Repairs;
 use quorate_node::start::Last;
@@ -175,6 +176,8 @@ impl Machine {
             hub,
             compared_index: applied,
             next_tick_ms: own_ms + self.limits.tick_ms,
+            cache_trimmer: CacheTrimmer::new(self.limits.untrimmed_event_bytes),
+            next_trim_ms: own_ms + self.limits.trim_ms,
             remotes,
             recovery: self.limits.recovery_options(),
             large_value_bytes: self.limits.large_value_bytes,
@@ -229,10 +232,7 @@ impl Machine {
             .map_err(|e| format!("cannot start raft: {e}"))?;
         let has_new_history = has_new_history(&self.disk, Path::new(DATA_DIR));
         member.expect_member_lists();
-        // Every second member flushes little data as rarely as the server does.
-        if self.number.is_multiple_of(2) {
-            member.set_small_flush_interval(5_000);
-        }
+        member.set_small_flush_interval(self.limits.small_flush_ms);
         if has_new_history.map_err(|e| e.to_string())? {
             member.set_new_history();
         }

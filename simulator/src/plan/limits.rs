@@ -26,6 +26,12 @@ pub struct Limits {
     pub snapshots_kept: usize,
     /// Milliseconds between flushes.
     pub flush_ms: u64,
+    /// Milliseconds between flushes of little data, if that is more than `flush_ms`.
+    pub small_flush_ms: u64,
+    /// Milliseconds between two trims of the caches.
+    pub trim_ms: u64,
+    /// Size of the newest events that a trim keeps, in bytes.
+    pub untrimmed_event_bytes: usize,
     /// Unflushed bytes that start a flush.
     pub flush_bytes: u64,
     /// Maximum size of the entries in a batch, in bytes.
@@ -107,6 +113,9 @@ impl Default for Limits {
             catchup_entries: 10,
             snapshots_kept: 3,
             flush_ms: 30,
+            small_flush_ms: 1_000,
+            trim_ms: 5_000,
+            untrimmed_event_bytes: 1 << 20,
             flush_bytes: 1 << 20,
             batch_bytes: 1 << 12,
             segment_bytes: 1 << 15,
@@ -237,6 +246,10 @@ impl Limits {
             &[1, 1, 16, 512],
         );
         self.draw_added_limits(&mut Random::for_purpose(seed, "later"));
+        let random = &mut Random::for_purpose(seed, "background work");
+        self.small_flush_ms = random.choose(&[0, 300, 1_000, 1_000, 5_000, 5_000]);
+        self.trim_ms = random.choose(&[100, 500, 5_000]);
+        self.untrimmed_event_bytes = choose_size(random, &[0, 0, 1 << 10, 1 << 20]);
     }
 
     /// Draws the member limits that have their own generator: mostly sizes for watches and scans, queue bounds,

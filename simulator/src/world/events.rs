@@ -228,6 +228,7 @@ impl World {
             }
         }
         let next_ms = machine.clock.true_ms(running.next_tick_ms - own_ms);
+        self.trim_caches_when_due(number);
         self.exchange_member_lists(number);
         self.ask_quotas_when_due(number);
         self.end_for_repair_when_due(number);

@@ -56,6 +56,7 @@ fn seeds_pass_all_checks_and_cover_basic_events() {
         "snapshot installed",
         "message lost",
         "put acknowledged",
+        "events were trimmed",
     ] {
         assert!(coverage.count(name) > 0, "{name:?} never happened");
     }

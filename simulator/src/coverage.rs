@@ -1,7 +1,7 @@
 //! Counters of events that must happen sometimes. They show when the simulator no longer reaches a case.
 use std::collections::BTreeMap;
 
-/// Names of all counters, in the order of the report. A name that is not listed cannot be counted.
+/// Names of the counters that some thousand seeds must hit, in the order of the report.
 #[rustfmt::skip]
 pub const NAMES: &[&str] = &[
     // Members.
@@ -32,7 +32,8 @@ pub const NAMES: &[&str] = &[
     "power lost while a state arrived",
     "snapshot installed while defragmenting", "database defragmented", "defragmented while compacting",
     "defragmented while flushing", "snapshot not wanted when it came",
-    "compaction ended", "compaction in several steps", "history compacted by itself", "entry overwritten in a log",
+    "compaction ended", "compaction in several steps", "long compaction was hurried after the faults",
+    "history compacted by itself", "entry overwritten in a log",
     "events were trimmed", "leader's flush was far behind", "follower's flush was far behind",
     // Messages.
     "message lost", "message lost to a cut link", "message came twice", "message overtook another", "message damaged and refused", "image damaged and refused",
@@ -86,7 +87,8 @@ pub const NAMES: &[&str] = &[
     "login refused", "refused before hashing", "watcher asked for", "watch stream broken off", "watch stream stalled",
     "watcher resumed elsewhere", "watcher created", "watcher told of events", "watcher told of progress", "watch response in fragments",
     "watcher canceled", "watcher overtaken by a compaction", "watch stream complete at the end",
-    "stream told of progress", "request refused for good", "outcome of a request unknown", "request applied",
+    "stream told of progress", "stream told of progress before a watcher was created",
+    "request refused for good", "outcome of a request unknown", "request applied",
     "request refused by the log",
     "request refused before the log", "request refused: too many requests",
     "read refused: too many requests", "question about a lease refused: too many requests",
@@ -96,6 +98,25 @@ pub const NAMES: &[&str] = &[
     "backup taken", "backup taken while compacting", "backup taken while defragmenting",
     "backup taken while a snapshot was installed", "backup given up", "damaged member could not give a backup",
 ];
+
+/// Names that `--covered` does not demand, because few seeds hit them, or only those of the archive. A regression test demands each.
+#[rustfmt::skip]
+pub const RARE_NAMES: &[&str] = &[
+    "repair of a new log was refused", "repair after a failed read found no room",
+    "member rejoined after a state did not fit its log",
+    "member without writes saw a source of another history",
+    "twin of a replayed segment was damaged", "base without a position lay beside a longer history",
+    "timeline was covered beyond its newest base's segments", "time before a jump on another path was refused",
+];
+
+/// Returns the name of the counter with this text. A name that is in neither list cannot be counted.
+pub fn named(text: &str) -> Option<&'static str> {
+    NAMES
+        .iter()
+        .chain(RARE_NAMES)
+        .copied()
+        .find(|name| *name == text)
+}
 
 /// Counters of one run, or the sum of many runs.
 #[derive(Clone, Debug, Default)]
@@ -107,9 +128,9 @@ impl Coverage {
     /// Increments a counter.
     ///
     /// # Panics
-    /// In debug builds, if the name is not one of [`NAMES`].
+    /// In debug builds, if the name is not one of [`NAMES`] or [`RARE_NAMES`].
     pub fn hit(&mut self, name: &'static str) {
-        debug_assert!(NAMES.contains(&name), "{name:?} is not in the table");
+        debug_assert!(named(name).is_some(), "{name:?} is not in the table");
         *self.hits.entry(name).or_insert(0) += 1;
     }
 
@@ -125,9 +146,14 @@ impl Coverage {
         }
     }
 
-    /// Lists the names that were never counted.
+    /// Lists those of [`NAMES`] that were never counted.
     pub fn missing(&self) -> Vec<&'static str> {
-        let missing = NAMES.iter().filter(|name| self.count(name) == 0);
+        self.missing_of(NAMES)
+    }
+
+    /// Lists those of `names` that were never counted.
+    pub fn missing_of(&self, names: &[&'static str]) -> Vec<&'static str> {
+        let missing = names.iter().filter(|name| self.count(name) == 0);
         missing.copied().collect()
     }
 
@@ -149,9 +175,9 @@ mod tests {
 
     #[test]
     fn coverage_names_are_unique() {
-        let mut names = NAMES.to_vec();
+        let mut names = [NAMES, RARE_NAMES].concat();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), NAMES.len());
+        assert_eq!(names.len(), NAMES.len() + RARE_NAMES.len());
     }
 }

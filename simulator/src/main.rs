@@ -5,6 +5,7 @@
     clippy::disallowed_methods,
     reason = "a tool for the terminal, which measures itself and runs seeds on threads"
 )]
+mod arguments;
 mod hang_detector;
 
 use std::collections::BTreeSet;
@@ -14,10 +15,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use arguments::{Arguments, HELP, parse};
 use hang_detector::{RunningSeeds, SEED_CPU_TIME_MAX, cpu_time, thread_proc_dir};
 use quorate_simulator::check::Violation;
 use quorate_simulator::coverage::Coverage;
-use quorate_simulator::plan::{FaultKind, HEALING_SEEDS_FROM, ShrinkOptions};
+use quorate_simulator::plan::{HEALING_SEEDS_FROM, ShrinkOptions};
 use quorate_simulator::{
     ARCHIVE_SEEDS_FROM, Canary, MISTAKE_SEEDS_FROM, MIXED_SEEDS_FROM, Report, RunResult, Trace,
     V2_SEEDS_FROM, print_line, run_canary_seed, run_seed, shrink,
@@ -25,87 +27,6 @@ use quorate_simulator::{
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-const HELP: &str = "\
-simulator [--seeds N] [--jobs J]               many seeds, of both kinds of clients in turn; stops at the first that fails
-simulator --first S [--seeds N] [--jobs J]     seeds from S on
-simulator --minutes M [--jobs J]               random seeds for so long
-simulator --seed N                             one seed with its whole trace
-simulator shrink --seed N                      the smallest run that fails in the same way
-simulator canary                               lies that the checks must see through
-  --without KIND[,KIND]    kinds of faults left out
-  --faults N               faults that happen at most
-  --operations N           operations that clients begin at most
-  --members N              members that found the cluster
-  --length-ms N            length of the first phase
-  --unasked                members without data start without asking the others
-  --all                    a trace with every tick, to see where two runs part
-  --quiet                  no trace, no coverage
-  --keep-going             do not stop at the first that fails
-  --covered                fail when something never happened that should happen sometimes";
-
-/// Parsed command line.
-#[derive(Default)]
-struct Arguments {
-    shrink: bool,
-    canary: bool,
-    seed: Option<u64>,
-    seeds: Option<u64>,
-    first: Option<u64>,
-    jobs: usize,
-    minutes: Option<u64>,
-    quiet: bool,
-    all: bool,
-    keep_going: bool,
-    covered: bool,
-    narrow: ShrinkOptions,
-}
-
-fn parse(args: &[String]) -> Result<Arguments, String> {
-    let mut arguments = Arguments {
-        jobs: 1,
-        ..Arguments::default()
-    };
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
-        let number = |text: &String| {
-            let parsed = text.replace('_', "").parse::<u64>();
-            parsed.map_err(|e| format!("{arg} {text}: {e}"))
-        };
-        match arg.as_str() {
-            "shrink" => arguments.shrink = true,
-            "canary" => arguments.canary = true,
-            "--quiet" => arguments.quiet = true,
-            "--all" => arguments.all = true,
-            "--keep-going" => arguments.keep_going = true,
-            "--covered" => arguments.covered = true,
-            "--seed" => arguments.seed = Some(number(value()?)?),
-            "--seeds" => arguments.seeds = Some(number(value()?)?),
-            "--first" => arguments.first = Some(number(value()?)?),
-            "--jobs" => arguments.jobs = usize::try_from(number(value()?)?).unwrap_or(1).max(1),
-            "--minutes" => arguments.minutes = Some(number(value()?)?),
-            "--faults" => arguments.narrow.faults = Some(number(value()?)?),
-            "--operations" => arguments.narrow.operations = Some(number(value()?)?),
-            "--members" => arguments.narrow.members = Some(number(value()?)?),
-            "--length-ms" => arguments.narrow.length_ms = Some(number(value()?)?),
-            "--unasked" => arguments.narrow.is_unasked = true,
-            "--without" => {
-                for name in value()?.split(',') {
-                    let kind = FaultKind::named(name);
-                    let kind =
-                        kind.ok_or_else(|| format!("no kind of fault is called {name:?}"))?;
-                    arguments.narrow.without.insert(kind);
-                }
-            }
-            _ => return Err(format!("unknown argument {arg:?}\n{HELP}")),
-        }
-    }
-    if arguments.shrink && arguments.seed.is_none() {
-        return Err("shrink needs a --seed that fails".to_owned());
-    }
-    Ok(arguments)
-}
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -328,7 +249,8 @@ fn run_many(arguments: &Arguments) -> bool {
         .map(|m| begun + Duration::from_secs(60 * m));
     let seeds = match ends {
         Some(_) => u64::MAX,
-        None => arguments.seeds.unwrap_or(1_000),
+        None if arguments.until.is_empty() => arguments.seeds.unwrap_or(1_000),
+        None => arguments.seeds.unwrap_or(u64::MAX),
     };
     let order = match arguments.first {
         Some(first) => SeedOrder::From(first),
@@ -361,9 +283,14 @@ fn run_many(arguments: &Arguments) -> bool {
         .sum
         .into_inner()
         .unwrap_or_else(std::sync::PoisonError::into_inner);
-    print_totals(&sum, begun.elapsed(), arguments.quiet);
+    let is_quiet = arguments.quiet || !arguments.until.is_empty();
+    print_totals(&sum, begun.elapsed(), is_quiet);
     let is_covered = !arguments.covered || report_missing_coverage(&sum.coverage);
-    sum.failed == 0 && is_covered
+    let unhit = sum.coverage.missing_of(&arguments.until);
+    for name in &unhit {
+        println!("FAILED: no seed hits {name:?}");
+    }
+    sum.failed == 0 && is_covered && unhit.is_empty()
 }
 
 /// Returns a number that differs in every run of the program.
@@ -402,7 +329,11 @@ fn run_worker(arguments: &Arguments, shared: &Shared, seeds: u64, ends: Option<I
         sum.simulated_ms += report.simulated_ms;
         sum.events += report.events;
         sum.committed += report.committed;
+        let sought = sum.coverage.missing_of(&arguments.until);
         sum.coverage.add(&report.coverage);
+        if print_hits(&report, &sought) {
+            shared.stop.store(true, Ordering::Relaxed);
+        }
         if !print_result(&report, &arguments.narrow) {
             sum.failed += 1;
             if !arguments.keep_going {
@@ -413,6 +344,15 @@ fn run_worker(arguments: &Arguments, shared: &Shared, seeds: u64, ends: Option<I
             println!("{} seeds, {} failed", sum.seeds, sum.failed);
         }
     }
+}
+
+/// Prints the seed for each of the `sought` names that its run has hit. Returns true if that ends a search.
+fn print_hits(report: &Report, sought: &[&'static str]) -> bool {
+    let unhit = report.coverage.missing_of(sought);
+    for name in sought.iter().filter(|name| !unhit.contains(name)) {
+        println!("seed {} hits {name:?}", report.seed);
+    }
+    !sought.is_empty() && unhit.is_empty()
 }
 
 fn print_totals(sum: &Totals, took: Duration, quiet: bool) {
@@ -471,6 +411,19 @@ mod tests {
         assert!(parse_line("shrink").is_err());
         assert!(parse_line("shrink --faults 3").is_err());
         assert!(parse_line("shrink --seed 3").is_ok_and(|arguments| arguments.shrink));
+    }
+
+    #[test]
+    fn search_ends_with_the_seed_that_hits_the_last_name() {
+        let until = |name: &str| parse(&["--until".to_owned(), name.to_owned()]);
+        assert!(until("no such name").is_err());
+        let sought = until("power lost").unwrap().until;
+        let mut report = Report::failed(1, Violation::new("any", ""));
+        assert!(!print_hits(&report, &sought));
+        report.coverage.hit("power lost");
+        assert!(print_hits(&report, &sought));
+        assert!(!print_hits(&report, &["power lost", "process killed"]));
+        assert!(!print_hits(&report, &[]));
     }
 
     #[test]

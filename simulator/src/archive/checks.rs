@@ -63,6 +63,7 @@ impl Run {
         self.may_be_wrong &= has_stored;
         self.store.faults().has_lost_warning &= has_stored;
         self.restored_ms = self.now_ms;
+        self.count_green(archived.timeline);
         Ok(())
     }
 
@@ -197,11 +198,15 @@ impl Run {
             ),
             _ => Target::Time(self.recent_time()),
         };
+        let restored = self.restore(&self.archive, target, selector);
+        if let (Target::Time(time_ms), Err(Error::TimeUnknown { .. })) = (target, &restored) {
+            self.count_refused_time(time_ms, selector);
+        }
         let Ok(Restored {
             index,
             state,
             is_past_end,
-        }) = self.restore(&self.archive, target, selector)
+        }) = restored
         else {
             return Ok(());
         };
@@ -322,7 +327,9 @@ impl Run {
             .inner
             .objects()
             .insert(name.clone(), bytes.into());
-        match problems(self).iter().any(|problem| problem.contains(name)) {
+        let is_named = problems(self).iter().any(|problem| problem.contains(name));
+        self.count_damage(&catalog, name);
+        match is_named {
             true => Ok(()),
             false => Err(Violation::new(
                 "damage is named",

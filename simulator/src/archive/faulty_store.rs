@@ -50,6 +50,23 @@ impl FaultyStore {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Calls `read` while no call fails and no object is lost. The later faults stay the same.
+    pub(super) fn without_faults<T>(&self, read: impl FnOnce() -> T) -> T {
+        let before = {
+            let faults = &mut *self.faults();
+            let one_in = std::mem::take(&mut faults.one_in);
+            (
+                faults.random.clone(),
+                one_in,
+                std::mem::take(&mut faults.deletes_one_in),
+            )
+        };
+        let result = read();
+        let faults = &mut *self.faults();
+        (faults.random, faults.one_in, faults.deletes_one_in) = before;
+        result
+    }
+
     /// Performs a late put. Returns false if there is none.
     pub(super) fn deliver_late_put(&self) -> bool {
         let late = self.faults().late.pop();

@@ -180,3 +180,53 @@ impl Source for MemberSource<'_> {
         self.times.now_ms()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_archive::Notice;
+
+    use super::super::Run;
+    use super::*;
+
+    /// Lets the writer of a member take a step, and returns its notices.
+    fn write(member: &mut Member, history: &History, now_ms: u64) -> Vec<Notice> {
+        member.apply(history, now_ms);
+        let mut source = MemberSource {
+            history,
+            machine: &member.machine,
+            times: &member.times,
+            kept: &mut member.kept,
+        };
+        assert!(
+            member
+                .writer
+                .step(now_ms, Duty::Write, &mut source)
+                .is_none()
+        );
+        member.writer.take_notices()
+    }
+
+    #[test]
+    fn idle_writer_reports_the_end_once_its_first_check_succeeds() {
+        let mut run = Run::new(1);
+        run.add_cluster(History::after(&[]));
+        (0..60).try_for_each(|_| run.step(false, 0)).unwrap();
+        let (cluster, store) = (&run.clusters[0], &run.store);
+        let history = &cluster.history;
+        store.faults().one_in = 4;
+        let take_over = |_| {
+            let mut member = Member::start(cluster.members[0].machine.clone(), run.options);
+            let notices = write(&mut member, history, run.now_ms);
+            matches!(notices[..], [Notice::Continued(..), Notice::Failed(_)]).then_some(member)
+        };
+        let mut member = (0..1_000).find_map(take_over).expect("a first check fails");
+        assert_eq!(member.writer.archived(), None);
+        store.faults().one_in = 0;
+        write(&mut member, history, run.now_ms + 2_000);
+        let end = member
+            .writer
+            .archived()
+            .map(|archived| archived.end.position.index);
+        assert_eq!(end, Some(history.last_index()));
+    }
+}

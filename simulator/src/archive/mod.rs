@@ -13,6 +13,7 @@
 //! | damage is named | `verify` names an object that was changed |
 mod checks;
 mod cluster;
+mod coverage_hits;
 mod faulty_store;
 mod history;
 mod member;
@@ -65,6 +66,7 @@ struct Run {
     disk: Arc<dyn Disk>,
     /// Times that could be restored, each with its timeline.
     restorable: Vec<(u64, Selector)>,
+    coverage: Coverage,
 }
 
 /// Runs one seed.
@@ -85,7 +87,7 @@ pub(crate) fn run_seed(seed: u64) -> Report {
         simulated_ms: run.now_ms - START_MS,
         committed: run.clusters.iter().map(|c| c.history.last_index()).sum(),
         faults: run.store.faults().count,
-        coverage: Coverage::default(),
+        coverage: run.coverage.clone(),
         lines: Vec::new(),
     }
 }
@@ -142,6 +144,7 @@ impl Run {
             jumps: 0,
             disk: Arc::new(SimDisk::new(seed)),
             restorable: Vec::new(),
+            coverage: Coverage::default(),
         }
     }
 

@@ -38,6 +38,8 @@ pub(super) struct Host {
     pub(super) lists_asked_ms: BTreeMap<u64, u64>,
     /// The sources of a repair that it has stored.
     pub(super) sources: Vec<Vec<String>>,
+    /// True if its process has refused the state of a source, which did not fit its log.
+    pub(super) has_refused_state: bool,
 }
 
 /// The flags of the next process.
@@ -81,6 +83,7 @@ impl Host {
             lost_id: None,
             lists_asked_ms: BTreeMap::new(),
             sources: Vec::new(),
+            has_refused_state: false,
         }
     }
 
@@ -156,6 +159,7 @@ impl Host {
         self.machine.end_process(lost_power);
         self.machine.disk.set_capacity(None);
         (self.process, self.facts) = (Process::Down { until_ms }, None);
+        self.has_refused_state = false;
     }
 
     /// Lets other files fill its disk as far as `room_percent` says.

@@ -160,3 +160,47 @@ impl Run {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_disk::SimDisk;
+
+    use super::operator::damage_database;
+    use super::*;
+
+    impl Run {
+        fn wait(&mut self, steps: u64) {
+            (0..steps).try_for_each(|_| self.step()).unwrap();
+        }
+    }
+
+    /// Without stories, only the state of a source shows that it has another history. Asking for it again cannot help.
+    #[test]
+    fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {
+        let mut run = Run::new(MISTAKE_SEEDS_FROM, Trace::Off);
+        (run.has_stories, run.mistakes) = (false, 1);
+        for host in run.hosts.values_mut() {
+            (host.settings.rejoins, host.room_percent) = (true, None);
+            host.machine.limits.snapshot_count = 6;
+        }
+        run.wait(30);
+        for _ in 0..40 {
+            assert_eq!(run.write(1), Ok(true));
+            run.wait(2);
+        }
+        let lose_volume = |host: &mut Host| {
+            host.end(None, 0);
+            std::mem::replace(&mut host.machine.disk, SimDisk::new(host.address))
+        };
+        let mut volumes = Vec::from_iter(run.hosts.values_mut().map(lose_volume));
+        run.wait(50);
+        assert_eq!(run.write(1), Ok(true));
+        damage_database(&volumes[0]);
+        run.host(1).end(None, 0);
+        run.host(1).machine.disk = volumes.swap_remove(0);
+        run.wait(300);
+        let rejoins = "member rejoined after a state did not fit its log";
+        assert_eq!(run.coverage.count(rejoins), 1);
+        assert_eq!(run.write(1), Ok(true));
+    }
+}

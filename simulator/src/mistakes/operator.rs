@@ -449,7 +449,7 @@ fn id_to_set_aside(text: &str) -> Option<u64> {
 }
 
 /// Makes a database unreadable, and leaves its values where a person can find them.
-fn damage_database(disk: &SimDisk) {
+pub(super) fn damage_database(disk: &SimDisk) {
     let path = &backend_path(Path::new(DATA_DIR));
     if let Ok(mut bytes) = disk.peek(path) {
         bytes.iter_mut().take(8_192).for_each(|byte| *byte = 0x55);

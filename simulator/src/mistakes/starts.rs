@@ -177,9 +177,13 @@ impl Run {
             .filter(|urls| !targets.contains(urls));
         let asked = (targets.iter().map(|urls| (urls.clone(), false)))
             .chain(callers.map(|urls| (urls, true)));
-        let answers = asked
+        let answers: Vec<_> = asked
             .map(|(urls, is_caller)| self.answer(number, urls, is_caller))
             .collect();
+        if planner.last().needs_repair() && answers.iter().any(|a| is_foreign_to_blank(a, facts)) {
+            self.coverage
+                .hit("member without writes saw a source of another history");
+        }
         self.host(number).planner.hear(answers);
     }
 
@@ -279,6 +283,10 @@ impl Run {
                 };
                 if self.change_files(number, decision, leave)?.is_some() {
                     self.coverage.hit("member rejoined after a mistake");
+                    if self.hosts[&number].has_refused_state {
+                        self.coverage
+                            .hit("member rejoined after a state did not fit its log");
+                    }
                     self.open(number, decision.plan, start, facts)?;
                 }
             }
@@ -319,6 +327,7 @@ impl Run {
             }
             Some(Err(error)) => {
                 planner.fail_repair(&decision.source, error.may_recover());
+                self.host(number).has_refused_state |= matches!(&error, InstallError::Unfit(why) if !why.contains("never had a leader"));
                 self.note(&format!("m{number} is not repaired: {error}"));
                 return Ok(false);
             }
@@ -396,6 +405,18 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Returns true if a running source has committed other entries than a copy into which no client has written.
+fn is_foreign_to_blank(answer: &Answer, facts: &Facts) -> bool {
+    let (Some(copy), Some(story)) = (&facts.copy, &answer.story) else {
+        return false;
+    };
+    let own = &copy.story.history;
+    own.is_blank
+        && story.is_running
+        && facts.sources.contains(&answer.urls)
+        && own.is_in_line_with(&story.history) == Some(false)
 }
 
 impl Host {

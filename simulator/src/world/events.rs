@@ -365,6 +365,9 @@ impl World {
                 self.hit("compaction in several steps");
             }
         } else {
+            if at_once > 1 {
+                self.hit("long compaction was hurried after the faults");
+            }
             let ms = self.draw_disk_ms(number, 1);
             self.after(ms, number, Event::Compact);
         }

@@ -63,6 +63,9 @@ impl World {
                 starting.planner.fail(Last::LostLog, [])
             }
             Err(error) => {
+                if error.to_string().contains("never had a leader") {
+                    self.hit("repair of a new log was refused");
+                }
                 self.write_trace(|| format!("m{number} is not repaired: {error}"));
                 starting
                     .planner

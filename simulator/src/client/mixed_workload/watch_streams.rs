@@ -449,5 +449,8 @@ fn check_stream_progress(
             .map_err(broken)?;
     }
     world.hit("stream told of progress");
+    if !stream.watchers.values().all(ClientWatcher::is_created) {
+        world.hit("stream told of progress before a watcher was created");
+    }
     Ok(())
 }

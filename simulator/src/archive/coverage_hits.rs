@@ -1,0 +1,96 @@
+//! Counts the rare layouts of an archive that its checks have met. Most need two writers in one timeline.
+use quorate_archive::{
+    Catalog, History, Name, Note, SegmentName, Selector, TimelineCatalog, TimelineId,
+};
+
+use super::Run;
+
+/// Time by which only a wrong clock is ahead, in milliseconds.
+const JUMP_MS_MIN: u64 = 3_600_000;
+
+impl Run {
+    /// Counts the layout from which the newest moment of a timeline has just been restored.
+    pub(super) fn count_green(&mut self, id: TimelineId) {
+        let timelines = self.timelines();
+        let Some(own) = timelines.iter().find(|t| t.timeline.id == id) else {
+            return;
+        };
+        if own.histories.iter().any(|h| looks_like_fork(h, own)) {
+            self.coverage
+                .hit("base without a position lay beside a longer history");
+        }
+        if timelines.iter().any(|other| covers_beyond_tail(own, other)) {
+            self.coverage
+                .hit("timeline was covered beyond its newest base's segments");
+        }
+    }
+
+    /// Counts the layout in which the restore of a time was refused.
+    pub(super) fn count_refused_time(&mut self, time_ms: u64, selector: Option<Selector>) {
+        let future_ms = self.now_ms + JUMP_MS_MIN;
+        let misses_jump = |timeline: &TimelineCatalog| {
+            let paths = timeline
+                .histories
+                .iter()
+                .filter(|h| h.start().time_ms <= time_ms);
+            let mut nexts = paths.filter_map(|h| segments_of(h).find(|s| s.end.time_ms > time_ms));
+            nexts.any(|next| {
+                let mut ends = timeline.segments.iter().map(|(name, _)| name.end);
+                next.end.time_ms > future_ms
+                    && ends.any(|end| end.position == next.from && end.time_ms > future_ms)
+            })
+        };
+        let mut timelines = self.timelines();
+        timelines.retain(|t| selector.is_none_or(|s| s.timeline == t.timeline.id));
+        if timelines.iter().any(misses_jump) {
+            self.coverage
+                .hit("time before a jump on another path was refused");
+        }
+    }
+
+    /// Counts the place of the segment that was damaged at `path`.
+    pub(super) fn count_damage(&mut self, catalog: &Catalog, path: &str) {
+        let is_twin = |timeline: &TimelineCatalog| {
+            let mut names = timeline.segments.iter().map(|(name, _)| *name);
+            let damaged = names.find(|name| timeline.timeline.path(Name::Segment(*name)) == path);
+            let mut replayed = timeline.histories.iter().flat_map(segments_of);
+            damaged.is_some_and(|damaged| {
+                let span = |name: SegmentName| (name.from, name.end.position);
+                replayed.any(|name| name != damaged && span(name) == span(damaged))
+            })
+        };
+        if catalog.timelines.iter().any(is_twin) {
+            self.coverage.hit("twin of a replayed segment was damaged");
+        }
+    }
+
+    fn timelines(&self) -> Vec<TimelineCatalog> {
+        let catalog = self.store.without_faults(|| Catalog::load(&self.archive));
+        catalog.map(|catalog| catalog.timelines).unwrap_or_default()
+    }
+}
+
+fn segments_of(history: &History) -> impl Iterator<Item = SegmentName> + '_ {
+    history.segments.iter().map(|(name, _)| *name)
+}
+
+/// Returns true if a history ends at a random position inside another one, and no third one begins after it.
+fn looks_like_fork(history: &History, timeline: &TimelineCatalog) -> bool {
+    let end = history.end();
+    let others = || timeline.histories.iter().filter(|other| *other != history);
+    let passes = |other: &History| other.end().position.index >= end.position.index;
+    end.anchor == 0
+        && others().any(passes)
+        && others().all(|other| other.start().position.index <= end.position.index)
+}
+
+/// Returns true if a timeline has noted that it covers another one further than the path from that one's newest base leads.
+fn covers_beyond_tail(own: &TimelineCatalog, other: &TimelineCatalog) -> bool {
+    let has_newest_base = |h: &&History| h.bases.last() == other.bases.last();
+    let tail = other.histories.iter().rfind(has_newest_base);
+    tail.is_some_and(|tail| {
+        own.notes.iter().any(|note| {
+            matches!(note, Note::Covers(id, index) if *id == other.timeline.id && *index > tail.end().position.index)
+        })
+    })
+}

@@ -328,6 +328,11 @@ impl World {
             return self.exit(number, cause);
         }
         if self.machines[&number].damage.is_none() && !self.plan.is_beyond {
+            if decision.plan == Plan::Refuse(Refusal::NoRoom) && self.nemesis.is_disk_full(number) {
+                // A failed read looks like damage. The next process reads the database again.
+                self.hit("repair after a failed read found no room");
+                return self.exit(number, Cause::default());
+            }
             let text = format!("m{number} is refused: {}", decision.detail);
             return self.fail(Violation::new("who is sound is not refused", text));
         }

@@ -55,7 +55,7 @@ const CLEANUP_MS_MAX: u64 = 10_000;
 /// Number of successive checks that must find nothing left over.
 const CLEAN_CHECKS: u32 = 2;
 /// Maximum delay of a lease expiry, in milliseconds.
-const LEASE_EXPIRY_DELAY_MS_MAX: u64 = 2_000;
+pub(crate) const LEASE_EXPIRY_DELAY_MS_MAX: u64 = 2_000;
 /// Maximum number of leader changes while all leases expire, without any faults.
 const LEADERS_MAX: u32 = 20;
 /// Interval between two checks of a condition, in milliseconds.
@@ -135,9 +135,9 @@ pub fn run(plan: Plan, workload: &mut dyn Workload, trace: Trace) -> Report {
 
 type CheckResult<T = ()> = Result<T, Violation>;
 
-struct Run<'a> {
-    world: &'a mut World,
-    workload: &'a mut dyn Workload,
+pub(crate) struct Run<'a> {
+    pub(crate) world: &'a mut World,
+    pub(crate) workload: &'a mut dyn Workload,
 }
 
 impl Run<'_> {
@@ -207,7 +207,7 @@ impl Run<'_> {
     }
 
     /// Advances the simulation by a time.
-    fn run_ms(&mut self, ms: u64) -> CheckResult {
+    pub(crate) fn run_ms(&mut self, ms: u64) -> CheckResult {
         let until_ms = self.world.now_ms() + ms;
         while self.world.step(until_ms) {
             self.deliver_events()?;
@@ -264,14 +264,14 @@ impl Run<'_> {
     }
 
     /// Returns the time limit within which the cluster must serve again.
-    fn timeout_ms(&self) -> u64 {
+    pub(crate) fn timeout_ms(&self) -> u64 {
         let election_ms = self.world.plan().limits.election_ms();
         4 * quorate_core::request_timeout_ms(election_ms) + SERVE_ELECTIONS_MAX * election_ms
     }
 
     /// Waits until all members run, serve writes and have applied the same entries. `when` names the phase in the text
     /// of a violation.
-    fn converge(&mut self, when: &str) -> CheckResult {
+    pub(crate) fn converge(&mut self, when: &str) -> CheckResult {
         let limit_ms = self.timeout_ms();
         let stop = format!("{when}, members without their data stop");
         self.run_until("no second cluster", &stop, limit_ms, |run| {
@@ -365,7 +365,7 @@ impl Run<'_> {
     }
 
     /// Waits until all leases have expired, which nobody renews any more. Each new leader extends them once.
-    fn wait_leases_expired(&mut self) -> CheckResult {
+    pub(crate) fn wait_leases_expired(&mut self) -> CheckResult {
         // If the rate of expiries is limited, a new leader lets the leases expire one after the other.
         let ends_per_s = self.world.plan().limits.expiries_per_s();
         let spread_ms = ends_per_s.map_or(0, |_| EXPIRY_SPREAD_S_MAX * 1_000);
@@ -410,7 +410,7 @@ impl Run<'_> {
 
     /// Waits until all members are idle, then checks that they hold the same data and leak nothing. Returns the
     /// summaries of their data, by machine.
-    fn wait_agreement(&mut self) -> CheckResult<BTreeMap<u64, KvSummary>> {
+    pub(crate) fn wait_agreement(&mut self) -> CheckResult<BTreeMap<u64, KvSummary>> {
         self.run_until("liveness", "all members hold still", 60_000, |run| {
             Ok(run.world.has_equal_applied() && run.world.is_idle())
         })?;

@@ -173,20 +173,25 @@ fn log_length_error(
     };
     let mut firsts: Vec<u64> = names.iter().filter_map(first).collect();
     firsts.sort_unstable();
-    // A segment ends where the next one begins. A segment that began after the release may hold only votes.
-    let ends = || firsts.windows(2).map(|pair| (pair[0], pair[1]));
-    let needless = ends().filter(|(first, next)| {
-        *first <= running.released_index && *next <= running.released_index + 1
-    });
-    let needless = needless.count();
-    // The segment that was active during the release stays until the next release, if the next entry did not fit into it.
-    let was_written_to = ends().any(|(_, next)| next == running.released_index + 1);
-    (needless > usize::from(was_written_to)).then(|| {
+    needless_segments(&firsts, running.released_index).map(|needless| {
         format!(
             "has released its log up to {}, and keeps {needless} segments of before in {firsts:?}",
             running.released_index
         )
     })
+}
+
+/// Returns the number of segments from before the release of a log, if more are left than may be. `firsts` are the first indexes of all
+/// segments, in order.
+fn needless_segments(firsts: &[u64], released_index: u64) -> Option<usize> {
+    // A segment ends where the next one begins. A segment that began after the release may hold only votes.
+    let ends = || firsts.windows(2).map(|pair| (pair[0], pair[1]));
+    let needless =
+        ends().filter(|(first, next)| *first <= released_index && *next <= released_index + 1);
+    let needless = needless.count();
+    // The segment that was active during the release stays until the next release, if the next entry did not fit into it.
+    let was_written_to = ends().any(|(_, next)| next == released_index + 1);
+    (needless > usize::from(was_written_to)).then_some(needless)
 }
 
 /// Checks that a member knows the digest of its state at its applied index. Without it, the member cannot be compared
@@ -287,4 +292,17 @@ pub(crate) fn check_leaks(world: &World) -> Result<(), Violation> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segment_with_only_votes_may_stay_after_a_release() {
+        // The second segment has no entry, so the third one begins at the same index.
+        assert_eq!(needless_segments(&[5, 11, 11], 10), None);
+        assert_eq!(needless_segments(&[5, 8, 11], 10), Some(2));
+        assert_eq!(needless_segments(&[5, 8, 12], 10), Some(1));
+    }
 }

@@ -425,6 +425,17 @@ mod tests {
         assert_eq!(wrong.check, "only what was asked is applied");
     }
 
+    /// A member that gets the first copy with a snapshot responds after the second one.
+    #[test]
+    fn reply_may_follow_second_copy_of_duplicated_proposal() {
+        let (mut model, mut tracker, tag) = one_put();
+        model.apply(&entry(2, tag)).unwrap();
+        assert!(tracker.check_reply(&model, tag, &put_at(3)).is_err());
+        tracker.may_duplicate = true;
+        assert_eq!(tracker.check_reply(&model, tag, &put_at(3)), Ok(Some(2)));
+        assert!(tracker.check_reply(&model, tag, &put_at(4)).is_err());
+    }
+
     #[test]
     fn member_errors_are_mapped_to_reply_meanings() {
         let error = Error::Auth(quorate_auth::Error::AuthOldRevision);

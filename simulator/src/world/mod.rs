@@ -451,6 +451,12 @@ impl World {
         self.machines.get(&number)
     }
 
+    /// Returns a machine that a test changes.
+    #[cfg(test)]
+    pub(crate) fn machine_mut(&mut self, number: u64) -> &mut Machine {
+        self.machines.get_mut(&number).expect("the machine exists")
+    }
+
     /// Lists all machines, including those that are permanently gone.
     pub fn machines(&self) -> impl Iterator<Item = &Machine> + '_ {
         self.machines.values()

@@ -302,6 +302,44 @@ fn wrong_lease_not_found_and_time_to_live_responses_are_detected() {
     assert!(check(4, 5, &["a".into()]).is_err());
 }
 
+/// A leader reports this before it has applied the first entry of its term.
+#[test]
+fn time_to_live_may_be_unlimited() {
+    let mut case = Case::new();
+    case.grant(&[(1, 0)], 5);
+    let check = |left_s| {
+        case.times
+            .check_time_to_live(&case.model, (7, 1), (left_s, 5), None)
+    };
+    assert_eq!(check(FOREVER_S), Ok(()));
+    assert!(check(FOREVER_S - 1).is_err());
+}
+
+#[test]
+fn checkpoint_for_earlier_lease_may_give_more_time_than_was_granted() {
+    let mut case = Case::new();
+    case.grant(&[(1, 0)], 60);
+    case.expire(&[(1, 60_000)], 1).unwrap();
+    case.grant(&[(1, 60_000)], 5);
+    let check = |case: &Case, left_s| {
+        case.times
+            .check_time_to_live(&case.model, (7, 3), (left_s, 5), None)
+    };
+    assert!(check(&case, 50).is_err());
+    let mut request = InternalRaftRequest::default();
+    checkpoint(50)(&mut request);
+    let entry = Entry {
+        index: 4,
+        term: 1,
+        kind: EntryKind::Normal,
+        data: request.encode_to_vec().into(),
+    };
+    // Its leader has applied only the first grant.
+    assert_eq!(case.entry_at(1, &[(1, 60_001)], 1, &entry), Ok(()));
+    assert_eq!(check(&case, 50), Ok(()));
+    assert!(check(&case, 52).is_err());
+}
+
 impl Case {
     fn clone_times(&self) -> Self {
         Self {

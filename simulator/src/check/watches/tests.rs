@@ -320,6 +320,26 @@ fn events_that_differ_from_model_or_request_are_detected() {
 }
 
 #[test]
+fn only_member_with_damage_may_leave_out_previous_values() {
+    let case = simple_history();
+    let request = watch_all(2);
+    let responses = case.responses(&WatchCreate {
+        prev_kv: false,
+        ..request.clone()
+    });
+    for may_meet_damage in [false, true] {
+        let mut watcher = ClientWatcher::new(request.clone());
+        watcher.set_may_meet_damage(may_meet_damage);
+        let mut own = responses
+            .iter()
+            .filter(|r| r.watch_id != WatchResponse::NO_WATCH_ID);
+        let is_accepted = own.all(|r| watcher.handle_response(&case.model, r).is_ok());
+        assert_eq!(is_accepted, may_meet_damage);
+        assert_eq!(watcher.is_complete(&case.model), may_meet_damage);
+    }
+}
+
+#[test]
 fn watcher_may_be_cancelled_only_by_real_compaction() {
     let mut case = simple_history();
     case.compact(4);

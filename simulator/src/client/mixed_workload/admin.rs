@@ -269,7 +269,7 @@ impl MixedWorkload {
 }
 
 /// Returns true if the response to a downgrade request is correct for a state of the cluster.
-fn is_valid_downgrade_reply(
+pub(super) fn is_valid_downgrade_reply(
     cluster: &Cluster,
     action: DowngradeAction,
     version: &str,

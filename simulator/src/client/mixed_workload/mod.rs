@@ -37,6 +37,8 @@ mod leases;
 mod op_generator;
 mod propose;
 mod reads;
+#[cfg(test)]
+mod tests;
 mod users;
 mod watch_streams;
 
@@ -336,12 +338,8 @@ impl MixedWorkload {
     /// Exceptions are paused members, clients with a shortened timeout, and requests without a time limit: membership
     /// changes and compactions that wait for the disk.
     fn check_timeout(&self, world: &World, pending: &PendingRequest) -> CheckResult {
-        let PendingRequest {
-            machine,
-            since_ms,
-            timeout_ms,
-            op: what,
-        } = pending;
+        let (machine, timeout_ms, what) = (pending.machine, pending.timeout_ms, &pending.op);
+        let since_ms = pending.since_ms;
         let is_endless = match what {
             PendingOp::Admin(ask) => ask.has_no_timeout(),
             PendingOp::Proposal { tag, .. } => {
@@ -351,10 +349,10 @@ impl MixedWorkload {
             _ => false,
         };
         let stood = |m: &crate::Machine| {
-            m.running.is_none() || m.paused_until_ms.max(m.clock().stopped_until_ms()) > *since_ms
+            m.running.is_none() || m.paused_until_ms.max(m.clock().stopped_until_ms()) > since_ms
         };
-        let is_short = *timeout_ms < self.timeout_ms;
-        if is_endless || is_short || world.machine(*machine).is_none_or(stood) {
+        let is_short = timeout_ms < self.timeout_ms;
+        if is_endless || is_short || world.machine(machine).is_none_or(stood) {
             return Ok(());
         }
         let text = format!("m{machine} has not answered {what:?} within {timeout_ms} ms");

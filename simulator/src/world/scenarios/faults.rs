@@ -1,9 +1,11 @@
 //! Faults at the time and in the place that a test chooses.
 use std::collections::BTreeMap;
 
+use quorate_disk::OperationKind;
+
 use super::Scenario;
 use crate::Random;
-use crate::plan::{FaultKind, Faults};
+use crate::plan::{FaultKind, Faults, Limits};
 use crate::world::Event;
 
 /// Step of a member that writes to its disk.
@@ -41,6 +43,15 @@ pub(super) fn draw_faults(random: &mut Random) -> (Faults, u64) {
     (faults, random.choose(&[1, 3, 11, 41]))
 }
 
+/// Returns limits with which every read of a database goes to the disk.
+pub(super) fn uncached_limits() -> Limits {
+    Limits {
+        page_cache_bytes: 0,
+        value_cache_bytes: 0,
+        ..Limits::default()
+    }
+}
+
 impl Faults {
     /// Adds a kind of fault with one of these rates, or leaves it out.
     pub(super) fn with_any(self, random: &mut Random, kind: FaultKind, rates: &[u64]) -> Self {
@@ -57,6 +68,13 @@ impl Scenario {
         let seed = self.world.random.number();
         self.world.end_process(number, loses_power.then_some(seed));
         self.world.after(back_ms, number, Event::Start);
+    }
+
+    /// Makes more reads of a machine fail than its process survives.
+    pub(super) fn fail_reads(&mut self, number: u64) {
+        for _ in 0..1_000 {
+            self.world.fail_next_operation(number, OperationKind::Read);
+        }
     }
 
     /// Stalls the log of a member for a time.

@@ -12,15 +12,20 @@ use crate::Trace;
 use crate::node::{Machine, RunningMember};
 use crate::plan::{Faults, Limits, Plan};
 
+mod atlas;
 mod clocks;
 mod crashes;
 mod failover;
 mod faults;
+mod final_checks;
 mod leaders;
+mod leases;
 mod lost_data;
 mod members;
 mod oracle;
 mod random_faults;
+mod removals;
+mod restarts;
 mod snapshots;
 
 use faults::{ScriptedFaults, Step, draw_faults};
@@ -44,6 +49,20 @@ impl Scenario {
     /// Starts a cluster with the members 1 to `count`, without random faults.
     fn new(seed: u64, count: u64) -> Self {
         Self::with(seed, count, Faults::none(), Limits::default())
+    }
+
+    /// Starts a cluster without random faults, and waits until it has served a write. Also returns its leader.
+    fn serving(count: u64, limits: Limits) -> (Self, u64) {
+        let mut scenario = Self::with(1, count, Faults::none(), limits);
+        scenario.run_until("a leader", 60_000, |w| w.leader().is_some());
+        scenario.run_until("readiness", 60_000, |w| w.world.ready() == w.alive());
+        let leader = scenario.wait_for_leader();
+        let put = scenario.put(leader, "k", "v");
+        assert!(matches!(
+            scenario.wait(put, 5_000),
+            SubmitResult::Applied(_)
+        ));
+        (scenario, leader)
     }
 
     fn with(seed: u64, count: u64, faults: Faults, limits: Limits) -> Self {
@@ -83,6 +102,11 @@ impl Scenario {
 
     fn machine(&self, number: u64) -> &Machine {
         &self.world.machines[&number]
+    }
+
+    /// Returns how often a coverage name was hit.
+    fn hits(&self, name: &str) -> u64 {
+        self.world.coverage().count(name)
     }
 
     fn running(&self, number: u64) -> &RunningMember {

@@ -4,6 +4,7 @@ use quorate_mvcc::{WatchCreate, WatchHub, WatchOptions};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
+use super::faults::uncached_limits;
 use super::members::start_added_members;
 use super::{Scenario, Step, draw_faults};
 use crate::Random;
@@ -286,5 +287,22 @@ fn late_learner_catches_up_by_snapshot() {
         world.wait(token, 2_000),
         SubmitResult::Members { .. }
     ));
+    world.heal_and_check();
+}
+
+/// Nothing is written meanwhile, so no flush would find the failure.
+#[test]
+fn leader_stops_if_only_the_state_of_a_snapshot_cannot_be_read() {
+    let (mut world, leader) = Scenario::serving(3, uncached_limits());
+    world.isolate(1 + leader % 3, true, true);
+    for i in 0..300 {
+        world.put(leader, "k", &i.to_string());
+        world.run_ms(4);
+    }
+    world.run_ms(3_000);
+    world.fail_reads(leader);
+    world.heal();
+    world.run_until("its stop", 1_000, |w| !w.world.is_up(leader));
+    assert!(world.hits("member stopped at the state of a snapshot") > 0);
     world.heal_and_check();
 }

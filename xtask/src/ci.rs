@@ -131,7 +131,7 @@ const COMPUTING: &[Step] = &[
     slow("package", |_| package()),
     slow("doc", |_| doc()),
     slow("protogen", |_| protogen()),
-    slow("dependencies", |_| dependencies::run(&[])),
+    slow("dependencies", |_| dependencies::check()),
     slow("promises", |_| promises::run(&[])),
 ];
 
@@ -333,7 +333,8 @@ mod tests {
         ];
         let scope = Scope::default();
         let error = run_queue(&steps, &scope).unwrap_err();
-        assert_eq!(error, "FAILED in two after 0 s: broken");
+        assert!(error.starts_with("FAILED in two after "), "{error}");
+        assert!(error.ends_with(" s: broken"), "{error}");
         assert_eq!(run_queue(&[never()], &scope), Ok(Vec::new()));
     }
 

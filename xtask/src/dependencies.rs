@@ -14,8 +14,18 @@ const MANIFESTS: &[&str] = &[
     "integration-tests/third-party/Cargo.toml",
 ];
 
-/// Checks licences, sources and bans. Also checks for advisories if `cargo deny fetch db` has stored their database.
+/// Runs the command. It needs `cargo-deny`, but passes without the advisories.
 pub(crate) fn run(_: &[String]) -> Outcome {
+    require_cargo_command("deny")?;
+    let left_out = check().err().map(|error| error.downcast::<LeftOut>());
+    if let Some(part) = left_out.transpose()? {
+        println!("dependencies: LEFT OUT {part}");
+    }
+    Ok(())
+}
+
+/// Checks licences, sources and bans. Also checks for advisories if `cargo deny fetch db` has stored their database.
+pub(crate) fn check() -> Outcome {
     require_cargo_command("deny")?;
     let home = env::var_os("CARGO_HOME").map(PathBuf::from);
     let has_database = home.is_some_and(|home| home.join("advisory-dbs").is_dir());

@@ -10,7 +10,7 @@ use crate::workspace::{cargo, root, run_command};
 
 const USAGE: &str = "usage: cargo xtask fuzz bytes [--minutes N] [--keep] [TARGET..]";
 
-/// Flags with which the stable compiler counts edges and reports comparisons. Source: cargo-fuzz 0.13 `src/project.rs`.
+/// Flags with which the stable compiler counts edges and reports comparisons.
 const INSTRUMENTATION: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares";

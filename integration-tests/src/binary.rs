@@ -40,7 +40,10 @@ impl Binary {
     }
 
     /// Returns the client under test: `QUORATECTL_BIN`, or `quoratectl` next to the server.
-    pub(crate) fn quoratectl(&self) -> Outcome<Binary> {
+    ///
+    /// # Errors
+    /// The file does not exist.
+    pub fn quoratectl(&self) -> Outcome<Binary> {
         let path = env::var_os("QUORATECTL_BIN");
         Binary::at(&path.map_or_else(|| self.path.with_file_name("quoratectl"), PathBuf::from))
     }

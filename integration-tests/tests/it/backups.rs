@@ -16,15 +16,8 @@ use quorate_integration_tests::{Binary, ServerSetup, free_port};
 const PUT_TRIES: usize = 20;
 
 pub(crate) fn quoratectl() -> PathBuf {
-    let own = env::current_exe().unwrap();
-    let beside = own.ancestors().nth(2).unwrap().join("quoratectl");
-    let path = env::var_os("QUORATECTL_BIN").map_or(beside, PathBuf::from);
-    assert!(
-        path.is_file(),
-        "{} is not built: run `cargo build --bin quoratectl` first, or set QUORATECTL_BIN",
-        path.display()
-    );
-    path
+    let program = Binary::quorate().unwrap().quoratectl().unwrap();
+    program.path().to_owned()
 }
 
 /// Returns the path of the etcdutl that belongs to `etcd`.

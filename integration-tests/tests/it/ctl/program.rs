@@ -1,6 +1,5 @@
 //! Runs the command line under one of its names.
 
-use std::env;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -17,16 +16,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns a link with this name to the command line under test.
 pub(super) fn link(dir: &Path, name: &str) -> PathBuf {
-    let own = env::current_exe().unwrap();
-    let beside = own.ancestors().nth(2).unwrap().join("quoratectl");
-    let path = env::var_os("QUORATECTL_BIN").map_or(beside, PathBuf::from);
-    assert!(
-        path.is_file(),
-        "{} is not built: run `cargo build --bin quoratectl` first, or set QUORATECTL_BIN",
-        path.display()
-    );
     let link = dir.join(name);
-    std::os::unix::fs::symlink(path, &link).unwrap();
+    std::os::unix::fs::symlink(crate::backups::quoratectl(), &link).unwrap();
     link
 }
 

@@ -38,12 +38,7 @@ impl Member {
 
     /// Runs `quoratectl`, and returns its output or its errors.
     fn ctl(&self, args: &[&str]) -> Result<String, String> {
-        let program = Binary::quorate()
-            .unwrap()
-            .path()
-            .with_file_name("quoratectl");
-        let program = std::env::var_os("QUORATECTL_BIN").map_or(program, Into::into);
-        let mut command = Command::new(program);
+        let mut command = Command::new(crate::backups::quoratectl());
         let output = command
             .arg(format!("--endpoints={}", self.setup.endpoint()))
             .args(args)

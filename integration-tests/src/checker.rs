@@ -21,7 +21,7 @@
 //! and this order agrees with real time. A request without a response may have taken effect at any time after it began, or never.
 //! If it did, the checker finds it in the history by the value that it wrote.
 //!
-//! Revisions that change only keys with [`UNRECORDED_PREFIX`] need no request. [`check_watch_responses`] has two further rules, which
+//! If the recording says so, changes of keys with [`UNRECORDED_PREFIX`] need no request. [`check_watch_responses`] has two further rules, which
 //! are no promises of etcd's API, but on which real clients rely.
 //!
 //! The checker sorts the history and then reads it once or twice: O(n log n) for n operations.

@@ -23,7 +23,9 @@ mod watchers;
 
 pub use chaos::{ChaosOptions, FailedRun, RecordedRun, Report, chaos, record, run};
 pub use disk::Stall;
-pub use drawn::{DrawnOptions, DrawnReport, Finding, Procedure, Programs, Settings, run_drawn};
+pub use drawn::{
+    DrawnOptions, DrawnReport, Finding, Mistake, Procedure, Programs, Settings, run_drawn,
+};
 pub use endpoint::MemberEndpoint;
 pub use harness::{Cluster, ClusterSetup, RecoveryTime};
 pub use load::{Load, LoadOptions};

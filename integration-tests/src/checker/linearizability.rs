@@ -341,7 +341,9 @@ impl<'a> HistoryWalk<'a> {
     fn find_writer(&mut self, state: &State, revision: i64) {
         let is_unrecorded =
             |change: &Change| change.key().starts_with(UNRECORDED_PREFIX.as_bytes());
-        if self.revisions.changes(revision).all(is_unrecorded) {
+        if self.recording.has_unrecorded_writes
+            && self.revisions.changes(revision).all(is_unrecorded)
+        {
             return;
         }
         if let Some(lease) = self.ended_lease(state, revision) {

@@ -307,6 +307,8 @@ pub struct Message {
     pub is_created: bool,
     /// Compact revision of a watch that was canceled because of it, or 0.
     pub compacted: i64,
+    /// Reason of a cancellation that is not for a compaction.
+    pub refusal: Option<String>,
 }
 
 /// Watch, from its creation to the end of its stream.
@@ -322,6 +324,8 @@ pub struct Watch {
     pub from: i64,
     /// True if the events must contain the previous pairs.
     pub previous: bool,
+    /// True if the member's database was damaged. It leaves out a previous pair that it cannot read.
+    pub may_lack_previous: bool,
     /// Received responses.
     pub messages: Vec<Message>,
 }
@@ -348,4 +352,6 @@ pub struct Recording {
     pub watches: Vec<Watch>,
     /// Hashes of the members.
     pub hashes: Vec<Hash>,
+    /// True if somebody has written keys with [`UNRECORDED_PREFIX`].
+    pub has_unrecorded_writes: bool,
 }

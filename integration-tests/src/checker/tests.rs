@@ -142,6 +142,7 @@ impl HistoryBuilder {
             range: KeyRange::all(),
             from: 1,
             previous: false,
+            may_lack_previous: false,
             messages,
         });
         self.recording.watches.last_mut().unwrap()
@@ -497,6 +498,31 @@ fn watch_events_must_match_watch_request() {
     story.assert_passes();
     watch(3, "b", vec![replaced.clone()]).assert_violates(Rule::Watch);
     watch(2, "a", vec![replaced]).assert_violates(Rule::Watch);
+}
+
+#[test]
+fn damaged_member_may_leave_out_a_previous_pair_but_not_change_it() {
+    let story = |previous: Option<Kv>| {
+        let (mut story, history) = simple_history();
+        story.watch(history);
+        let event = put(kv("a", "3", 2, 4, 2));
+        let watch = story.watch(vec![Event { previous, ..event }]);
+        (watch.range, watch.from) = (KeyRange::single(b"a"), 3);
+        (watch.previous, watch.may_lack_previous) = (true, true);
+        story
+    };
+    story(None).assert_passes();
+    story(Some(kv("a", "0", 2, 2, 1))).assert_violates(Rule::Watch);
+}
+
+#[test]
+fn watch_that_is_cancelled_without_a_compaction_is_detected() {
+    let (mut story, history) = simple_history();
+    story.watch(history).messages.push(Message {
+        refusal: Some("no reason".to_owned()),
+        ..Message::default()
+    });
+    story.assert_violates(Rule::Watch);
 }
 
 #[test]

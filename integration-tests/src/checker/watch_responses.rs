@@ -123,12 +123,13 @@ mod tests {
             range: KeyRange::single(b"k"),
             from: 0,
             previous: false,
+            may_lack_previous: false,
             messages: responses.iter().map(message).collect(),
         };
         let recording = Recording {
             calls: (2..300).map(call).collect(),
             watches: vec![watch],
-            hashes: Vec::new(),
+            ..Recording::default()
         };
         assert_eq!(check_watch_responses(&recording, &[1]), []);
         let violations = check_watch_responses(&recording, &[0]);

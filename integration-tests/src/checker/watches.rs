@@ -88,6 +88,9 @@ fn check_message(
     cursor: &mut Cursor<'_>,
     message: &Message,
 ) -> Result<(), String> {
+    if let Some(reason) = &message.refusal {
+        return Err(format!("cancelled without a compaction: {reason}"));
+    }
     if message.compacted > 0 {
         return check_cancel(compactions, cursor, message);
     }
@@ -141,7 +144,8 @@ fn check_event(
     }
     // A previous pair that has been compacted is not shown.
     let is_compacted = |(begun, revision): &(u64, i64)| *begun < at_us && *revision >= at;
-    let is_left_out = event.previous.is_none() && compactions.iter().any(is_compacted);
+    let may_lack = cursor.watch.may_lack_previous || compactions.iter().any(is_compacted);
+    let is_left_out = event.previous.is_none() && may_lack;
     if cursor.watch.previous && event.previous != step.previous && !is_left_out {
         return Err(format!(
             "{event:?} has a wrong key before it, not {:?}",

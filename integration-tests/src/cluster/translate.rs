@@ -281,6 +281,7 @@ pub(super) fn message(answer: WatchResponse, at_us: u64) -> Message {
         revision: answer.header.unwrap_or_default().revision,
         is_created: answer.created,
         compacted: answer.compact_revision,
+        refusal: (answer.canceled && answer.compact_revision == 0).then_some(answer.cancel_reason),
         events: answer.events.into_iter().map(event).collect(),
     }
 }

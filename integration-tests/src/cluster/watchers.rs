@@ -90,6 +90,7 @@ impl Watcher {
             range: self.range.clone(),
             from: self.next,
             previous: self.previous,
+            may_lack_previous: false,
             messages: Vec::new(),
         };
         let reason = self.read(place, stay, &mut watch).await;
@@ -123,12 +124,14 @@ impl Watcher {
                 continue;
             };
             last = Instant::now();
-            let answer = answer.ok()??;
-            // The member has refused the watch, for example for a token that it has forgotten.
-            if answer.canceled && answer.compact_revision == 0 {
+            let message = message(answer.ok()??, self.shared.now_us());
+            if let Some(reason) = &message.refusal {
+                // A member forgets its simple tokens when it restarts.
+                if !(message.is_created && reason.ends_with("invalid auth token")) {
+                    watch.messages.push(message);
+                }
                 return None;
             }
-            let message = message(answer, self.shared.now_us());
             let is_over = message.compacted > 0;
             self.record_message(&message, watch.from);
             watch.messages.push(message);

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::ctl::Ctl;
-use super::health::{metric, settle};
+use super::health::{metrics, settle};
 use super::procedures::restart_each;
+use super::restores::SEVERAL;
 use super::settings::{ARCHIVE, KEY_FILE};
-use super::site::Site;
+use super::site::{STEP_TIMEOUT, Site};
 use crate::cluster::{DiskKind, Member};
 use crate::failure::Outcome;
 use crate::ports::free_port;
@@ -26,10 +27,13 @@ pub(super) fn new_key(random: &mut Random) -> String {
 pub(super) fn wait_until_current(site: &mut Site, revision: i64) -> Outcome {
     #[expect(clippy::cast_precision_loss, reason = "a run has few revisions")]
     let is_current = |site: &Site, place| {
-        let value = |name| metric(site, place, &format!("quorate_backup_{name}"));
-        value("writer") == Some(1.0)
-            && value("failing") == Some(0.0)
-            && value("revision") >= Some(revision as f64)
+        let names = [
+            "quorate_backup_writer",
+            "quorate_backup_failing",
+            "quorate_backup_revision",
+        ];
+        let [writer, failing, archived] = metrics(site, place, names);
+        writer == Some(1.0) && failing == Some(0.0) && archived >= Some(revision as f64)
     };
     site.wait_until("the writer says that the archive is current", |site| {
         !site.settings.has_backup
@@ -108,9 +112,14 @@ pub(super) fn miss_directory(site: &mut Site) -> Outcome {
 /// Restores the newest moment, and runs a member on it for some seconds with the variables of the archive.
 pub(super) fn try_restore(site: &mut Site) -> Outcome {
     let (file, dir) = (site.new_path().display().to_string(), site.new_path());
-    if Ctl::run(site, &format!("backup restore {file}")).is_err() {
+    let restore = |site: &mut Site| match Ctl::run(site, &format!("backup restore {file}")) {
+        Err(refusal) if site.has_forked && refusal.to_string().contains(SEVERAL) => Ok(false),
+        result => result.map(|_| true),
+    };
+    if !site.retry(STEP_TIMEOUT, restore)? {
         return Ok(());
     }
+    site.has_forked = true;
     let (client, peer) = (free_port(), free_port());
     let binary = site.settings.tested.clone();
     let mut trial = Member::new(
@@ -133,5 +142,6 @@ pub(super) fn try_restore(site: &mut Site) -> Outcome {
         ),
     )?;
     trial.spawn()?;
+    site.wait_until("the member of the trial serves", |_| trial.is_ready())?;
     site.linger(3_000, 5_000)
 }

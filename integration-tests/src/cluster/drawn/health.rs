@@ -31,11 +31,17 @@ pub(super) fn is_ready(site: &Site, place: Place) -> bool {
     site.cluster.running().contains(&place) && fetch(site, place, "/readyz").is_some()
 }
 
-/// Returns the value of a metric without labels.
-pub(super) fn metric(site: &Site, place: Place, name: &str) -> Option<f64> {
-    let text = fetch(site, place, "/metrics")?;
-    let mut lines = text.lines();
-    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+/// Returns the values of metrics without labels, all of one moment.
+pub(super) fn metrics<const N: usize>(
+    site: &Site,
+    place: Place,
+    names: [&str; N],
+) -> [Option<f64>; N] {
+    let text = fetch(site, place, "/metrics").unwrap_or_default();
+    names.map(|name| {
+        let mut lines = text.lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    })
 }
 
 /// Checks that these members are ready and follow one leader, whose cluster has them, and has the three voters and no other.
@@ -120,8 +126,18 @@ pub(super) fn check_doctor(site: &mut Site) -> Outcome {
     Ok(())
 }
 
+/// Compares the histories until all members are at one entry.
+pub(super) fn compare_all_histories(site: &mut Site) -> Outcome {
+    let count = site.cluster.places().len();
+    site.retry(STEP_TIMEOUT, |site| match compare_histories(site) {
+        Ok(compared) if compared < count => Err(Failure::new("the members are never at one entry")),
+        outcome => Ok(outcome.map(drop)),
+    })?
+}
+
 /// Checks that ready members which have applied the same entry of the same leader have the same keys. No client may write meanwhile.
-pub(super) fn compare_histories(site: &mut Site) -> Outcome {
+/// Returns the size of the largest group that was compared.
+pub(super) fn compare_histories(site: &mut Site) -> Outcome<usize> {
     let position = |place| {
         let status = site.cluster.status(place).ok()?;
         Some((
@@ -154,7 +170,9 @@ pub(super) fn compare_histories(site: &mut Site) -> Outcome {
             return Err(Failure::new("the members serve different histories"));
         }
     }
-    Ok(())
+    let group =
+        |(_, position, _): &(_, _, _)| views.iter().filter(|view| view.1 == *position).count();
+    Ok(views.iter().map(group).max().unwrap_or(0))
 }
 
 /// Checks the members for panics, and for the most memory that they have had.
@@ -168,13 +186,13 @@ pub(super) fn check_logs(site: &mut Site) {
             .supervisor
             .memory_bytes
             .get(&place)
-            .map_or(0, |bytes| bytes >> 20);
-        if site
-            .settings
-            .memory_limit_mib
-            .is_some_and(|limit| mib > limit)
-        {
-            site.find("memory", format!("m{place} has had {mib} MiB"));
+            .map(|bytes| bytes >> 20);
+        match (mib, site.settings.memory_limit_mib) {
+            (None, _) => site.find("memory", format!("m{place} was never measured")),
+            (Some(mib), Some(limit)) if mib > limit => {
+                site.find("memory", format!("m{place} has had {mib} MiB"))
+            }
+            _ => {}
         }
     }
 }

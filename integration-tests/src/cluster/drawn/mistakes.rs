@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
+
 use super::ctl::Ctl;
 use super::health::{compare_histories, is_ready, read_keys, wait_whole, write};
 use super::site::{REPLICA, STEP_TIMEOUT, Site, VOTERS};
@@ -17,15 +19,22 @@ use crate::failure::{Failure, Outcome};
 
 /// Time for which a rollout waits for a member, and the operator for a remedy.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15);
-const REMEDY_TIMEOUT: Duration = Duration::from_secs(45);
+const REMEDY_TIMEOUT: Duration = Duration::from_secs(30);
 const FORCE: &str = "--force-new-cluster";
+/// Words with which a refusal for another history names the flags for its two choices.
+const KEEP_OWN: &str = "start all with `";
+const KEEP_CLUSTER: &str = "start this member with `";
 
 /// A mistake that is made with some of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mistake {
+pub enum Mistake {
+    /// Starts members without their volumes, and may return these later.
     MissingVolume,
+    /// Starts members on older copies of their volumes.
     OldCopy,
+    /// Starts members with `--force-new-cluster` while others live.
     Force,
+    /// Restores a snapshot on some members, or on all.
     Restore,
 }
 
@@ -58,14 +67,14 @@ pub(super) fn run(site: &mut Site, mistake: Mistake) -> Outcome {
     site.stop(&chosen[..absent])?;
     site.linger(2_000, 4_000)?;
     let acknowledged = keep_clients_away(site, &voters[absent..])?;
-    site.has_lost_moments = true;
+    (site.has_lost_moments, site.has_forked) = (true, true);
     let mut keeper = *voters.last().expect("there are voters");
     match mistake {
         Mistake::MissingVolume => take_volumes(site, &shelves)?,
         Mistake::OldCopy => shelves
             .iter()
             .try_for_each(|shelf| return_volume(site, shelf))?,
-        Mistake::Force => restart_with(site, chosen, &[FORCE])?,
+        Mistake::Force => force(site, chosen)?,
         Mistake::Restore => keeper = restore(site, chosen, others)?,
     }
     use_members(site, chosen)?;
@@ -185,9 +194,9 @@ fn restore(site: &mut Site, chosen: &[Place], others: &[Place]) -> Outcome<Place
         &VOTERS
     };
     site.stop(stopped)?;
-    stopped
-        .iter()
-        .try_for_each(|place| membership::discard(site, *place))?;
+    for place in stopped {
+        site.cluster.member(*place).wipe()?;
+    }
     for place in chosen {
         let member = site.cluster.member(*place);
         let line = format!(
@@ -206,17 +215,19 @@ fn restore(site: &mut Site, chosen: &[Place], others: &[Place]) -> Outcome<Place
         .unwrap_or(&chosen[0]))
 }
 
-/// Restarts members with further arguments, which stay until [`drop_flags`].
-fn restart_with(site: &mut Site, places: &[Place], args: &[&str]) -> Outcome {
+/// Restarts members with `--force-new-cluster`.
+fn force(site: &mut Site, places: &[Place]) -> Outcome {
     site.stop(places)?;
-    site.note(format_args!("give {places:?} {args:?}"));
     for place in places {
-        site.cluster
-            .member_mut(*place)
-            .args
-            .extend(args.iter().map(|arg| (*arg).to_owned()));
+        add_args(site, *place, vec![FORCE.to_owned()]);
     }
     site.start_members(places)
+}
+
+/// Gives a member further arguments, which stay until [`drop_flags`].
+fn add_args(site: &mut Site, place: Place, args: Vec<String>) {
+    site.note(format_args!("give m{place} {args:?}"));
+    site.cluster.member_mut(place).args.extend(args);
 }
 
 fn drop_flags(site: &mut Site) {
@@ -241,14 +252,10 @@ fn recover(site: &mut Site, acknowledged: &Acknowledged, keeper: Place) -> Outco
     let mut outcome = wait_whole(site, &VOTERS, patience);
     compare_histories(site)?;
     if outcome.is_err() && !site.random.one_in(3) {
-        let flags = survivor_flags(site, keeper);
-        restart_with(
-            site,
-            &VOTERS,
-            &Vec::from_iter(flags.iter().map(String::as_str)),
-        )?;
-        outcome = wait_whole(site, &VOTERS, REMEDY_TIMEOUT);
-        drop_flags(site);
+        outcome = name_survivor(site, keeper);
+        if let Err(failure) = &outcome {
+            site.find("survivor", failure.to_string());
+        }
     }
     if let Err(failure) = outcome {
         site.note(format_args!("the cluster is not whole: {failure}"));
@@ -276,27 +283,80 @@ fn recover(site: &mut Site, acknowledged: &Acknowledged, keeper: Place) -> Outco
     Ok(())
 }
 
-/// Returns the settings that keep the data of a member: those that its log ends with, or else the manual's.
-fn survivor_flags(site: &mut Site, keeper: Place) -> Vec<String> {
-    let log = site.cluster.member(keeper).log();
+/// Starts all voters with the flags that keep the data of one. Members may then exit for another history, and print further flags.
+fn name_survivor(site: &mut Site, keeper: Place) -> Outcome {
+    let attempt = |site: &mut Site| {
+        let printed = advice(site, keeper, KEEP_OWN);
+        let common =
+            printed.unwrap_or_else(|| format!("--survivor=m{keeper}:{:x}", site.random.number()));
+        let own = VOTERS.map(|place| advice(site, place, KEEP_CLUSTER).filter(|_| place != keeper));
+        site.stop(&VOTERS)?;
+        for (place, own) in VOTERS.into_iter().zip(own) {
+            // A program without these settings ignores their variables. The last value of a variable counts.
+            let flags = common.split(' ').chain(own.as_deref());
+            let variables = flags.map(|flag| {
+                flag.replace("--survivor", "ETCD_SURVIVOR")
+                    .replace("--set-aside", "ETCD_SET_ASIDE")
+            });
+            add_args(site, place, variables.collect());
+        }
+        site.start_members(&VOTERS)?;
+        let is_refused = |site: &Site| {
+            VOTERS
+                .into_iter()
+                .any(|place| advice(site, place, KEEP_OWN).is_some())
+        };
+        let mut outcome = wait_whole(site, &VOTERS, ROLLOUT_TIMEOUT);
+        if outcome.is_err() && !is_refused(site) {
+            replace_other_clusters(site, keeper)?;
+            outcome = wait_whole(site, &VOTERS, REMEDY_TIMEOUT);
+        }
+        drop_flags(site);
+        outcome
+    };
+    // The first round may only show that there are several histories, and each further one disowns one of them.
+    let mut outcome = attempt(site);
+    for _ in VOTERS {
+        outcome = outcome.or_else(|_| attempt(site));
+    }
+    outcome
+}
+
+/// Replaces the voters that serve as another cluster than `keeper`. A forced member has removed the others, and never asks them again.
+fn replace_other_clusters(site: &mut Site, keeper: Place) -> Outcome {
+    let member_ids = |place| {
+        let request = MemberListRequest { linearizable: true };
+        let list: MemberListResponse = site
+            .cluster
+            .call(place, "Cluster/MemberList", request)
+            .ok()?;
+        Some(Vec::from_iter(list.members.iter().map(|member| member.id)))
+    };
+    let Some(kept) = member_ids(keeper) else {
+        return Ok(());
+    };
+    let is_other = |place: &Place| {
+        member_ids(*place).is_some_and(|ids| ids.iter().all(|id| !kept.contains(id)))
+    };
+    let others = Vec::from_iter(VOTERS.into_iter().filter(is_other));
+    site.stop(&others)?;
+    others
+        .into_iter()
+        .try_for_each(|place| membership::enrol(site, place))
+}
+
+/// Returns the flags that a member has printed after these words, if its log ends with a refusal.
+fn advice(site: &Site, place: Place, words: &str) -> Option<String> {
+    let log = site.cluster.member(place).log();
     let mut recent = log.lines().rev().take(40);
-    let printed = recent.find_map(|line| line.split_once("start all with `")?.1.split('`').next());
-    let flags = printed.map_or_else(
-        || format!("--survivor=m{keeper}:{:x}", site.random.number()),
-        str::to_owned,
-    );
-    // A program without these settings ignores their variables, and the next remedy follows.
-    let variables = flags
-        .replace("--survivor", "ETCD_SURVIVOR")
-        .replace("--set-aside", "ETCD_SET_ASIDE");
-    variables.split(' ').map(str::to_owned).collect()
+    recent.find_map(|line| Some(line.split_once(words)?.1.split('`').next()?.to_owned()))
 }
 
 /// Forces each voter alone until one has the acknowledged writes, and replaces the others.
 fn rebuild(site: &mut Site, acknowledged: &Acknowledged) -> Outcome {
     site.stop(&site.cluster.places())?;
     for place in VOTERS {
-        restart_with(site, &[place], &[FORCE])?;
+        force(site, &[place])?;
         let has_all = |site: &mut Site| {
             let is_found = is_ready(site, place) && acknowledged.is_served_by(site, place);
             is_found

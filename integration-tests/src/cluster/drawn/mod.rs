@@ -14,6 +14,7 @@
 //! | `doctor` | a member that takes no write while `doctor` is content |
 //! | `burst` | concurrent large calls that get no response from a sound member |
 //! | `undo` | a rollback that succeeds with other keys |
+//! | `survivor` | a cluster that does not become whole by the flags that the manual or its members name |
 //! | `panic` | a panic of a member |
 //! | `progress` | a step that fails or does not end |
 
@@ -29,10 +30,13 @@ mod restores;
 mod settings;
 mod site;
 mod supervisor;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
+pub use mistakes::Mistake;
 pub use procedures::Procedure;
 pub use settings::{Programs, Settings};
 pub use site::Finding;
@@ -147,13 +151,13 @@ fn finish_load(site: &mut Site) -> Outcome<Recording> {
     site.load.rest();
     wait_leases(&site.cluster)?;
     health::check_doctor(site)?;
-    health::compare_histories(site)?;
+    health::compare_all_histories(site)?;
     let revision = site.cluster.converge()?;
     let mut recording = site.load.finish(revision)?;
     recording.hashes = site.cluster.hashes()?;
-    // A member leaves a damaged previous value out of an event.
+    recording.has_unrecorded_writes = true;
     for watch in &mut recording.watches {
-        watch.previous &= !site.damaged.contains(&watch.member);
+        watch.may_lack_previous = site.damaged.contains(&watch.member);
     }
     Ok(recording)
 }

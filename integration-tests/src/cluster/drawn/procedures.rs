@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::ctl::Ctl;
 use super::health::{check_doctor, is_ready, settle, wait_whole};
 use super::mistakes::{self, Mistake};
+use super::restores::SEVERAL;
 use super::settings::Settings;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use super::{archive, bursts, membership};
@@ -42,14 +43,8 @@ pub enum Procedure {
     Undo,
     /// Sends many large calls at once.
     Burst,
-    /// Starts members without their volumes, and may return these later.
-    MissVolumes,
-    /// Starts members on older copies of their volumes.
-    RollBackVolumes,
-    /// Starts members with `--force-new-cluster` while others live.
-    Force,
-    /// Restores a snapshot on some members, or on all.
-    RestoreSnapshot,
+    /// Makes a mistake that may begin a second history.
+    Mistake(Mistake),
     /// Changes the key of the archive by the manual.
     RotateKey,
     /// Overwrites the key file of the archive.
@@ -66,6 +61,7 @@ impl Procedure {
     /// Draws the procedures of a run from those that apply to its settings.
     pub(super) fn draw_list(settings: &Settings, random: &mut Random) -> Vec<Procedure> {
         use Procedure::*;
+        use mistakes::Mistake::{Force, MissingVolume, OldCopy, Restore};
         let groups = [
             (true, &[Doctor, RollingRestart, Replace, Damage, Undo][..]),
             (settings.rejoins, &[LoseDisk]),
@@ -73,7 +69,7 @@ impl Procedure {
             // Members of etcd and of the last release tell no history, so two histories mix among them.
             (
                 settings.other.is_none(),
-                &[MissVolumes, RollBackVolumes, Force, RestoreSnapshot],
+                &[MissingVolume, OldCopy, Force, Restore].map(Mistake),
             ),
             (settings.has_backup, &[LoseObjects, MissArchive, Trial]),
             (settings.is_encrypted, &[RotateKey, OverwriteKey]),
@@ -100,10 +96,7 @@ impl Procedure {
             Procedure::Damage => damage(site),
             Procedure::Undo => undo(site),
             Procedure::Burst => bursts::run(site),
-            Procedure::MissVolumes => mistakes::run(site, Mistake::MissingVolume),
-            Procedure::RollBackVolumes => mistakes::run(site, Mistake::OldCopy),
-            Procedure::Force => mistakes::run(site, Mistake::Force),
-            Procedure::RestoreSnapshot => mistakes::run(site, Mistake::Restore),
+            Procedure::Mistake(mistake) => mistakes::run(site, mistake),
             Procedure::RotateKey => archive::rotate_key(site),
             Procedure::OverwriteKey => archive::overwrite_key(site),
             Procedure::LoseObjects => archive::lose_objects(site),
@@ -189,21 +182,25 @@ fn flip_bits(site: &mut Site, place: Place) -> Outcome {
         .data_dir()
         .join("member/snap/quorate.db");
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    let (one_in, mut random) = (
-        site.random.pick(&[2, 20]),
-        Random::new(site.random.number()),
-    );
-    site.note(format_args!("damage one page in {one_in} of m{place}"));
+    let mut written = Vec::new();
     for page in 1..file.metadata()?.len() / PAGE_BYTES {
-        let (at, mut byte) = (page * PAGE_BYTES + random.below(256), [0]);
-        if random.one_in(one_in) && file.read_at(&mut byte, at)? == 1 && byte != [0] {
-            file.write_all_at(&[byte[0] ^ 1], at)?;
+        let (at, mut byte) = (page * PAGE_BYTES + site.random.below(256), [0]);
+        if file.read_at(&mut byte, at)? == 1 && byte != [0] {
+            written.push((at, byte[0]));
         }
+    }
+    if written.is_empty() {
+        return Err(Failure::new(format!("m{place} has no page to damage")));
+    }
+    let count = written.len().div_ceil(site.random.pick(&[2, 20]));
+    site.note(format_args!("damage {count} pages of m{place}"));
+    for (at, byte) in site.random.shuffled(written).into_iter().take(count) {
+        file.write_all_at(&[byte ^ 1], at)?;
     }
     Ok(())
 }
 
-fn undo(site: &mut Site) -> Outcome {
+pub(super) fn undo(site: &mut Site) -> Outcome {
     use pb::request_op::Request::{RequestDeleteRange, RequestPut};
     let prefix = format!("{UNRECORDED_PREFIX}undo-{:x}/", site.random.number());
     let KeyRange {
@@ -244,18 +241,25 @@ fn undo(site: &mut Site) -> Outcome {
     site.linger(0, 4_000)?;
     let line = format!("rollback {prefix} --to-revision {revision} --yes");
     Ctl::interrupt(site, &line)?;
-    // The load compacts the history within seconds, and then only a whole archive has the keys.
-    let may_be_gone = !site.settings.has_backup || site.has_lost_moments;
-    match site.retry(STEP_TIMEOUT * u32::from(!may_be_gone), |site| {
-        Ctl::run(site, &line)
-    }) {
-        Err(_) if may_be_gone => return Ok(()),
-        result => result?,
-    };
+    if !site.retry(STEP_TIMEOUT, |site| roll_back(site, &line))? {
+        return Ok(());
+    }
     if site.retry(STEP_TIMEOUT, read)?.1 != before {
         site.find("undo", format!("{line} has succeeded with other keys"));
     }
     Ok(())
+}
+
+/// Runs a rollback. Returns false if it is refused for a reason that the manual gives.
+fn roll_back(site: &mut Site, line: &str) -> Outcome<bool> {
+    let Err(refusal) = Ctl::run(site, line) else {
+        return Ok(true);
+    };
+    // The load compacts the history within seconds, and then only an archive has the keys.
+    let text = refusal.to_string();
+    let is_gone = !site.settings.has_backup && text.contains("compacted");
+    let is_ambiguous = site.has_forked && text.contains(SEVERAL);
+    (is_gone || is_ambiguous).then_some(false).ok_or(refusal)
 }
 
 /// Repeats a transaction until it succeeds. Only one of the attempts has an effect, even if others arrive late.

@@ -24,7 +24,7 @@ const TIMES: usize = 10;
 const TIME_ERROR_US: u64 = 1_500_000;
 /// Part of the error for a time that no member knows, and the text before the timelines that fit.
 const TIME_UNKNOWN: &str = "that time had one of the revisions";
-const SEVERAL: &str = "several timelines have that moment: ";
+pub(super) const SEVERAL: &str = "several timelines have that moment: ";
 /// Log messages with which a member says that moments cannot be restored.
 const HOLES: [&str; 2] = [
     "the archive has a gap",
@@ -116,7 +116,7 @@ fn revision_of_put(call: &Call) -> Option<i64> {
     answer.results.iter().any(is_put).then_some(answer.revision)
 }
 
-/// Restores a moment that has one of these revisions, and returns how it differs. Of several timelines, one must have it.
+/// Restores a moment that has one of these revisions, and returns how it differs. If the command asks for a timeline, each is restored.
 fn restore(
     site: &mut Site,
     recording: &Recording,
@@ -135,23 +135,16 @@ fn restore(
         let selectors = list
             .split(|c| !is_in_selector(c))
             .filter(|word| word.len() >= 16);
-        let results = selectors.map(|selector| {
+        let results = Vec::from_iter(selectors.map(|selector| {
             restore(
                 site,
                 recording,
                 &format!("{flags} --timeline {selector}"),
                 revisions,
             )
-        });
-        // A timeline that refuses may be the right one.
-        let rank = |result: &Outcome<Option<String>>| {
-            result
-                .as_ref()
-                .map_or(1, |difference| 2 * u8::from(difference.is_some()))
-        };
-        return results
-            .min_by_key(rank)
-            .unwrap_or_else(|| Err(Failure::new(text.clone())));
+        }));
+        return judge_timelines(results, site.has_forked)
+            .unwrap_or_else(|| Err(Failure::new(text)));
     }
     let (revision, keys) = read_snapshot(&file)?;
     std::fs::remove_file(file)?;
@@ -162,6 +155,20 @@ fn restore(
     }
     let is_right = state_at(recording, revision).is_some_and(|told| told == keys);
     Ok((!is_right).then(|| format!("gives other keys than revision {revision} had")))
+}
+
+/// Returns the result that counts among those of several timelines. Without a fork, no timeline may differ. With one, the clients'
+/// history is that of a timeline which is right, or else of one that refuses.
+fn judge_timelines(
+    results: Vec<Outcome<Option<String>>>,
+    has_forked: bool,
+) -> Option<Outcome<Option<String>>> {
+    results.into_iter().min_by_key(|result| match result {
+        Ok(Some(_)) if !has_forked => 0,
+        Ok(None) => 1,
+        Err(_) => 2,
+        Ok(Some(_)) => 3,
+    })
 }
 
 /// Returns the revision of a snapshot file, and its keys.

@@ -55,6 +55,8 @@ pub(super) struct Site {
     pub(super) metrics_ports: Vec<u16>,
     /// True if the operator has taken earlier moments from the archive, or the log of which it is made.
     pub(super) has_lost_moments: bool,
+    /// True if the archive may have a timeline of another history than the one that the clients saw.
+    pub(super) has_forked: bool,
     /// Members whose databases were damaged.
     pub(super) damaged: Vec<Place>,
     pub(super) findings: Vec<Finding>,
@@ -115,6 +117,7 @@ impl Site {
             random,
             metrics_ports,
             has_lost_moments: false,
+            has_forked: false,
             damaged: Vec::new(),
             findings: Vec::new(),
             journal: format!("{settings}\n"),
@@ -183,8 +186,9 @@ impl Site {
 
     /// Waits for a drawn time between these, in milliseconds.
     pub(super) fn linger(&mut self, from_ms: u64, to_ms: u64) -> Outcome {
-        let time = from_ms + self.random.below(to_ms - from_ms + 1);
-        self.sleep(Duration::from_millis(time))
+        let [from, to] = [from_ms, to_ms].map(Duration::from_millis);
+        let time = self.random.between(from, to);
+        self.sleep(time)
     }
 
     /// Repeats a step until it succeeds. After `limit` it returns the last failure.

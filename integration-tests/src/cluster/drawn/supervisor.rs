@@ -52,8 +52,10 @@ impl Supervisor {
                 let postpone = |at: &mut Instant| *at = (*at).max(now + RESTART_PAUSE);
                 self.enabled.entry(place).and_modify(postpone);
             }
-            let most = self.memory_bytes.entry(place).or_default();
-            *most = (*most).max(anonymous_bytes(cluster.member(place).pid()).unwrap_or(0));
+            if let Some(bytes) = anonymous_bytes(cluster.member(place).pid()) {
+                let most = self.memory_bytes.entry(place).or_default();
+                *most = bytes.max(*most);
+            }
         }
         for (place, at) in &self.enabled {
             if *at <= now && !cluster.member(*place).is_running() {
@@ -64,12 +66,13 @@ impl Supervisor {
     }
 }
 
-/// Returns the memory of a member of Quorate that the system cannot take back.
+/// Returns the memory of a member that the system cannot take back.
 fn anonymous_bytes(pid: u32) -> Option<u64> {
+    // Until it runs its own program, a new process shows the memory of this one.
+    if fs::read_link(format!("/proc/{pid}/exe")).ok()? == fs::read_link("/proc/self/exe").ok()? {
+        return None;
+    }
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    // Until its program has a name, a new process shows the memory of this one.
-    let (_, rest) = status
-        .strip_prefix("Name:\tquorate")?
-        .split_once("RssAnon:")?;
+    let (_, rest) = status.split_once("RssAnon:")?;
     Some(rest.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }

@@ -19,7 +19,12 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
         let requests = http1_requests(sent, 1 << 16).await;
         let in_pieces = http1_requests(sent, 1 + usize::from(*read_bytes)).await;
         assert_eq!(requests, in_pieces);
-        for (ours, theirs) in requests.iter().zip(requests_of_hyper(sent).await) {
+        let of_hyper = requests_of_hyper(sent).await;
+        assert!(
+            requests.len() >= of_hyper.len(),
+            "{requests:?} {of_hyper:?}"
+        );
+        for (ours, theirs) in requests.iter().zip(of_hyper) {
             assert_eq!(ours.1, theirs.1);
             let is_escaped = ours.0.contains('%');
             assert!(is_escaped || ours.0 == theirs.0, "{ours:?} {theirs:?}");

@@ -14,6 +14,9 @@ use tokio::io::AsyncWriteExt as _;
 
 const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const BULK: u8 = 0xee;
 /// Size of the frames from which no further one is expanded, in bytes.
@@ -41,7 +44,8 @@ struct Server {
     output: Vec<u8>,
 }
 
-/// Checks that the requests are those that the library `h2` finds, and that the output is frames within the client's window.
+/// Checks that each request which the library `h2` finds arrives unchanged or is refused, and that the output is frames within the
+/// client's window. The server follows Go's rules, so it also takes some requests that `h2` refuses.
 pub(crate) fn check(input: &[u8]) -> Option<()> {
     let (options, frames) = input.split_first()?;
     let frames = &expand(frames);
@@ -56,13 +60,29 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
             assert_eq!(body[..common], other_body[..common], "{id}");
         }
     }
+    if end.is_ok() {
+        let missing = theirs
+            .keys()
+            .filter(|id| !server.requests.contains_key(*id));
+        missing.for_each(|id| check_refused(id, frames, &server.output));
+    }
     if let Err(Error::Violation { code, .. }) = end
         && code == ErrorCode::COMPRESSION_ERROR
     {
-        let headers = split(frames).filter(|(kind, ..)| *kind == 1).count();
+        let headers = split(frames).filter(|(kind, ..)| *kind == HEADERS).count();
         assert!(theirs.len() < headers, "h2 decodes all header blocks");
     }
     end.ok().filter(|()| !server.requests.is_empty())
+}
+
+/// Checks that the client learns of a request that the server does not take, unless the client has reset it.
+fn check_refused(id: &str, input: &[u8], output: &[u8]) {
+    let is_its = |stream: u32| format!("StreamId({stream})") == id;
+    let is_reset = split(input).any(|(kind, stream, _)| kind == RST_STREAM && is_its(stream));
+    let is_told = split(output).any(|(kind, stream, _)| {
+        kind == GOAWAY || [HEADERS, RST_STREAM].contains(&kind) && is_its(stream)
+    });
+    assert!(is_reset || is_told, "{id} is dropped");
 }
 
 /// Replaces each frame of the type [`BULK`] by one DATA frame for each byte of its payload.

@@ -19,7 +19,7 @@ use arguments::{Arguments, HELP, parse};
 use hang_detector::{RunningSeeds, SEED_CPU_TIME_MAX, cpu_time, thread_proc_dir};
 use quorate_simulator::check::Violation;
 use quorate_simulator::coverage::Coverage;
-use quorate_simulator::plan::{HEALING_SEEDS_FROM, ShrinkOptions};
+use quorate_simulator::plan::{Focus, HEALING_SEEDS_FROM, ShrinkOptions};
 use quorate_simulator::{
     ARCHIVE_SEEDS_FROM, Canary, MISTAKE_SEEDS_FROM, MIXED_SEEDS_FROM, Report, RunResult, Trace,
     V2_SEEDS_FROM, print_line, run_canary_seed, run_seed, shrink,
@@ -85,7 +85,10 @@ fn trace_one(seed: u64, arguments: &Arguments) -> bool {
         (false, false) => Trace::Print,
     };
     let plan = quorate_simulator::plan::Plan::draw(seed, &arguments.narrow);
-    if seed < ARCHIVE_SEEDS_FROM || (HEALING_SEEDS_FROM..MISTAKE_SEEDS_FROM).contains(&seed) {
+    if seed < ARCHIVE_SEEDS_FROM
+        || (HEALING_SEEDS_FROM..MISTAKE_SEEDS_FROM).contains(&seed)
+        || Focus::of_seed(seed).is_some_and(Focus::has_plan)
+    {
         print_line(&plan.describe().to_string());
     }
     let report = run_catching_panics(seed, &arguments.narrow, trace);
@@ -191,7 +194,7 @@ fn run_canary(canary: Canary) -> bool {
 enum SeedOrder {
     /// Consecutive seeds, starting with this one.
     From(u64),
-    /// Seeds of the two workloads, of healing and of mistakes in alternation, each starting after this number.
+    /// Seeds of the two workloads, of healing, of mistakes and with a focus in alternation, each starting after this number.
     AlternatingAfter(u64),
 }
 
@@ -201,8 +204,8 @@ impl SeedOrder {
         match self {
             Self::From(first) => first.saturating_add(done),
             Self::AlternatingAfter(last) => {
-                let number = last + done / 4;
-                match done % 4 {
+                let number = last + done / 5;
+                match done % 5 {
                     0 => 1 + number % (MIXED_SEEDS_FROM - 1),
                     1 => MIXED_SEEDS_FROM + 1 + number % (V2_SEEDS_FROM - MIXED_SEEDS_FROM - 1),
                     2 => {
@@ -210,7 +213,8 @@ impl SeedOrder {
                             + 1
                             + number % (MISTAKE_SEEDS_FROM - HEALING_SEEDS_FROM - 1)
                     }
-                    _ => MISTAKE_SEEDS_FROM + 1 + number,
+                    3 => MISTAKE_SEEDS_FROM + 1 + number,
+                    _ => Focus::seed(number),
                 }
             }
         }
@@ -390,7 +394,7 @@ mod tests {
 
     #[test]
     fn seeds_alternate_between_workloads_or_are_consecutive() {
-        let seeds = |order: SeedOrder| [0, 1, 4, 5].map(|done| order.seed(done));
+        let seeds = |order: SeedOrder| [0, 1, 5, 6].map(|done| order.seed(done));
         assert_eq!(
             SeedOrder::AlternatingAfter(0).seed(2),
             HEALING_SEEDS_FROM + 1
@@ -399,7 +403,7 @@ mod tests {
             seeds(SeedOrder::AlternatingAfter(0)),
             [1, 1_000_001, 2, 1_000_002]
         );
-        assert_eq!(seeds(SeedOrder::From(7)), [7, 8, 11, 12]);
+        assert_eq!(seeds(SeedOrder::From(7)), [7, 8, 12, 13]);
         let late = seeds(SeedOrder::AlternatingAfter(MIXED_SEEDS_FROM - 2));
         assert_eq!(late, [999_999, 1_999_999, 1, 2_000_000]);
         let [_, mixed, ..] = seeds(SeedOrder::AlternatingAfter(1 << 47));

@@ -10,7 +10,7 @@ use crate::check::{
 use crate::client::{MixedWorkload, PutWorkload, V2Workload, Workload};
 use crate::coverage::Coverage;
 use crate::node::Machine;
-use crate::plan::{HEALING_SEEDS_FROM, Plan, ShrinkOptions};
+use crate::plan::{Focus, HEALING_SEEDS_FROM, Plan, ShrinkOptions};
 use crate::{Trace, World};
 
 /// Result of a run.
@@ -90,7 +90,8 @@ pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
     if (crate::ARCHIVE_SEEDS_FROM..HEALING_SEEDS_FROM).contains(&seed) {
         return crate::archive::run_seed(seed);
     }
-    if seed >= crate::MISTAKE_SEEDS_FROM {
+    let focus = Focus::of_seed(seed);
+    if seed >= crate::MISTAKE_SEEDS_FROM && !focus.is_some_and(Focus::has_plan) {
         return crate::mistakes::run_seed(seed, trace);
     }
     let plan = Plan::draw(seed, options);
@@ -98,7 +99,7 @@ pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
         let mut workload = PutWorkload::new(&plan);
         return run(plan, &mut workload, trace);
     }
-    if seed >= V2_SEEDS_FROM {
+    if seed >= V2_SEEDS_FROM && focus.is_none() {
         let mut workload = V2Workload::new(&plan);
         return run(plan, &mut workload, trace);
     }

@@ -25,7 +25,7 @@ use self::host::{Host, Process};
 use self::operator::Shelf;
 use crate::check::Violation;
 use crate::coverage::Coverage;
-use crate::plan::Limits;
+use crate::plan::{Focus, Limits};
 use crate::{Random, Report, RunResult, Trace};
 
 /// First seed of this world.
@@ -48,6 +48,8 @@ struct Run {
     is_upgraded: bool,
     /// True once two histories may be unknown to each other.
     may_mix: bool,
+    /// True if the operator makes only the mistakes of [`Focus::DamagedForks`].
+    has_focus: bool,
     mistakes: u64,
     /// Numbers of the acknowledged writes.
     acknowledged: BTreeSet<u64>,
@@ -106,6 +108,7 @@ impl Run {
             isolated: BTreeSet::new(),
             shelf: Shelf::default(),
             may_mix: false,
+            has_focus: Focus::of_seed(seed).is_some(),
             mistakes: 0,
             acknowledged: BTreeSet::new(),
             next_token: 1,

@@ -75,10 +75,20 @@ const MISTAKES: [Mistake; 18] = {
     ]
 };
 
+/// Mistakes of the seeds with the focus on damaged forks.
+#[rustfmt::skip]
+const FORKS_AND_DAMAGE: [Mistake; 7] = {
+    use Mistake::*;
+    [RunInterim, ReturnVolume, Force, Restore, LoseHistory, DamageDatabase, DamageDatabase]
+};
+
 impl Run {
     /// Mixes writes, faults and mistakes. Each of these hits one host, several or all.
     pub(super) fn err_for_a_while(&mut self) -> CheckResult {
-        let mistake_one_in = self.random.choose(&[0, 2, 2, 2, 3, 3]);
+        let (mistakes, mistake_one_in) = match self.has_focus {
+            true => (&FORKS_AND_DAMAGE[..], 1),
+            false => (&MISTAKES[..], self.random.choose(&[0, 2, 2, 2, 3, 3])),
+        };
         let steps = self.random.choose(&[3, 25, 25, 25]);
         self.write_for(steps)?;
         if self.is_upgraded {
@@ -90,7 +100,7 @@ impl Run {
                 hosts.remove(usize::try_from(self.random.below(hosts.len() as u64)).unwrap_or(0));
             }
             if self.random.one_in(mistake_one_in) {
-                let mistake = self.random.pick(&MISTAKES).unwrap_or(Mistake::Force);
+                let mistake = self.random.pick(mistakes).unwrap_or(Mistake::Force);
                 self.note(&format!("the operator errs on {hosts:?}: {mistake:?}"));
                 self.mistakes += 1;
                 if matches!(mistake, Mistake::RunInterim) {

@@ -134,6 +134,14 @@ kinds! {
     Twin "twin" EveryMs [];
     /// A member scrubs its files. Only plans about healing have it.
     Scrub "scrub" EveryMs [];
+    /// A machine loses power right after its member has started. Only plans with a focus have this kind, and the following ones.
+    Relapse "relapse" OneIn [];
+    /// The last sync of a received snapshot fails.
+    ArrivalFailure "arrival-failure" OneIn [];
+    /// Leadership moves to a member whose removal was just requested.
+    LateLeader "late-leader" OneIn [];
+    /// The leader is cut off while its clock stands still, and the others add a member.
+    Exile "exile" EveryMs [];
 }
 
 impl FaultKind {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Random;
 
 mod fault;
+mod focus;
 mod healing;
 mod limits;
 
 pub use fault::{FaultKind, Faults};
+pub use focus::{FOCUSED_SEEDS_FROM, Focus};
 pub use healing::HEALING_SEEDS_FROM;
 pub use limits::Limits;
 
@@ -114,7 +116,9 @@ impl Plan {
             has_rejoins: false,
             has_stories: !Random::for_purpose(seed, "stories").one_in(3),
         };
-        if seed >= HEALING_SEEDS_FROM {
+        if let Some(focus) = Focus::of_seed(seed) {
+            plan.focus_on(focus);
+        } else if seed >= HEALING_SEEDS_FROM {
             plan.focus_on_healing();
         }
         plan.faults.remove(&options.without);

@@ -62,6 +62,7 @@ impl World {
         self.start_comparisons(number);
         self.promote_when_caught_up(number);
         self.finish_event(number, Ok(()));
+        self.relapse(number);
     }
 
     /// Sometimes draws new limits for a member that restarts. Returns true if it did.

@@ -187,6 +187,7 @@ impl World {
             FaultKind::Diverge if is_up => self.corrupt_state(victim),
             FaultKind::Twin => self.start_twin(victim, random),
             FaultKind::Scrub => self.scrub(victim),
+            FaultKind::Exile => self.exile_leader(),
             FaultKind::Membership => self.operator.draw_random_change(random),
             FaultKind::Transfer => self.transfer_leadership(victim, &machines, random),
             _ => {}

@@ -127,6 +127,11 @@ impl Operator {
         self.random_change = random.pick(&kinds).map(|kind| (kind, random.number()));
     }
 
+    /// Makes the addition of a member the next random change.
+    pub(super) fn plan_addition(&mut self) {
+        self.random_change = Some((RandomChange::AddLearner, 0));
+    }
+
     /// Stops random changes.
     pub(super) fn stop_random_changes(&mut self) {
         self.is_finishing = true;
@@ -303,6 +308,7 @@ impl World {
         let token =
             self.submit_as_operator(at, |token| Submission::ChangeMembers { token, change });
         self.operator.pending = token.map(|token| (token, self.now_ms));
+        self.elect_removed(&asked);
         if let Some(token) = token {
             let asked = PendingChange {
                 machine: at,

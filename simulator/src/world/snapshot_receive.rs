@@ -118,6 +118,7 @@ impl World {
         }
         let index = delivery.message.snapshot_index();
         let before = self.snap_names(number);
+        self.fail_arrival(number);
         let Some(running) = self.running(number) else {
             return;
         };

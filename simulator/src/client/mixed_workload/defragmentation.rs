@@ -2,7 +2,7 @@
 use quorate_auth::Operation;
 
 use super::{CheckResult, MixedWorkload};
-use crate::plan::Plan;
+use crate::plan::{Focus, Plan};
 use crate::{Random, World};
 
 /// Settings of defragmentations.
@@ -17,9 +17,16 @@ pub(super) struct DefragmentSchedule {
 impl DefragmentSchedule {
     pub(super) fn draw(plan: &Plan) -> Self {
         let mut random = Random::for_purpose(plan.seed, "defragmentations");
+        let (one_in, step_bytes) = match Focus::of_seed(plan.seed) {
+            Some(Focus::Snapshots) => (10, 256),
+            _ => (
+                random.choose(&[0, 0, 20, 60]),
+                random.choose(&[1 << 10, 4 << 10, 32 << 10]),
+            ),
+        };
         Self {
-            one_in: random.choose(&[0, 0, 20, 60]),
-            step_bytes: random.choose(&[1 << 10, 4 << 10, 32 << 10]),
+            one_in,
+            step_bytes,
             random,
         }
     }

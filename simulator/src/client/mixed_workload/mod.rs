@@ -25,7 +25,7 @@ use crate::check::{
     ClockReadings, LeaseTimes, LinearizabilityChecker, ProposalTracker, Violation, check_member,
 };
 use crate::model::{Answer, Entry, EntryKind, Model};
-use crate::plan::{FaultKind, Plan};
+use crate::plan::{FaultKind, Focus, Plan};
 use crate::{CommittedEntry, Random, WorkloadEvent, World};
 
 mod admin;
@@ -146,8 +146,12 @@ impl MixedWorkload {
         let election_ms = plan.limits.election_ms();
         let options = plan.limits.recovery_options();
         let may_repeat = plan.faults.rate(FaultKind::Duplication) > 0;
+        let mut swarm = Swarm::draw(&mut random, &mut Random::for_purpose(plan.seed, "members"));
+        if let Some(focus) = Focus::of_seed(plan.seed) {
+            swarm.focus_on(focus);
+        }
         Self {
-            swarm: Swarm::draw(&mut random, &mut Random::for_purpose(plan.seed, "members")),
+            swarm,
             model: Model::new(options.lease.min_ttl_s, plan.limits.max_learners),
             proposals: ProposalTracker::new(may_repeat),
             linearizability: LinearizabilityChecker::default(),

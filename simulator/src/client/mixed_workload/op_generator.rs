@@ -9,6 +9,7 @@ use super::MixedWorkload;
 use super::admin::AdminOp;
 use super::reads::Read;
 use crate::Random;
+use crate::plan::Focus;
 
 /// Number of keys that clients write.
 const KEYS: u64 = 12;
@@ -101,6 +102,21 @@ impl Swarm {
             has_auth,
             compaction_lag: random.choose(&[3, 30, 200]),
         }
+    }
+
+    /// Replaces the drawn frequencies by those that a focus needs.
+    pub(super) fn focus_on(&mut self, focus: Focus) {
+        use OpKind::{Auth, Compact, Delete, Lease, Put, Read, Watch};
+        self.weights = match focus {
+            Focus::Checkpoints => vec![(Put, 2), (Lease, 20)],
+            Focus::Permissions => vec![(Put, 20), (Lease, 6), (Auth, 10)],
+            Focus::Tombstones => vec![(Put, 10), (Delete, 6), (Compact, 2), (Watch, 6), (Read, 2)],
+            Focus::Removals | Focus::StaleLeader => vec![(Put, 10), (Read, 5)],
+            Focus::TornLog | Focus::Snapshots | Focus::DamagedForks => {
+                vec![(Put, 10), (Delete, 1), (Read, 1)]
+            }
+        };
+        (self.has_auth, self.has_alarms) = (focus == Focus::Permissions, false);
     }
 
     fn pick(&self, random: &mut Random) -> OpKind {

@@ -1,0 +1,116 @@
+//! Plans of the seeds with a focus: short, and with much of what one rare case needs.
+use quorate_core::Bounds;
+
+use super::{FaultKind as K, Faults, Plan};
+use crate::Random;
+
+/// First seed with a focus.
+pub const FOCUSED_SEEDS_FROM: u64 = 5_000_000_000_000;
+/// Number of consecutive seeds with the same focus.
+const BLOCK_SEEDS: u64 = 1_000_000_000;
+
+/// Case that other seeds seldom reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Focus {
+    /// Writes of the log that a crash tears, one after the other.
+    TornLog,
+    /// Snapshots that arrive during defragmentations, crashes and failures of the disk.
+    Snapshots,
+    /// Renewals beside checkpoints and changes of the leader.
+    Checkpoints,
+    /// Leases whose keys belong to several users.
+    Permissions,
+    /// Members that are elected while they are being removed.
+    Removals,
+    /// Members that join while an old leader stands still.
+    StaleLeader,
+    /// Watchers beside compactions of deleted keys.
+    Tombstones,
+    /// Damaged databases among members with several histories, in the world of the operator's mistakes.
+    DamagedForks,
+}
+
+impl Focus {
+    /// All kinds, in the order of their seeds.
+    const ALL: [Self; 8] = [
+        Self::TornLog,
+        Self::Snapshots,
+        Self::Checkpoints,
+        Self::Permissions,
+        Self::Removals,
+        Self::StaleLeader,
+        Self::Tombstones,
+        Self::DamagedForks,
+    ];
+
+    /// Returns the focus of a seed, if it has one.
+    pub fn of_seed(seed: u64) -> Option<Self> {
+        let block = seed.checked_sub(FOCUSED_SEEDS_FROM)? / BLOCK_SEEDS;
+        Self::ALL.get(usize::try_from(block).ok()?).copied()
+    }
+
+    /// Returns a seed with a focus. Consecutive numbers give each focus in turn.
+    pub fn seed(number: u64) -> u64 {
+        let count = Self::ALL.len() as u64;
+        FOCUSED_SEEDS_FROM + number % count * BLOCK_SEEDS + number / count % BLOCK_SEEDS
+    }
+
+    /// Returns true if its seeds run a [`Plan`], and not the world of the operator's mistakes.
+    pub fn has_plan(self) -> bool {
+        self != Self::DamagedForks
+    }
+
+    /// Returns the kinds of faults with their rates. A plan has about three of four.
+    #[rustfmt::skip]
+    fn faults(self) -> &'static [(K, u64)] {
+        match self {
+            Self::TornLog => &[(K::Torn, 150), (K::Die, 400), (K::Power, 700), (K::SyncFailure, 3_000), (K::Relapse, 2)],
+            Self::Snapshots => &[(K::Cut, 500), (K::Torn, 1_500), (K::Kill, 1_500), (K::ArrivalFailure, 4)],
+            Self::Checkpoints => &[(K::Transfer, 700), (K::Delay, 150), (K::Stall, 2_500), (K::Kill, 3_000)],
+            Self::Removals => &[(K::Membership, 200), (K::LateLeader, 1), (K::Stall, 1_000)],
+            Self::StaleLeader => &[(K::Exile, 2_000), (K::Standstill, 3_000), (K::Delay, 10)],
+            Self::Tombstones => &[(K::Kill, 3_000), (K::ClientCut, 1_500)],
+            Self::Permissions | Self::DamagedForks => &[],
+        }
+    }
+}
+
+impl Plan {
+    /// Turns a drawn plan into one with a focus. The workload adapts its operations too.
+    pub(super) fn focus_on(&mut self, focus: Focus) {
+        let mut random = Random::for_purpose(self.seed, "focus");
+        (self.members, self.length_ms, self.is_beyond) = (3, 5_000, false);
+        (self.clients, self.think_ms) = (4, random.choose(&[20, 60]));
+        self.faults = Faults::none();
+        for (kind, rate) in focus.faults().iter().filter(|_| !random.one_in(4)) {
+            self.faults = std::mem::take(&mut self.faults).with(*kind, *rate);
+        }
+        let limits = &mut self.limits;
+        (limits.tick_ms, limits.election_ticks) = (random.choose(&[20, 50]), 5);
+        (limits.quota_bytes, limits.has_quota) = (0, false);
+        limits.sync_ms = limits.sync_ms.min(10);
+        match focus {
+            Focus::TornLog => (limits.bounds, limits.batch_bytes) = (Bounds::default(), 1 << 16),
+            Focus::Snapshots => (limits.snapshot_count, limits.catchup_entries) = (5, 1),
+            Focus::Checkpoints => (limits.checkpoint_ms, self.length_ms) = (Some(500), 10_000),
+            Focus::Removals | Focus::StaleLeader => {
+                (limits.strict, self.has_mixed_flags) = (false, false);
+                self.members = 5;
+            }
+            Focus::Tombstones => limits.compaction_rows = 1,
+            Focus::Permissions | Focus::DamagedForks => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consecutive_numbers_give_each_focus() {
+        let foci = Vec::from_iter((80..88).map(|number| Focus::of_seed(Focus::seed(number))));
+        assert_eq!(foci, Focus::ALL.map(Some));
+        assert_eq!(Focus::of_seed(FOCUSED_SEEDS_FROM - 1), None);
+    }
+}

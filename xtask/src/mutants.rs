@@ -64,11 +64,21 @@ fn check_patch(patch: &Patch, is_first: bool) -> Result<(), String> {
     if let Some(head) = HEADER_FIELDS.iter().find(lacks) {
         return Err(bad(&format!("lacks a line \"{head}\"")));
     }
+    if first_seed(patch) == Some(None) {
+        return Err(bad("its first seed is no number"));
+    }
     let switches: BTreeSet<&str> = patch.added_lines().filter_map(parse_mutant_name).collect();
     if switches.iter().ne([&patch.name.as_str()]) {
         return Err(bad("does not ask its own switch, or another"));
     }
     Ok(())
+}
+
+/// Returns the number in the line `Seeds from:` of a patch, if it has that line.
+fn first_seed(patch: &Patch) -> Option<Option<u64>> {
+    let mut lines = patch.header.lines();
+    let text = lines.find_map(|line| line.strip_prefix("Seeds from: "))?;
+    Some(text.replace('_', "").parse().ok())
 }
 
 /// Returns the name of the switch that a line tests.

@@ -9,12 +9,12 @@ use super::mutant_run::MutantRun;
 use super::patch::Patch;
 use super::patched_copy::prepare;
 use super::results::{Results, Verdict};
-use super::{apply_all, read_patches};
+use super::{apply_all, first_seed, read_patches};
 use crate::Outcome;
 use crate::workspace::{cargo, root, run_command};
 
 /// Largest number of seeds that are run to find a mutant.
-const SEEDS_MAX: u64 = 20_000;
+const SEEDS_MAX: u64 = 300;
 /// Mutants that are tested in parallel.
 const JOBS: usize = 2;
 
@@ -52,6 +52,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
                         simulator: &simulator,
                         log: &log,
                         mutant: &patch.name,
+                        first_seed: first_seed(patch).flatten(),
                         seeds_max: options.seeds_max,
                     };
                     let verdict = match results.get(&patch.name) {

@@ -13,12 +13,6 @@ const CHUNK_SEEDS: u64 = 20;
 const CHUNK_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 /// First seeds of the two kinds of clients. Chunks of both kinds alternate; the faster kind comes first.
 const KINDS: [u64; 2] = [1_000_001, 1];
-/// First seed of the continuous backup.
-const ARCHIVE_SEEDS_FROM: u64 = 2_000_000_000_000;
-/// First seed of the plans about healing.
-const HEALING_SEEDS_FROM: u64 = 3_000_000_000_000;
-/// First seed of the operator's mistakes.
-const MISTAKE_SEEDS_FROM: u64 = 4_000_000_000_000;
 /// Time between two checks whether the simulator has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Environment variable that selects the mutant in the patched build.
@@ -30,6 +24,8 @@ pub(super) struct MutantRun<'a> {
     /// File for the simulator's output.
     pub(super) log: &'a Path,
     pub(super) mutant: &'a str,
+    /// First of the consecutive seeds that its patch names, if it needs special ones.
+    pub(super) first_seed: Option<u64>,
     pub(super) seeds_max: u64,
 }
 
@@ -47,11 +43,9 @@ impl MutantRun<'_> {
     pub(super) fn run(&self, before: u64) -> Verdict {
         let mut done = before;
         while done < self.seeds_max {
-            let (first, seeds) = match self.mutant.split('-').next() {
-                Some("archive") => (ARCHIVE_SEEDS_FROM + done, CHUNK_SEEDS),
-                Some("healing") => (HEALING_SEEDS_FROM + done, CHUNK_SEEDS),
-                Some("start") => (MISTAKE_SEEDS_FROM + done, CHUNK_SEEDS),
-                _ => next_seeds(done),
+            let (first, seeds) = match self.first_seed {
+                Some(first) => (first + done, CHUNK_SEEDS),
+                None => next_seeds(done),
             };
             match self.run_seeds(self.mutant, first, seeds) {
                 Ok(RunResult::Clean) => done += seeds,

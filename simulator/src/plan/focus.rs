@@ -90,7 +90,10 @@ impl Plan {
         (limits.quota_bytes, limits.has_quota) = (0, false);
         limits.sync_ms = limits.sync_ms.min(10);
         match focus {
-            Focus::TornLog => (limits.bounds, limits.batch_bytes) = (Bounds::default(), 1 << 16),
+            Focus::TornLog => {
+                (limits.bounds, limits.batch_bytes) = (Bounds::default(), 1 << 16);
+                (limits.segment_bytes, limits.snapshot_count) = (128 << 10, 300);
+            }
             Focus::Snapshots => (limits.snapshot_count, limits.catchup_entries) = (5, 1),
             Focus::Checkpoints => (limits.checkpoint_ms, self.length_ms) = (Some(500), 10_000),
             Focus::Removals | Focus::StaleLeader => {

@@ -160,10 +160,8 @@ impl Machine {
         let own_ms = self.clock.at(now_ms);
         let member = self.start_member(log, stores, now_ms)?;
         let current_stores = member.current_stores();
-        let hub = WatchHub::new(
-            current_stores.reader(),
-            self.limits.watch_options(self.random.number()),
-        );
+        let watch_options = self.limits.watch_options(self.random.number());
+        let hub = WatchHub::new(current_stores.reader(), watch_options);
         self.links.clear();
         self.status = Status::Up;
         self.running = Some(RunningMember {

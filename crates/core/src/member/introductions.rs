@@ -5,7 +5,7 @@
 //!
 //! | the peer | its messages | this member |
 //! |---|---|---|
-//! | is not introduced | are dropped | asks it |
+//! | is not introduced | are dropped | asks it, connected or not |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the peer's commit index |
 //! | tells no story, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
 //! | has another history, and this member has no client's data | are dropped | stops |
@@ -302,9 +302,11 @@ impl Member {
                     peer.is_stale
                 }
             };
-            // A member that joins has no links yet, and the others may not be able to call it.
+            // A member that joins has no links before it knows the members, which only the messages of an introduced peer tell it.
+            let is_unmet = peer.acquaintance == Acquaintance::Unmet;
             let is_remote = cluster.member(raft.id).is_none();
-            if is_wanted && (link_ms.is_some() || peer.asked_ms.is_none() || is_remote) {
+            if is_wanted && (link_ms.is_some() || peer.asked_ms.is_none() || is_unmet || is_remote)
+            {
                 wanted.push((*id, is_new_link));
             }
         }

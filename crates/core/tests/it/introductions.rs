@@ -61,6 +61,21 @@ fn connected_peer_that_cannot_be_asked_is_admitted_after_five_seconds() {
     }
 }
 
+/// A member that restarts before its first entry knows nobody. It accepts no stream, and asks nobody.
+#[test]
+fn peer_without_a_connection_is_asked_again_after_an_election_timeout() {
+    let (mut member, _) = follower();
+    member.expect_introductions(history(1, false), &[]);
+    let pause_ms = config().tick_ms * config().election_ticks as u64;
+    for now_ms in [pause_ms, 2 * pause_ms] {
+        assert!(member.take_introductions().contains(&MemberId(LEADER)));
+        member.handle_introduction(MemberId(LEADER), Introduction::Failed);
+        member.handle_tick(now_ms - 1);
+        assert_eq!(member.take_introductions(), []);
+        member.handle_tick(now_ms);
+    }
+}
+
 #[test]
 fn member_with_another_history_ignores_the_leader_and_stops_when_it_stays_outvoted() {
     let mut member = stranger(history(1, false));

@@ -136,6 +136,8 @@ kinds! {
     Scrub "scrub" EveryMs [];
     /// A machine loses power right after its member has started. Only plans with a focus have this kind, and the following ones.
     Relapse "relapse" OneIn [];
+    /// A machine loses power between a write of its log and the sync.
+    TornAppend "torn-append" OneIn [];
     /// The last sync of a received snapshot fails.
     ArrivalFailure "arrival-failure" OneIn [];
     /// Leadership moves to a member whose removal was just requested.

@@ -64,7 +64,7 @@ impl Focus {
     #[rustfmt::skip]
     fn faults(self) -> &'static [(K, u64)] {
         match self {
-            Self::TornLog => &[(K::Torn, 150), (K::Die, 400), (K::Power, 700), (K::SyncFailure, 3_000), (K::Relapse, 2)],
+            Self::TornLog => &[(K::TornAppend, 10), (K::Die, 400), (K::SyncFailure, 3_000), (K::Relapse, 3), (K::Delay, 40)],
             Self::Snapshots => &[(K::Cut, 500), (K::Torn, 1_500), (K::Kill, 1_500), (K::ArrivalFailure, 4)],
             Self::Checkpoints => &[(K::Transfer, 700), (K::Delay, 150), (K::Stall, 2_500), (K::Kill, 3_000)],
             Self::Removals => &[(K::Membership, 200), (K::LateLeader, 1), (K::Stall, 1_000)],

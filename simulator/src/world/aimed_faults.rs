@@ -22,6 +22,16 @@ impl World {
         }
     }
 
+    /// Sometimes plans a power loss for the sync of the write to the log that follows.
+    pub(super) fn tear_append(&mut self, number: u64) {
+        if self.draws(FaultKind::TornAppend)
+            && let Some(machine) = self.machines.get_mut(&number)
+            && !std::mem::replace(&mut machine.is_power_loss_planned, true)
+        {
+            machine.disk.power_off_before(OperationKind::Sync, 0);
+        }
+    }
+
     /// Sometimes lets the sync fail that completes a received snapshot.
     pub(super) fn fail_arrival(&mut self, number: u64) {
         if self.draws(FaultKind::ArrivalFailure) {

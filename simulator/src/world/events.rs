@@ -299,6 +299,7 @@ impl World {
     }
 
     fn complete_log_write(&mut self, number: u64) -> EventResult {
+        self.tear_append(number);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return Ok(());
         };

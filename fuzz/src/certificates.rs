@@ -35,7 +35,11 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
         assert_eq!(ours.validity, times.map(|time| time.to_unix_duration()));
         // The library sorts the attributes of a name.
         let subject = theirs.subject().to_der().expect("it was DER");
-        assert_eq!(ours.subject.len(), subject.len());
+        let [one, other] = [ours.subject, subject].map(|mut bytes| {
+            bytes.sort_unstable();
+            bytes
+        });
+        assert_eq!(one, other);
     }
     verify_chain(&chain).then_some(())
 }

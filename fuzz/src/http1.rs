@@ -26,11 +26,21 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
         );
         for (ours, theirs) in requests.iter().zip(of_hyper) {
             assert_eq!(ours.1, theirs.1);
-            let is_escaped = ours.0.contains('%');
-            assert!(is_escaped || ours.0 == theirs.0, "{ours:?} {theirs:?}");
+            // hyper cuts a target at `#`.
+            let rest = ours.0.strip_prefix(&escape(&theirs.0));
+            let is_same = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with("%23"));
+            assert!(is_same, "{ours:?} {theirs:?}");
         }
         requests.first().map(drop)
     })
+}
+
+/// Returns a target that hyper has taken with the escapes that the server gives it.
+fn escape(target: &str) -> String {
+    String::from_iter(target.bytes().map(|byte| match byte {
+        b'"' | b'<' | b'>' | b'`' | 0x80.. => format!("%{byte:02X}"),
+        _ => char::from(byte).to_string(),
+    }))
 }
 
 /// Returns target and body of the requests up to the first one that has not exactly one host.

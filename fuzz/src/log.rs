@@ -51,7 +51,9 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
         term: last.term,
     };
     let read = LogReader::new(disk, dir).read(oldest.index..=last.index, usize::MAX, committed);
-    assert!(first.entries.starts_with(&read.ok()?));
+    // The reader also follows records that an opening ignores, so forged ones may make it fail.
+    let read = read.ok()?;
+    assert!(!read.is_empty() && first.entries.starts_with(&read));
     Some(())
 }
 

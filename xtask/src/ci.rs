@@ -3,8 +3,9 @@
 //! After the build, two queues of steps run side by side. Tests with real processes mostly wait for timers, and fail if they get no
 //! processor in time. So the steps that only compute run with the lowest priority, and take what those leave.
 
-use std::sync::OnceLock;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::Instant;
 
@@ -89,9 +90,15 @@ struct Scope {
     programs: OnceLock<Vec<TestProgram>>,
     /// True once a step has failed. No further one begins then.
     has_failed: AtomicBool,
+    /// Parts that tests have skipped.
+    skipped: Mutex<BTreeSet<String>>,
 }
 
 impl Scope {
+    fn skipped(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.skipped.lock().expect("no thread panics with it")
+    }
+
     fn programs(&self) -> &[TestProgram] {
         self.programs
             .get()
@@ -167,6 +174,9 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     results.extend(computing.map_err(|_| "a step has panicked")??);
     results.extend(run_queue(LAST, &scope)?);
     println!("{}", results.join("\n"));
+    for part in scope.skipped().iter() {
+        println!("ci: LEFT OUT in tests {part}");
+    }
     if !scope.is_full {
         println!("ci: LEFT OUT the slow steps and tests: --full runs them");
     }
@@ -252,7 +262,10 @@ fn test(scope: &Scope, only_computes: bool) -> Outcome {
         if !scope.is_full {
             command.arg("--exact").args(slow_tests().flat_map(skip));
         }
-        failed.extend(program.run(command).err().map(|error| error.to_string()));
+        match program.run(command) {
+            Ok(parts) => scope.skipped().extend(parts),
+            Err(error) => failed.push(error.to_string()),
+        }
     }
     match failed.is_empty() {
         true => Ok(()),

@@ -105,8 +105,11 @@ impl TestProgram {
     }
 
     /// Runs a command of this program. Its output is printed in one piece, since another program runs at the same time.
-    pub(crate) fn run(&self, mut command: Command) -> Outcome {
-        let output = command.stderr(Stdio::inherit()).output()?;
+    /// Returns the parts that its tests have skipped.
+    pub(crate) fn run(&self, mut command: Command) -> Result<Vec<String>, Box<dyn Error>> {
+        let output = command.output()?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        eprint!("{errors}");
         let (dir, text) = (
             self.dir.strip_prefix(root())?,
             String::from_utf8_lossy(&output.stdout),
@@ -117,8 +120,16 @@ impl TestProgram {
             self.path.display()
         );
         match output.status.success() {
-            true => Ok(()),
+            true => Ok(skipped_parts(&errors)),
             false => Err(format!("tests of {} ended with {}", dir.display(), output.status).into()),
         }
     }
+}
+
+/// Returns the parts that lines of the form `TEST: skipped PART` name.
+fn skipped_parts(output: &str) -> Vec<String> {
+    let lines = output
+        .lines()
+        .filter_map(|line| line.split_once(": skipped "));
+    lines.map(|(_, part)| part.to_owned()).collect()
 }

@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_integration_tests::checker::Corruption;
@@ -10,6 +12,7 @@ use quorate_integration_tests::cluster::{
     ChaosOptions, DrawnOptions, Programs, SCENARIOS, Scenario, chaos, overload, run_drawn,
 };
 use quorate_integration_tests::{Binary, Failure, Outcome};
+use tokio::signal::unix::{SignalKind, signal};
 
 const USAGE: &str = "usage: chaos [--minutes N] [--seed S]
        chaos [--minutes N] [--seed S] --scenario NAME|all [--members N] [--binaries PATH,PATH,..] [--seconds N] [--lie NAME]
@@ -94,11 +97,10 @@ fn run(arguments: &Arguments) -> Outcome {
 /// Draws one run after the other, until the time is over. It goes on after a run with findings.
 fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
     let (begun, programs) = (Instant::now(), Programs::of_environment()?);
-    if programs.others.len() < 2 || !programs.has_proxies {
-        print_line(
-            "left out: what QUORATE_REFERENCE_ETCD, QUORATE_RELEASED_BIN and QUORATE_REVERSE_PROXIES do not name",
-        );
+    for missing in programs.missing() {
+        print_line(&format!("left out: the settings that need {missing}"));
     }
+    let interrupt = catch_interrupt()?;
     let (mut runs, mut writes, mut failed) = (0, 0, Vec::new());
     for seed in first_seed.. {
         let options = DrawnOptions::draw(&programs, seed);
@@ -106,17 +108,30 @@ fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
             "seed {seed}: {}; {:?}",
             options.settings, options.procedures
         ));
-        let report = run_drawn(&options)?;
-        print_line(&format!("  {report}"));
-        (runs, writes) = (runs + 1, writes + report.acknowledged);
-        failed.extend(report.findings.first().map(|_| seed));
+        let outcome = run_drawn(&options, &interrupt);
+        if interrupt.load(Ordering::Relaxed) {
+            return Err(Failure::new(format!(
+                "interrupted; the failed seeds before: {failed:?}"
+            )));
+        }
+        match outcome {
+            Ok(report) => {
+                print_line(&format!("  {report}"));
+                (runs, writes) = (runs + 1, writes + report.acknowledged);
+                failed.extend(report.findings.first().map(|_| seed));
+            }
+            Err(failure) => {
+                print_line(&format!("  the cluster does not start: {failure}"));
+                failed.push(seed);
+            }
+        }
         if begun.elapsed() >= total {
             break;
         }
     }
     if let Some(seed) = failed.first() {
         let text = format!(
-            "FAILED with the seeds {failed:?}, again with:\n  cargo xtask chaos --seed {seed} --minutes 0"
+            "FAILED with the seeds {failed:?}, again with the same variables and:\n  cargo xtask chaos --seed {seed} --minutes 0"
         );
         return Err(Failure::new(text));
     }
@@ -124,6 +139,28 @@ fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
         "clean: {runs} clusters, {writes} acknowledged writes, all found"
     ));
     Ok(())
+}
+
+/// Returns a flag that SIGINT and SIGTERM set from now on. A run then stops its processes and unmounts its disks.
+fn catch_interrupt() -> Outcome<Arc<AtomicBool>> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
+    let [interrupt, terminate] = runtime.block_on(async { kinds.map(signal) });
+    let (mut interrupt, mut terminate) = (interrupt?, terminate?);
+    let flag = Arc::<AtomicBool>::default();
+    let own = Arc::clone(&flag);
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+        });
+        own.store(true, Ordering::Relaxed);
+    });
+    Ok(flag)
 }
 
 /// Overloads one new cluster after the other, until the time is over.

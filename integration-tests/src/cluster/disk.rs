@@ -13,7 +13,7 @@ const SLOW_DISK_SOURCE: &str = include_str!("slow_disk.c");
 /// Number of bytes per write of the file that fills a disk.
 const BALLAST_CHUNK: usize = 256 * 1_024;
 
-/// Separate file system that is small enough to be filled. It is in memory and ends with the process that mounted it.
+/// Separate file system that is small enough to be filled. It is in memory, and is unmounted when it is dropped.
 #[derive(Debug)]
 pub(super) struct SmallDisk {
     dir: PathBuf,

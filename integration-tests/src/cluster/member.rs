@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
@@ -75,6 +76,8 @@ pub struct Member {
     pub(super) initial_cluster: String,
     /// True if it joined an existing cluster.
     pub(super) is_joining: bool,
+    /// Status of the last process that a signal has ended which the harness does not send.
+    pub(super) crash: Option<ExitStatus>,
     dir: PathBuf,
     small: Option<SmallDisk>,
     slow: Option<SlowDisk>,
@@ -107,6 +110,7 @@ impl Member {
             client_tls: None,
             initial_cluster: String::new(),
             is_joining: false,
+            crash: None,
             small: small.transpose()?,
             slow: slow.transpose()?,
             dir,
@@ -285,6 +289,13 @@ impl Member {
         if ended.is_some() {
             self.child = None;
         }
+        let sent = [Signal::KILL, Signal::TERM].map(Signal::as_raw);
+        let is_crash = |status: &ExitStatus| {
+            status
+                .signal()
+                .is_some_and(|signal| !sent.contains(&signal))
+        };
+        self.crash = ended.filter(is_crash).or(self.crash);
         Ok(ended)
     }
 

@@ -84,7 +84,10 @@ fn assert_refused(setup: &ServerSetup, words: &[&str]) {
         !status.success() && status.code().is_some(),
         "ended with {status}: {log}"
     );
-    assert!(!log.contains("panicked"), "{log}");
+    assert!(
+        quorate_integration_tests::find_panic(&log).is_none(),
+        "{log}"
+    );
     assert!(
         words.iter().any(|word| log.contains(word)),
         "none of {words:?} in: {log}"
@@ -267,7 +270,10 @@ async fn start_and_check(setup: &ServerSetup, keys: usize, len: usize, damage: &
             ended.is_some_and(|status| status.code().is_some_and(|code| code != 0)),
             "{damage}: ended {ended:?}: {log}"
         );
-        assert!(!log.contains("panicked"), "{damage}: {log}");
+        assert!(
+            quorate_integration_tests::find_panic(&log).is_none(),
+            "{damage}: {log}"
+        );
         return false;
     }
     let counted = try_count(setup, len).await;
@@ -301,7 +307,10 @@ async fn full_disk_loses_no_acknowledged_write() {
         "the limit of the files is not felt"
     );
     let log = site.log();
-    assert!(!log.contains("panicked"), "{log}");
+    assert!(
+        quorate_integration_tests::find_panic(&log).is_none(),
+        "{log}"
+    );
     if server.poll().unwrap().is_none() {
         server.kill().unwrap();
     }

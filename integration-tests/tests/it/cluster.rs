@@ -93,12 +93,19 @@ fn three_members_keep_guarantees_under_the_main_faults() {
 #[test]
 fn cluster_with_everything_on_keeps_guarantees_under_drawn_faults() {
     let _machine_lock = lock_machine();
+    let programs = Programs::of_environment().unwrap();
+    if !programs.has_proxies {
+        // A run with etcd forbids skips, and needs no proxy.
+        drop(quorate_integration_tests::skip(
+            "the proxy: QUORATE_REVERSE_PROXIES is not set",
+        ));
+    }
     let options = DrawnOptions {
-        settings: Settings::everything(&Programs::of_environment().unwrap()),
+        settings: Settings::everything(&programs),
         procedures: vec![Procedure::Undo, Procedure::LoseDisk],
         seed: 1,
     };
-    let report = run_drawn(&options).unwrap();
+    let report = run_drawn(&options, &Default::default()).unwrap();
     println!("{report}");
     assert!(report.findings.is_empty(), "{report}");
     assert!(

@@ -449,7 +449,10 @@ fn member_with_old_copy_of_its_data_causes_no_data_loss() {
         }
     });
     let log = std::fs::read_to_string(cluster.member(old).log_path()).unwrap();
-    assert!(!log.contains("panicked"), "{log}");
+    assert!(
+        quorate_integration_tests::find_panic(&log).is_none(),
+        "{log}"
+    );
     println!("it ended: {ended}");
     fill(&cluster, leader, 80);
     if ended {

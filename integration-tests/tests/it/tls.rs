@@ -80,12 +80,7 @@ pub(crate) fn start_all(setups: &[ServerSetup]) -> Vec<Server> {
 
 /// Runs `quoratectl` with the words of a line. Returns its output, or its error.
 pub(crate) fn ctl(endpoint: &str, tls: Option<&TlsFiles>, line: &str) -> Result<String, String> {
-    let mut command = Command::new(
-        Binary::quorate()
-            .unwrap()
-            .path()
-            .with_file_name("quoratectl"),
-    );
+    let mut command = Command::new(crate::backups::quoratectl());
     command.args([
         "--endpoints",
         endpoint,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::ctl::Ctl;
-use super::health::{metrics, settle};
+use super::health::{metrics, read_keys, settle};
 use super::procedures::restart_each;
 use super::restores::SEVERAL;
 use super::settings::{ARCHIVE, KEY_FILE};
@@ -44,6 +44,14 @@ pub(super) fn wait_until_current(site: &mut Site, revision: i64) -> Outcome {
     })
 }
 
+/// Waits until the members say that the archive is whole again after a loss. From then on they must keep each moment.
+pub(super) fn end_loss(site: &mut Site) -> Outcome {
+    let (revision, _) = site.retry(STEP_TIMEOUT, |site| read_keys(site, 0, 0))?;
+    wait_until_current(site, revision)?;
+    site.lost_until = site.load.begin().elapsed();
+    Ok(())
+}
+
 /// Adds a key as a further line, and then moves it to the first one.
 pub(super) fn rotate_key(site: &mut Site) -> Outcome {
     let path = site.dir().join(KEY_FILE);
@@ -57,7 +65,6 @@ pub(super) fn rotate_key(site: &mut Site) -> Outcome {
 
 pub(super) fn overwrite_key(site: &mut Site) -> Outcome {
     let key = new_key(&mut site.random);
-    site.has_lost_moments = true;
     write_keys(site, &key)?;
     restart_each(site)
 }
@@ -71,7 +78,6 @@ fn write_keys(site: &mut Site, text: &str) -> Outcome {
 
 /// Deletes all objects, or some, as a lifecycle rule does.
 pub(super) fn lose_objects(site: &mut Site) -> Outcome {
-    site.has_lost_moments = true;
     let (one_in, mut random) = (
         site.random.pick(&[1, 3, 10]),
         Random::new(site.random.number()),

@@ -21,7 +21,7 @@ const SHAPES: [(usize, usize); 3] = [(500, 4_000), (250, 200_000), (25, 1_000_00
 /// Beginnings of the errors with which a member itself responds.
 const RESPONSES: [&str; 2] = ["etcdserver:", "there is no connection available"];
 
-/// Puts large values, and deletes them again with `prev_kv`. Each call must get a response, if only a refusal.
+/// Puts large values, and deletes them again with `prev_kv`. Each call must get a response, if only a refusal, and some put must succeed.
 pub(super) fn run(site: &mut Site) -> Outcome {
     settle(site)?;
     let place = site.random.pick(&site.tested_places());
@@ -31,6 +31,15 @@ pub(super) fn run(site: &mut Site) -> Outcome {
 
 fn put_and_delete(site: &mut Site, place: Place, count: usize, bytes: usize) -> Outcome {
     let mut errors = put(site, place, count, bytes, STUCK)?;
+    if errors.len() == count {
+        site.find(
+            "burst",
+            format!(
+                "m{place} takes none of {count} values of {bytes} bytes: {:?}",
+                errors[0]
+            ),
+        );
+    }
     let deletions = (0..count).map(|number| pb::DeleteRangeRequest {
         key: key(number),
         prev_kv: true,

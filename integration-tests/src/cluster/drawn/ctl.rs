@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::site::{STEP_TIMEOUT, Site};
 use crate::failure::{Failure, Outcome};
+use crate::panics::find_panic;
 
 /// A running command. Dropping it interrupts it.
 pub(super) struct Ctl {
@@ -50,6 +51,12 @@ impl Ctl {
         };
         let output = String::from_utf8_lossy(&fs::read(&self.output)?).into_owned();
         site.note(format_args!("  {status}: {output:.600}"));
+        if status.code().is_none() || find_panic(&output).is_some() {
+            site.find(
+                "panic",
+                format!("quoratectl {}: {status}: {output:.300}", self.line),
+            );
+        }
         Ok(Some(match status.success() {
             true => Ok(output),
             false => Err(Failure::new(output.trim()).during(&self.line)),

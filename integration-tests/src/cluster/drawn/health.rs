@@ -12,6 +12,7 @@ use crate::checker::{Kv, UNRECORDED_PREFIX};
 use crate::cluster::Place;
 use crate::cluster::translate::kvs;
 use crate::failure::{Failure, Outcome};
+use crate::panics::find_panic;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which a member must refuse writes. It is longer than an election, and than a member needs to notice that it is behind.
@@ -105,6 +106,12 @@ pub(super) fn write(site: &Site, place: Place) -> Outcome {
     Ok(())
 }
 
+/// Waits until `doctor` is content with a new cluster, since [`check_doctor`] passes whenever it is not.
+pub(super) fn wait_for_doctor(site: &mut Site) -> Outcome {
+    site.retry(STEP_TIMEOUT, |site| Ctl::run(site, "doctor"))
+        .map(drop)
+}
+
 /// Checks that `doctor` is content only if each member takes a write. The faults stay as they are meanwhile.
 pub(super) fn check_doctor(site: &mut Site) -> Outcome {
     site.faults.is_frozen = true;
@@ -175,12 +182,13 @@ pub(super) fn compare_histories(site: &mut Site) -> Outcome<usize> {
     Ok(views.iter().map(group).max().unwrap_or(0))
 }
 
-/// Checks the members for panics, and for the most memory that they have had.
+/// Checks the members for panics and crashes, and for the most memory that they have had.
 pub(super) fn check_logs(site: &mut Site) {
     for place in site.tested_places() {
-        let log = site.cluster.member(place).log();
-        if let Some((_, rest)) = log.split_once("panicked at") {
-            site.find("panic", format!("m{place}:{rest:.300}"));
+        let member = site.cluster.member(place);
+        let crash = member.crash.map(|status| status.to_string());
+        if let Some(text) = find_panic(&member.log()).map(str::to_owned).or(crash) {
+            site.find("panic", format!("m{place}: {text:.300}"));
         }
         let mib = site
             .supervisor

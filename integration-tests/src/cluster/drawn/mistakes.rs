@@ -67,7 +67,7 @@ pub(super) fn run(site: &mut Site, mistake: Mistake) -> Outcome {
     site.stop(&chosen[..absent])?;
     site.linger(2_000, 4_000)?;
     let acknowledged = keep_clients_away(site, &voters[absent..])?;
-    (site.has_lost_moments, site.has_forked) = (true, true);
+    site.has_forked = true;
     let mut keeper = *voters.last().expect("there are voters");
     match mistake {
         Mistake::MissingVolume => take_volumes(site, &shelves)?,

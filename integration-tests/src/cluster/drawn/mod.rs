@@ -12,10 +12,10 @@
 //! | `loss` | a cluster that is whole again, and lacks acknowledged writes |
 //! | `memory` | a member above its memory limit |
 //! | `doctor` | a member that takes no write while `doctor` is content |
-//! | `burst` | concurrent large calls that get no response from a sound member |
+//! | `burst` | concurrent large calls that get no response from a sound member, or all fail |
 //! | `undo` | a rollback that succeeds with other keys |
 //! | `survivor` | a cluster that does not become whole by the flags that the manual or its members name |
-//! | `panic` | a panic of a member |
+//! | `panic` | a panic or a crash of a member, or of a command |
 //! | `progress` | a step that fails or does not end |
 
 mod archive;
@@ -34,6 +34,8 @@ mod supervisor;
 mod tests;
 
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 pub use mistakes::Mistake;
@@ -105,22 +107,21 @@ impl fmt::Display for DrawnReport {
     }
 }
 
-/// Runs a new cluster, and checks it.
+/// Runs a new cluster, and checks it. It ends early, and leaves nothing behind, once `interrupt` is true.
 ///
 /// # Errors
-/// The cluster does not start.
-pub fn run_drawn(options: &DrawnOptions) -> Outcome<DrawnReport> {
+/// The cluster does not start, or the run is interrupted.
+pub fn run_drawn(options: &DrawnOptions, interrupt: &Arc<AtomicBool>) -> Outcome<DrawnReport> {
     let begun = Instant::now();
-    let mut site = Site::start(&options.settings, options.seed)?;
+    let mut site = Site::start(&options.settings, options.seed, Arc::clone(interrupt))?;
     let (mut report, mut recording) = (DrawnReport::default(), Recording::default());
-    archive::wait_until_current(&mut site, 1)?;
-    let archived_from = site.load.begin().elapsed();
-    let outcome = operate(&mut site, options).and_then(|()| {
+    let outcome = operate(&mut site, options).and_then(|archived_from| {
         recording = finish_load(&mut site)?;
         report.acknowledged = check_recording(&mut site, &recording);
         report.restores = restores::check(&mut site, &recording, archived_from)?;
         Ok(())
     });
+    site.check_interrupt()?;
     if let Err(failure) = outcome {
         site.find("progress", failure.to_string());
     }
@@ -133,7 +134,11 @@ pub fn run_drawn(options: &DrawnOptions) -> Outcome<DrawnReport> {
     Ok(report)
 }
 
-fn operate(site: &mut Site, options: &DrawnOptions) -> Outcome {
+/// Runs the procedures. Returns the time of the recording from which on there is an archive.
+fn operate(site: &mut Site, options: &DrawnOptions) -> Outcome<Duration> {
+    archive::wait_until_current(site, 1)?;
+    let archived_from = site.load.begin().elapsed();
+    health::wait_for_doctor(site)?;
     if site.settings.has_replica {
         membership::enrol(site, site::REPLICA)?;
     }
@@ -144,7 +149,7 @@ fn operate(site: &mut Site, options: &DrawnOptions) -> Outcome {
         let outcome = procedure.run(site);
         outcome.map_err(|failure| failure.during(&format!("{procedure:?}")))?;
     }
-    Ok(())
+    Ok(archived_from)
 }
 
 fn finish_load(site: &mut Site) -> Outcome<Recording> {

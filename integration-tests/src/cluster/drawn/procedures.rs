@@ -104,6 +104,9 @@ impl Procedure {
             Procedure::Trial => archive::try_restore(site),
         }?;
         settle(site)?;
+        if let Procedure::Mistake(_) | Procedure::OverwriteKey | Procedure::LoseObjects = self {
+            archive::end_loss(site)?;
+        }
         membership::reset_flags(site);
         Ok(())
     }

@@ -25,6 +25,12 @@ const TIME_ERROR_US: u64 = 1_500_000;
 /// Part of the error for a time that no member knows, and the text before the timelines that fit.
 const TIME_UNKNOWN: &str = "that time had one of the revisions";
 pub(super) const SEVERAL: &str = "several timelines have that moment: ";
+/// Parts of the errors for a moment whose objects are gone, or cannot be decrypted.
+const LOST: [&str; 3] = [
+    "is missing",
+    "which is not in the key file",
+    "does not have that moment",
+];
 /// Log messages with which a member says that moments cannot be restored.
 const HOLES: [&str; 2] = [
     "the archive has a gap",
@@ -47,10 +53,14 @@ pub(super) fn check(
     }
     let last = recording.hashes[0].revision;
     wait_until_current(site, last)?;
-    let mut moments = vec![(String::new(), last..=last)];
+    let mut moments = vec![(String::new(), last..=last, None)];
     for _ in 0..REVISIONS {
-        let (revision, _) = site.random.pick(&writes);
-        moments.push((format!(" --to-revision {revision}"), revision..=revision));
+        let (revision, call) = site.random.pick(&writes);
+        moments.push((
+            format!(" --to-revision {revision}"),
+            revision..=revision,
+            Some(call.begun_us),
+        ));
     }
     let begin = SystemTime::now() - site.load.begin().elapsed();
     for at_us in draw_times_us(site, &writes) {
@@ -71,28 +81,39 @@ pub(super) fn check(
                 rfc3339(begin + Duration::from_micros(at_us))
             ),
             first..=end,
+            Some(at_us.saturating_sub(TIME_ERROR_US)),
         ));
     }
-    let has_logged_hole = |place| {
-        HOLES
-            .iter()
-            .any(|text| site.cluster.member(place).log().contains(text))
-    };
-    let may_refuse = site.has_lost_moments || site.tested_places().into_iter().any(has_logged_hole);
+    let lost_until = lost_until(site);
     let mut compared = 0;
-    for (flags, revisions) in moments {
+    for (flags, revisions, earliest_us) in moments {
+        let may_be_lost = earliest_us.is_some_and(|us| Duration::from_micros(us) < lost_until);
         match restore(site, recording, &flags, &revisions) {
             Ok(None) => compared += 1,
             Ok(Some(difference)) => {
                 site.find("archive", format!("backup restore{flags} {difference}"))
             }
-            Err(refusal)
-                if refusal.to_string().contains(TIME_UNKNOWN)
-                    || may_refuse && !flags.is_empty() => {}
+            Err(refusal) if is_excused(&refusal.to_string(), may_be_lost) => {}
             Err(refusal) => site.find("archive", format!("the members are content, and {refusal}")),
         }
     }
     Ok(compared)
+}
+
+/// Returns the time of the recording before which moments may be lost. That is any time if a member has said so.
+fn lost_until(site: &Site) -> Duration {
+    let has_logged_hole = |place| {
+        let log = site.cluster.member(place).log();
+        HOLES.iter().any(|text| log.contains(text))
+    };
+    match site.tested_places().into_iter().any(has_logged_hole) {
+        true => Duration::MAX,
+        false => site.lost_until,
+    }
+}
+
+fn is_excused(refusal: &str, may_be_lost: bool) -> bool {
+    refusal.contains(TIME_UNKNOWN) || may_be_lost && LOST.iter().any(|text| refusal.contains(text))
 }
 
 /// Returns times at which writes were acknowledged. Most are at the ends of the longest faults, when a member was furthest behind.

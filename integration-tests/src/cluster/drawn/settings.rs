@@ -1,7 +1,7 @@
 //! The settings of a run.
 
-use std::fmt;
 use std::path::Path;
+use std::{env, fmt};
 
 use crate::binary::Binary;
 use crate::cluster::{DiskKind, Place};
@@ -15,13 +15,16 @@ pub(super) const FOREIGN: Place = 2;
 pub(super) const ARCHIVE: &str = "archive";
 pub(super) const KEY_FILE: &str = "backup.keys";
 
+/// Variables that name the servers of etcd and of the last release.
+const OTHERS: [&str; 2] = ["QUORATE_REFERENCE_ETCD", "QUORATE_RELEASED_BIN"];
+
 /// Programs that runs may use.
 #[derive(Debug, Clone)]
 pub struct Programs {
     /// Server under test.
     pub tested: Binary,
-    /// Servers of etcd and of the last release.
-    pub others: Vec<Binary>,
+    /// Servers of etcd and of the last release, as far as they are there.
+    pub others: [Option<Binary>; 2],
     /// True if HAProxy and nginx are there.
     pub has_proxies: bool,
 }
@@ -30,14 +33,33 @@ impl Programs {
     /// Returns the programs that the variables name.
     ///
     /// # Errors
-    /// The server under test is not built.
+    /// The server under test is not built, or a variable names no file.
     pub fn of_environment() -> Outcome<Programs> {
-        let others = [Binary::etcd(), Binary::released()];
+        let [etcd, released] =
+            OTHERS.map(|name| env::var_os(name).map(|path| Binary::at(Path::new(&path))));
         Ok(Programs {
             tested: Binary::quorate()?,
-            others: others.into_iter().flatten().collect(),
+            others: [etcd.transpose()?, released.transpose()?],
             has_proxies: ReverseProxy::is_available(),
         })
+    }
+
+    /// Returns what the settings that cannot be drawn here would need.
+    #[must_use]
+    pub fn missing(&self) -> Vec<&'static str> {
+        let others = OTHERS.into_iter().zip(&self.others);
+        let mut missing = Vec::from_iter(
+            others
+                .filter(|(_, program)| program.is_none())
+                .map(|(name, _)| name),
+        );
+        missing.extend((!self.has_proxies).then_some("QUORATE_REVERSE_PROXIES"));
+        missing.extend(
+            [DiskKind::Small, DiskKind::Slow]
+                .into_iter()
+                .filter_map(DiskKind::missing_requirement),
+        );
+        missing
     }
 }
 
@@ -87,7 +109,7 @@ impl Settings {
         }
     }
 
-    /// Draws the settings. A missing program or right turns its setting off, and changes no other.
+    /// Draws the settings. A missing program or right turns its setting off. That changes no other setting, but the procedures.
     pub(super) fn draw(programs: &Programs, random: &mut Random) -> Settings {
         use ReverseProxyKind::{Haproxy, Nginx};
         let other = random.pick(&[0, 1, 2, 2, 2, 2, 2, 2]);
@@ -101,7 +123,7 @@ impl Settings {
         let (has_backup, rejoins) = (!random.one_in(4), !random.one_in(3));
         Settings {
             tested: programs.tested.clone(),
-            other: programs.others.get(other).cloned(),
+            other: programs.others.get(other).cloned().flatten(),
             disk: disk.missing_requirement().map_or(disk, |_| DiskKind::Plain),
             proxy: proxy.filter(|_| programs.has_proxies),
             memory_limit_mib: random.pick(&[None, Some(128), Some(256)]),

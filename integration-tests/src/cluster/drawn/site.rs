@@ -2,6 +2,8 @@
 
 use std::fmt::{Display, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -53,20 +55,25 @@ pub(super) struct Site {
     pub(super) random: Random,
     /// Ports for health checks and metrics, by place.
     pub(super) metrics_ports: Vec<u16>,
-    /// True if the operator has taken earlier moments from the archive, or the log of which it is made.
-    pub(super) has_lost_moments: bool,
+    /// Time of the recording up to which the operator has taken moments from the archive, or the log of which it is made.
+    pub(super) lost_until: Duration,
     /// True if the archive may have a timeline of another history than the one that the clients saw.
     pub(super) has_forked: bool,
     /// Members whose databases were damaged.
     pub(super) damaged: Vec<Place>,
     pub(super) findings: Vec<Finding>,
+    interrupt: Arc<AtomicBool>,
     journal: String,
     dir: TempDir,
 }
 
 impl Site {
     /// Founds the cluster, and starts its clients.
-    pub(super) fn start(settings: &Settings, seed: u64) -> Outcome<Site> {
+    pub(super) fn start(
+        settings: &Settings,
+        seed: u64,
+        interrupt: Arc<AtomicBool>,
+    ) -> Outcome<Site> {
         let dir = tempfile::Builder::new().prefix("quorate-it-").tempdir()?;
         let mut random = Random::new(seed);
         fs::create_dir(dir.path().join(ARCHIVE))?;
@@ -116,10 +123,11 @@ impl Site {
             faults: Faults::new(settings.disk, random.number()),
             random,
             metrics_ports,
-            has_lost_moments: false,
+            lost_until: Duration::ZERO,
             has_forked: false,
             damaged: Vec::new(),
             findings: Vec::new(),
+            interrupt,
             journal: format!("{settings}\n"),
             dir,
         })
@@ -169,10 +177,19 @@ impl Site {
         self.journal.clone() + &String::from_iter(self.cluster.places().into_iter().map(log))
     }
 
+    /// Fails if the run is interrupted.
+    pub(super) fn check_interrupt(&self) -> Outcome {
+        match self.interrupt.load(Ordering::Relaxed) {
+            true => Err(Failure::new("the run is interrupted")),
+            false => Ok(()),
+        }
+    }
+
     /// Waits for a time.
     pub(super) fn sleep(&mut self, time: Duration) -> Outcome {
         let until = Instant::now() + time;
         loop {
+            self.check_interrupt()?;
             self.supervisor.tick(&mut self.cluster)?;
             if let Some(fault) = self.faults.tick(&mut self.cluster, &mut self.supervisor)? {
                 self.note(format_args!("  fault: {fault}"));

@@ -114,6 +114,9 @@ impl Catalog {
         };
         let (catalog, end) = (self.of(history), history.end());
         let is_past_end = matches!(target, Target::Time(ms) if ms > history.last_mark_ms());
+        if let (Target::Time(time_ms), true) = (target, is_past_end) {
+            check_not_outlived(history, &all, &lineage, time_ms)?;
+        }
         if target == Target::Latest || is_past_end {
             self.check_end(catalog, scope)?;
         }
@@ -262,6 +265,31 @@ fn newest<'a>(
         true => History::without_continued(archive, histories.to_vec()),
         false => Ok(newest),
     }
+}
+
+/// Fails if another timeline has gone on between the end of a history and a later time. The clients of that time may have used it.
+fn check_not_outlived(
+    history: &History,
+    all: &[&History],
+    lineage: &Lineage<'_>,
+    time_ms: u64,
+) -> Result<(), Error> {
+    let own = history.timeline.id;
+    let outlives = |other: &&History| {
+        let id = other.timeline.id;
+        let is_earlier =
+            lineage.continues(own, id) || lineage.standing(id) == Standing::Replaced(own);
+        id != own
+            && !is_earlier
+            && other.start().time_ms <= time_ms
+            && other.last_mark_ms() > history.last_mark_ms()
+    };
+    let mut candidates = Vec::from_iter(all.iter().copied().filter(outlives));
+    if candidates.is_empty() {
+        return Ok(());
+    }
+    candidates.push(history);
+    Err(Error::Ambiguous(selectors(&candidates)))
 }
 
 /// Returns another history with the same end if only that one has a last base that the reader can use.

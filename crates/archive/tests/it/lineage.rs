@@ -160,6 +160,25 @@ fn later_write_of_the_source_outweighs_a_trial_that_it_has_not_seen() {
 }
 
 #[test]
+fn time_between_two_timelines_is_not_taken_from_a_fork_that_had_ended_before() {
+    let mut production = Line::production();
+    let mut fork = production.restore(2, 5);
+    fork.write(6);
+    production.note(Note::Seen(fork.timeline.id));
+    production.write(8);
+    production.restore(production.end.revision, 10).write(11);
+
+    let archive = Archive::new(production.store.clone(), None);
+    let catalog = Catalog::load(&archive).unwrap();
+    let refusal = catalog.plan(&archive, Target::Time(9 * 60_000), Scope::default());
+    let both = [&production, &fork].map(|line| line.timeline.id.to_string());
+    assert!(
+        matches!(&refusal, Err(Error::Ambiguous(named)) if *named == both),
+        "{refusal:?}"
+    );
+}
+
+#[test]
 fn cluster_that_was_founded_empty_replaces_nothing() {
     let production = Line::production();
     production.stop();

@@ -10,6 +10,7 @@ use crate::Metrics;
 use crate::text::escape;
 
 mod backup;
+mod links;
 
 const DAY_S: f64 = 86_400.0;
 /// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
@@ -107,7 +108,8 @@ impl Report {
         let has_leader = statuses.clone().any(|status| status.leader != 0);
         let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
         for examined in members {
-            let is_healthy = report.check_status(examined, committed, has_leader);
+            let is_healthy = report.check_status(examined, committed, has_leader)
+                && report.check_link_to_leader(examined, members);
             if !examined.member.is_learner {
                 report.voters += 1;
                 report.healthy_voters += usize::from(is_healthy);

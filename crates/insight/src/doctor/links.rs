@@ -1,0 +1,62 @@
+//! The check of the links between the members.
+
+use super::{Examined, Report};
+
+impl Report {
+    /// Returns false if a member or its leader reports that they are not connected. A learner does not campaign, so it goes on
+    /// naming a leader that it no longer hears.
+    pub(super) fn check_link_to_leader(
+        &mut self,
+        examined: &Examined,
+        members: &[Examined],
+    ) -> bool {
+        let leader_id = examined.status.as_ref().map_or(0, |status| status.leader);
+        let Some(leader) = members.iter().find(|other| other.member.id == leader_id) else {
+            return true;
+        };
+        let is_cut = misses(examined, leader) || misses(leader, examined);
+        if is_cut {
+            let problem = format!("it is not connected to its leader {}", leader.label());
+            self.add(
+                "link",
+                Some(examined),
+                problem,
+                "check the links between their peer URLs, in both directions",
+            );
+        }
+        !is_cut
+    }
+}
+
+/// Returns true if a member reports that its connection to a peer is down.
+fn misses(member: &Examined, peer: &Examined) -> bool {
+    let id = format!("{:x}", peer.member.id);
+    let mut links = member
+        .metrics
+        .iter()
+        .flat_map(|metrics| metrics.series("etcd_network_active_peers"));
+    links.any(|(labels, active)| labels.last() == Some(&id.as_str()) && active == 0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{NOW_S, member};
+    use super::*;
+
+    #[test]
+    fn member_without_a_link_to_its_leader_is_found_from_either_side() {
+        let link = |remote, active| {
+            format!("etcd_network_active_peers{{Local=\"x\",Remote=\"{remote}\"}} {active}")
+        };
+        let found = |of_leader: &str, of_other: &str| {
+            let members = [member(1, of_leader), member(2, ""), member(0xa, of_other)];
+            let report = Report::of(&members, NOW_S);
+            let findings = report.findings.into_iter().map(|finding| finding.member);
+            (report.healthy_voters, Vec::from_iter(findings))
+        };
+        let cut = (2, vec!["(a)".to_owned()]);
+        assert_eq!(found(&link("a", 0), &link("1", 1)), cut);
+        assert_eq!(found(&link("a", 1), &link("1", 0)), cut);
+        assert_eq!(found(&link("a", 1), &link("2", 0)), (3, Vec::new()));
+    }
+}

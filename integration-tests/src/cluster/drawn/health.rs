@@ -9,8 +9,8 @@ use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeRe
 use super::ctl::Ctl;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use crate::checker::{Kv, UNRECORDED_PREFIX};
-use crate::cluster::Place;
 use crate::cluster::translate::kvs;
+use crate::cluster::{DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::panics::find_panic;
 
@@ -108,6 +108,10 @@ pub(super) fn write(site: &Site, place: Place) -> Outcome {
 
 /// Waits until `doctor` is content with a new cluster, since [`check_doctor`] passes whenever it is not.
 pub(super) fn wait_for_doctor(site: &mut Site) -> Outcome {
+    // It is never content with the room on a small disk.
+    if site.settings.disk == DiskKind::Small {
+        return Ok(());
+    }
     site.retry(STEP_TIMEOUT, |site| Ctl::run(site, "doctor"))
         .map(drop)
 }

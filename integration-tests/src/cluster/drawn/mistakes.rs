@@ -283,42 +283,44 @@ fn recover(site: &mut Site, acknowledged: &Acknowledged, keeper: Place) -> Outco
     Ok(())
 }
 
-/// Starts all voters with the flags that keep the data of one. Members may then exit for another history, and print further flags.
+/// Starts all voters with the flags that keep the data of one, until the cluster is whole. The first round may only show that there
+/// are several histories, and each further one disowns one of them.
 fn name_survivor(site: &mut Site, keeper: Place) -> Outcome {
-    let attempt = |site: &mut Site| {
-        let printed = advice(site, keeper, KEEP_OWN);
-        let common =
-            printed.unwrap_or_else(|| format!("--survivor=m{keeper}:{:x}", site.random.number()));
-        let own = VOTERS.map(|place| advice(site, place, KEEP_CLUSTER).filter(|_| place != keeper));
-        site.stop(&VOTERS)?;
-        for (place, own) in VOTERS.into_iter().zip(own) {
-            // A program without these settings ignores their variables. The last value of a variable counts.
-            let flags = common.split(' ').chain(own.as_deref());
-            let variables = flags.map(|flag| {
-                flag.replace("--survivor", "ETCD_SURVIVOR")
-                    .replace("--set-aside", "ETCD_SET_ASIDE")
-            });
-            add_args(site, place, variables.collect());
-        }
-        site.start_members(&VOTERS)?;
-        let is_refused = |site: &Site| {
-            VOTERS
-                .into_iter()
-                .any(|place| advice(site, place, KEEP_OWN).is_some())
-        };
-        let mut outcome = wait_whole(site, &VOTERS, ROLLOUT_TIMEOUT);
-        if outcome.is_err() && !is_refused(site) {
-            replace_other_clusters(site, keeper)?;
-            outcome = wait_whole(site, &VOTERS, REMEDY_TIMEOUT);
-        }
-        drop_flags(site);
-        outcome
-    };
-    // The first round may only show that there are several histories, and each further one disowns one of them.
-    let mut outcome = attempt(site);
+    let mut outcome = restart_for(site, keeper);
     for _ in VOTERS {
-        outcome = outcome.or_else(|_| attempt(site));
+        outcome = outcome.or_else(|_| restart_for(site, keeper));
     }
+    outcome
+}
+
+/// Restarts all voters for a survivor. Waits until the cluster is whole, or a member is refused and prints further flags.
+fn restart_for(site: &mut Site, keeper: Place) -> Outcome {
+    let printed = advice(site, keeper, KEEP_OWN);
+    // While the survivor is refused, another refused member may have the survivor's history.
+    let own = VOTERS.map(|place| advice(site, place, KEEP_CLUSTER).filter(|_| printed.is_none()));
+    let common =
+        printed.unwrap_or_else(|| format!("--survivor=m{keeper}:{:x}", site.random.number()));
+    site.stop(&VOTERS)?;
+    for (place, own) in VOTERS.into_iter().zip(own) {
+        // A program without these settings ignores their variables.
+        let flags = common.split(' ').chain(own.as_deref());
+        let variables = flags.map(|flag| {
+            flag.replace("--survivor", "ETCD_SURVIVOR")
+                .replace("--set-aside", "ETCD_SET_ASIDE")
+        });
+        add_args(site, place, variables.collect());
+    }
+    let refusals = |site: &Site| {
+        VOTERS.map(|place| site.cluster.member(place).log().matches(KEEP_OWN).count())
+    };
+    let before = refusals(site);
+    site.start_members(&VOTERS)?;
+    let mut outcome = wait_whole(site, &VOTERS, ROLLOUT_TIMEOUT);
+    if outcome.is_err() && refusals(site) == before {
+        replace_other_clusters(site, keeper)?;
+        outcome = wait_whole(site, &VOTERS, REMEDY_TIMEOUT);
+    }
+    drop_flags(site);
     outcome
 }
 

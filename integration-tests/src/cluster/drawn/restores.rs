@@ -25,8 +25,11 @@ const TIME_ERROR_US: u64 = 1_500_000;
 /// Part of the error for a time that no member knows, and the text before the timelines that fit.
 const TIME_UNKNOWN: &str = "that time had one of the revisions";
 pub(super) const SEVERAL: &str = "several timelines have that moment: ";
+/// Warning for a time after the end of a timeline.
+const ENDS_BEFORE: &str = "the archive ends before that time";
 /// Parts of the errors for a moment whose objects are gone, or cannot be decrypted.
-const LOST: [&str; 3] = [
+const LOST: [&str; 4] = [
+    ENDS_BEFORE,
     "is missing",
     "which is not in the key file",
     "does not have that moment",
@@ -146,7 +149,16 @@ fn restore(
 ) -> Outcome<Option<String>> {
     let file = site.new_path();
     let line = format!("backup restore {} --bump-revision 0{flags}", file.display());
-    if let Err(refusal) = Ctl::run(site, &line) {
+    // A named timeline that has ended gives its last moment, and says that this is not the requested one.
+    let is_other_moment =
+        |output: &String| flags.contains("--timeline") && output.contains(ENDS_BEFORE);
+    let result = Ctl::run(site, &line);
+    let warning = result
+        .as_ref()
+        .ok()
+        .filter(|output| is_other_moment(output))
+        .cloned();
+    if let Err(refusal) = result {
         let text = refusal.to_string();
         let (_, list) = text
             .split_once(SEVERAL)
@@ -169,6 +181,9 @@ fn restore(
     }
     let (revision, keys) = read_snapshot(&file)?;
     std::fs::remove_file(file)?;
+    if let Some(warning) = warning.filter(|_| revision < *revisions.start()) {
+        return Err(Failure::new(warning));
+    }
     if !revisions.contains(&revision) {
         return Ok(Some(format!(
             "gives revision {revision}, not one of {revisions:?}"

@@ -28,11 +28,17 @@ pub enum Focus {
     Tombstones,
     /// Damaged databases among members with several histories, in the world of the operator's mistakes.
     DamagedForks,
+    /// Crashes at the beginning of a segment of the log.
+    Segments,
+    /// Changes of members that many clients request at once.
+    Changes,
+    /// Members that stand still for longer than their requests may take.
+    Pauses,
 }
 
 impl Focus {
     /// All kinds, in the order of their seeds.
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 11] = [
         Self::TornLog,
         Self::Snapshots,
         Self::Checkpoints,
@@ -41,6 +47,9 @@ impl Focus {
         Self::StaleLeader,
         Self::Tombstones,
         Self::DamagedForks,
+        Self::Segments,
+        Self::Changes,
+        Self::Pauses,
     ];
 
     /// Returns the focus of a seed, if it has one.
@@ -65,11 +74,14 @@ impl Focus {
     fn faults(self) -> &'static [(K, u64)] {
         match self {
             Self::TornLog => &[(K::TornAppend, 10), (K::Die, 400), (K::SyncFailure, 3_000), (K::Relapse, 3), (K::Delay, 40)],
-            Self::Snapshots => &[(K::Cut, 500), (K::Torn, 1_500), (K::Kill, 1_500), (K::ArrivalFailure, 4)],
+            Self::Snapshots => &[(K::Cut, 500), (K::Torn, 1_500), (K::Kill, 1_500), (K::ArrivalFailure, 4), (K::Loss, 10)],
             Self::Checkpoints => &[(K::Transfer, 700), (K::Delay, 150), (K::Stall, 2_500), (K::Kill, 3_000)],
             Self::Removals => &[(K::Membership, 200), (K::LateLeader, 1), (K::Stall, 1_000)],
             Self::StaleLeader => &[(K::Exile, 2_000), (K::Standstill, 3_000), (K::Delay, 10)],
             Self::Tombstones => &[(K::Kill, 3_000), (K::ClientCut, 1_500)],
+            Self::Segments => &[(K::TornAppend, 10), (K::Torn, 300)],
+            Self::Changes => &[(K::Delay, 150), (K::Stall, 1_000)],
+            Self::Pauses => &[(K::Freeze, 1_200), (K::Delay, 40)],
             Self::Permissions | Self::DamagedForks => &[],
         }
     }
@@ -101,6 +113,9 @@ impl Plan {
                 self.members = 5;
             }
             Focus::Tombstones => limits.compaction_rows = 1,
+            Focus::Segments => limits.segment_bytes = 8 << 10,
+            Focus::Changes => self.clients = 6,
+            Focus::Pauses => (self.length_ms, self.think_ms) = (12_000, 60),
             Focus::Permissions | Focus::DamagedForks => {}
         }
     }
@@ -112,7 +127,7 @@ mod tests {
 
     #[test]
     fn consecutive_numbers_give_each_focus() {
-        let foci = Vec::from_iter((80..88).map(|number| Focus::of_seed(Focus::seed(number))));
+        let foci = Vec::from_iter((88..99).map(|number| Focus::of_seed(Focus::seed(number))));
         assert_eq!(foci, Focus::ALL.map(Some));
         assert_eq!(Focus::of_seed(FOCUSED_SEEDS_FROM - 1), None);
     }

@@ -106,13 +106,18 @@ impl Swarm {
 
     /// Replaces the drawn frequencies by those that a focus needs.
     pub(super) fn focus_on(&mut self, focus: Focus) {
-        use OpKind::{Auth, Compact, Delete, Lease, Put, Read, Watch};
+        use OpKind::{Auth, Compact, Delete, Lease, Members, Put, Read, Watch};
         self.weights = match focus {
             Focus::Checkpoints => vec![(Put, 2), (Lease, 20)],
             Focus::Permissions => vec![(Put, 20), (Lease, 6), (Auth, 10)],
             Focus::Tombstones => vec![(Put, 10), (Delete, 6), (Compact, 2), (Watch, 6), (Read, 2)],
             Focus::Removals | Focus::StaleLeader => vec![(Put, 10), (Read, 5)],
-            Focus::TornLog | Focus::Snapshots | Focus::DamagedForks => {
+            Focus::Changes => vec![(Put, 1), (Members, 5)],
+            Focus::TornLog
+            | Focus::Segments
+            | Focus::Pauses
+            | Focus::Snapshots
+            | Focus::DamagedForks => {
                 vec![(Put, 10), (Delete, 1), (Read, 1)]
             }
         };

@@ -96,9 +96,7 @@ fn cluster_with_everything_on_keeps_guarantees_under_drawn_faults() {
     let programs = Programs::of_environment().unwrap();
     if !programs.has_proxies {
         // A run with etcd forbids skips, and needs no proxy.
-        drop(quorate_integration_tests::skip(
-            "the proxy: QUORATE_REVERSE_PROXIES is not set",
-        ));
+        drop(skip("the proxy: QUORATE_REVERSE_PROXIES is not set"));
     }
     let options = DrawnOptions {
         settings: Settings::everything(&programs),

@@ -164,6 +164,13 @@ fn time_between_two_timelines_is_not_taken_from_a_fork_that_had_ended_before() {
     let mut production = Line::production();
     let mut fork = production.restore(2, 5);
     fork.write(6);
+    // With a base at its end, no segment is read for the time.
+    fork.put(Name::Base(BaseName {
+        end: fork.end,
+        previous: 5,
+        log_end: fork.end.position.index,
+        is_encrypted: false,
+    }));
     production.note(Note::Seen(fork.timeline.id));
     production.write(8);
     production.restore(production.end.revision, 10).write(11);

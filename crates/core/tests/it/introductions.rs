@@ -1,10 +1,11 @@
 //! Tests of the stories that members exchange before their messages.
 use quorate_core::{FailureKind, History, Introduction, Member, Story};
 use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::MessageType;
 
 use crate::following::{LEADER, follower, from_leader};
-use crate::harness::config;
+use crate::harness::{Harness, config};
 
 /// Returns a history with one branch.
 fn history(branch: u64, is_blank: bool) -> History {
@@ -64,15 +65,26 @@ fn connected_peer_that_cannot_be_asked_is_admitted_after_five_seconds() {
 /// A member that restarts before its first entry knows nobody. It accepts no stream, and asks nobody.
 #[test]
 fn peer_without_a_connection_is_asked_again_after_an_election_timeout() {
-    let (mut member, _) = follower();
-    member.expect_introductions(history(1, false), &[]);
-    let pause_ms = config().tick_ms * config().election_ticks as u64;
-    for now_ms in [pause_ms, 2 * pause_ms] {
-        assert!(member.take_introductions().contains(&MemberId(LEADER)));
-        member.handle_introduction(MemberId(LEADER), Introduction::Failed);
-        member.handle_tick(now_ms - 1);
-        assert_eq!(member.take_introductions(), []);
-        member.handle_tick(now_ms);
+    let (mut harness, peer) = (Harness::new(), MemberId(0x77));
+    let listed = pb::Member {
+        id: peer.0,
+        ..pb::Member::default()
+    };
+    harness.run_ms(1_000);
+    let own = harness.member.status().members();
+    assert_eq!(own.len(), 1, "a member that joins asks in any case");
+    harness
+        .member
+        .expect_introductions(history(1, false), &[listed]);
+    let half_ms = config().tick_ms * config().election_ticks as u64 / 2;
+    for _ in 0..3 {
+        assert_eq!(harness.member.take_introductions(), [peer]);
+        harness
+            .member
+            .handle_introduction(peer, Introduction::Failed);
+        harness.run_ms(half_ms);
+        assert_eq!(harness.member.take_introductions(), []);
+        harness.run_ms(half_ms);
     }
 }
 

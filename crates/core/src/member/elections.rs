@@ -1,5 +1,5 @@
 //! Election timeouts: raft's clock, its seeded random timeouts, and the early first election.
-use raft::StateRole;
+use raft::{INVALID_ID, StateRole};
 
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
@@ -22,6 +22,18 @@ impl Member {
             self.node.raft.election_elapsed += 1;
         } else {
             self.node.tick();
+            self.forget_leader_as_learner();
+        }
+    }
+
+    /// Makes a learner forget a silent leader at the time at which a voter would campaign.
+    ///
+    /// Differs from etcd, whose learner names that leader for ever. A read replica must tell its clients that it is cut off.
+    fn forget_leader_as_learner(&mut self) {
+        let raft = &mut self.node.raft;
+        let is_following = raft.state == StateRole::Follower && raft.leader_id != INVALID_ID;
+        if is_following && !raft.promotable() && raft.pass_election_timeout() {
+            raft.become_follower(raft.term, INVALID_ID);
         }
     }
 

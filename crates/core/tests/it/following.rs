@@ -32,6 +32,18 @@ pub(crate) fn follower_with_entries(
     config: Config,
     entries: Vec<quorate_wal::Entry>,
 ) -> (Member, Wal) {
+    let conf_state = ConfState {
+        voters: vec![MEMBER, LEADER, 3],
+        ..ConfState::default()
+    };
+    member_of(conf_state, config, entries)
+}
+
+fn member_of(
+    conf_state: ConfState,
+    config: Config,
+    entries: Vec<quorate_wal::Entry>,
+) -> (Member, Wal) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     disk.create_dir_all(Path::new("/d")).unwrap();
     let options = quorate_backend::Options::default();
@@ -56,10 +68,7 @@ pub(crate) fn follower_with_entries(
             term: 1,
             ..HardState::default()
         },
-        conf_state: ConfState {
-            voters: vec![MEMBER, LEADER, 3],
-            ..ConfState::default()
-        },
+        conf_state,
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let member = Member::new(config, log, restore(&backend), &logger, 0).unwrap();
@@ -74,6 +83,31 @@ pub(crate) fn from_leader(kind: MessageType) -> Message {
         term: Some(1),
         ..Message::default()
     }
+}
+
+#[test]
+fn learner_forgets_a_silent_leader_and_follows_it_again() {
+    let conf_state = ConfState {
+        voters: vec![LEADER, 3],
+        learners: vec![MEMBER],
+        ..ConfState::default()
+    };
+    let (mut member, _) = member_of(conf_state, config(), Vec::new());
+    let (tick_ms, timeout_ticks) = (config().tick_ms, config().election_ticks);
+    let mut now_ms = 0;
+    let mut leader_after = |member: &mut Member, ticks| {
+        for _ in 0..ticks {
+            now_ms += tick_ms;
+            member.handle_tick(now_ms);
+        }
+        (member.status().leader().0, member.story().has_leader)
+    };
+    for _ in 0..2 {
+        member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
+        assert_eq!(leader_after(&mut member, timeout_ticks - 1), (LEADER, true));
+        assert_eq!(leader_after(&mut member, timeout_ticks), (0, false));
+    }
+    assert_eq!(member.status().term(), 1);
 }
 
 /// Raft would forward the message to the leader with its term, which panics.

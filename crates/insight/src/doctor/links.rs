@@ -3,8 +3,8 @@
 use super::{Examined, Report};
 
 impl Report {
-    /// Returns false if a member or its leader reports that they are not connected. A learner does not campaign, so it goes on
-    /// naming a leader that it no longer hears.
+    /// Returns false if a member or its leader reports that they are not connected. A member names a leader for as long as it
+    /// hears it, even if its own messages do not arrive.
     pub(super) fn check_link_to_leader(
         &mut self,
         examined: &Examined,

@@ -26,7 +26,7 @@ impl CacheTrimmer {
         }
     }
 
-    /// Frees the events from before the last round, and values if none was read since.
+    /// Frees the events from before the last round, and half of the cached values if few were read from the file since.
     pub fn trim(&mut self, stores: &CurrentStores) {
         let reader = stores.reader();
         let events = reader.event_log();

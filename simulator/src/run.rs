@@ -212,6 +212,7 @@ impl Run<'_> {
         let until_ms = self.world.now_ms() + ms;
         while self.world.step(until_ms) {
             self.deliver_events()?;
+            self.record_violation(check_log_growth(self.world))?;
         }
         self.deliver_events()
     }
@@ -415,7 +416,7 @@ impl Run<'_> {
         self.run_until("liveness", "all members hold still", 60_000, |run| {
             Ok(run.world.has_equal_applied() && run.world.is_idle())
         })?;
-        let checked = check_log_growth(self.world).and_then(|()| check_agreement(self.world));
+        let checked = check_agreement(self.world);
         let states = self.record_violation(checked)?;
         self.wait_no_leaks()?;
         Ok(states)

@@ -142,6 +142,10 @@ kinds! {
     ArrivalFailure "arrival-failure" OneIn [];
     /// Leadership moves to a member whose removal was just requested.
     LateLeader "late-leader" OneIn [];
+    /// Only the beginning of a snapshot in row format arrives.
+    Truncation "truncation" OneIn [];
+    /// The disks of the others stall just before a member ends for its repair.
+    LateCommit "late-commit" OneIn [];
     /// The leader is cut off while its clock stands still, and the others add a member.
     Exile "exile" EveryMs [];
 }

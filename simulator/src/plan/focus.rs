@@ -34,11 +34,15 @@ pub enum Focus {
     Changes,
     /// Members that stand still for longer than their requests may take.
     Pauses,
+    /// Members whose digests differ although their states are equal.
+    Digests,
+    /// Repairs while entries wait for a majority, and while another member differs too.
+    Repairs,
 }
 
 impl Focus {
     /// All kinds, in the order of their seeds.
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 13] = [
         Self::TornLog,
         Self::Snapshots,
         Self::Checkpoints,
@@ -50,6 +54,8 @@ impl Focus {
         Self::Segments,
         Self::Changes,
         Self::Pauses,
+        Self::Digests,
+        Self::Repairs,
     ];
 
     /// Returns the focus of a seed, if it has one.
@@ -74,7 +80,7 @@ impl Focus {
     fn faults(self) -> &'static [(K, u64)] {
         match self {
             Self::TornLog => &[(K::TornAppend, 10), (K::Die, 400), (K::SyncFailure, 3_000), (K::Relapse, 3), (K::Delay, 40)],
-            Self::Snapshots => &[(K::Cut, 500), (K::Torn, 1_500), (K::Kill, 1_500), (K::ArrivalFailure, 4), (K::Loss, 10)],
+            Self::Snapshots => &[(K::Cut, 500), (K::Torn, 1_500), (K::Kill, 1_500), (K::ArrivalFailure, 4), (K::Truncation, 2)],
             Self::Checkpoints => &[(K::Transfer, 700), (K::Delay, 150), (K::Stall, 2_500), (K::Kill, 3_000)],
             Self::Removals => &[(K::Membership, 200), (K::LateLeader, 1), (K::Stall, 1_000)],
             Self::StaleLeader => &[(K::Exile, 2_000), (K::Standstill, 3_000), (K::Delay, 10)],
@@ -82,6 +88,8 @@ impl Focus {
             Self::Segments => &[(K::TornAppend, 10), (K::Torn, 300)],
             Self::Changes => &[(K::Delay, 150), (K::Stall, 1_000)],
             Self::Pauses => &[(K::Freeze, 1_200), (K::Delay, 40)],
+            Self::Digests => &[(K::Diverge, 1_000), (K::Transfer, 2_000)],
+            Self::Repairs => &[(K::Diverge, 300), (K::LateCommit, 2)],
             Self::Permissions | Self::DamagedForks => &[],
         }
     }
@@ -116,7 +124,8 @@ impl Plan {
             Focus::Segments => limits.segment_bytes = 8 << 10,
             Focus::Changes => self.clients = 6,
             Focus::Pauses => (self.length_ms, self.think_ms) = (12_000, 60),
-            Focus::Permissions | Focus::DamagedForks => {}
+            Focus::Repairs => (self.members, self.has_repairs) = (random.choose(&[3, 5, 5]), true),
+            Focus::Permissions | Focus::DamagedForks | Focus::Digests => {}
         }
     }
 }
@@ -127,7 +136,7 @@ mod tests {
 
     #[test]
     fn consecutive_numbers_give_each_focus() {
-        let foci = Vec::from_iter((88..99).map(|number| Focus::of_seed(Focus::seed(number))));
+        let foci = Vec::from_iter((78..91).map(|number| Focus::of_seed(Focus::seed(number))));
         assert_eq!(foci, Focus::ALL.map(Some));
         assert_eq!(Focus::of_seed(FOCUSED_SEEDS_FROM - 1), None);
     }

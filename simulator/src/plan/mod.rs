@@ -36,6 +36,8 @@ pub struct ShrinkOptions {
 pub struct Plan {
     /// Seed of the run.
     pub seed: u64,
+    /// Case that the run should reach.
+    pub focus: Option<Focus>,
     /// Number of initial members. Their ids are 1, 2 and so on.
     pub members: u64,
     /// Number of voters that the operator adds at the beginning.
@@ -96,6 +98,7 @@ impl Plan {
         }
         let mut plan = Self {
             seed,
+            focus: Focus::of_seed(seed),
             members,
             joiners: 0,
             limits,
@@ -116,7 +119,7 @@ impl Plan {
             has_rejoins: false,
             has_stories: !Random::for_purpose(seed, "stories").one_in(3),
         };
-        if let Some(focus) = Focus::of_seed(seed) {
+        if let Some(focus) = plan.focus {
             plan.focus_on(focus);
         } else if seed >= HEALING_SEEDS_FROM {
             plan.focus_on_healing();
@@ -136,6 +139,7 @@ impl Plan {
     pub fn quiet(seed: u64, members: u64) -> Self {
         Self {
             seed,
+            focus: None,
             members,
             joiners: 0,
             limits: Limits::default(),

@@ -7,12 +7,16 @@ use crate::plan::FaultKind;
 
 /// Time for which a leader is in exile, in milliseconds. The others need it to elect one, and to add and start a member.
 const EXILE_MS: u64 = 2_000;
+/// Time for which a member gets entries that the others cannot store, before it ends for its repair, in milliseconds.
+const LATE_ENTRIES_MS: u64 = 100;
+/// Time for which they cannot, in milliseconds. It is longer than a restart.
+const LATE_COMMIT_MS: u64 = 800;
 
 impl World {
     /// Returns true if a fault of this kind happens at the moment that has come.
-    fn draws(&mut self, kind: FaultKind) -> bool {
+    pub(super) fn draws(&mut self, kind: FaultKind) -> bool {
         let one_in = self.plan.faults.rate(kind);
-        self.inject_client_fault(kind, one_in).is_some()
+        self.draw_fault(kind, one_in).is_some()
     }
 
     /// Sometimes takes the power from a member that has just started, before it syncs anything further.
@@ -49,6 +53,19 @@ impl World {
             self.finish_event(leader, result);
             self.move_leader(leader, *id);
         }
+    }
+
+    /// Sometimes stalls the other disks before a member ends for its repair, so that its log is ahead of every state. Returns the
+    /// time after which it should end, in milliseconds.
+    pub(super) fn delay_commits(&mut self, number: u64) -> u64 {
+        if !self.draws(FaultKind::LateCommit) {
+            return 1;
+        }
+        let until_ms = self.now_ms + LATE_ENTRIES_MS;
+        for other in self.machines.keys().filter(|other| **other != number) {
+            self.nemesis.stall(*other, until_ms, LATE_COMMIT_MS);
+        }
+        LATE_ENTRIES_MS
     }
 
     /// Cuts the leader off from today's members, and stops its clock, so that it believes to lead when a new member calls.

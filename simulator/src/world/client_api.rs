@@ -182,21 +182,17 @@ impl World {
     /// Draws the result of sending a request from a client to a member.
     pub(crate) fn draw_request_delivery(&mut self) -> RequestDelivery {
         let loss = self.plan.faults.rate(FaultKind::ClientLoss);
-        if self
-            .inject_client_fault(FaultKind::ClientLoss, loss)
-            .is_some()
-        {
+        if self.draw_fault(FaultKind::ClientLoss, loss).is_some() {
             return RequestDelivery::Lost;
         }
-        let late_ms = self.inject_client_fault(FaultKind::ClientDelay, DELAYED_ONE_IN);
+        let late_ms = self.draw_fault(FaultKind::ClientDelay, DELAYED_ONE_IN);
         late_ms.map_or(RequestDelivery::Arrives, |ms| RequestDelivery::Late(1 + ms))
     }
 
     /// Returns true if a response gets lost on the way to the client.
     pub(crate) fn draw_reply_loss(&mut self) -> bool {
         let loss = self.plan.faults.rate(FaultKind::ClientLoss);
-        self.inject_client_fault(FaultKind::ClientLoss, loss)
-            .is_some()
+        self.draw_fault(FaultKind::ClientLoss, loss).is_some()
     }
 
     /// Sets an alarm. It arrives as [`crate::WorkloadEvent::Wake`] with this number.

@@ -9,6 +9,7 @@ use quorate_proto::MemberId;
 use super::{Event, World};
 use crate::check::Violation;
 use crate::node::STATE_DIVERGED;
+use crate::plan::Focus;
 use crate::{Canary, Machine, Random};
 
 /// Maximum time until the others respond, in milliseconds.
@@ -196,7 +197,8 @@ impl World {
         if self.canary == Some(Canary::Divergence) {
             return;
         }
-        self.after(1, number, Event::Fatal(DIVERGED_MESSAGE.to_owned()));
+        let ms = self.delay_commits(number);
+        self.after(ms, number, Event::Fatal(DIVERGED_MESSAGE.to_owned()));
     }
 
     fn propose_as_root(&mut self, number: u64, request: Request) -> Option<Token> {
@@ -218,7 +220,11 @@ impl World {
         if !self.may_be_damaged(victim) || self.plan.is_beyond {
             return;
         }
-        if self.canary.is_none() && Random::for_purpose(self.plan.seed, "digest only").one_in(3) {
+        let is_digest_only = match self.plan.focus {
+            Some(focus) => focus == Focus::Digests,
+            None => Random::for_purpose(self.plan.seed, "digest only").one_in(3),
+        };
+        if self.canary.is_none() && is_digest_only {
             self.write_trace(|| format!("m{victim}'s digest goes another way"));
             self.kill(victim);
             self.invariants.allow_different_digests();

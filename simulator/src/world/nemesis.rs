@@ -66,6 +66,11 @@ impl Nemesis {
         stall.map_or(0, |(_, ms)| *ms)
     }
 
+    /// Makes each sync of a machine take `ms` longer, until a time.
+    pub(super) fn stall(&mut self, number: u64, until_ms: u64, ms: u64) {
+        self.stalls.insert(number, (until_ms, ms));
+    }
+
     pub(super) fn is_disk_full(&self, number: u64) -> bool {
         self.full.contains(&number)
     }
@@ -119,9 +124,9 @@ impl World {
         self.nemesis.randoms.insert(kind, random);
     }
 
-    /// Decides whether a client's request or response gets a fault of `kind`, with a probability of 1 in `one_in`. If
+    /// Decides whether a message or another event gets a fault of `kind`, with a probability of 1 in `one_in`. If
     /// so, returns a random number below the fault's rate, which serves as the length of a delay.
-    pub(super) fn inject_client_fault(&mut self, kind: FaultKind, one_in: u64) -> Option<u64> {
+    pub(super) fn draw_fault(&mut self, kind: FaultKind, one_in: u64) -> Option<u64> {
         let rate = self.plan.faults.rate(kind);
         if rate == 0 || self.nemesis.is_over || self.nemesis.injected_count >= self.plan.faults_max
         {
@@ -293,7 +298,7 @@ impl World {
                 .write_trace(|| format!("m{victim} is slow by {ms} ms until {until_ms} ms"));
         }
         let ms = random.between(election_ms / 4, 3 * election_ms);
-        self.nemesis.stalls.insert(victim, (until_ms, ms));
+        self.nemesis.stall(victim, until_ms, ms);
         self.write_trace(|| format!("m{victim}'s disk takes {ms} ms longer until {until_ms} ms"));
     }
 

@@ -11,6 +11,7 @@ use super::{Delivery, Event, World};
 use crate::check::Violation;
 use crate::network::DeliveryOutcome;
 use crate::node::{CLUSTER_VERSION, SnapshotData, SnapshotEnd, with_older_voters};
+use crate::plan::FaultKind;
 
 /// Milliseconds until a sender learns that a message was lost, if it does.
 const UNREACHABLE_AFTER_MS: u64 = 2;
@@ -19,7 +20,7 @@ const SNAPSHOT_FAILED_AFTER_MS: u64 = 20;
 /// Maximum time until a member is replaced by an older version although the downgrade was canceled, in milliseconds.
 const LATE_REPLACEMENT_MS: u64 = 20;
 /// Approximate size of the trailer of a snapshot in row format, in bytes.
-const TRAILER_BYTES: u64 = 40;
+const TRAILER_BYTES: u64 = 12;
 /// Server version that members report, unless they run an older one.
 const SERVER_VERSION: &str = "3.7.1";
 
@@ -120,13 +121,15 @@ impl World {
             .get(&number)
             .is_some_and(|m| m.running.is_some());
         let is_snapshot = image.is_some();
-        let (outcome, overtakes) = match self.is_disconnected(from) {
+        let is_rows = image.as_ref().is_some_and(|image| image.is_rows);
+        let is_lost = self.is_disconnected(from) || is_rows && self.draws(FaultKind::Truncation);
+        let (outcome, overtakes) = match is_lost {
             true => (DeliveryOutcome::Lost, false),
             false => self.network.draw_delivery(from, number, self.now_ms),
         };
-        if let Some(image) = &image {
+        if is_snapshot {
             self.hit("snapshot sent");
-            if image.is_rows {
+            if is_rows {
                 self.hit("state sent");
             }
             self.write_trace(|| {

@@ -17,7 +17,7 @@ pub(super) struct DefragmentSchedule {
 impl DefragmentSchedule {
     pub(super) fn draw(plan: &Plan) -> Self {
         let mut random = Random::for_purpose(plan.seed, "defragmentations");
-        let (one_in, step_bytes) = match Focus::of_seed(plan.seed) {
+        let (one_in, step_bytes) = match plan.focus {
             Some(Focus::Snapshots) => (10, 256),
             _ => (
                 random.choose(&[0, 0, 20, 60]),

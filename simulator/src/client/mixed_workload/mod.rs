@@ -25,7 +25,7 @@ use crate::check::{
     ClockReadings, LeaseTimes, LinearizabilityChecker, ProposalTracker, Violation, check_member,
 };
 use crate::model::{Answer, Entry, EntryKind, Model};
-use crate::plan::{FaultKind, Focus, Plan};
+use crate::plan::{FaultKind, Plan};
 use crate::{CommittedEntry, Random, WorkloadEvent, World};
 
 mod admin;
@@ -147,7 +147,7 @@ impl MixedWorkload {
         let options = plan.limits.recovery_options();
         let may_repeat = plan.faults.rate(FaultKind::Duplication) > 0;
         let mut swarm = Swarm::draw(&mut random, &mut Random::for_purpose(plan.seed, "members"));
-        if let Some(focus) = Focus::of_seed(plan.seed) {
+        if let Some(focus) = plan.focus {
             swarm.focus_on(focus);
         }
         Self {

@@ -117,6 +117,8 @@ impl Swarm {
             | Focus::Segments
             | Focus::Pauses
             | Focus::Snapshots
+            | Focus::Digests
+            | Focus::Repairs
             | Focus::DamagedForks => {
                 vec![(Put, 10), (Delete, 1), (Read, 1)]
             }

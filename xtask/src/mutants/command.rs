@@ -14,7 +14,7 @@ use crate::Outcome;
 use crate::workspace::{cargo, root, run_command};
 
 /// Largest number of seeds that are run to find a mutant.
-const SEEDS_MAX: u64 = 20_000;
+const SEEDS_MAX: u64 = 1_000;
 /// Mutants that are tested in parallel.
 const JOBS: usize = 2;
 

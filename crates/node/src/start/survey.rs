@@ -121,6 +121,7 @@ impl<'a> Survey<'a> {
                 && !self.flags.is_survivor()
                 && !list.members.iter().any(admits)
         };
+        let has_own_leader = self.led().any(|(answer, _)| self.is_in_line_with(answer));
         for answer in self.answers {
             let urls = answer.urls.join(",");
             reason = Some(match answer.list() {
@@ -136,6 +137,10 @@ impl<'a> Survey<'a> {
                     "{urls} is in cluster {}, which the flags and files of this member do not name; use --join with an empty directory if it is the right one",
                     list.cluster_id
                 ),
+                // Of two clusters with one id, a member goes back to the one that has its data.
+                Some(_) if has_own_leader && self.is_apart_from(&answer.urls) => {
+                    format!("{urls} holds another history")
+                }
                 Some(list) if lacks_survivor(list) => {
                     format!("{urls} is in a cluster without the member of --survivor")
                 }
@@ -314,7 +319,10 @@ impl<'a> Survey<'a> {
             };
         }
         let contains = |(answer, _): (&Answer, _)| self.relation_to(answer) == Relation::Contained;
-        match self.is_blank() || self.led().any(contains) {
+        let is_split = self
+            .led()
+            .any(|(answer, _)| self.is_apart_from(&answer.urls));
+        match self.is_blank() || self.led().any(contains) && !is_split {
             true => Standing::Contained,
             false => Standing::Unknown,
         }
@@ -351,5 +359,69 @@ impl<'a> Survey<'a> {
                 false => (self.answers.iter()).any(|a| a.urls == peer.urls && votes(a, **id)),
             });
         present.count() > voters.len() / 2
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the story of a member with one entry, in a branch with this id.
+    fn story(member_id: u64, branch: u64) -> Story {
+        let branches = format!(r#"[{{"id":{branch},"term":1,"first":1,"last":1}}]"#);
+        let text = format!(r#"{{"branches":{branches},"is_blank":false,"index":1,"term":1}}"#);
+        let history = serde_json::from_str(&text).unwrap();
+        Story {
+            cluster_id: 7,
+            member_id,
+            history,
+            has_leader: true,
+            ..Story::default()
+        }
+    }
+
+    /// Returns the answer of a member that was forced, and leads alone.
+    fn forced(id: u64, branch: u64) -> Answer {
+        let members = vec![pb::Member {
+            id,
+            ..pb::Member::default()
+        }];
+        Answer {
+            urls: vec![format!("http://m{id}")],
+            is_caller: false,
+            reply: Reply::Members(RunningCluster {
+                cluster_id: ClusterId(7),
+                members,
+            }),
+            story: Some(story(id, branch)),
+        }
+    }
+
+    #[test]
+    fn member_between_two_leaders_asks_only_the_one_with_its_history_and_keeps_its_files() {
+        let own = story(1, 10);
+        let whole = Some(own.history.clone());
+        let copy = Some(DataCopy {
+            story: own,
+            whole,
+            ..DataCopy::default()
+        });
+        let (flags, facts) = (
+            Flags::default(),
+            Facts {
+                copy,
+                ..Facts::default()
+            },
+        );
+        let survey = |answers| Survey {
+            flags: &flags,
+            facts: &facts,
+            answers,
+        };
+        let answers = [forced(2, 20), forced(3, 10)];
+        let (replies, _) = survey(&answers).replies();
+        assert!(matches!(replies[..], [Reply::Silent, Reply::Members(_)]));
+        assert_eq!(survey(&answers).standing(false), Standing::Unknown);
+        assert_eq!(survey(&answers[1..]).standing(false), Standing::Contained);
     }
 }

@@ -312,6 +312,7 @@ impl Planner {
             reason: row.reason,
             detail: match row.plan {
                 Plan::Refuse(why) => refusal::describe(why, survey, is_first),
+                Plan::Exit if is_about_place && !flags.rejoins => "--rejoin is not set".to_owned(),
                 Plan::Wait | Plan::Exit if is_about_place => wait,
                 Plan::Restart if survey.is_removed() => UNLISTED.to_owned(),
                 Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {

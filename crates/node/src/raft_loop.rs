@@ -399,7 +399,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 Ok(None) => {
                     // Until it is ready, the member applies entries from before its start.
                     if self.on_ready.is_none() {
-                        (self.times).record(&self.member, &self.peers.monitor, &self.clock);
+                        (self.times).record(&mut self.member, &self.peers.monitor, &self.clock);
                     }
                     self.feeds.deliver_replies(&mut self.member);
                     return None;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | has had all of its leader's entries within the slack | are in time |
 //! | was stopped, cut off or behind for longer | are late until a linearizable read succeeds, because old messages may wait for it |
+//! | gets entries that were committed while it heard only heartbeats | are late since the leader's last append |
 //! | sees its clock jump | are forgotten, and those up to the next revision are late, because either side of the jump may be the wrong one |
 use super::{AppliedTimes, TimeMark};
 
@@ -117,6 +118,12 @@ impl Timekeeper {
         let begins = self.needs_read && self.read_ms.is_none() && seen.contact != Contact::None;
         self.read_ms = self.read_ms.or(begins.then_some(now_ms));
         begins
+    }
+
+    /// Takes the news that the member may have lacked entries since a time. Call it before these are observed.
+    #[doc(hidden)]
+    pub fn handle_missed_entries(&mut self, since_ms: u64) {
+        self.complete_ms = self.complete_ms.min(since_ms);
     }
 
     /// Takes the result of the last read that was requested. The member must have been observed since it has applied its entries.
@@ -240,6 +247,17 @@ mod tests {
         member.follow(2_000..6_000, 1, 2);
         member.see(6_000, 2, Contact::Follows(2, 6_000));
         assert_eq!(member.at([1_500, 4_000]), [Some(1), None]);
+    }
+
+    #[test]
+    fn entries_that_the_leader_has_held_back_are_late_unless_that_was_short() {
+        for (since_ms, known) in [(1_000, None), (5_500, Some(1))] {
+            let mut member = Watched::new();
+            member.follow(100..6_000, 1, 1);
+            member.keeper.handle_missed_entries(since_ms);
+            member.see(6_000, 2, Contact::Follows(2, 6_000));
+            assert_eq!(member.at([500, 4_000]), [Some(1), known]);
+        }
     }
 
     #[test]

@@ -22,6 +22,10 @@ type Rank = (u64, u64, Reverse<u64>);
 pub(super) struct Failover {
     /// Last time at which the leader was heard.
     heard_ms: u64,
+    /// Last time at which it has sent entries or a commit index.
+    append_ms: u64,
+    /// See [`Member::take_missed_since_ms`].
+    missed_since_ms: Option<u64>,
     early_election: Option<EarlyElection>,
     lost_calls: Option<LostCalls>,
 }
@@ -75,6 +79,23 @@ impl Member {
             true => Contact::Leads(committed),
             false if self.node.raft.leader_id == INVALID_ID => Contact::None,
             false => Contact::Follows(committed, self.failover.heard_ms),
+        }
+    }
+
+    /// Returns the time since which the cluster may have had entries that this member has only just heard of, and forgets it.
+    ///
+    /// A leader sends only heartbeats to a follower whose responses it does not get, and these look like those of a quiet cluster.
+    #[doc(hidden)]
+    pub fn take_missed_since_ms(&mut self) -> Option<u64> {
+        self.failover.missed_since_ms.take()
+    }
+
+    /// Notes an append of the leader, before raft gets it. A follower that keeps up has each entry before it is committed.
+    pub(super) fn hear_append(&mut self, commit: u64) {
+        self.shared_status.set_leader_committed(commit);
+        let before_ms = std::mem::replace(&mut self.failover.append_ms, self.now_ms);
+        if commit > self.node.raft.raft_log.last_index() {
+            self.failover.missed_since_ms.get_or_insert(before_ms);
         }
     }
 

@@ -81,7 +81,7 @@ impl Member {
             _ => {}
         }
         if kind == raftpb::MessageType::MsgApp && message.term == self.node.raft.term {
-            self.shared_status.set_leader_committed(message.commit);
+            self.hear_append(message.commit);
         }
         let is_full = || self.is_flush_far_behind() || self.shared_status.is_disk_exhausted();
         match message.get_msg_type() {

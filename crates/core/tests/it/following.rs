@@ -149,6 +149,26 @@ fn put() -> Vec<u8> {
 /// Entry with a request in a field that no version defines.
 const NEWER_VERSION_REQUEST: [u8; 3] = [0xca, 0x30, 0];
 
+#[test]
+fn follower_notices_entries_that_were_committed_before_it_got_them() {
+    let (mut member, _) = follower();
+    let mut missed_since_ms = |now_ms, index: u64, commit| {
+        member.handle_time(now_ms);
+        member.handle_messages(vec![Message {
+            index: Some(index - 1),
+            log_term: Some(u64::from(index > 1)),
+            entries: vec![entry(index, put())],
+            commit: Some(commit),
+            ..from_leader(MessageType::MsgApp)
+        }]);
+        member.take_missed_since_ms()
+    };
+    assert_eq!(missed_since_ms(100, 1, 0), None);
+    assert_eq!(missed_since_ms(5_000, 2, 1), None);
+    assert_eq!(missed_since_ms(9_000, 3, 3), Some(5_000));
+    assert_eq!(missed_since_ms(9_100, 4, 3), None);
+}
+
 /// Commits two entries together on a follower with a waiting read. Returns the replies, and the error with which the
 /// member stops.
 fn read_during_batch(second: Vec<u8>) -> (Vec<(Token, SubmitResult)>, Option<String>) {

@@ -23,7 +23,10 @@ impl Times {
     }
 
     /// Records the time of the member's applied index.
-    pub(super) fn record(&mut self, member: &Member, monitor: &Monitor, clock: &Clock) {
+    pub(super) fn record(&mut self, member: &mut Member, monitor: &Monitor, clock: &Clock) {
+        if let Some(since_ms) = member.take_missed_since_ms() {
+            self.keeper.handle_missed_entries(since_ms);
+        }
         let status = member.status();
         let seen = Observation {
             now_ms: clock.now_ms(),

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use super::time::{Found, mark_at, mark_of};
 use crate::write::FUTURE_MS_MAX;
 use crate::{
-    Archive, BaseName, Catalog, Error, History, Lineage, Position, Standing, TimelineCatalog,
-    TimelineId,
+    Archive, BaseName, Catalog, Descent, Error, History, Lineage, Position, Standing,
+    TimelineCatalog, TimelineId,
 };
 
 /// A requested moment.
@@ -95,7 +95,10 @@ impl Catalog {
                 let history = usable_twin(archive, history, &all).unwrap_or(history);
                 (history, Some(mark_of(history.end())))
             }
-            ([history], Target::Revision(_)) => (*history, None),
+            ([history], Target::Revision(revision)) => {
+                self.check_no_other_had(history, &all, revision)?;
+                (*history, None)
+            }
             ([_], Target::Time(time_ms)) => {
                 let (history, found) = date(archive, &histories, &longest, time_ms)
                     .map_err(|error| with_earlier_ends(error, &all, &histories, time_ms))?;
@@ -132,6 +135,25 @@ impl Catalog {
             index: mark.map(|mark| mark.index),
             family: catalog.family(),
         })
+    }
+
+    /// Fails if an unrelated cluster has had a revision of a history too, although its objects for that are gone.
+    fn check_no_other_had(
+        &self,
+        history: &History,
+        all: &[&History],
+        revision: i64,
+    ) -> Result<(), Error> {
+        let has_had = |other: &&History| {
+            let is_after_origin = |descent: Descent| descent.origin_revision < revision;
+            self.of(other).family() != self.of(history).family()
+                && self.of(other).descent().is_some_and(is_after_origin)
+                && revision < other.start().revision
+        };
+        match all.iter().copied().find(has_had) {
+            Some(other) => Err(Error::Ambiguous(selectors(&[other, history]))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the timeline of one of its histories.

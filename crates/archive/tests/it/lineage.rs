@@ -223,3 +223,35 @@ fn cluster_that_was_founded_again_does_not_get_the_revisions_of_the_earlier_one(
         Err(Error::NotCovered)
     ));
 }
+
+#[test]
+fn revision_that_has_expired_is_not_taken_from_an_unrelated_cluster() {
+    let mut production = Line::production();
+    let mut stray = Line::begin(&production.store, (7, 5, 1), None);
+    (6..9).for_each(|minute| stray.write(minute));
+    let is_expired = |path: &String| {
+        path.contains(&production.timeline.id.to_string())
+            && (path.ends_with(".db.zst") || path.contains("/log/"))
+    };
+    production
+        .store
+        .objects()
+        .retain(|path, _| !is_expired(path));
+    production.put(Name::Base(BaseName {
+        end: production.end,
+        previous: 0,
+        log_end: 0,
+        is_encrypted: false,
+    }));
+    production.write(10);
+    let archive = Archive::new(production.store.clone(), None);
+    let catalog = Catalog::load(&archive).unwrap();
+    let refusal = catalog.plan(&archive, Target::Revision(3), Scope::default());
+    assert!(matches!(refusal, Err(Error::Ambiguous(_))), "{refusal:?}");
+    let selector = Some(stray.timeline.id.to_string().parse().unwrap());
+    let scope = Scope {
+        selector,
+        ..Scope::default()
+    };
+    assert!(catalog.plan(&archive, Target::Revision(3), scope).is_ok());
+}

@@ -1,5 +1,6 @@
 //! Reads of a whole file that continue behind damage.
 
+use crate::damage::PageDamage;
 use crate::error::Error;
 use crate::options::{Identity, Options};
 use crate::paged_file::PagedFile;
@@ -24,6 +25,8 @@ const POSITION_MAX: u128 = (1 << (63 + SUB_BITS)) - 1;
 pub struct Scanner {
     snapshot: Snapshot,
     applied: Applied,
+    /// Damage that hides all large values.
+    chunk_root: Option<PageDamage>,
 }
 
 /// A row of [`Table::Key`], or a gap among them.
@@ -54,15 +57,26 @@ impl Scanner {
     /// Opens a file, whatever its identity is.
     ///
     /// # Errors
-    /// Same as [`Backend::open`](crate::Backend::open), except for damage in [`Table::Key`].
+    /// Same as [`Backend::open`](crate::Backend::open), except for damage in [`Table::Key`] and its large values.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Scanner, Error> {
         let options = Options::default();
         let pages = PagedFile::open(&CopyOnWriteDisk::new(disk), path, &options)?;
-        let file = Arc::new(RedbFile::with_pages(Arc::new(pages), &options)?);
+        let mut file = Arc::new(RedbFile::with_pages(Arc::new(pages), &options)?);
+        let chunk_root = file.chunk_root_damage();
+        if file.has_failed() {
+            file = file.reopen(&options)?;
+        }
         Ok(Scanner {
             applied: file.read_state()?.applied,
-            snapshot: file.snapshot()?,
+            snapshot: file.snapshot_around(chunk_root)?,
+            chunk_root,
         })
+    }
+
+    /// Returns true if no large value can be read. The file then does not open as a [`Backend`](crate::Backend).
+    #[must_use]
+    pub fn lacks_large_values(&self) -> bool {
+        self.chunk_root.is_some()
     }
 
     /// Returns the cluster and the member that the file belongs to.
@@ -147,7 +161,7 @@ impl Scanner {
                 .snapshot
                 .file()
                 .reopen(&Options::default())?
-                .snapshot()?;
+                .snapshot_around(self.chunk_root)?;
         }
         Ok(&self.snapshot)
     }

@@ -70,8 +70,11 @@ impl Findings {
             Scanned::Gap { error, .. } => self.add_fatal(error),
         })?;
         for revision in revisions {
-            let error = scanner.record(revision)?.err();
-            self.texts.extend(error.map(|error| error.to_string()));
+            match scanner.record(revision)? {
+                Ok(_) => {}
+                Err(error) if scanner.lacks_large_values() => self.add_fatal(error),
+                Err(error) => self.texts.push(error.to_string()),
+            }
         }
         let error = scanner.check_bookkeeping().err();
         self.texts.extend(error.map(|error| error.to_string()));

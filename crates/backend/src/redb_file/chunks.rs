@@ -23,7 +23,8 @@ pub(super) const LIVE_BYTES: TableDefinition<u64, u64> =
 /// Most bytes that are reserved for a record before its chunks are found.
 const RESERVED_BYTES_MAX: usize = 16 << 20;
 
-pub(super) type Chunks = ReadOnlyTable<u64, &'static [u8]>;
+/// The table of the chunks, or the damage at its root.
+pub(super) type Chunks = Result<ReadOnlyTable<u64, &'static [u8]>, PageDamage>;
 
 /// Writer of chunks, for a batch of changes of table `key` in which no key occurs twice.
 pub(super) struct ChunkWriter<'txn> {
@@ -234,6 +235,7 @@ impl<'a> ChunkReader<'a> {
 
     /// Replaces `self.record` with the record of a head.
     fn read_parts(&mut self, chunks: &Chunks, head: &Head<'_>) -> Result<(), redb::Error> {
+        let chunks = chunks.as_ref().map_err(|page| io::Error::other(*page))?;
         let (before, after) = head.around_value();
         self.record.clear();
         self.record

@@ -2,6 +2,7 @@
 
 use super::chunks::{CHUNKS, ChunkReader, Chunks};
 use super::{RedbFile, definition};
+use crate::damage::{PageDamage, cause};
 use crate::error::Error;
 use crate::paged_file::corrupt;
 use crate::revision::{Revision, RevisionRow};
@@ -30,11 +31,28 @@ pub(crate) struct Snapshot {
 impl RedbFile {
     /// Opens a snapshot of the current state.
     pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, Error> {
+        self.snapshot_around(None)
+    }
+
+    /// Returns the damage that keeps the table of the chunks from opening. The file has failed then.
+    pub(crate) fn chunk_root_damage(&self) -> Option<PageDamage> {
+        let error = self.database.begin_read().ok()?.open_table(CHUNKS).err()?;
+        cause(&error.into()).copied()
+    }
+
+    /// Opens a snapshot in which all large values have this damage, if one is given.
+    pub(crate) fn snapshot_around(
+        self: &Arc<Self>,
+        chunk_root: Option<PageDamage>,
+    ) -> Result<Snapshot, Error> {
         let open = || -> Result<_, redb::Error> {
             let txn = self.database.begin_read()?;
             let [a, b, c, d, e, f, g, h, i, j] =
                 Table::ALL.map(|table| txn.open_table(definition(table.name())));
-            let chunks = self.has_chunks().then(|| txn.open_table(CHUNKS));
+            let chunks = self.has_chunks().then(|| match chunk_root {
+                Some(damage) => Ok(Err(damage)),
+                None => txn.open_table(CHUNKS).map(Ok),
+            });
             Ok(Snapshot {
                 tables: [a?, b?, c?, d?, e?, f?, g?, h?, i?, j?],
                 chunks: chunks.transpose()?,

@@ -285,6 +285,31 @@ fn scanner_skips_exactly_the_rows_of_a_damaged_page() {
     assert!(small_gaps >= 10, "{small_gaps}");
 }
 
+/// The only chunk of a file is the root of its table, which the opening of the table reads.
+#[test]
+fn scanner_reads_the_small_values_if_the_only_large_one_is_damaged() {
+    let (disk, path) = (disk(1), Path::new(PATH));
+    let backend = open(&disk).unwrap();
+    put_and_flush(&backend, 1, 1_000);
+    put_and_flush(&backend, 2, 100);
+    drop(backend);
+    let mut bytes = disk.peek(path).unwrap();
+    let large = key_value(1, 1_000);
+    let position = bytes.windows(600).position(|part| part == &large[200..800]);
+    bytes[position.unwrap()] ^= 1;
+    disk.poke(path, bytes).unwrap();
+    let mut scanner = Scanner::open(Arc::new(disk), path).unwrap();
+    let mut rows = 0;
+    let count = |scanned| rows += usize::from(matches!(scanned, Scanned::Row { .. }));
+    scanner.visit_keys(count).unwrap();
+    assert!(rows == 2 && scanner.lacks_large_values());
+    assert!(scanner.record(revision(1)).unwrap().is_err());
+    assert_eq!(
+        scanner.record(revision(2)).unwrap().unwrap(),
+        key_value(2, 100)
+    );
+}
+
 #[test]
 fn damaged_page_of_rows_fails_only_the_reads_that_need_it() {
     let (good, model) = filled(1);

@@ -7,9 +7,9 @@ use std::process::Command;
 use crate::Outcome;
 use crate::workspace::{cargo, root, run_command};
 
-/// Commit of the last release.
+/// Commit of the last release, 0.1.1.
 pub(crate) const LAST_RELEASE: &str = "01413906";
-/// Commits of the releases, each with the tests that do not apply to it.
+/// Commits of the releases from 0.1.0 on, each with the tests that do not apply to it.
 const RELEASES: [(&str, &[&str]); 2] = [
     ("a8118e6a", &["archive::"]),
     (LAST_RELEASE, &["upgrade_ends_a_false_alarm_for_good"]),

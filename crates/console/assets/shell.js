@@ -77,6 +77,7 @@ export function Shell({ session, user, leave }) {
           <dl>
             <dt>Served by</dt><dd class="clip" title=${session.source}>${session.source}</dd>
             ${user && html`<dt>User</dt><dd class="clip" title=${user}>${user}</dd>`}
+            <dt>Release</dt><dd>${session.release}</dd>
             <dt>Mode</dt><dd>${session.allows_edits ? "Edits allowed" : "Read-only"}</dd>
           </dl>
           <div class="row">

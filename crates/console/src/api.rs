@@ -122,6 +122,8 @@ pub struct Session {
     pub has_login: bool,
     /// True if keys may be changed.
     pub allows_edits: bool,
+    /// Release of the program that serves the console.
+    pub release: &'static str,
 }
 
 /// Changes of keys.

@@ -36,6 +36,7 @@ mod proxy;
 mod proxy_watch;
 mod quota;
 mod raw_requests;
+mod release;
 mod replay;
 mod resources;
 mod rotation;

@@ -56,6 +56,11 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
         print(candidates.as_bytes());
         return Ok(());
     }
+    // The command `version` prints what etcdctl prints, for scripts.
+    if args == [b"--version"] {
+        print(concat!("quoratectl ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
+        return Ok(());
+    }
     let chosen = match choose(root(program), program, args) {
         Ok(chosen) => chosen,
         Err(text) => {

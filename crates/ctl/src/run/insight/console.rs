@@ -59,6 +59,7 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
             source: s.settings.endpoints.join(", "),
             has_login: false,
             allows_edits: s.flags.bool("allow-edits"),
+            release: env!("CARGO_PKG_VERSION"),
         },
         secret: format!("{:032x}", u128::from_le_bytes(random)),
     };

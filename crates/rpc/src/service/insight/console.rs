@@ -151,6 +151,7 @@ impl Console {
             source: self.options.name.clone(),
             has_login,
             allows_edits: self.options.allows_edits,
+            release: env!("CARGO_PKG_VERSION"),
         };
         let caller = Caller {
             context,

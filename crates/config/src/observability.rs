@@ -20,6 +20,9 @@ pub struct Observability {
     pub tracing: Option<TracingOptions>,
     /// True if profiles are served: with `enable-pprof`, or at the log level `debug`.
     pub has_profiles: bool,
+    /// True if `enable-pprof` is set.
+    #[doc(hidden)]
+    pub asks_for_profiles: bool,
     /// The journal, and the treatment of rotated files.
     pub log_outputs: OutputOptions,
     /// Limits of the process. They are here because `Config` can be built by a literal, and so takes no new field.
@@ -62,6 +65,7 @@ impl Observability {
         Ok(Self {
             tracing: flags.bool("enable-distributed-tracing").then(tracing),
             has_profiles: flags.bool("enable-pprof") || flags.text("log-level") == "debug",
+            asks_for_profiles: flags.bool("enable-pprof"),
             log_outputs: log_options::read_output_options(flags)?,
             resource_limits: ResourceLimits::from_flags(flags),
             backup: BackupOptions::from_flags(flags)?,

@@ -18,6 +18,7 @@ mod method;
 mod metrics_listener;
 mod net;
 mod options;
+#[cfg(feature = "profiler")]
 mod pprof_endpoints;
 mod renamed;
 mod server_budgets;
@@ -25,6 +26,7 @@ mod service_api;
 mod status;
 mod thread_state;
 mod trace_headers;
+#[cfg(feature = "traces")]
 mod traced_service;
 
 pub mod fuzz;
@@ -81,6 +83,7 @@ pub use metrics::{
 };
 pub use metrics_listener::MetricsListener;
 pub use options::{GRPC_OVERHEAD_BYTES, Options, STREAMS_MAX};
+#[cfg(feature = "profiler")]
 pub use pprof_endpoints::ProfiledService;
 #[doc(inline)]
 pub use quorate_net::Clock;
@@ -90,4 +93,5 @@ pub use service_api::{
 pub use shedder::LoadShedder;
 pub use status::{Code, Status};
 pub use trace_headers::TraceHeaders;
+#[cfg(feature = "traces")]
 pub use traced_service::TracedService;

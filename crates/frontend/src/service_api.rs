@@ -20,6 +20,7 @@ use crate::method::Method;
 use crate::send_buffer::ByteBudget;
 use crate::shedder::LoadShedder;
 use crate::status::Status;
+#[cfg(feature = "traces")]
 use crate::traced_service::StreamSpans;
 
 /// Boxed future that stays on its thread.
@@ -167,6 +168,7 @@ pub trait Service: 'static {
 #[derive(Debug)]
 pub struct RequestStream {
     source: RequestSource,
+    #[cfg(feature = "traces")]
     spans: Option<Rc<RefCell<StreamSpans>>>,
 }
 
@@ -180,6 +182,7 @@ impl RequestStream {
     pub(crate) fn new(stream: MessageStream) -> Self {
         Self {
             source: RequestSource::Grpc(stream),
+            #[cfg(feature = "traces")]
             spans: None,
         }
     }
@@ -188,11 +191,13 @@ impl RequestStream {
     pub(crate) fn for_gateway(requests: JsonRequests) -> Self {
         Self {
             source: RequestSource::Gateway(Box::new(requests)),
+            #[cfg(feature = "traces")]
             spans: None,
         }
     }
 
     /// Sets the trace spans that record each further request of this call.
+    #[cfg(feature = "traces")]
     pub(crate) fn set_spans(&mut self, spans: Rc<RefCell<StreamSpans>>) {
         self.spans = Some(spans);
     }
@@ -220,6 +225,7 @@ impl RequestStream {
             RequestSource::Grpc(stream) => stream.poll_message(cx),
             RequestSource::Gateway(requests) => requests.poll_message(cx),
         };
+        #[cfg(feature = "traces")]
         if let (Some(spans), Poll::Ready(Ok(Some(message)))) = (&self.spans, &next) {
             spans.borrow_mut().handle_request(message);
         }
@@ -253,6 +259,7 @@ pub struct ResponseSink {
     target: ResponseTarget,
     budget: Rc<ByteBudget>,
     max_bytes: usize,
+    #[cfg(feature = "traces")]
     spans: Option<Rc<RefCell<StreamSpans>>>,
 }
 
@@ -272,6 +279,7 @@ impl ResponseSink {
             target: ResponseTarget::Grpc(writer),
             budget,
             max_bytes,
+            #[cfg(feature = "traces")]
             spans: None,
         }
     }
@@ -286,11 +294,13 @@ impl ResponseSink {
             target: ResponseTarget::Gateway(responses),
             budget,
             max_bytes,
+            #[cfg(feature = "traces")]
             spans: None,
         }
     }
 
     /// Sets the trace spans that record each further response of this call.
+    #[cfg(feature = "traces")]
     pub(crate) fn set_spans(&mut self, spans: Rc<RefCell<StreamSpans>>) {
         self.spans = Some(spans);
     }
@@ -334,6 +344,7 @@ impl ResponseSink {
     pub fn send_now(&self, message: Message) -> Result<(), Status> {
         let message = message.check_size()?.into_complete()?;
         self.budget.check_hard_limit();
+        #[cfg(feature = "traces")]
         if let Some(spans) = &self.spans {
             spans.borrow_mut().handle_response(&message);
         }

@@ -65,10 +65,18 @@ pub enum StartError {
     /// The initial corruption check has found another hash at another member.
     #[error("{0} found data inconsistency with peers")]
     Inconsistent(MemberId),
+    /// The build has no continuous backup.
+    #[cfg(not(feature = "backup"))]
+    #[error(
+        "--backup-url, and a directory that --backup-restore has not finished, need the feature `backup`"
+    )]
+    BackupLeftOut,
     /// A setting of the continuous backup cannot be used.
+    #[cfg(feature = "backup")]
     #[error("{0}")]
     BackupSettings(quorate_bucket::SettingsError),
     /// The member cannot be restored from the archive.
+    #[cfg(feature = "backup")]
     #[error(
         "cannot start from the archive: {0}; `quoratectl backup list` shows what --backup-restore-timeline and --backup-restore-revision can name"
     )]

@@ -2,11 +2,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_archive::{Archive, Catalog, Lineage};
 use quorate_core::{LogEvent, Member};
 use quorate_insight::Insight;
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
-use quorate_insight::service::{Backups, Restorable};
 use quorate_insight::text::escape_start;
 use quorate_transport::RejectReason;
 use tokio::sync::{mpsc, oneshot};
@@ -92,34 +90,4 @@ impl SharedInsight {
             _ => {}
         }
     }
-}
-
-/// Lists what an archive can restore. It waits for the store.
-pub(crate) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, String> {
-    let mut backups = Backups {
-        url: url.to_owned(),
-        ..Backups::default()
-    };
-    let all = Catalog::load(archive).map_err(|error| error.to_string())?;
-    let lineage = Lineage::of(&all.timelines);
-    for catalog in &all.timelines {
-        let standing = lineage.standing(catalog.timeline.id);
-        backups.bytes += catalog.size_bytes;
-        (backups.problems).extend(catalog.missing().iter().map(ToString::to_string));
-        let rehearsed = catalog.rehearsed().map(|done| (done.time_ms, done.took_ms));
-        backups.rehearsed_ms = backups.rehearsed_ms.max(rehearsed);
-        for history in catalog
-            .branches(archive)
-            .map_err(|error| error.to_string())?
-        {
-            backups.ranges.push(Restorable {
-                cluster_id: format!("{:x}", catalog.timeline.cluster_id),
-                timeline: catalog.timeline.id.to_string(),
-                revisions: (history.start().revision, history.end().revision),
-                unix_ms: (history.start().time_ms, history.end().time_ms),
-                note: standing.to_string(),
-            });
-        }
-    }
-    Ok(backups)
 }

@@ -21,6 +21,12 @@
 //! | `repair` | encodes the state for a member that repairs itself; it exists only while needed |
 //! | `summary` | reads all keys for a comparison of states; it exists only while needed |
 
+#![cfg_attr(
+    not(feature = "backup"),
+    expect(dead_code, reason = "some parts serve only the backup")
+)]
+
+#[cfg_attr(not(feature = "backup"), path = "no_backup.rs")]
 mod backup;
 pub mod bootstrap;
 mod crate_options;

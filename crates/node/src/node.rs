@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread::{self, JoinHandle};
 
-use quorate_archive::Archive;
 use quorate_core::{
     Handles, Member, RecoveredLog, ReplySink, Stores, backend_path, has_new_history,
 };
@@ -26,7 +25,7 @@ use crate::crate_options::member_config;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
 use crate::feed::{FeedChannels, Feeds};
-use crate::insight::{ActivityCall, SharedInsight, list_backups};
+use crate::insight::{ActivityCall, SharedInsight};
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::Logger;
 use crate::metrics::{self, Metrics};
@@ -85,8 +84,6 @@ pub struct Node {
     local_client: LocalClient,
     feeds: Feeds,
     backup: Option<Backup>,
-    /// URL and store of the continuous backup.
-    archive: Option<(String, Archive)>,
     insight: Arc<Insight>,
     activity_calls: Option<mpsc::Receiver<ActivityCall>>,
     /// Dropping it ends the thread `scrub`.
@@ -117,7 +114,6 @@ impl Node {
         let archive = OpenArchive::open(config)?;
         let (mut node, monitor) = start_without_backup(dir, options)?;
         if let Some(archive) = archive {
-            node.archive = Some(archive.location());
             node.backup = Some(archive.start(backup::StartArgs {
                 config,
                 budgets: &budgets,
@@ -179,7 +175,6 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         local_client: peers.monitor.local_client.clone(),
         feeds,
         backup: None,
-        archive: None,
         insight: insight.statistics,
         activity_calls: Some(activity_calls),
         scrubber: None,
@@ -389,13 +384,8 @@ impl Node {
     pub fn backup_listing(
         &self,
     ) -> impl Fn() -> Result<Option<Backups>, String> + Send + Sync + use<> {
-        let archive = self.archive.clone();
-        move || {
-            archive
-                .as_ref()
-                .map(|(url, archive)| list_backups(url, archive))
-                .transpose()
-        }
+        let listing = self.backup.as_ref().map(Backup::listing);
+        move || listing.as_ref().map(|list| list()).transpose()
     }
 
     /// Returns the clock of the raft loop.

@@ -108,15 +108,20 @@ pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
 pub use member_metrics::member_source;
+#[cfg(feature = "profiler")]
+#[doc(inline)]
+pub use quorate_frontend::ProfiledService;
+#[cfg(feature = "traces")]
+#[doc(inline)]
+pub use quorate_frontend::TracedService;
 #[doc(inline)]
 pub use quorate_frontend::{
     ApiServer, Call, ClientApiVersion, Clock, Code, ConnectionThread, DefragmentGuard,
     GRPC_OVERHEAD_BYTES, HealthReport, Histogram, HistogramSnapshot, HttpOptions, HttpRequest,
     HttpResponse, HttpRoute, LoadShedder, LocalBoxFuture, MaintenanceMetrics, Message, Metadata,
     Method, MethodKind, MethodLookup, MetricKind, MetricsListener, MetricsOptions, Options,
-    ProfiledService, Registry, Report, Reporter, RequestStream, ResponseSink, STREAMS_MAX, Service,
-    Status, Stop, THREADS_MAX, TextEncoder, ThreadMetrics, TraceHeaders, TracedService, Traffic,
-    UnaryResponse, V2Api, fuzz,
+    Registry, Report, Reporter, RequestStream, ResponseSink, STREAMS_MAX, Service, Status, Stop,
+    THREADS_MAX, TextEncoder, ThreadMetrics, TraceHeaders, Traffic, UnaryResponse, V2Api, fuzz,
 };
 pub use raft_client::Mailboxes;
 pub use renamed::*;

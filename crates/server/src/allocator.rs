@@ -1,5 +1,23 @@
-//! Settings of the memory allocator.
+//! The memory allocator, and its settings.
+#![cfg_attr(
+    not(feature = "allocator"),
+    expect(dead_code, reason = "the settings are those of mimalloc")
+)]
+
+#[cfg(not(feature = "allocator"))]
+use std::alloc::System as Allocator;
 use std::ffi::{c_int, c_long};
+
+#[cfg(feature = "allocator")]
+use mimalloc::MiMalloc as Allocator;
+
+#[cfg(feature = "profiler")]
+#[global_allocator]
+static ALLOCATOR: quorate_profile::SamplingAllocator<Allocator> =
+    quorate_profile::SamplingAllocator(Allocator);
+#[cfg(not(feature = "profiler"))]
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
 
 /// Number of mimalloc's option `purge_delay`. Source: mimalloc v3 include/mimalloc.h, mi_option_e.
 const PURGE_DELAY: c_int = 15;
@@ -46,7 +64,7 @@ pub(crate) fn configure(limit_bytes: u64) {
     unsafe { mi_option_set_default(PURGE_DELAY, delay_ms) };
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "allocator"))]
 mod tests {
     use std::env;
     use std::process::Command;

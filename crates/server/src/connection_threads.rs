@@ -10,11 +10,11 @@ use quorate_rpc::{
     ApiServer, Clock, InsightOptions, LeaderClient, LeaderLink, Mailboxes, Registry,
     ServiceOptions, Services, Stop, Traffic, V2Options,
 };
-use quorate_trace::Tracer;
 
 use crate::api_options::{api_server_options, http_options, service_options};
 use crate::config::{Config, MemoryBudgets};
 use crate::observability::{Instrumentation, release_idle_memory};
+use crate::traces::Tracer;
 
 /// Time in which most calls finish during a shutdown. This member leads until then, so that their reads get a response. After
 /// that the other members need a leader more.

@@ -9,6 +9,34 @@
 //! # }
 //! ```
 //!
+//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//!
+//! # Features
+//!
+//! All are on by default. Without them a build has far fewer packages, and only one C library. The public items are the same, and a
+//! flag or a command of a part that was left out is refused.
+//!
+//! | feature | part |
+//! |---|---|
+//! | `allocator` | mimalloc. The program uses it, and an idle member lets it return free memory |
+//! | `backup` | the continuous backup: `--backup-url` |
+//! | `console` | the pages under `/console/` |
+//! | `discovery` | `--discovery-endpoints` and `--discovery-srv` |
+//! | `profiler` | `--enable-pprof` |
+//! | `proxies` | the commands `gateway` and `grpc-proxy` |
+//! | `traces` | `--enable-distributed-tracing` |
+//!
+//! Add this to the manifest of your workspace. Otherwise a debug build reads the whole database at each start:
+//!
+//! ```toml
+//! [profile.dev.package.redb]
+//! debug-assertions = false
+//! ```
+//!
+//! With `backup`, `cargo update idna_adapter --precise 1.0.0` saves 19 packages that only host names outside of ASCII need.
+//!
+//! # Threads
+//!
 //! [`start`] embeds a member, and [`run()`] is the program `quorate`. Both open the listeners, start a node, which restores its
 //! state through [`recovery`], and connect it with the API server. The crate `quorate-node` lists the threads of the node. These
 //! are the others:
@@ -38,6 +66,7 @@ mod connection_threads;
 mod discovery;
 mod embed;
 mod error;
+mod features;
 mod insight;
 mod jwt_keys;
 mod leader_client;
@@ -58,6 +87,8 @@ mod signals;
 mod startup_log;
 mod system;
 mod tls;
+#[cfg_attr(not(feature = "traces"), path = "no_traces.rs")]
+mod traces;
 mod v2_options;
 
 // Public signatures contain types of these crates and of their re-exports.

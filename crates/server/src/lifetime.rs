@@ -11,7 +11,7 @@ use crate::error::StartError;
 use crate::log::Logger;
 use crate::member::{Host, MainEvent, Prepared, RunningMember};
 use crate::ports::{Ports, Starting};
-use crate::{insight, observability, recovery};
+use crate::{features, insight, recovery, traces};
 
 /// Largest `--max-request-bytes`. The log accepts larger entries than that.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
@@ -90,6 +90,7 @@ pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReaso
 
 /// Checks the settings that need neither ports nor the data directory.
 pub(crate) fn check_settings(config: &Config) -> Result<(), StartError> {
+    features::check(config).map_err(StartError::Setup)?;
     if config.max_request_bytes > REQUEST_BYTES_MAX {
         let why = format!("--max-request-bytes may be at most {REQUEST_BYTES_MAX}");
         return Err(StartError::Setup(why));
@@ -107,7 +108,7 @@ fn open(
     let config = &ports.config.clone();
     let prepared = Prepared {
         root: RootUser::of(config).map_err(StartError::Setup)?,
-        exporter: observability::start_exporter(config)?,
+        exporter: traces::start_exporter(config)?,
         credentials: Credentials::open(config, &ports.acceptors).map_err(StartError::Setup)?,
         audit_file: insight::open_audit_log(config).map_err(StartError::Setup)?,
     };

@@ -3,13 +3,8 @@ use std::process::ExitCode;
 
 mod allocator;
 
-use mimalloc::MiMalloc;
-use quorate_profile::SamplingAllocator;
 use quorate_server::config::{self, Loaded};
 use quorate_server::log::{Level, Logger, Options, Record};
-
-#[global_allocator]
-static ALLOCATOR: SamplingAllocator<MiMalloc> = SamplingAllocator(MiMalloc);
 
 /// Variable with another socket of the journal than the usual one.
 const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
@@ -17,6 +12,7 @@ const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
     allocator::disable_huge_pages();
+    #[cfg(feature = "allocator")]
     allocator::configure(u64::MAX);
     quorate_dns::use_builtin_lookups();
     let args = std::env::args_os().skip(1);
@@ -28,6 +24,7 @@ fn main() -> ExitCode {
         Loaded::Start { config, notices } => (config, notices),
         Loaded::Exit(exit) => return exit.run(),
     };
+    #[cfg(feature = "allocator")]
     allocator::configure(config::Resources::detect(&config).memory_bytes);
     let mut outputs = config.observability.log_outputs.clone();
     let other_socket = std::env::var_os(JOURNAL_SOCKET_VARIABLE);

@@ -9,7 +9,6 @@ use quorate_node::data_dir::Note;
 use quorate_node::start::{OpenedDir, Starter, Stop};
 use quorate_node::{ExitReason, Node, NodeEvent, RootUser};
 use quorate_rpc::Mailboxes;
-use quorate_trace::Exporter;
 
 use crate::api_options::service_options;
 use crate::certificate_reload::{CredentialThread, Credentials};
@@ -24,6 +23,7 @@ use crate::leader_client::PeerLeaderClient;
 use crate::log::Logger;
 use crate::metrics::{self, MetricsServer};
 use crate::ports::Ports;
+use crate::traces::Exporter;
 use crate::{recovery, startup_log, v2_options};
 
 /// Time between two attempts to turn authentication on.
@@ -255,7 +255,7 @@ impl RunningMember {
     /// delay the restart that recovers the member.
     pub(crate) fn abandon(mut self) {
         drop(self.metrics_server.take());
-        drop(self.exporter.take());
+        self.exporter = None;
         drop(self.audit_writer.take());
         std::mem::forget(self);
     }

@@ -1,42 +1,18 @@
-//! Starts the traces and profiles, and adds them to the services of the connection threads.
+//! Starts the profiles, and adds them and the traces to the services of the connection threads.
 use std::env;
 
-use quorate_rpc::{ProfiledService, Service, TracedService};
-use quorate_trace::{Exporter, Tracer};
+use quorate_rpc::Service;
 
 use crate::config::{Config, redact_args};
-use crate::error::StartError;
+use crate::traces::{self, Tracer};
 
 /// Starts to sample the allocations of the process, if profiles are enabled.
+#[cfg(feature = "profiler")]
 pub(crate) fn start_heap_sampling(config: &Config) {
     if config.observability.has_profiles {
         quorate_profile::enable_heap_sampling();
         tracing::info!(path = "/debug/pprof", "pprof is enabled");
     }
-}
-
-/// Starts the export of traces. Returns the exporter, or `None` without tracing. Dropping the exporter sends the remaining
-/// spans.
-///
-/// # Errors
-/// Returns an error if the system cannot start a thread.
-pub(crate) fn start_exporter(config: &Config) -> Result<Option<Exporter>, StartError> {
-    let Some(tracing) = &config.observability.tracing else {
-        return Ok(None);
-    };
-    let mut options = quorate_trace::Options::new(&tracing.address, &tracing.service_name);
-    options.instance_id.clone_from(&tracing.instance_id);
-    options.samples_per_million = tracing.samples_per_million;
-    options.resource_attributes = env::var("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
-    let exporter = Exporter::start(&options).map_err(StartError::Thread)?;
-    tracing::info!(
-        address = options.address,
-        "service-name" = options.service_name,
-        "service-instance-id" = options.instance_id,
-        "sampling-rate" = options.samples_per_million,
-        "distributed tracing setup enabled"
-    );
-    Ok(Some(exporter))
 }
 
 /// Parts that a connection thread needs to trace calls and to serve profiles.
@@ -46,6 +22,10 @@ pub(crate) struct Instrumentation {
     /// Host and port of the first advertised client URL.
     address: String,
     /// Command line without secrets; `None` if profiles are not served.
+    #[cfg_attr(
+        not(feature = "profiler"),
+        expect(dead_code, reason = "only profiles show it")
+    )]
     command_line: Option<Vec<String>>,
 }
 
@@ -73,8 +53,11 @@ impl Instrumentation {
 
     /// Wraps a service so that it traces calls and serves profiles, as far as these are enabled.
     pub(crate) fn wrap(self, service: impl Service) -> impl Service {
-        let traced = TracedService::new(service, self.tracer, &self.address);
-        ProfiledService::new(traced, self.command_line).with_memory_release(|| collect_memory(true))
+        let service = traces::wrap(service, self.tracer, &self.address);
+        #[cfg(feature = "profiler")]
+        let service = quorate_rpc::ProfiledService::new(service, self.command_line)
+            .with_memory_release(|| collect_memory(true));
+        service
     }
 }
 
@@ -84,6 +67,7 @@ pub(crate) fn release_idle_memory() {
 }
 
 /// Makes the allocator return free memory to the system; with `is_forced` also that which it would keep for a while.
+#[cfg(feature = "allocator")]
 #[expect(unsafe_code, reason = "the allocator has only a C function for it")]
 fn collect_memory(is_forced: bool) {
     // This links the allocator, also into a program that has another one.
@@ -94,3 +78,7 @@ fn collect_memory(is_forced: bool) {
     // SAFETY: the function is declared as in the allocator's header, frees only unused memory, and may be called at any time.
     unsafe { mi_collect(is_forced) };
 }
+
+/// Does nothing: the allocator is that of another program.
+#[cfg(not(feature = "allocator"))]
+fn collect_memory(_: bool) {}

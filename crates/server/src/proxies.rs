@@ -2,21 +2,17 @@
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use quorate_proxy::{Command, Parsed};
-
-use crate::log::{Logger, Options};
-use crate::{sd_notify, signals};
+#[cfg(feature = "proxies")]
+use {
+    crate::log::{Logger, Options},
+    crate::{sd_notify, signals},
+    quorate_proxy::{Command, Parsed},
+};
 
 /// Runs a proxy if the arguments after the name of the program ask for one; otherwise returns `None`. Calls `on_log_start` once
 /// the log is installed. A signal ends the process at once, as in etcd: a proxy has nothing to save.
 pub fn run_proxy(args: &[String], on_log_start: impl FnOnce()) -> Option<ExitCode> {
-    let result = Command::parse(args)?.and_then(|parsed| match parsed {
-        Parsed::Start(command) => start(command, on_log_start),
-        Parsed::Help(text) => io::stdout()
-            .write_all(text.as_bytes())
-            .map_err(|error| error.to_string()),
-    });
-    let Err(reason) = result else {
+    let Err(reason) = run_command(args, on_log_start)? else {
         return Some(ExitCode::SUCCESS);
     };
     // There is no other place to report a failure of this write.
@@ -24,7 +20,29 @@ pub fn run_proxy(args: &[String], on_log_start: impl FnOnce()) -> Option<ExitCod
     Some(ExitCode::FAILURE)
 }
 
+#[cfg(feature = "proxies")]
+fn run_command(args: &[String], on_log_start: impl FnOnce()) -> Option<Result<(), String>> {
+    Some(Command::parse(args)?.and_then(|parsed| {
+        match parsed {
+            Parsed::Start(command) => start(command, on_log_start),
+            Parsed::Help(text) => io::stdout()
+                .write_all(text.as_bytes())
+                .map_err(|error| error.to_string()),
+        }
+    }))
+}
+
+#[cfg(not(feature = "proxies"))]
+fn run_command(args: &[String], _: impl FnOnce()) -> Option<Result<(), String>> {
+    let is_proxy = |name: &&String| matches!(name.as_str(), "gateway" | "grpc-proxy");
+    Some(Err(crate::features::refusal(
+        args.first().filter(is_proxy)?,
+        "proxies",
+    )))
+}
+
 /// Starts the log and runs the proxy. Returns only with an error.
+#[cfg(feature = "proxies")]
 fn start(command: Command, on_log_start: impl FnOnce()) -> Result<(), String> {
     let options = Options {
         level: command.log_level(),

@@ -13,7 +13,7 @@ use crate::lifetime::{self, Program, Stage};
 use crate::log::{Level, Logger, Record};
 use crate::member::{Host, MainEvent};
 use crate::sd_notify::{self, StartProgress};
-use crate::{check, memory_lock, observability, platform_check, signals, startup_log};
+use crate::{check, memory_lock, platform_check, signals, startup_log};
 
 /// Runs a member until it is stopped or cannot continue.
 ///
@@ -70,7 +70,8 @@ fn on_large_stack(
 fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     memory_lock::lock_process(config).map_err(StartError::Setup)?;
     raise_open_file_limit();
-    observability::start_heap_sampling(config);
+    #[cfg(feature = "profiler")]
+    crate::observability::start_heap_sampling(config);
     let mut start_progress = StartProgress::report();
     let (events, event_receiver) = channel();
     let signal_events = events.clone();

@@ -2,6 +2,7 @@
 //!
 //! Nothing waits for it: the raft loop only keeps its log, up to a limit.
 mod first_start;
+mod listing;
 mod metrics;
 mod rehearsals;
 mod rounds;
@@ -15,6 +16,7 @@ use parking_lot::{Condvar, Mutex};
 use quorate_archive::{Archive, Archived, Duty, Rehearsed, Report, Writer, WriterOptions};
 use quorate_bucket::{Settings, Usage};
 use quorate_core::{ApplySettings, Handles, MemberStatus};
+use quorate_insight::service::Backups;
 use quorate_metrics::TextEncoder;
 
 use crate::config::{BackupOptions, Config, Gate, GoDuration, MemoryBudgets, Resources};
@@ -24,7 +26,6 @@ use crate::feed::Feeds;
 use crate::peers::{ClusterClock, Monitor};
 
 pub(crate) use first_start::restore;
-pub(crate) use rounds::{BACKUP_TOPIC, OwnReport};
 use source::MemberSource;
 
 /// Longest time for which a stop waits until the last entries are archived.
@@ -63,6 +64,7 @@ pub(crate) struct StartArgs<'a> {
 }
 
 struct Shared {
+    archive: Archive,
     view: Arc<MemberStatus>,
     clock: ClusterClock,
     /// Those of the writer, and of the rehearsals if there are any.
@@ -150,14 +152,6 @@ impl OpenArchive {
             usage,
             options,
         })
-    }
-
-    /// Returns the URL without credentials, and the store.
-    pub(crate) fn location(&self) -> (String, Archive) {
-        (
-            quorate_log::without_credentials(&self.options.url).to_string(),
-            self.archive.clone(),
-        )
     }
 
     /// Starts the backup. The raft loop must be running.
@@ -256,6 +250,13 @@ impl Backup {
         }
     }
 
+    /// Returns a function that lists what the archive can restore. It waits for the store.
+    pub(crate) fn listing(&self) -> impl Fn() -> Result<Backups, String> + Send + Sync + use<> {
+        let url = quorate_log::without_credentials(&self.0.options.url).to_string();
+        let archive = self.0.archive.clone();
+        move || listing::list_backups(&url, &archive)
+    }
+
     /// Returns the source of its metrics.
     pub(crate) fn metrics(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
         let shared = Arc::clone(&self.0);
@@ -288,6 +289,7 @@ impl Shared {
             rehearsals: Rehearsals::default(),
         };
         Self {
+            archive: opened.archive.clone(),
             view: Arc::clone(&args.handles.view),
             clock: args.monitor.clock.clone(),
             usages: [opened]

@@ -3,17 +3,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_archive::{Duty, Election, Report};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::AlarmType;
 use tokio::task::JoinSet;
 
 use super::{Phase, Shared};
-use crate::peers::Monitor;
+use crate::peers::{BACKUP_TOPIC, Monitor};
 
-/// Topic of the request for a report. It has no body, and the response is empty if the member has no backup.
-pub(crate) const BACKUP_TOPIC: &str = "backup";
 /// Time between two rounds, and longest time for a response.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a step of the writer counts as failed.
@@ -30,25 +27,6 @@ const CANNOT_DELETE: &str =
 const HAS_LOST_KEY: &str = "warning: the key file no longer has the key of the backup; put it back, or restart this member";
 const LACKS_KEY: &str =
     "warning: another member encrypts the backup with a key that is not in this member's key file";
-
-/// The report of this member. Cheap to clone.
-#[derive(Clone, Default)]
-pub(crate) struct OwnReport {
-    encoded: Arc<Mutex<Bytes>>,
-    /// See [`Report::diverged`].
-    diverged: Arc<Mutex<Option<(u64, u64)>>>,
-}
-
-impl OwnReport {
-    pub(crate) fn bytes(&self) -> Bytes {
-        self.encoded.lock().clone()
-    }
-
-    /// Makes the writer distrust the bases that a member has stored up to an index.
-    pub(crate) fn note_divergence(&self, id: MemberId, index: u64) {
-        *self.diverged.lock() = Some((id.0, index));
-    }
-}
 
 /// Runs the rounds. `diverged` is the index up to which this member's state has differed before a repair.
 pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor, diverged: Option<u64>) {

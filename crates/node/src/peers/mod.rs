@@ -1,4 +1,5 @@
 //! Connects the raft loop with the other members.
+mod backup_report;
 mod capabilities;
 mod clock;
 mod comparison;
@@ -27,6 +28,7 @@ use quorate_transport::Transport;
 
 use crate::snapshot::SnapshotEncoder;
 
+pub(crate) use backup_report::BACKUP_TOPIC;
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
 pub(crate) use clock::ClusterClock;

@@ -8,9 +8,9 @@ use quorate_transport::Transport;
 use tokio::runtime::Handle;
 
 use super::PeerCapabilities;
+use super::backup_report::OwnReport;
 use super::states::LastSummary;
 use super::version_and_hash_checks::UnansweredRequests;
-use crate::backup::OwnReport;
 use crate::local_client::LocalClient;
 use crate::queue::Queue;
 use crate::workers::Workers;

@@ -301,7 +301,7 @@ impl Service for PeerService {
                 (capabilities::CAPABILITIES_TOPIC, _) => Ok(
                     capabilities::handle_capabilities_request(this.leader_priority),
                 ),
-                (crate::backup::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
+                (super::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
                 (REPAIR_TOPIC, Some(monitor)) => monitor.handle_repair_request(&body).await,
                 (STORY_TOPIC, Some(monitor)) => monitor.handle_story_request(&body).await,
                 (JOIN_TOPIC, Some(monitor)) => monitor.handle_join_request(&body).await,

@@ -124,12 +124,11 @@ impl Services {
             .chain(InsightMethod::ALL.map(|(path, _)| path))
             .chain(http_endpoints::PATHS.map(|(path, _)| path))
             .chain(v2::PATHS.map(|(path, _)| path))
-            .chain([quorate_console::PATH])
-            .map(str::to_owned)
-            .chain(
-                quorate_console::CALLS
-                    .map(|(name, _)| format!("{}api/{name}", quorate_console::PATH)),
-            );
+            .map(str::to_owned);
+        #[cfg(feature = "console")]
+        let own = own.chain([quorate_console::PATH.to_owned()]).chain(
+            quorate_console::CALLS.map(|(name, _)| format!("{}api/{name}", quorate_console::PATH)),
+        );
         let gateway = quorate_frontend::gateway::ROUTES.iter();
         let gateway =
             gateway.map(|(path, method)| (format!("/v3/{path}"), method.path().to_owned()));

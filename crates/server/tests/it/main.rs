@@ -4,5 +4,6 @@
 mod config;
 mod data_dir_lock;
 mod embed;
+mod features;
 mod join;
 mod renamed;

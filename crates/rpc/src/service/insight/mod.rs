@@ -10,6 +10,7 @@
 //! | `console.rs` | serves the console |
 mod audit;
 mod call;
+#[cfg(feature = "console")]
 mod console;
 mod methods;
 mod observer;
@@ -117,5 +118,9 @@ pub(super) fn start(
             calls,
         ));
     }
-    Some(console::route(context, options.console.as_ref()?))
+    #[cfg(feature = "console")]
+    if let Some(options) = &options.console {
+        return Some(console::route(context, options));
+    }
+    None
 }

@@ -37,6 +37,8 @@ pub struct Server {
     events: Sender<MainEvent>,
     /// Thread that has started the member and will stop it, until it has been joined.
     thread: Option<JoinHandle<()>>,
+    /// Directory with the peer sockets of [`start_cluster`]. The last member removes it.
+    socket_dir: Option<Arc<TempDir>>,
 }
 
 #[derive(Debug, Default)]
@@ -121,6 +123,7 @@ pub fn start(flags: &[&str]) -> Result<Server, Error> {
             progress,
             events,
             thread: Some(thread),
+            socket_dir: None,
         }),
         Err(error) => {
             // A panic is the error already.
@@ -128,6 +131,42 @@ pub fn start(flags: &[&str]) -> Result<Server, Error> {
             Err(start_error(error))
         }
     }
+}
+
+/// Starts a new cluster of `count` members in this process, each as [`start`] does with `flags`.
+///
+/// The members are named `m1`, `m2` and so on. They have temporary directories and free client ports, and reach each other through
+/// Unix sockets. For members that keep their data, call [`start`] with the flags of each.
+///
+/// ```
+/// # fn main() -> Result<(), quorate_server::Error> {
+/// let servers = quorate_server::start_cluster(3, &[])?;
+/// for server in &servers {
+///     server.wait_until_ready(std::time::Duration::from_secs(30))?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// Returns the error of the first member that cannot start. The others are stopped then.
+pub fn start_cluster(count: usize, flags: &[&str]) -> Result<Vec<Server>, Error> {
+    let dir = TempDir::with_prefix("quorate-").map_err(|e| Error::new(Cause::TemporaryDir(e)))?;
+    let dir = Arc::new(dir);
+    let url = |number| format!("unix://{}/{number}", dir.path().display());
+    let members = Vec::from_iter((1..=count).map(|number| format!("m{number}={}", url(number))));
+    let start_member = |number| {
+        let own = [
+            format!("--name=m{number}"),
+            format!("--listen-peer-urls={}", url(number)),
+            format!("--initial-advertise-peer-urls={}", url(number)),
+            format!("--initial-cluster={}", members.join(",")),
+        ];
+        let mut server = start(&[flags, &own.each_ref().map(String::as_str)].concat())?;
+        server.socket_dir = Some(Arc::clone(&dir));
+        Ok(server)
+    };
+    (1..=count).map(start_member).collect()
 }
 
 /// Reads the flags after the defaults, and logs the warnings about them.

@@ -97,7 +97,7 @@ pub use quorate_config::version;
 pub use quorate_core;
 pub use quorate_log as log;
 
-pub use embed::{Server, start};
+pub use embed::{Server, start, start_cluster};
 pub use error::Error;
 pub use proxies::run_proxy;
 pub use run::run;

@@ -212,20 +212,8 @@ fn fifty_members_in_one_process_keep_their_data_apart() {
     }
 }
 
-/// Starts three members, which reach each other through Unix sockets in `dir`.
-fn cluster(dir: &std::path::Path) -> Vec<Server> {
-    let url = |n| format!("unix://{}/{n}", dir.display());
-    let members = [0, 1, 2].map(|n| format!("m{n}={}", url(n))).join(",");
-    let start_member = |n| {
-        start(&[
-            &format!("--name=m{n}"),
-            &format!("--listen-peer-urls={}", url(n)),
-            &format!("--initial-advertise-peer-urls={}", url(n)),
-            &format!("--initial-cluster={members}"),
-            SMALL,
-        ])
-    };
-    let servers: Vec<_> = (0..3).map(|n| start_member(n).unwrap()).collect();
+fn cluster() -> Vec<Server> {
+    let servers = quorate_server::start_cluster(3, &[SMALL]).unwrap();
     for server in &servers {
         server.wait_until_ready(TIMEOUT).unwrap();
     }
@@ -234,10 +222,9 @@ fn cluster(dir: &std::path::Path) -> Vec<Server> {
 
 #[test]
 fn removed_member_ends_with_its_reason() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut servers = cluster(dir.path());
+    let mut servers = cluster();
     let removed = servers.pop().unwrap();
-    let is_last = |member: &pb::Member| member.name == "m2";
+    let is_last = |member: &pb::Member| member.name == "m3";
     let id = members(&removed).into_iter().find(is_last).unwrap().id;
     // The check of a removal asks for members that have been connected for some seconds.
     thread::sleep(Duration::from_secs(6));
@@ -261,8 +248,7 @@ fn members_leave_no_thread_and_no_file() {
         let tls = ["--auto-tls", "--listen-client-urls=https://127.0.0.1:0"];
         ready(&[tls[0], tls[1], "--listen-metrics-urls=http://127.0.0.1:0"]);
         start(&["--initial-cluster-state=existing"]).unwrap_err();
-        let dir = tempfile::tempdir().unwrap();
-        put(&cluster(dir.path())[0], "value");
+        put(&cluster()[0], "value");
     });
 }
 
@@ -322,8 +308,7 @@ fn program_sees_spans_and_log_lines() {
     }
     let collector = Collector::default();
     tracing::subscriber::set_global_default(collector.clone()).unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let servers = cluster(dir.path());
+    let servers = cluster();
     put(&servers[0], "value");
     let request = pb::CompactionRequest {
         revision: 2,

@@ -19,6 +19,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+mod open_or_create;
 mod preallocation;
 
 /// Divisor of the disk's free space. The quotient is the largest size of a new segment, unless it is below

@@ -35,8 +35,8 @@ pub(crate) const FEATURES: &str = "xtask/dist,xtask/fuzz";
 /// Manifest of the code generator. It is outside of the workspace.
 const PROTOGEN: &str = "tools/protogen/Cargo.toml";
 
-/// Tests with third-party clients. They are outside of the workspace too.
-const CLIENTS: &str = "integration-tests/third-party";
+/// Variable with the path of `protoc`.
+const PROTOC: &str = "PROTOC";
 
 /// Highest nice value.
 const NICE_MAX: i32 = 19;
@@ -143,7 +143,20 @@ const COMPUTING: &[Step] = &[
 ];
 
 /// Steps after the two queues. They build, and then depend on timers.
-const LAST: &[Step] = &[slow("examples", |_| examples()), slow("clients", clients)];
+const LAST: &[Step] = &[
+    slow("examples", |_| examples()),
+    slow("server without features", |_| server_without_features()),
+];
+
+/// Returns the features that build the programs for packages and for fuzzing, and all that needs `protoc` if that is there.
+pub(crate) fn features() -> &'static str {
+    match std::env::var_os(PROTOC) {
+        Some(_) => {
+            "xtask/dist,xtask/fuzz,quorate-examples/etcd-client,quorate-third-party-tests/etcd-client"
+        }
+        None => "xtask/dist,xtask/fuzz",
+    }
+}
 
 /// Runs the steps: with `--full` also the slow ones, and with `--reference DIR` all of them and the tests that need etcd.
 pub(crate) fn run(args: &[String]) -> Outcome {
@@ -176,6 +189,9 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     println!("{}", results.join("\n"));
     for part in scope.skipped().iter() {
         println!("ci: LEFT OUT in tests {part}");
+    }
+    if std::env::var_os(PROTOC).is_none() {
+        println!("ci: LEFT OUT the examples and tests with etcd-client: {PROTOC} is not set");
     }
     if !scope.is_full {
         println!("ci: LEFT OUT the slow steps and tests: --full runs them");
@@ -210,9 +226,7 @@ fn run_queue(steps: &[Step], scope: &Scope) -> Result<Vec<String>, String> {
 
 fn fmt() -> Outcome {
     run_command(cargo().args(["fmt", "--all", "--check"]))?;
-    run_command(cargo().args(["fmt", "--manifest-path", PROTOGEN, "--check"]))?;
-    let clients = format!("{CLIENTS}/Cargo.toml");
-    run_command(cargo().args(["fmt", "--manifest-path", &clients, "--check"]))
+    run_command(cargo().args(["fmt", "--manifest-path", PROTOGEN, "--check"]))
 }
 
 fn clippy() -> Outcome {
@@ -220,7 +234,7 @@ fn clippy() -> Outcome {
         "clippy",
         "--workspace",
         "--features",
-        FEATURES,
+        features(),
         "--all-targets",
         "--",
         "-D",
@@ -281,7 +295,7 @@ fn slow_tests() -> impl Iterator<Item = &'static str> {
 
 /// Runs the examples in the documentation.
 fn examples() -> Outcome {
-    run_command(cargo().args(["test", "--workspace", "--features", FEATURES, "--doc"]))
+    run_command(cargo().args(["test", "--workspace", "--features", features(), "--doc"]))
 }
 
 fn doc() -> Outcome {
@@ -305,21 +319,7 @@ fn protogen() -> Outcome {
     run_command(cargo().args(args).args(["--", "check"]))
 }
 
-/// Runs the tests with third-party clients in their own workspace. The code generator replaces `protoc`.
-fn clients(scope: &Scope) -> Outcome {
-    let root = root();
-    let mut command = cargo();
-    command.current_dir(root.join(CLIENTS)).arg("test");
-    command.env("PROTOC", root.join("target/protogen/debug/protogen"));
-    command.env("QUORATE_BIN", root.join("target/debug/quorate"));
-    if let Some(reference) = &scope.reference {
-        reference.pass_to(&mut command);
-    }
-    run_command(&mut command)
-}
-
-/// Packages the reusable crates together, as for publishing. None of them may depend on a crate that is not in the
-/// list.
+/// Packages all crates together, as for publishing. Each must have the licence.
 fn package() -> Outcome {
     let package = |offline: bool| {
         let mut command = cargo();

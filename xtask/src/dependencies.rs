@@ -7,12 +7,8 @@ use crate::Outcome;
 use crate::optional::{LeftOut, require_cargo_command};
 use crate::workspace::{cargo, run_command};
 
-/// Manifests whose dependencies are checked: the workspace, and the two tools outside of it.
-const MANIFESTS: &[&str] = &[
-    "Cargo.toml",
-    "tools/protogen/Cargo.toml",
-    "integration-tests/third-party/Cargo.toml",
-];
+/// Manifests whose dependencies are checked: the workspace, and the code generator outside of it.
+const MANIFESTS: &[&str] = &["Cargo.toml", "tools/protogen/Cargo.toml"];
 
 /// Runs the command. It needs `cargo-deny`, but passes without the advisories.
 pub(crate) fn run(_: &[String]) -> Outcome {

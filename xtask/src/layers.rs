@@ -93,9 +93,11 @@ const LAYERS: &[Layer] = &[
 const TOOLS: &[&str] = &[
     "xtask",
     "quorate-benches",
+    "quorate-examples",
     "quorate-fuzz",
     "quorate-integration-tests",
     "quorate-simulator",
+    "quorate-third-party-tests",
 ];
 
 /// Libraries that only these crates may depend on, except for tests.

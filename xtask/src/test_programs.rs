@@ -8,7 +8,7 @@ use std::{env, thread};
 use serde_json::Value as Json;
 
 use crate::Outcome;
-use crate::ci::FEATURES;
+use crate::ci::features;
 use crate::workspace::{cargo, root};
 
 /// Folders of the packages whose tests have no timers. They spend their time computing, so only they are worth optimizing.
@@ -32,7 +32,7 @@ pub(crate) struct TestProgram {
 /// dependencies, and so compile the workspace once more.
 pub(crate) fn build() -> Result<Vec<TestProgram>, Box<dyn Error>> {
     let mut command = cargo();
-    command.args(["build", "--workspace", "--features", FEATURES]);
+    command.args(["build", "--workspace", "--features", features()]);
     command.args([
         "--bins",
         "--tests",

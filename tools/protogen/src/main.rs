@@ -1,8 +1,6 @@
-//! Generates `crates/proto/src/generated` from `crates/proto/proto`, or stands in for `protoc`.
+//! Generates `crates/proto/src/generated` from `crates/proto/proto`.
 //!
 //! `protogen generate` writes the files, `protogen check` fails when they differ from what would be written.
-//! Any other arguments are taken as `protoc`'s (`-o FILE`, `-I DIR`, files), for build scripts of test clients
-//! that insist on such a program.
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -17,11 +15,7 @@ fn main() -> Outcome {
     match args.first().map(String::as_str) {
         Some("generate") => generate(&proto, &proto.join("src/generated")),
         Some("check") => check(&proto),
-        Some("--version") => {
-            println!("libprotoc 25.1");
-            Ok(())
-        }
-        _ => protoc(&args),
+        _ => Err("usage: protogen generate|check".into()),
     }
 }
 
@@ -95,22 +89,4 @@ fn check(proto: &Path) -> Outcome {
         stale.join(", ")
     )
     .into())
-}
-
-fn protoc(args: &[String]) -> Outcome {
-    let (mut out, mut includes, mut files) = (None, Vec::new(), Vec::new());
-    let mut rest = args.iter();
-    while let Some(arg) = rest.next() {
-        match arg.as_str() {
-            "-o" => out = rest.next().cloned(),
-            "-I" => includes.extend(rest.next().cloned()),
-            _ if arg.starts_with("-I") => includes.push(arg[2..].to_owned()),
-            _ if arg.starts_with('-') => {}
-            _ => files.push(arg.clone()),
-        }
-    }
-    let out = out.ok_or("missing -o FILE")?;
-    let descriptors = protox::compile(files, includes)?;
-    fs::write(out, descriptors.encode_to_vec())?;
-    Ok(())
 }

@@ -38,6 +38,7 @@ const OWN_CLIPPY: &[&str] = &[
     "crates/ctl",
     "xtask",
     "benches",
+    "examples",
     "fuzz",
     "integration-tests",
 ];

@@ -15,23 +15,6 @@ use crate::test_programs::{self, TestProgram};
 use crate::workspace::{cargo, root, run_command};
 use crate::{Outcome, dependencies, layers, optional, promises, sim, tidy, upgrade};
 
-/// Crates that can be used outside of this repository, and the crates that they depend on.
-const PACKAGES: &[&str] = &[
-    "quorate-random",
-    "quorate-proto",
-    "quorate-go-std",
-    "quorate-disk",
-    "quorate-wal",
-    "quorate-snap",
-    "quorate-backend",
-    "quorate-mvcc",
-    "quorate-lease",
-    "quorate-auth",
-];
-
-/// Features that build the programs for packages and for fuzzing, which other builds leave out.
-pub(crate) const FEATURES: &str = "xtask/dist,xtask/fuzz";
-
 /// Manifest of the code generator. It is outside of the workspace.
 const PROTOGEN: &str = "tools/protogen/Cargo.toml";
 
@@ -252,6 +235,28 @@ fn proxy_alone() -> Outcome {
     )
 }
 
+/// Lints and tests the server without its features, which any build of the whole workspace turns on. It has a target directory of its own,
+/// so that the program of the other tests stays.
+fn server_without_features() -> Outcome {
+    let bare = [
+        "--package=quorate-server",
+        "--no-default-features",
+        "--target-dir=target/no-features",
+    ];
+    run_command(
+        cargo()
+            .arg("clippy")
+            .args(bare)
+            .args(["--", "-D", "warnings"]),
+    )?;
+    run_command(
+        cargo()
+            .arg("test")
+            .args(bare)
+            .args(["--test=it", "features::"]),
+    )
+}
+
 fn build(scope: &Scope) -> Outcome {
     let programs = test_programs::build()?;
     scope.programs.get_or_init(|| programs);
@@ -321,10 +326,18 @@ fn protogen() -> Outcome {
 
 /// Packages all crates together, as for publishing. Each must have the licence.
 fn package() -> Outcome {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(root().join("crates"))? {
+        let entry = entry?;
+        if !entry.path().join("LICENSE").is_file() {
+            return Err(format!("{} has no link to LICENSE", entry.path().display()).into());
+        }
+        names.push(format!("--package=quorate-{}", entry.file_name().display()));
+    }
     let package = |offline: bool| {
         let mut command = cargo();
         command.args(["package", "--quiet", "--no-verify", "--allow-dirty"]);
-        command.args(PACKAGES.iter().flat_map(|name| ["--package", name]));
+        command.args(&names);
         command.args(offline.then_some("--offline"));
         run_command(&mut command)
     };

@@ -1,5 +1,7 @@
 //! The storage engine: [`redb`] with transactions that include the consistent index.
 //!
+//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//!
 //! The tables are the buckets of etcd's database ([`Table`]), with etcd's keys and values. Only two types write to a database in
 //! use ([`Backend::append_rows`] writes to a new one):
 //!

@@ -1,5 +1,7 @@
 //! A gRPC client for the etcd API, over TCP or Unix sockets, with or without TLS.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! | endpoint | socket | TLS |
 //! |---|---|---|
 //! | `host:port` | TCP | if [`Settings::tls`] is set |

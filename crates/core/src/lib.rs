@@ -1,5 +1,7 @@
 //! One cluster member as a deterministic state machine: submissions, log completions and ticks in, actions out.
 //!
+//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//!
 //! A [`Member`] owns raft and all replicated state ([`Stores`]). It has no threads, clocks or sockets, and leaves the
 //! writing of files to its driver. The driver reports events with `handle_*`, takes [`Actions`], executes them, and
 //! reports their completion. The same member runs on the server's threads and in the simulator.

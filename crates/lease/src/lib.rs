@@ -1,5 +1,7 @@
 //! The lessor: grant, renew, expire and checkpoint leases.
 //!
+//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//!
 //! A lease is a time to live with keys attached to it; when it ends, its keys are deleted. [`Lessor`] keeps the leases of one
 //! member. It is deterministic: it has no threads and no clock, and time is an argument. Leases are stored in the table `lease`
 //! of a [`Backend`](quorate_backend::Backend), through the transaction of the log entry that changes them. The times at which

@@ -1,5 +1,7 @@
 //! Listeners and connections of a member: TCP and Unix sockets, with or without TLS.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! ```text
 //! Listener -> register -> ActiveListener -> accept -> Incoming -> establish (TlsAcceptor) -> Stream
 //! ```

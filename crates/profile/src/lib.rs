@@ -1,5 +1,7 @@
 //! CPU and heap profiles of this process in the format of pprof.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! | profile | source of the stacks |
 //! |---|---|
 //! | [`cpu_profile`] | a timer on the CPU clock of each thread sends `SIGPROF`; the handler copies the stack |

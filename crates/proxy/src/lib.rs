@@ -1,5 +1,7 @@
 //! Two proxies in front of a cluster: a TCP gateway and a gRPC proxy.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! ```text
 //! gateway:    client -> balancer -> member
 //! gRPC proxy: client -> ApiServer -> service -> namespace -> cache or watch hub -> upstream -> member

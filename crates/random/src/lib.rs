@@ -1,5 +1,7 @@
 //! Seeded random numbers for tests, fuzz targets and simulations.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! The same seed gives the same numbers in every version, because recorded seeds must repeat their runs.
 //!
 //! ```

@@ -1,5 +1,7 @@
 //! The API server: gRPC services, their JSON gateway, health and metrics on one port.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! ```text
 //! socket -> TLS, if the listener has it
 //!        -> net: detects HTTP/2 or HTTP/1.1 -> http2: one task per connection polls its calls

@@ -1,5 +1,7 @@
 //! TLS for clients and members, with the rules and texts of etcd.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! [`TlsOptions`] has the settings of etcd's flags. From it, [`ServerTls`] accepts connections, and [`ClientTls`] secures outgoing
 //! ones. Both read their files again when these change, so that certificates can be rotated while a member runs.
 //!

@@ -1,5 +1,7 @@
 //! Traces of requests, sent to an OpenTelemetry collector.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! ```text
 //! Tracer: decides whether a request is traced -> Span: collects attributes, ends when dropped
 //!     -> bounded queue -> thread of the Exporter: batches, retries -> collector (OTLP over gRPC)

@@ -1,5 +1,7 @@
 //! Communication between cluster members, in the peer protocol of etcd 3.7.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! ```text
 //! outbound: Transport::send -> StreamWriter (a stream that the peer opened), or
 //!                              Pipeline (POST requests, if the peer has no stream open), or

@@ -1,5 +1,7 @@
 //! The tree of files and directories of etcd's v2 API, stored as ordinary keys of the v3 store.
 //!
+//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//!
 //! ```text
 //! KeyRequest --read--> Tree::get --> Event
 //!            --write-> Tree::plan --> v3 transaction --raft--> Plan::finish --> Event, or plan again

@@ -1,5 +1,7 @@
 //! Write-ahead log for raft with group commit, repair, and checksums that identify the member.
 //!
+//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//!
 //! The log is a directory of segments. [`Wal::append`] writes any number of [`Batch`]es (entries, hard state, snapshot mark) with
 //! one vectored write and one sync. It does not copy payloads. It returns [`Synced`], a token that only this function creates:
 //! code that must run after the sync requires the token. [`Wal::open`] reads the log back.

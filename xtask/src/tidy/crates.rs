@@ -64,6 +64,9 @@ pub(super) fn check_crate_documentation(tree: &Tree) -> Vec<String> {
         if !text.starts_with("//! ") {
             breaches.push(format!("{lib}: does not begin with what the crate is"));
         }
+        if !text.contains(" offered") {
+            breaches.push(format!("{lib}: does not say whether the crate is offered"));
+        }
         let for_strangers = STANDALONE_CRATES
             .iter()
             .any(|name| package.trim_start_matches("crates/") == *name);

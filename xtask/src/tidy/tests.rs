@@ -111,7 +111,7 @@ fn incomplete_manifests_are_found() {
 #[test]
 fn crates_without_documentation_are_found() {
     let readme = "# wal\n\na\nb\nc\n";
-    let page = "//! The log.\n//!\n//! ```\n//! assert!(true);\n//! ```\n";
+    let page = "//! The log. It is offered.\n//!\n//! ```\n//! assert!(true);\n//! ```\n";
     let tree = |readme: &str, page: &str| {
         let files = [
             ("crates/wal/Cargo.toml", ""),
@@ -127,7 +127,10 @@ fn crates_without_documentation_are_found() {
     );
     assert_eq!(
         tree(readme, "//! The log.\n"),
-        ["crates/wal/src/lib.rs: has no example that compiles"]
+        [
+            "crates/wal/src/lib.rs: does not say whether the crate is offered",
+            "crates/wal/src/lib.rs: has no example that compiles"
+        ]
     );
     assert_eq!(
         tree(readme, &format!("\n{page}")),

@@ -38,7 +38,8 @@ use workspace::{root, run_command};
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Outcome = Result<()>;
 
-const USAGE: &str = "usage: cargo xtask dist [--binaries DIR] [--cross-binaries DIR] [--out DIR]
+const USAGE: &str =
+    "usage: cargo xtask dist [--host-only] [--binaries DIR] [--cross-binaries DIR] [--out DIR]
        cargo xtask dist check --base DIR [--etcd-deb FILE] [--tools DIR] [--out DIR]
        cargo xtask dist check --tools DIR --only NAME,.. [--out DIR]";
 
@@ -63,7 +64,9 @@ fn main() -> ExitCode {
 }
 
 fn make(args: &[String]) -> Outcome {
-    let [binaries, cross, out] = parse_options(args, ["--binaries", "--cross-binaries", "--out"])?;
+    let (host_only, args): (Vec<_>, Vec<_>) =
+        args.iter().cloned().partition(|arg| arg == "--host-only");
+    let [binaries, cross, out] = parse_options(&args, ["--binaries", "--cross-binaries", "--out"])?;
     let (metadata, [host, other]) = (components::metadata()?, Processor::both()?);
     let build = |processor: Processor| -> Result<PathBuf> {
         run_command(&mut processor.build(&[]))?;
@@ -73,9 +76,12 @@ fn make(args: &[String]) -> Outcome {
     };
     // With only `--binaries`, nothing is built.
     let cross = match (cross, &binaries) {
-        (None, None) => Some(build(other).map_err(|error| {
+        (Some(_), _) if !host_only.is_empty() => {
+            return Err("--host-only and --cross-binaries exclude each other".into());
+        }
+        (None, None) if host_only.is_empty() => Some(build(other).map_err(|error| {
             format!(
-                "{error}\nthis needs {} and `rustup target add {}`",
+                "{error}\nthis needs {} and `rustup target add {}`; --host-only leaves that processor out",
                 other.tool("gcc"),
                 other.target()
             )

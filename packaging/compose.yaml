@@ -1,9 +1,10 @@
 # Three members on one machine, with clients at 127.0.0.1:2379, :22379 and :32379.
-# Start them with `docker compose up --detach`. QUORATE_IMAGE names another image.
+# `docker compose up` builds their image from the sources, unless QUORATE_IMAGE names one that exists.
 name: quorate
 
 x-member: &member
-  image: ${QUORATE_IMAGE:-localhost/quorate/etcd:v3.7.1-quorate.0.1.0}
+  build: ..
+  image: ${QUORATE_IMAGE:-}
   restart: unless-stopped
   read_only: true
   healthcheck:

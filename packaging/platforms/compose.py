@@ -14,7 +14,7 @@ def check(machine: Machine) -> None:
     services = json.loads(run(machine.tools / "docker-compose", "--file", FILE, "config", "--format=json"))["services"]
     containers = {}
     for name, service in services.items():
-        assert service["image"] == f"localhost/quorate/etcd:{machine.tags[0]}"
+        assert (Path(service["build"]["context"]) / "Dockerfile").is_file()
         mounts = {volume["target"]: machine.folder(name) for volume in service["volumes"]}
         network = machine.network.add_host(name)
         containers[name] = Container(machine.image, machine.image.config["Cmd"], service["environment"], mounts, network=network)

@@ -18,6 +18,7 @@ type Rule = fn(&Tree) -> Vec<String>;
 const RULES: &[Rule] = &[
     repository::check_required_files,
     repository::check_changelog,
+    repository::check_toolchain_images,
     repository::check_ci_command,
     repository::check_clippy_files,
     crates::check_manifests,

@@ -64,6 +64,20 @@ pub(super) fn check_changelog(tree: &Tree) -> Vec<String> {
     }
 }
 
+/// Checks that the image and the workflows build with the pinned toolchain.
+pub(super) fn check_toolchain_images(tree: &Tree) -> Vec<String> {
+    let toolchain = tree.text("rust-toolchain.toml").unwrap_or_default();
+    let channel = toolchain.split('"').nth(1).unwrap_or_default();
+    let is_other = |text: &str| {
+        let mut tags = text.split("library/rust:").skip(1);
+        tags.any(|tag| !tag.starts_with(&format!("{channel}-")))
+    };
+    let files = tree
+        .files()
+        .filter(|(path, text)| !path.ends_with(".rs") && is_other(text));
+    Vec::from_iter(files.map(|(path, _)| format!("{path}: names another Rust than {channel}")))
+}
+
 pub(super) fn check_ci_command(tree: &Tree) -> Vec<String> {
     let lacks = |path: &str| {
         !tree

@@ -109,6 +109,19 @@ fn incomplete_manifests_are_found() {
 }
 
 #[test]
+fn image_with_another_toolchain_is_found() {
+    let tree = Tree::from_files(&[
+        ("rust-toolchain.toml", "[toolchain]\nchannel = \"1.2.0\"\n"),
+        ("Dockerfile", "FROM library/rust:1.1.0-bookworm\n"),
+        ("ci.yml", "container: library/rust:1.2.0-bookworm\n"),
+    ]);
+    assert_eq!(
+        repository::check_toolchain_images(&tree),
+        ["Dockerfile: names another Rust than 1.2.0"]
+    );
+}
+
+#[test]
 fn crates_without_documentation_are_found() {
     let readme = "# wal\n\na\nb\nc\n";
     let page = "//! The log. It is offered.\n//!\n//! ```\n//! assert!(true);\n//! ```\n";

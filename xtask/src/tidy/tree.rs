@@ -7,7 +7,19 @@ use std::path::Path;
 
 /// Endings of the files whose text is read. Other files have an empty text.
 const TEXT_ENDINGS: &[&str] = &[
-    "rs", "md", "toml", "proto", "yml", "yaml", "sh", "py", "txt", "json", "run", "LICENSE",
+    "rs",
+    "md",
+    "toml",
+    "proto",
+    "yml",
+    "yaml",
+    "sh",
+    "py",
+    "txt",
+    "json",
+    "run",
+    "LICENSE",
+    "Dockerfile",
 ];
 /// Largest file whose text is read. Larger files are data.
 const TEXT_BYTES_MAX: u64 = 1 << 20;

@@ -1,0 +1,3 @@
+# `docker compose up` builds the image from the sources, and starts three members.
+name: quorate
+include: [packaging/compose.yaml]

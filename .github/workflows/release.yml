@@ -1,0 +1,83 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  # This has the tests that need other programs.
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  build:
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    container:
+      image: docker.io/library/rust:1.95.0-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The checks of upgrades and promises build earlier releases.
+          fetch-depth: 0
+      - name: Compare the tag with the version
+        run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Install the tools
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update
+          apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+          rustup target add aarch64-unknown-linux-gnu
+          cargo install --locked cargo-deny@^0.19 cargo-semver-checks@^0.51
+          cargo fetch --locked
+          cargo deny fetch db
+      - name: Run the checks for the page of evidence
+        run: |
+          cargo xtask record tests cargo xtask ci --full
+          cargo xtask record seeds cargo xtask sim --seeds 10000 --jobs 4 --quiet
+          cargo xtask record mutants cargo xtask sim mutants --jobs 4
+          cargo xtask record chaos cargo xtask chaos --minutes 60
+          cargo xtask record upgrades cargo xtask upgrade
+      - run: QUORATE_GIT_SHA=$(git rev-parse --short HEAD) cargo xtask dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist
+          path: target/dist
+
+  publish:
+    needs: [ci, build]
+    runs-on: ubuntu-latest
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+          path: dist
+      - name: Push the images and the chart to the registry of this repository
+        working-directory: dist
+        run: |
+          sha256sum --check SHA256SUMS
+          version=${GITHUB_REF_NAME#v}
+          repository=ghcr.io/${GITHUB_REPOSITORY,,}
+          skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          for processor in amd64 arm64; do
+            skopeo copy "oci-archive:quorate-$version-linux-$processor.oci.tar" "docker://$repository:$version-$processor"
+          done
+          tag=$(helm show chart "quorate-$version.tgz" | sed -n 's/^appVersion: //p')
+          for name in "$tag" "${tag#v}"; do
+            skopeo copy --all "oci-archive:quorate-etcd-$version.oci.tar:$name" "docker://$repository/etcd:$name"
+          done
+          helm push "quorate-$version.tgz" "oci://$repository/charts"
+      - name: Publish the files, with their part of the changelog
+        run: |
+          awk -v version="${GITHUB_REF_NAME#v}" '/^## / { is_in = $2 == version; next } is_in' CHANGELOG.md >notes.md
+          gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --notes-file notes.md

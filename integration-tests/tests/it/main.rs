@@ -43,6 +43,7 @@ mod rotation;
 mod server_log;
 mod snapshots;
 mod tls;
+mod tour;
 mod traces;
 mod unusual_clusters;
 mod upgrade;

@@ -1,0 +1,58 @@
+//! Runs the commands of the manual's tour as they are written.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use quorate_integration_tests::{Binary, skip};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::machine::lock_machine;
+
+const PAGE: &str = include_str!("../../../docs/tour.md");
+const PORTS: [u16; 6] = [23791, 23792, 23793, 23801, 23802, 23803];
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns the page's blocks of one language.
+fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
+    let blocks = PAGE.split("```").skip(1).step_by(2);
+    blocks.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
+}
+
+#[test]
+fn commands_of_the_tour_succeed_and_print_what_it_shows() {
+    let _turn = lock_machine();
+    if PORTS
+        .iter()
+        .any(|port| TcpListener::bind(("127.0.0.1", *port)).is_err())
+    {
+        return skip("the tour: one of its ports is in use").unwrap();
+    }
+    let (dir, binary) = (tempfile::tempdir().unwrap(), Binary::quorate().unwrap());
+    let programs = binary.path().parent().unwrap().display();
+    let output = File::create(dir.path().join("output")).unwrap();
+    let mut shell = Command::new("bash");
+    shell.args(["-e", "-c", &String::from_iter(blocks("sh"))]);
+    shell.current_dir(&dir).env_clear().process_group(0);
+    shell.env("PATH", format!("{programs}:{}", env::var("PATH").unwrap()));
+    shell.stdout(output.try_clone().unwrap()).stderr(output);
+    let (mut shell, deadline) = (shell.spawn().unwrap(), Instant::now() + TIMEOUT);
+    while shell.try_wait().unwrap().is_none() && Instant::now() < deadline {
+        thread::sleep(Duration::from_millis(100));
+    }
+    // Members are left only after a failure.
+    let _ = kill_process_group(Pid::from_child(&shell), Signal::KILL);
+    let status = shell.wait().unwrap();
+    let output = fs::read_to_string(dir.path().join("output")).unwrap();
+    assert!(status.success(), "{status}\n{output}");
+    let mut printed = output.lines();
+    for shown in blocks("text").flat_map(str::lines) {
+        assert!(
+            printed.any(|line| line == shown),
+            "no {shown:?} in\n{output}"
+        );
+    }
+}

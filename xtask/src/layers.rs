@@ -274,6 +274,18 @@ mod tests {
         run(&[]).unwrap();
     }
 
+    #[test]
+    fn architecture_lists_the_crates_of_the_layers() {
+        let rows = include_str!("../../ARCHITECTURE.md").lines();
+        let rows = rows.filter(|line| line.starts_with("| [`") || line.starts_with("| **[`"));
+        let names = rows.filter_map(|row| row.split_once("](crates/")?.1.split(')').next());
+        let mut listed = Vec::from_iter(names.map(|name| format!("quorate-{name}")));
+        let mut layers = Vec::from_iter(LAYERS.iter().map(|layer| layer.name));
+        listed.sort_unstable();
+        layers.sort_unstable();
+        assert_eq!(listed, layers);
+    }
+
     fn workspace(edges: &[(&str, &str, &str)]) -> Vec<Package> {
         let package = |name: &&str| {
             let uses: Vec<Json> = edges

@@ -39,7 +39,7 @@ pub(super) const FLAGS: &[Flag] = &[
         FlagSupport::Ignored("the database here has no free list of that kind"),
         "Kind of free list of etcd's database: array or map."),
     flag("backend-batch-interval", Kind::Duration, "0s", FlagSupport::Supported,
-        "Time between commits of the database under load (0: 100ms); little waits for 50 times as long, up to 5s."),
+        "Time between commits of the database under load (0: 100ms). With few writes it is 50 times as long, and at most 5s."),
     flag("backend-batch-limit", Kind::Int, "0",
         FlagSupport::Ignored("the size of what is not committed yet counts, not the number of operations"),
         "Most operations between commits of the database (0: 10000)."),

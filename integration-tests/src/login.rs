@@ -8,11 +8,13 @@ use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use tonic::client::Grpc;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
 /// Time for which a token is used. A member forgets tokens when it restarts, and its clients then fail no longer than this.
 const TOKEN_TIME: Duration = Duration::from_secs(1);
+/// End of the error of a cluster without authentication. A learner refuses a login with the same code.
+const NOT_ENABLED: &str = "authentication is not enabled";
 
 /// A password, and the last token for it.
 #[derive(Debug)]
@@ -39,7 +41,7 @@ impl Login {
         let token = match recent.filter(|(since, _)| since.elapsed() < TOKEN_TIME) {
             Some((_, token)) => token,
             None => match self.authenticate(grpc).await {
-                Err(status) if status.code() == Code::FailedPrecondition => return Ok(()),
+                Err(status) if status.message().ends_with(NOT_ENABLED) => return Ok(()),
                 token => token?,
             },
         };

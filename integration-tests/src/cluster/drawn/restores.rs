@@ -194,7 +194,7 @@ fn restore(
 }
 
 /// Returns the result that counts among those of several timelines. Without a fork, no timeline may differ. With one, the clients'
-/// history is that of a timeline which is right, or else of one that refuses.
+/// history is that of a timeline which is right, or else of one that refuses. One that has ended before cannot speak for the others.
 fn judge_timelines(
     results: Vec<Outcome<Option<String>>>,
     has_forked: bool,
@@ -202,8 +202,9 @@ fn judge_timelines(
     results.into_iter().min_by_key(|result| match result {
         Ok(Some(_)) if !has_forked => 0,
         Ok(None) => 1,
-        Err(_) => 2,
-        Ok(Some(_)) => 3,
+        Err(refusal) if !refusal.to_string().contains(ENDS_BEFORE) => 2,
+        Err(_) => 3,
+        Ok(Some(_)) => 4,
     })
 }
 

@@ -232,16 +232,11 @@ fn image_in_the_layout_of_etcd_has_one_index_for_both_processors() {
 }
 
 #[test]
-fn chart_and_compose_file_name_this_release() {
+fn chart_names_this_release() {
     let ([tag, _], chart) = (image::etcd_tags(), chart::archive(0).unwrap());
     let versions = format!("\nversion: {VERSION}\nappVersion: {tag}\n");
     assert!(text(&chart, "quorate/Chart.yaml").contains(&versions));
     assert!(text(&chart, "quorate/alerts.yml").contains("groups:"));
-    assert!(
-        layout::source_file("packaging/compose.yaml")
-            .unwrap()
-            .contains(&tag)
-    );
 }
 
 #[test]

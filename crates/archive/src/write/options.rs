@@ -6,7 +6,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 const CHECK_INTERVALS: u64 = 12;
 const CHECK_MS_MAX: u64 = 60_000;
 
-/// Options of a [`Writer`].
+/// Options of a [`Writer`](crate::Writer).
 #[derive(Clone, Copy, Debug)]
 pub struct WriterOptions {
     /// Id of the cluster.

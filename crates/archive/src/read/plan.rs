@@ -137,7 +137,7 @@ impl Catalog {
         })
     }
 
-    /// Fails if an unrelated cluster has had a revision of a history too, although its objects for that are gone.
+    /// Fails if an older, unrelated cluster has had a revision of a history too, although its objects for that are gone.
     fn check_no_other_had(
         &self,
         history: &History,
@@ -146,7 +146,9 @@ impl Catalog {
     ) -> Result<(), Error> {
         let has_had = |other: &&History| {
             let is_after_origin = |descent: Descent| descent.origin_revision < revision;
-            self.of(other).family() != self.of(history).family()
+            // A later timeline may be the same cluster, which could not prove that.
+            other.timeline.id < history.timeline.id
+                && self.of(other).family() != self.of(history).family()
                 && self.of(other).descent().is_some_and(is_after_origin)
                 && revision < other.start().revision
         };

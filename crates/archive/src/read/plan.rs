@@ -137,7 +137,7 @@ impl Catalog {
         })
     }
 
-    /// Fails if an older, unrelated cluster has had a revision of a history too, although its objects for that are gone.
+    /// Fails if an unrelated cluster has had a revision of a history too, although its objects for that are gone.
     fn check_no_other_had(
         &self,
         history: &History,
@@ -147,7 +147,10 @@ impl Catalog {
         let has_had = |other: &&History| {
             let is_after_origin = |descent: Descent| descent.origin_revision < revision;
             // A later timeline may be the same cluster, which could not prove that.
-            other.timeline.id < history.timeline.id
+            let may_continue = other.timeline.id > history.timeline.id
+                && other.timeline.cluster_id == history.timeline.cluster_id
+                && other.start().revision >= history.end().revision;
+            !may_continue
                 && self.of(other).family() != self.of(history).family()
                 && self.of(other).descent().is_some_and(is_after_origin)
                 && revision < other.start().revision

@@ -95,6 +95,21 @@ impl Line {
         }));
     }
 
+    /// Replaces all bases and segments by a base at the end, as the retention does.
+    fn expire_objects(&self) {
+        let is_expired = |path: &String| {
+            path.contains(&self.timeline.id.to_string())
+                && (path.ends_with(".db.zst") || path.contains("/log/"))
+        };
+        self.store.objects().retain(|path, _| !is_expired(path));
+        self.put(Name::Base(BaseName {
+            end: self.end,
+            previous: 0,
+            log_end: 0,
+            is_encrypted: false,
+        }));
+    }
+
     fn stop(&self) {
         self.note(Note::Stopped(self.end.position.index));
     }
@@ -229,20 +244,7 @@ fn revision_that_has_expired_is_not_taken_from_an_unrelated_cluster() {
     let mut production = Line::production();
     let mut stray = Line::begin(&production.store, (7, 5, 1), None);
     (6..9).for_each(|minute| stray.write(minute));
-    let is_expired = |path: &String| {
-        path.contains(&production.timeline.id.to_string())
-            && (path.ends_with(".db.zst") || path.contains("/log/"))
-    };
-    production
-        .store
-        .objects()
-        .retain(|path, _| !is_expired(path));
-    production.put(Name::Base(BaseName {
-        end: production.end,
-        previous: 0,
-        log_end: 0,
-        is_encrypted: false,
-    }));
+    production.expire_objects();
     production.write(10);
     let archive = Archive::new(production.store.clone(), None);
     let catalog = Catalog::load(&archive).unwrap();
@@ -254,4 +256,21 @@ fn revision_that_has_expired_is_not_taken_from_an_unrelated_cluster() {
         ..Scope::default()
     };
     assert!(catalog.plan(&archive, Target::Revision(3), scope).is_ok());
+}
+
+#[test]
+fn revision_of_a_later_timeline_counts_unless_that_may_be_the_same_cluster() {
+    for (cluster_id, writes, is_doubtful) in [(8, 5, true), (7, 2, true), (7, 5, false)] {
+        let earlier = Line::production();
+        let mut later = Line::begin(&earlier.store, (cluster_id, 5, 1), None);
+        (6..6 + writes).for_each(|minute| later.write(minute));
+        later.expire_objects();
+        let archive = Archive::new(earlier.store.clone(), None);
+        let catalog = Catalog::load(&archive).unwrap();
+        match catalog.plan(&archive, Target::Revision(2), Scope::default()) {
+            Ok(plan) if !is_doubtful => assert!(plan.history.timeline == earlier.timeline),
+            Err(Error::Ambiguous(_)) if is_doubtful => {}
+            other => panic!("cluster {cluster_id} with {writes} writes: {other:?}"),
+        }
+    }
 }

@@ -381,7 +381,7 @@ impl Planner {
         let is_of_use = |urls: &Vec<String>| {
             facts.sources.contains(urls)
                 && !attempt.useless_sources.contains(urls)
-                && !survey.is_apart_from(urls)
+                && !(survey.running()).any(|a| a.urls == *urls && survey.is_apart_from(a))
         };
         let has_source = facts.sources.iter().any(is_of_use);
         // Without a rejoin to turn to, a repair whose sources have all failed must be reported.

@@ -121,7 +121,6 @@ impl<'a> Survey<'a> {
                 && !self.flags.is_survivor()
                 && !list.members.iter().any(admits)
         };
-        let has_own_leader = self.led().any(|(answer, _)| self.is_in_line_with(answer));
         for answer in self.answers {
             let urls = answer.urls.join(",");
             reason = Some(match answer.list() {
@@ -138,7 +137,7 @@ impl<'a> Survey<'a> {
                     list.cluster_id
                 ),
                 // Of two clusters with one id, a member goes back to the one that has its data.
-                Some(_) if has_own_leader && self.is_apart_from(&answer.urls) => {
+                Some(_) if self.has_own_leader() && self.is_apart_from(answer) => {
                     format!("{urls} holds another history")
                 }
                 Some(list) if lacks_survivor(list) => {
@@ -190,6 +189,11 @@ impl<'a> Survey<'a> {
     /// Returns true if a member is known to have a leader.
     pub(super) fn has_leader(self) -> bool {
         self.led().next().is_some()
+    }
+
+    /// Returns true if a member with this one's history has a leader.
+    fn has_own_leader(self) -> bool {
+        self.led().any(|(answer, _)| self.is_in_line_with(answer))
     }
 
     /// Returns true if the members that have a leader no longer list the id of the copy.
@@ -259,7 +263,7 @@ impl<'a> Survey<'a> {
                 && !other.shares_a_branch(&own.history)
                 && !answer.has_started(own.member_id)
         };
-        if self.led().any(|(answer, _)| self.is_in_line_with(answer)) {
+        if self.has_own_leader() {
             return None;
         }
         self.led().find(|(answer, story)| {
@@ -291,14 +295,12 @@ impl<'a> Survey<'a> {
             .is_some_and(|(own, its)| own.story.history.is_in_line_with(&its.history) == Some(true))
     }
 
-    /// Returns true if a running member is known to have committed other entries than this one, even if no client has written them.
-    pub(super) fn is_apart_from(self, urls: &[String]) -> bool {
-        let mut stories =
-            (self.running().filter(|a| a.urls == urls)).filter_map(|a| a.story.as_ref());
-        let is_apart = |own: &DataCopy| {
-            stories.any(|its| own.story.history.is_in_line_with(&its.history) == Some(false))
-        };
-        self.copy().is_some_and(is_apart)
+    /// Returns true if a member is known to have committed other entries than this one, even if no client has written them.
+    pub(super) fn is_apart_from(self, answer: &Answer) -> bool {
+        let stories = self.copy().zip(answer.story.as_ref());
+        stories.is_some_and(|(own, its)| {
+            own.story.history.is_in_line_with(&its.history) == Some(false)
+        })
     }
 
     /// Returns the standing beside the cluster, or beside the `source` of a repair if there is one.
@@ -319,9 +321,7 @@ impl<'a> Survey<'a> {
             };
         }
         let contains = |(answer, _): (&Answer, _)| self.relation_to(answer) == Relation::Contained;
-        let is_split = self
-            .led()
-            .any(|(answer, _)| self.is_apart_from(&answer.urls));
+        let is_split = self.led().any(|(answer, _)| self.is_apart_from(answer));
         match self.is_blank() || self.led().any(contains) && !is_split {
             true => Standing::Contained,
             false => Standing::Unknown,

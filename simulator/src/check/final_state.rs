@@ -79,7 +79,7 @@ pub(crate) fn can_be_read(world: &World) -> bool {
 /// entries.
 pub(crate) fn check_log_growth(world: &World) -> Result<(), Violation> {
     let (entries, asked) = (world.committed().len() as u64, world.submission_count());
-    let own = OWN_ENTRIES_PER_S * world.now_ms().div_ceil(1_000);
+    let own = OWN_ENTRIES_PER_S * world.now_ms().max(1_000) / 1_000;
     if entries > ENTRIES_PER_REQUEST * asked + own {
         let text =
             format!("{entries} entries were committed, and members were asked {asked} times");

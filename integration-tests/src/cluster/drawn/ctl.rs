@@ -51,6 +51,9 @@ impl Ctl {
         };
         let output = String::from_utf8_lossy(&fs::read(&self.output)?).into_owned();
         site.note(format_args!("  {status}: {output:.600}"));
+        if let Some(last) = output.lines().last().filter(|_| output.len() > 600) {
+            site.note(format_args!("  last line: {last:.600}"));
+        }
         if status.code().is_none() || find_panic(&output).is_some() {
             site.find(
                 "panic",

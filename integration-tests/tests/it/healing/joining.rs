@@ -1,6 +1,9 @@
 //! Tests of `--join`, read replicas and `member replace`.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::thread;
+use std::time::Duration;
 
 use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::{Binary, ServerSetup};
@@ -82,6 +85,31 @@ fn read_replica_waits_for_its_cluster_and_serves_as_a_learner() {
     assert_eq!(ctl(&setup.endpoint(), "get a"), "a\n1\nexit 0");
     assert_has(&http_get(&setup.endpoint(), "/readyz"), &["ok"]);
     assert_eq!(voters(&setup.endpoint()), "1 voters");
+}
+
+#[test]
+fn read_replica_without_its_leader_ends_the_watches_that_require_one() {
+    let first = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let mut leader = first.start().unwrap();
+    let join = format!("http://{}", first.peer_endpoint());
+    let setup = joiner(&join, &["--read-replica"]);
+    let _replica = setup.start().unwrap();
+    let mut stream = TcpStream::connect(setup.endpoint()).unwrap();
+    stream
+        .set_read_timeout(Some(Duration::from_secs(30)))
+        .unwrap();
+    let body = r#"{"create_request":{"key":"YQ=="}}"#;
+    let head = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nGrpc-Metadata-Hasleader: true";
+    write!(
+        stream,
+        "{head}\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
+    .unwrap();
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains(r#""created":true"#)));
+    leader.kill().unwrap();
+    assert!(lines.any(|line| line.contains("etcdserver: no leader")));
 }
 
 /// Replaces the first member, and checks that a second run has nothing to do.

@@ -4,6 +4,8 @@
 //! passes. Reads are retried if the server was not reached; writes only if they were not sent. An expired token is
 //! replaced by a new login.
 
+mod connect;
+
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +15,6 @@ use http::uri::PathAndQuery;
 use prost::Message;
 use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -21,23 +22,12 @@ use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::call_error::{CallError, is_unreached, is_unsent};
-use crate::channel::{self, ConnectError, Opened, Reconnect};
+use crate::channel::{ConnectError, Opened};
 use crate::deadline::{Deadline, with_deadline};
-use crate::endpoint::Endpoint;
+use crate::raw_channel::RawCodec;
 use crate::requests::ReceiverStream;
 use crate::settings::{Credentials, Settings, Warning};
 
-/// Shortest and longest pause after all endpoints have failed. It doubles each time.
-const RECONNECT_MIN: Duration = Duration::from_millis(50);
-const RECONNECT_MAX: Duration = Duration::from_secs(1);
-/// Time after which the next endpoint is dialed in parallel, if the current one has not connected.
-const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Time that one of several endpoints has for its first response. After it, the others are dialed again.
-const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that the only endpoint has for its first response.
-///
-/// Source: grpc-go v1.82.1 clientconn.go `minConnectTimeout`.
-const ONLY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of times that a call is sent.
 const ATTEMPTS_MAX: u32 = 100;
 /// Pause before a call is sent again.
@@ -118,9 +108,21 @@ impl Client {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
+        let request = request.encode_to_vec().into();
+        decode(self.call_encoded(method, request, deadline, retry).await?)
+    }
+
+    /// Does the work of [`Self::call`] on bytes, so that it is compiled once and not for each method.
+    async fn call_encoded(
+        &self,
+        method: &str,
+        request: Bytes,
+        deadline: Deadline,
+        retry: RetryPolicy,
+    ) -> Result<Bytes, CallError> {
         let mut attempt = 0;
         loop {
-            let error = match self.call_once(method, request, deadline).await {
+            let error = match self.call_once(method, &request, deadline).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -225,17 +227,13 @@ impl Client {
         response.map(Response::into_inner)
     }
 
-    async fn call_once<Q, A>(
+    async fn call_once(
         &self,
         method: &str,
-        request: &Q,
+        request: &Bytes,
         deadline: Deadline,
-    ) -> Result<A, CallError>
-    where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
-    {
-        let (len, max) = (request.encoded_len(), self.settings.max_request_bytes);
+    ) -> Result<Bytes, CallError> {
+        let (len, max) = (request.len(), self.settings.max_request_bytes);
         if len > max {
             let text = format!("trying to send message larger than max ({len} vs. {max})");
             return Err(CallError::Status(Status::resource_exhausted(text)));
@@ -246,7 +244,7 @@ impl Client {
         if method == AUTHENTICATE {
             request.metadata_mut().remove("token");
         }
-        let call = grpc.unary(request, path(method), ProstCodec::<Q, A>::default());
+        let call = grpc.unary(request, path(method), RawCodec);
         Ok(with_deadline(deadline, call).await?.into_inner())
     }
 
@@ -263,98 +261,6 @@ impl Client {
             return Err(CallError::Status(status));
         }
         Ok(grpc)
-    }
-
-    /// Returns the current channel with the index of its endpoint, or connects to an endpoint. Retries until one can be connected.
-    async fn connect(&self, deadline: Deadline) -> Result<(usize, Opened), CallError> {
-        let current = self.channel.borrow().clone();
-        match current {
-            Some((_, opened)) if opened.is_closed() => self.drop_channel(),
-            Some(current) => return Ok(current),
-            None => {}
-        }
-        let dial = async {
-            let mut pause = RECONNECT_MIN;
-            loop {
-                if let Some(dialed) = self.dial(deadline.is_none()).await {
-                    return Ok(dialed);
-                }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RECONNECT_MAX);
-            }
-        };
-        let dialed = with_deadline(deadline, dial).await;
-        let (at, channel) = dialed.map_err(|error| {
-            self.connect_error
-                .borrow()
-                .clone()
-                .map_or(error, CallError::NotConnected)
-        })?;
-        *self.connect_error.borrow_mut() = None;
-        *self.channel.borrow_mut() = Some((at, channel.clone()));
-        Ok((at, channel))
-    }
-
-    /// Dials the endpoints in turn, and returns the index and the channel of the first that responds; `None` if all
-    /// have failed. A slow endpoint does not hold up the others. `waits_forever` is true if the call has no deadline.
-    async fn dial(&self, waits_forever: bool) -> Option<(usize, Opened)> {
-        let endpoints = &self.settings.endpoints;
-        let first = *self.next.borrow();
-        let mut order = (0..endpoints.len()).map(|turn| (first + turn) % endpoints.len());
-        let mut dials = JoinSet::new();
-        loop {
-            match order.next() {
-                Some(at) => {
-                    let endpoint =
-                        Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
-                    let timeout = if endpoints.len() == 1 {
-                        ONLY_RESPONSE_TIMEOUT
-                    } else {
-                        FIRST_RESPONSE_TIMEOUT
-                    };
-                    let settings = self.settings.clone();
-                    dials.spawn(async move {
-                        (
-                            at,
-                            channel::open(endpoint, &settings, timeout, Reconnect::Never).await,
-                        )
-                    });
-                }
-                None if dials.is_empty() => return None,
-                None => {}
-            }
-            let ended = if order.len() == 0 {
-                dials.join_next().await
-            } else {
-                let turn = tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
-                turn.await.unwrap_or_default()
-            };
-            match ended {
-                Some(Ok((at, Ok(channel)))) => return Some((at, channel)),
-                Some(Ok((_, Err(error)))) => self.record(error, waits_forever),
-                _ => {}
-            }
-        }
-    }
-
-    /// Stores a connection error to report at the deadline. The first failed handshake is never replaced, since it says
-    /// more than an endpoint that is down. It is also logged if the call has no deadline (`waits_forever`).
-    fn record(&self, error: ConnectError, waits_forever: bool) {
-        let mut known = self.connect_error.borrow_mut();
-        if known.as_ref().is_some_and(ConnectError::is_handshake) {
-            return;
-        }
-        // A call without a deadline never fails, so the user would not learn why nothing happens.
-        if waits_forever && error.is_handshake() {
-            (self.settings.warn)(&Warning {
-                message: "retrying to connect",
-                fields: &[
-                    ("target", &self.settings.endpoints.join(",")),
-                    ("error", &error.to_string()),
-                ],
-            });
-        }
-        *known = Some(error);
     }
 
     /// Wraps a message in a request with the timeout, the API version and the auth token.
@@ -415,10 +321,10 @@ impl Client {
         request: &AuthenticateRequest,
         deadline: Deadline,
     ) -> Result<Option<String>, CallError> {
-        let mut attempt = 0;
+        let (request, mut attempt) = (request.encode_to_vec().into(), 0);
         loop {
-            let error = match self.call_once(AUTHENTICATE, request, deadline).await {
-                Ok(AuthenticateResponse { token, .. }) => return Ok(Some(token)),
+            let error = match self.call_once(AUTHENTICATE, &request, deadline).await {
+                Ok(answer) => return Ok(Some(decode::<AuthenticateResponse>(answer)?.token)),
                 Err(error) if error.is(AUTH_NOT_ENABLED) => return Ok(None),
                 Err(error) => error,
             };
@@ -475,6 +381,11 @@ impl Client {
             ],
         });
     }
+}
+
+/// Decodes a response. The error is the one of tonic's codec.
+fn decode<A: Message + Default>(response: Bytes) -> Result<A, CallError> {
+    A::decode(response).map_err(|error| CallError::Status(Status::internal(error.to_string())))
 }
 
 /// Returns the gRPC path of a method such as `KV/Put`. One that begins with `/` is a path already.

@@ -159,7 +159,8 @@ fn convert(status: Status) -> RawError {
     }
 }
 
-struct RawCodec;
+/// Passes messages that are encoded already.
+pub(crate) struct RawCodec;
 
 impl Codec for RawCodec {
     type Encode = Bytes;

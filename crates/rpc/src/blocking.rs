@@ -1,4 +1,5 @@
 //! Work that would block a connection thread, run on the blocking pool.
+use std::any::Any;
 use std::sync::Arc;
 
 use quorate_frontend::connection_info::CallOrigin;
@@ -94,6 +95,17 @@ impl BlockingPool {
         semaphore: &Arc<FairSemaphore>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
+        let work = Box::new(move || Box::new(work()) as Box<dyn Any + Send>);
+        let result = self.run_boxed(semaphore, work).await?.downcast();
+        Ok(*result.expect("the work has returned this type"))
+    }
+
+    /// Does the work of [`Self::run`] without its types, so that tokio's task is compiled once.
+    async fn run_boxed(
+        &self,
+        semaphore: &Arc<FairSemaphore>,
+        work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
+    ) -> Result<Box<dyn Any + Send>, Status> {
         let permit = semaphore.acquire(self.origin).await;
         tokio::task::spawn_blocking(move || {
             let _turn = permit;

@@ -28,6 +28,10 @@ impl Workers {
 
     /// Runs `work` on a new thread.
     pub(crate) fn spawn(&self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        self.spawn_boxed(name, Box::new(work))
+    }
+
+    fn spawn_boxed(&self, name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         let queue = self.queue.clone();
         let run = move || {
             if catch_unwind(AssertUnwindSafe(work)).is_err() {

@@ -103,7 +103,7 @@ impl Monitor {
     /// Starts a task that asks each other Quorate member for its capabilities, once for each connection.
     pub(super) fn collect_capabilities(&self) {
         let this = self.clone();
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             loop {
                 tokio::time::sleep(INTERVAL).await;
                 let others = this.other_members();

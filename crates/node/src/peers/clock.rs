@@ -28,7 +28,7 @@ impl Monitor {
     /// Starts the task that corrects the clock.
     pub(super) fn follow_clocks(&self) {
         let (transport, correction) = (self.transport.clone(), self.clock.correction_ms.clone());
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             loop {
                 tokio::time::sleep(INTERVAL).await;
                 let peers = transport.metrics().into_iter().filter(|peer| peer.known);

@@ -21,8 +21,7 @@ impl Monitor {
     /// Starts a task that compares this member with the others while it leads.
     pub(super) fn compare_members(&self) {
         let (this, comparison) = (self.clone(), MemberComparison::new(&self.view));
-        self.runtime
-            .spawn(async move { this.run_comparison(comparison).await });
+        self.spawn(async move { this.run_comparison(comparison).await });
     }
 
     /// Stops this member if its state at the index in `body` differs.

@@ -9,7 +9,7 @@ impl Monitor {
     /// Starts the task.
     pub(super) fn watch_lag(&self, election_timeout_ms: u64) {
         let (view, mut watchdog) = (self.view.clone(), LagWatchdog::new(election_timeout_ms));
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             let mut was_behind = false;
             loop {
                 tokio::time::sleep(Duration::from_millis(LAG_CHECK_MS)).await;

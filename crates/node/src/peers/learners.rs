@@ -104,7 +104,7 @@ impl Monitor {
     /// Starts a task that has this member promoted whenever it is a learner that has caught up. It ends once this is a voter.
     pub(super) fn promote_when_caught_up(&self) {
         let this = self.clone();
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             let own = this.view.member_id().0;
             let (mut catch_up, mut logged) = (CatchUp::default(), String::new());
             while !this

@@ -1,4 +1,5 @@
 //! The parts that all requests to other members, and all responses to theirs, work with.
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,4 +46,12 @@ pub(crate) struct Monitor {
     pub(crate) rejoined_ms: Option<u64>,
     pub(crate) clock: super::ClusterClock,
     pub(crate) stories: super::stories::Stories,
+}
+
+impl Monitor {
+    /// Runs a task on the runtime of the peers. It is boxed, so that tokio's code is compiled once for all of them.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let task: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(task);
+        self.runtime.spawn(task);
+    }
 }

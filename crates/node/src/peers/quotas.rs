@@ -39,7 +39,7 @@ impl Monitor {
     pub(crate) fn ask_quotas_when_due(&self, member: &mut Member) {
         if let Some(ids) = member.take_quota_request(|id| self.transport.is_quorate(id)) {
             let this = self.clone();
-            self.runtime.spawn(async move {
+            self.spawn(async move {
                 let reports = this.reports_of(ids).await;
                 this.queue.push(Event::MemberReports(reports));
             });

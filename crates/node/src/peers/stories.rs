@@ -113,7 +113,7 @@ impl Monitor {
     pub(crate) fn ask_for_stories(&self, member: &mut Member) {
         for id in member.take_introductions() {
             let (this, body) = (self.clone(), self.stories.encode(member));
-            self.runtime.spawn(async move {
+            self.spawn(async move {
                 let response =
                     this.transport
                         .exchange_with_any(id, STORY_TOPIC, body, this.timeout);
@@ -142,7 +142,7 @@ impl Monitor {
     pub(super) fn store_histories(&self) {
         let (stories, owner) = (self.stories.clone(), self.identity());
         let mut unstored = stories.unstored.subscribe();
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             while unstored.changed().await.is_ok() {
                 let (stories, history) = (stories.clone(), unstored.borrow_and_update().clone());
                 let store = move || stories.store(owner, &history, false);

@@ -75,7 +75,7 @@ impl Monitor {
     /// Starts a task that requests the versions of all other members, and passes them to the raft loop.
     pub(crate) fn ask_versions(&self) {
         let this = self.clone();
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             let requests: Vec<_> = this
                 .other_members()
                 .into_iter()
@@ -153,7 +153,7 @@ impl Monitor {
         let this = self.clone();
         let interval = GoDuration::from(every);
         tracing::info!("local-member-id" = %self.view.member_id(), %interval, "enabled corruption checking");
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             loop {
                 tokio::time::sleep(every).await;
                 if this.leads() {
@@ -193,7 +193,7 @@ impl Monitor {
     /// Source: etcd v3.7.1 server/etcdserver/corrupt.go CompactHashCheck.
     pub(crate) fn check_compactions(&self, every: Duration) {
         let this = self.clone();
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             let mut checked = 0;
             loop {
                 tokio::time::sleep(every).await;

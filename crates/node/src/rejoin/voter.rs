@@ -38,7 +38,7 @@ impl Monitor {
     /// Starts the task that warns while lasting learners leave no room for a rejoin.
     pub(crate) fn watch_learners(&self) {
         let this = self.clone();
-        self.runtime.spawn(async move {
+        self.spawn(async move {
             let mut full_for = Duration::ZERO;
             loop {
                 let learners = this.view.members().iter().filter(|m| m.is_learner).count();

@@ -30,11 +30,9 @@ impl Monitor {
     /// Starts the task that notes the peers, and the one that looks for damage.
     pub(crate) fn prepare_repairs(&self, data_dir: PathBuf) {
         let (this, dir) = (self.clone(), data_dir.clone());
-        self.runtime
-            .spawn(async move { this.note_peers(dir).await });
+        self.spawn(async move { this.note_peers(dir).await });
         let this = self.clone();
-        self.runtime
-            .spawn(async move { this.watch_damage(data_dir).await });
+        self.spawn(async move { this.watch_damage(data_dir).await });
     }
 
     /// Returns true if nothing on this member speaks against a repair: its setting, its earlier repairs, and its disk.

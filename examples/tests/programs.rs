@@ -64,10 +64,10 @@ fn durable_store_has_all_acknowledged_writes_after_each_kill() {
 
 #[test]
 fn durable_store_refuses_to_start_without_its_log_or_its_database() {
-    for lost in ["wal", "db"] {
+    for (lost, writes) in [("wal", 2), ("wal", 110), ("db", 110)] {
         let dir = tempfile::tempdir().unwrap();
         let mut store = Store::start(dir.path());
-        (0..110).for_each(|_| drop(store.ask("put key value")));
+        (0..writes).for_each(|_| drop(store.ask("put key value")));
         drop(store);
         std::fs::rename(dir.path().join(lost), dir.path().join("gone")).unwrap();
         assert!(!Store::start(dir.path()).child.wait().unwrap().success());

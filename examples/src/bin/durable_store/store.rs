@@ -42,6 +42,9 @@ impl DurableStore {
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         let (disk, cluster_id, member_id) = (Arc::new(RealDisk), 1, 1);
         create_dir_durable(&*disk, dir)?;
+        if dir.join("db").exists() && !Wal::exists(&*disk, &dir.join("wal"))? {
+            return Err("the log is lost, and with it the newest writes".into());
+        }
         // The log comes first, because it locks out a second process.
         let identity = quorate_wal::Identity {
             cluster_id,
@@ -62,7 +65,7 @@ impl DurableStore {
         }
         let logged = log.snapshot.unwrap_or_default().index + log.entries.len() as u64;
         if logged < applied {
-            return Err("the log is lost, and with it the newest writes".into());
+            return Err("the log is older than the database".into());
         }
 
         let mut lessor = Lessor::restore(&backend, Default::default())?;

@@ -9,6 +9,9 @@
 //!   the batch. There is no way to write one without the others, or to move the consistent index back.
 //! - [`MaintenanceTxn`], for bootstrap and compaction, cannot change the consistent index.
 //!
+//! [`Backend::open`] creates the file, but not its directory. A debug build of redb reads the whole file at each start, unless your
+//! `Cargo.toml` has `debug-assertions = false` under `[profile.dev.package.redb]`.
+//!
 //! # From a batch to the disk
 //!
 //! ```text

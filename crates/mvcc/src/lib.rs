@@ -37,10 +37,11 @@
 //!
 //! use quorate_mvcc::quorate_backend::{self, Backend, quorate_disk::SimDisk};
 //! use quorate_mvcc::quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
-//! use quorate_mvcc::{Error, Options, Store};
+//! use quorate_mvcc::quorate_proto::{mvccpb::KeyValue, prost::Message as _};
+//! use quorate_mvcc::{CompactionProgress, Error, Options, Store};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let disk = Arc::new(SimDisk::new(1));
+//! let disk = Arc::new(SimDisk::new(1)); // `RealDisk` in production
 //! let backend = Backend::open(disk, Path::new("db"), quorate_backend::Options::default())?;
 //! let (mut store, _leases) = Store::restore(&backend, Options::default())?;
 //! let reader = store.reader();
@@ -51,7 +52,7 @@
 //! let result = store.put(&mut txn, &put, |_lease| false);
 //! let with_lease = PutRequest { key: "greeting".into(), lease: 7, ..Default::default() };
 //! let refused = store.put(&mut txn, &with_lease, |_lease| false);
-//! txn.commit(0);
+//! txn.commit(0); // A digest of your choice, which is stored with the index.
 //! store.publish();
 //!
 //! // Return errors only after the commit.
@@ -59,7 +60,18 @@
 //! assert!(matches!(refused, Err(Error::LeaseNotFound)));
 //! assert_eq!((result.revision, reader.current_revision()), (2, 2));
 //! let range = RangeRequest { key: "greeting".into(), ..Default::default() };
-//! assert_eq!(reader.range(&range)?.count, 1);
+//! assert_eq!(KeyValue::decode(reader.range(&range)?.kvs.remove(0))?.value, "hello");
+//!
+//! let mut txn = backend.begin_apply(2, 1);
+//! let compaction = store.compact(&mut txn, 2);
+//! txn.commit(0);
+//! store.publish();
+//!
+//! // A commit is only in memory. The flush makes it durable, and a compaction is blocked until then.
+//! if let Some(flush) = backend.freeze() {
+//!     flush.run()?;
+//! }
+//! assert!(matches!(compaction?.run()?, CompactionProgress::Done(_)));
 //! # Ok(())
 //! # }
 //! ```

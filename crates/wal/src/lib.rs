@@ -4,7 +4,8 @@
 //!
 //! The log is a directory of segments. [`Wal::append`] writes any number of [`Batch`]es (entries, hard state, snapshot mark) with
 //! one vectored write and one sync. It does not copy payloads. It returns [`Synced`], a token that only this function creates:
-//! code that must run after the sync requires the token. [`Wal::open`] reads the log back.
+//! code that must run after the sync requires the token. [`Wal::open`] reads the log back, and [`Wal::open_or_create`] also
+//! creates a missing one.
 //!
 //! The log does not interpret raft's data. It has no threads and no clock: the next segment is prepared by a [`PrepareJob`],
 //! which the caller runs on a thread of its choice.

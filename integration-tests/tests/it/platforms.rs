@@ -96,6 +96,12 @@ fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal(
             &ctl(&first.endpoint(), mistyped),
             &["2 voters would remain", "exit 1"],
         );
+        // The metrics spare the calls, here to an endpoint that is down, only if nobody must leave.
+        let metrics = format!("--metrics-urls=http://{}", first.endpoint());
+        for (voters_max, exit) in [(2, "exit 0"), (1, "exit 1")] {
+            let line = format!("{prune} {metrics} --max-voters={voters_max} --command-timeout=1s");
+            assert_has(&ctl("127.0.0.1:1", &line), &[exit]);
+        }
         ids.push(ctl(&first.endpoint(), "member list"));
         wait_for("exit 0", || ctl(&first.endpoint(), &prune));
         wait_for("Some", || format!("{:?}", server.poll().unwrap()));

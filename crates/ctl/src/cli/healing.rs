@@ -31,6 +31,10 @@ pub(super) const MEMBER_PRUNE: Command = subcommand(
             "max-voters",
             "remove nobody, and fail, if more voters would remain",
         ),
+        Flag::text(
+            "metrics-urls",
+            "do nothing, without a login, if most of these URLs show at most --max-voters members",
+        ),
         Flag::text("peer-urls", "comma separated peer URLs of the members"),
     ],
     Action::MemberPrune,

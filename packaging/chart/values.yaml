@@ -1,20 +1,29 @@
 # The names are those of Bitnami's chart for etcd, where it has them. Any other value is refused.
+# As a dependency, the chart refuses only those of Bitnami that it must not ignore.
 
 # Number of members, from 1 to 9. Change it only with Helm.
 replicaCount: 3
 # Removes the members beyond replicaCount in each upgrade. Helm finds out by itself when that is due;
 # set it for one upgrade with tools that only render the chart.
 alwaysPrune: false
+# After the loss of most volumes: the pod whose data goes on, such as quorate-1.
+survivor: ""
 nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 initialClusterToken: etcd-cluster-k8s
+commonLabels: {}
+commonAnnotations: {}
+# Of `global`, these count: imageRegistry, imagePullSecrets, storageClass, defaultStorageClass,
+# and compatibility.openshift.adaptSecurityContext.
 
 image:
   registry: localhost
   repository: quorate/etcd
   # Empty: the appVersion of the chart.
   tag: ""
+  # Takes the place of the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -24,8 +33,10 @@ auth:
     create: true
     # A cluster without a password needs this to be true.
     allowNoneAuthentication: true
-    # Empty: a random one, which is kept in the secret of the release. A later change has no effect on the user.
+    # Empty: a random one, which is kept in the secret of the release.
     rootPassword: ""
+    # Lets rootPassword replace this one in the secret, after you have changed the user's password.
+    formerRootPassword: ""
     existingSecret: ""
     existingSecretPasswordKey: etcd-root-password
   client:
@@ -72,6 +83,10 @@ backup:
   existingClaim: ""
   # A single member with an empty volume starts from the archive.
   restore: false
+  # The moment of that restore. Empty: the newest one.
+  timeline: ""
+  revision: ""
+  time: ""
 
 console:
   enabled: true
@@ -97,9 +112,18 @@ logLevel: info
 # Any other setting, as ETCD_* variables or as flags.
 extraEnvVars: []
 extraArgs: []
+# A config map and a secret with further variables. The chart's own come first.
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+sidecars: []
 
 service:
   type: ClusterIP
+  # For clients. The pods listen on 2379 in any case.
+  port: 2379
   annotations: {}
 pdb:
   create: true
@@ -130,6 +154,17 @@ podAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+# soft: over nodes and zones, as far as possible. hard: never two members on one node. "": anywhere.
+podAntiAffinityPreset: soft
+nodeAffinityPreset:
+  # soft or hard: on nodes whose label `key` has one of the `values`.
+  type: ""
+  key: ""
+  values: []
+# Takes the place of both presets.
 affinity: {}
-# Empty: over zones and over nodes, as far as possible.
 topologySpreadConstraints: []
+# A rollout waits this long after each pod. It must be longer than DNS is cached, or the others cannot reach the new pod yet.
+minReadySeconds: 35
+updateStrategy:
+  type: RollingUpdate

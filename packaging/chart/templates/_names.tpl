@@ -10,21 +10,32 @@
 {{- default $joined .Values.fullnameOverride -}}
 {{- end -}}
 
-{{- define "quorate.selector" -}}
+{{/* Parents ask their etcd for its name with this template of Bitnami's library. It does what that one does, for any chart. */}}
+{{- define "common.names.fullname" -}}
+{{- include "quorate.fullname" . | trunc 63 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "quorate.labels" -}}
 app.kubernetes.io/name: {{ include "quorate.name" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: etcd
 {{- end -}}
 
-{{/* Takes the root context, and what follows the full name. */}}
+{{/* The selector of a StatefulSet cannot change, and Bitnami's charts before 9 have one without the component. */}}
+{{- define "quorate.selector" -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) -}}
+{{- dig "spec" "selector" "matchLabels" (include "quorate.labels" . | fromYaml) $running | toYaml -}}
+{{- end -}}
+
+{{/* Takes the root context, what follows the full name, and optionally annotations. */}}
 {{- define "quorate.metadata" -}}
 {{- $ := first . -}}
-name: {{ include "quorate.fullname" $ }}{{ last . }}
+name: {{ include "quorate.fullname" $ }}{{ index . 1 }}
 namespace: {{ $.Release.Namespace | quote }}
+annotations: {{ merge dict (append . dict | rest | rest | first) $.Values.commonAnnotations | toJson }}
+{{- $own := dict "app.kubernetes.io/managed-by" $.Release.Service "helm.sh/chart" (printf "%s-%s" $.Chart.Name $.Chart.Version) }}
 labels:
-  {{- include "quorate.selector" $ | nindent 2 }}
-  app.kubernetes.io/managed-by: {{ $.Release.Service }}
-  helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
+  {{- merge $own (include "quorate.labels" $ | fromYaml) $.Values.commonLabels | toYaml | nindent 2 }}
 {{- end -}}
 
 {{- define "quorate.domain" -}}
@@ -44,5 +55,22 @@ labels:
 {{- end -}}
 
 {{- define "quorate.image" -}}
-{{ with .Values.image.registry }}{{ . }}/{{ end }}{{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}
+{{- with default .Values.image.registry (default dict .Values.global).imageRegistry }}{{ . }}/{{ end }}{{ .Values.image.repository }}
+{{- with .Values.image.digest }}@{{ . }}{{ else }}:{{ default .Chart.AppVersion .Values.image.tag }}{{ end }}
+{{- end -}}
+
+{{- define "quorate.storageClass" -}}
+{{- $global := default dict .Values.global -}}
+{{- coalesce $global.storageClass .Values.persistence.storageClass $global.defaultStorageClass | default "" -}}
+{{- end -}}
+
+{{/* Is not empty if Helm talks to a cluster, and so runs the hooks. A list has items even if it is empty. */}}
+{{- define "quorate.isLive" -}}
+{{- if hasKey (lookup "apps/v1" "StatefulSet" .Release.Namespace "") "items" }}true{{ end -}}
+{{- end -}}
+
+{{/* Is not empty if this upgrade removes members. */}}
+{{- define "quorate.shrinks" -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) -}}
+{{- if or .Values.alwaysPrune (gt (int (dig "spec" "replicas" 0 $running)) (int .Values.replicaCount)) }}true{{ end -}}
 {{- end -}}

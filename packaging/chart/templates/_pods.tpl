@@ -29,21 +29,31 @@ secretKeyRef:
   {{- end }}
 {{- end -}}
 
+{{/* OpenShift gives each namespace its own ids, and refuses others. Takes the root context, and a security context. */}}
+{{- define "quorate.securityContext" -}}
+{{- $ := first . -}}
+{{- $context := omit (last .) "enabled" -}}
+{{- $mode := dig "compatibility" "openshift" "adaptSecurityContext" "auto" (default dict $.Values.global) -}}
+{{- if or (eq $mode "force") (and (eq $mode "auto") ($.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- $context = omit $context "fsGroup" "runAsUser" "runAsGroup" -}}
+{{- end -}}
+{{- toJson $context -}}
+{{- end -}}
+
 {{- define "quorate.podSettings" -}}
 automountServiceAccountToken: false
 # A service named etcd would become ETCD_* variables.
 enableServiceLinks: false
-{{- with .Values.serviceAccount.name }}
-serviceAccountName: {{ quote . }}
-{{- end }}
-{{- with .Values.image.pullSecrets }}
+# Without a name, a StatefulSet keeps the account that it had.
+serviceAccountName: {{ default "default" .Values.serviceAccount.name | quote }}
+{{- with concat (default list (default dict .Values.global).imagePullSecrets) .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
-  - name: {{ quote . }}
+  - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
   {{- end }}
 {{- end }}
 {{- if .Values.podSecurityContext.enabled }}
-securityContext: {{ omit .Values.podSecurityContext "enabled" | toJson }}
+securityContext: {{ include "quorate.securityContext" (list . .Values.podSecurityContext) }}
 {{- end }}
 {{- range $key := list "priorityClassName" "nodeSelector" "tolerations" }}
 {{- with get $.Values $key }}
@@ -57,6 +67,6 @@ image: {{ include "quorate.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 resources: {{ toJson .Values.resources }}
 {{- if .Values.containerSecurityContext.enabled }}
-securityContext: {{ omit .Values.containerSecurityContext "enabled" | toJson }}
+securityContext: {{ include "quorate.securityContext" (list . .Values.containerSecurityContext) }}
 {{- end }}
 {{- end -}}

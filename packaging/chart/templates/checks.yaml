@@ -1,4 +1,24 @@
 {{- /* Values that the schema allows, but that would not do what they say. */ -}}
+{{- range $path, $advice := include "quorate.unsupportedValues" . | fromYaml }}
+{{- if (include "quorate.valueAt" (list $.Values $path) | fromJson).value }}
+{{- fail (printf "%s is not supported; %s" $path $advice) }}
+{{- end }}
+{{- end }}
+{{- if eq (toString .Values.networkPolicy.allowExternal) "false" }}
+{{- fail "networkPolicy.allowExternal=false is not supported; write a policy of your own, and set networkPolicy.enabled=false" }}
+{{- end }}
+{{- if and .Values.auth.rbac.enabled (not .Values.auth.rbac.create) }}
+{{- fail "auth.rbac.enabled is not supported; set auth.rbac.create" }}
+{{- end }}
+{{- if .Chart.IsRoot }}
+{{- $unknown := list }}
+{{- range $path, $names := include "quorate.knownValues" . | fromYaml }}
+{{- range $name, $_ := (include "quorate.valueAt" (list $.Values $path) | fromJson).value | default dict }}
+{{- if not (has $name (splitList " " $names)) }}{{ $unknown = printf "%s.%s" $path $name | trimPrefix "." | append $unknown }}{{ end }}
+{{- end }}
+{{- end }}
+{{- with $unknown }}{{ fail (printf "this chart does not have the values %s" (join ", " .)) }}{{ end }}
+{{- end }}
 {{- with .Values.auth.rbac }}
 {{- if and (not .create) (or .rootPassword .existingSecret (not .allowNoneAuthentication)) }}
 {{- fail "auth.rbac.create=false leaves the cluster open: it needs allowNoneAuthentication, and neither rootPassword nor existingSecret" }}
@@ -11,26 +31,29 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if hasPrefix "bitnami" .Values.image.repository }}
-{{- fail "image.repository names an image of Bitnami; this chart needs that of Quorate" }}
+{{- if regexMatch "^(bitnami|milvusdb/|coreos/etcd|etcd-development/)" .Values.image.repository }}
+{{- fail "image.repository names an image of etcd; this chart needs that of Quorate" }}
 {{- end }}
-{{- range $key := list "imageRegistry" "imagePullSecrets" "storageClass" "defaultStorageClass" }}
-{{- if and $.Chart.IsRoot (get (default dict $.Values.global) $key) }}
-{{- fail (printf "global.%s is not supported; set it under image or persistence" $key) }}
+{{- with .Values.survivor }}
+{{- if not (regexMatch (printf "^%s-[0-%d](:.+)?$" (include "quorate.fullname" $) (sub $.Values.replicaCount 1)) .) }}
+{{- fail (printf "survivor must name a pod, such as %s-0" (include "quorate.fullname" $)) }}
 {{- end }}
+{{- end }}
+{{- if and (gt (int .Values.replicaCount) 1) (or (has "--force-new-cluster" .Values.extraArgs) (has "--force-new-cluster=true" .Values.extraArgs)) }}
+{{- fail "--force-new-cluster would make each pod a cluster of its own; set survivor" }}
 {{- end }}
 {{- if and .Values.backup.restore (or (ne (int .Values.replicaCount) 1) (not .Values.backup.url)) }}
 {{- fail "backup.restore needs backup.url and replicaCount=1" }}
 {{- end }}
-{{- if and (hasPrefix "file:" .Values.backup.url) (not .Values.backup.existingClaim) }}
-{{- fail "a backup.url with file: needs backup.existingClaim" }}
+{{- if hasPrefix "file:" .Values.backup.url }}
+{{- $isMounted := false }}
+{{- range concat .Values.extraVolumeMounts (ternary list (list (dict "mountPath" "/backup")) (empty .Values.backup.existingClaim)) }}
+{{- $isMounted = or $isMounted (hasPrefix (printf "file://%s/" (trimSuffix "/" .mountPath)) (print $.Values.backup.url "/")) }}
+{{- end }}
+{{- if not $isMounted }}
+{{- fail "backup.url is not on a volume; with backup.existingClaim it begins with file:///backup" }}
+{{- end }}
 {{- end }}
 {{- if gt (len (include "quorate.fullname" .)) 52 }}
 {{- fail "the name of the release is too long for a StatefulSet; set fullnameOverride" }}
-{{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
-{{- $isOurs := dig "metadata" "labels" "helm.sh/chart" "" . | hasPrefix (print $.Chart.Name "-") }}
-{{- if and (not $isOurs) (ne (int .spec.replicas) (int $.Values.replicaCount)) }}
-{{- fail (printf "take the cluster over with replicaCount=%d, and change its size afterwards" (int .spec.replicas)) }}
-{{- end }}
 {{- end }}

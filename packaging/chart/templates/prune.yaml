@@ -1,10 +1,11 @@
 {{- $count := int .Values.replicaCount }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
-{{- $shrinks := or .Values.alwaysPrune (gt (int (dig "spec" "replicas" 0 $running)) $count) }}
-{{- if lt $count 9 }}
+{{- $shrinks := include "quorate.shrinks" . }}
+{{- if and (lt $count 9) (or $shrinks (include "quorate.isLive" .)) }}
+{{- $metrics := list }}
 {{- $staying := list }}
 {{- range $number := until $count }}
 {{- $staying = append $staying (include "quorate.podUrl" (list $ "client" $number)) }}
+{{- $metrics = append $metrics (printf "http://%s-%d.%s:2381" (include "quorate.fullname" $) $number (include "quorate.domain" $)) }}
 {{- end }}
 {{- $leaving := list }}
 {{- range $number := untilStep $count 9 1 }}
@@ -12,20 +13,21 @@
 {{- end }}
 {{- $tls := include "quorate.tls" (list . "client") | fromYaml }}
 # Members leave while their pods still run, so the cluster keeps its majority. The second run finds one that was still joining.
-# A rollback runs the hooks of its target, so each revision has the job.
+# A rollback runs the hooks of its target, so each revision has the job. Its password and certificates may be outdated by then,
+# so it first looks at the metrics whether anybody must leave.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "quorate.metadata" (list . "-prune") | nindent 2 }}
-  annotations:
-    helm.sh/hook: pre-rollback,post-rollback{{ if $shrinks }},pre-upgrade,post-upgrade{{ end }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- $hooks := print "pre-rollback,post-rollback" (ternary "" ",pre-upgrade,post-upgrade" (empty $shrinks)) }}
+  {{- $annotations := dict "helm.sh/hook" $hooks "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+  {{- include "quorate.metadata" (list . "-prune" $annotations) | nindent 2 }}
 spec:
   backoffLimit: 5
   activeDeadlineSeconds: 240
   template:
     metadata:
-      labels: {{ toJson .Values.podLabels }}
+      labels: {{ merge dict .Values.podLabels .Values.commonLabels | toJson }}
+      annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "quorate.podSettings" . | nindent 6 }}
       restartPolicy: OnFailure
@@ -39,6 +41,9 @@ spec:
             - --endpoints={{ join "," $staying }}
             - --peer-urls={{ join "," $leaving }}
             - --max-voters={{ $count }}
+            - --dial-timeout=20s
+            - --command-timeout=20s
+            - --metrics-urls={{ join "," $metrics }}
             {{- if $tls.ca }}
             - --cacert=/tls/client/{{ $tls.ca }}
             {{- else if $tls }}

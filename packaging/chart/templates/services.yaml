@@ -1,14 +1,13 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "quorate.metadata" (list . "") | nindent 2 }}
-  annotations: {{ toJson .Values.service.annotations }}
+  {{- include "quorate.metadata" (list . "" .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
   selector:
     {{- include "quorate.selector" . | nindent 4 }}
   ports:
-    - {name: client, port: 2379, targetPort: client}
+    - {name: client, port: {{ .Values.service.port }}, targetPort: client}
 ---
 apiVersion: v1
 kind: Service

@@ -1,140 +1,23 @@
-{{- $name := include "quorate.fullname" . }}
-{{- $host := printf "$(POD_NAME).%s" (include "quorate.domain" .) }}
-{{- $tls := dict }}
-{{- range $side := list "client" "peer" }}
-{{- with include "quorate.tls" (list $ $side) | fromYaml }}{{ $_ := set $tls $side . }}{{ end }}
-{{- end }}
-{{- /* Settings are variables, which extraEnvVars and extraArgs replace. */}}
-{{- $env := dict
-  "ETCD_NAME" "$(POD_NAME)"
-  "ETCD_DATA_DIR" "/var/lib/etcd/data"
-  "ETCD_LISTEN_CLIENT_URLS" (include "quorate.url" (list . "client" "0.0.0.0"))
-  "ETCD_ADVERTISE_CLIENT_URLS" (include "quorate.url" (list . "client" $host))
-  "ETCD_LISTEN_PEER_URLS" (include "quorate.url" (list . "peer" "0.0.0.0"))
-  "ETCD_INITIAL_ADVERTISE_PEER_URLS" (include "quorate.url" (list . "peer" $host))
-  "ETCD_LISTEN_METRICS_URLS" "http://0.0.0.0:2381"
-  "ETCD_INITIAL_CLUSTER_TOKEN" .Values.initialClusterToken
-  "ETCD_REJOIN" true
-  "ETCD_FOLLOW_INITIAL_CLUSTER" true
-  "ETCD_REQUIRE_AUTH" .Values.auth.rbac.create
-  "ETCD_CONSOLE" (toString .Values.console.enabled)
-  "ETCD_CONSOLE_EDITS" .Values.console.edits
-  "ETCD_LOG_LEVEL" .Values.logLevel
-  "ETCD_AUTO_COMPACTION_MODE" .Values.autoCompactionMode
-  "ETCD_AUTO_COMPACTION_RETENTION" (ternary .Values.autoCompactionRetention (int64 .Values.autoCompactionRetention) (kindIs "string" .Values.autoCompactionRetention))
-}}
-{{- range $side, $prefix := dict "client" "ETCD_" "peer" "ETCD_PEER_" }}
-{{- $values := get $.Values.auth $side }}
-{{- $_ := set $env (print $prefix "AUTO_TLS") (and $values.secureTransport $values.useAutoTLS) }}
-{{- with get $tls $side }}
-{{- $_ := set $env (print $prefix "CERT_FILE") (printf "/tls/%s/%s" $side .cert) }}
-{{- $_ := set $env (print $prefix "KEY_FILE") (printf "/tls/%s/%s" $side .key) }}
-{{- $_ := set $env (print $prefix "CLIENT_CERT_AUTH") $values.enableAuthentication }}
-{{- /* A member that has an authority for clients requires their certificates. */}}
-{{- if and .ca (or $values.enableAuthentication (eq $side "peer")) }}
-{{- $_ := set $env (print $prefix "TRUSTED_CA_FILE") (printf "/tls/%s/%s" $side .ca) }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- if .Values.backup.url }}
-{{- range $key := list "url" "endpoint" "region" "retention" "restore" }}
-{{- $_ := set $env (print "ETCD_BACKUP_" (upper $key)) (get $.Values.backup $key) }}
-{{- end }}
-{{- if .Values.backup.keySecret }}{{ $_ := set $env "ETCD_BACKUP_KEY_FILE" "/backup-keys/keys" }}{{ end }}
-{{- end }}
-{{- range .Values.extraEnvVars }}{{ $_ := unset $env .name }}{{ end }}
-{{- range .Values.extraArgs }}{{ $_ := regexFind "[a-z][a-z0-9-]*" . | replace "-" "_" | upper | print "ETCD_" | unset $env }}{{ end }}
+{{- $template := include "quorate.podTemplate" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "quorate.metadata" (list . "") | nindent 2 }}
+  {{- include "quorate.metadata" (list . "" (dict "checksum/pods" (sha256sum $template))) | nindent 2 }}
 spec:
   replicas: {{ .Values.replicaCount }}
-  serviceName: {{ $name }}-headless
+  serviceName: {{ include "quorate.fullname" . }}-headless
   podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  {{- if eq .Values.updateStrategy.type "OnDelete" }}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- else }}
+  updateStrategy: {{ toJson .Values.updateStrategy }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "quorate.selector" . | nindent 6 }}
   template:
-    metadata:
-      labels: {{ merge (include "quorate.selector" . | fromYaml) .Values.podLabels | toJson }}
-      {{- $scrape := ternary (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2381") dict .Values.metrics.enabled }}
-      annotations: {{ merge dict .Values.podAnnotations $scrape | toJson }}
-    spec:
-      {{- include "quorate.podSettings" . | nindent 6 }}
-      {{- with .Values.affinity }}
-      affinity: {{ toJson . }}
-      {{- end }}
-      topologySpreadConstraints:
-        {{- with .Values.topologySpreadConstraints }}
-        {{- toYaml . | nindent 8 }}
-        {{- else }}
-        {{- range $key := list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-        - topologyKey: {{ $key }}
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              {{- include "quorate.selector" $ | nindent 14 }}
-        {{- end }}
-        {{- end }}
-      containers:
-        - name: etcd
-          {{- include "quorate.containerSettings" . | nindent 10 }}
-          command: [/usr/local/bin/etcd]
-          {{- with .Values.extraArgs }}
-          args: {{ toJson . }}
-          {{- end }}
-          env:
-            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: ETCD_INITIAL_CLUSTER, valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: initial-cluster}}}
-            {{- if .Values.auth.rbac.create }}
-            - name: ETCD_ROOT_PASSWORD
-              valueFrom:
-                {{- include "quorate.password" . | nindent 16 }}
-            {{- end }}
-            {{- range $key, $value := $env }}
-            {{- if $value }}
-            - {name: {{ $key }}, value: {{ quote $value }}}
-            {{- end }}
-            {{- end }}
-            {{- range .Values.extraEnvVars }}
-            - {{ toJson . }}
-            {{- end }}
-          {{- with .Values.backup.existingSecret }}
-          envFrom:
-            - secretRef: {name: {{ quote . }}}
-          {{- end }}
-          ports:
-            - {name: client, containerPort: 2379}
-            - {name: peer, containerPort: 2380}
-            - {name: metrics, containerPort: 2381}
-          # There is no liveness probe. A member that cannot go on exits.
-          readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
-            periodSeconds: 5
-            timeoutSeconds: 4
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/etcd}
-            {{- range $side, $_ := $tls }}
-            - {name: {{ $side }}-tls, mountPath: /tls/{{ $side }}, readOnly: true}
-            {{- end }}
-            {{- if .Values.backup.existingClaim }}
-            - {name: backup, mountPath: /backup}
-            {{- end }}
-            {{- if .Values.backup.keySecret }}
-            - {name: backup-keys, mountPath: /backup-keys, readOnly: true}
-            {{- end }}
-      volumes:
-        {{- range $side, $files := $tls }}
-        - {name: {{ $side }}-tls, secret: {secretName: {{ quote $files.secret }}}}
-        {{- end }}
-        {{- with .Values.backup.existingClaim }}
-        - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}}}
-        {{- end }}
-        {{- with .Values.backup.keySecret }}
-        - {name: backup-keys, secret: {secretName: {{ quote . }}}}
-        {{- end }}
+    {{- trim $template | nindent 4 }}
   {{- with .Values.persistence }}
   {{- if .enabled }}
   volumeClaimTemplates:
@@ -146,10 +29,8 @@ spec:
       spec:
         accessModes: {{ toJson .accessModes }}
         resources: {requests: {storage: {{ quote .size }}}}
-        {{- with .storageClass }}
+        {{- with include "quorate.storageClass" $ }}
         storageClassName: {{ ternary "" . (eq . "-") | quote }}
         {{- end }}
-  {{- else }}
-        - {name: data, emptyDir: {}}
   {{- end }}
   {{- end }}

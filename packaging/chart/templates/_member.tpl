@@ -1,0 +1,154 @@
+{{/* The pod of a member. */}}
+{{- define "quorate.podTemplate" -}}
+{{- $name := include "quorate.fullname" . }}
+{{- $host := printf "$(POD_NAME).%s" (include "quorate.domain" .) }}
+{{- $tls := dict }}
+{{- range $side := list "client" "peer" }}
+{{- with include "quorate.tls" (list $ $side) | fromYaml }}{{ $_ := set $tls $side . }}{{ end }}
+{{- end }}
+{{- /* Settings are variables, which extraEnvVars and extraArgs replace. */}}
+{{- $env := dict
+  "ETCD_NAME" "$(POD_NAME)"
+  "ETCD_DATA_DIR" "/var/lib/etcd/data"
+  "ETCD_LISTEN_CLIENT_URLS" (include "quorate.url" (list . "client" "0.0.0.0"))
+  "ETCD_ADVERTISE_CLIENT_URLS" (include "quorate.url" (list . "client" $host))
+  "ETCD_LISTEN_PEER_URLS" (include "quorate.url" (list . "peer" "0.0.0.0"))
+  "ETCD_INITIAL_ADVERTISE_PEER_URLS" (include "quorate.url" (list . "peer" $host))
+  "ETCD_LISTEN_METRICS_URLS" "http://0.0.0.0:2381"
+  "ETCD_INITIAL_CLUSTER_TOKEN" .Values.initialClusterToken
+  "ETCD_INITIAL_CLUSTER_STATE" ""
+  "ETCD_REJOIN" true
+  "ETCD_SURVIVOR" .Values.survivor
+  "ETCD_FOLLOW_INITIAL_CLUSTER" true
+  "ETCD_REQUIRE_AUTH" .Values.auth.rbac.create
+  "ETCD_CONSOLE" (toString .Values.console.enabled)
+  "ETCD_CONSOLE_EDITS" .Values.console.edits
+  "ETCD_LOG_LEVEL" .Values.logLevel
+  "ETCD_AUTO_COMPACTION_MODE" .Values.autoCompactionMode
+  "ETCD_AUTO_COMPACTION_RETENTION" (ternary .Values.autoCompactionRetention (int64 .Values.autoCompactionRetention) (kindIs "string" .Values.autoCompactionRetention))
+}}
+{{- range $side, $prefix := dict "client" "ETCD_" "peer" "ETCD_PEER_" }}
+{{- $values := get $.Values.auth $side }}
+{{- $_ := set $env (print $prefix "AUTO_TLS") (and $values.secureTransport $values.useAutoTLS) }}
+{{- with get $tls $side }}
+{{- $_ := set $env (print $prefix "CERT_FILE") (printf "/tls/%s/%s" $side .cert) }}
+{{- $_ := set $env (print $prefix "KEY_FILE") (printf "/tls/%s/%s" $side .key) }}
+{{- $_ := set $env (print $prefix "CLIENT_CERT_AUTH") $values.enableAuthentication }}
+{{- /* A member that has an authority for clients requires their certificates. */}}
+{{- if and .ca (or $values.enableAuthentication (eq $side "peer")) }}
+{{- $_ := set $env (print $prefix "TRUSTED_CA_FILE") (printf "/tls/%s/%s" $side .ca) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if .Values.backup.url }}
+{{- range $key := list "url" "endpoint" "region" "retention" "restore" }}
+{{- $_ := set $env (print "ETCD_BACKUP_" (upper $key)) (get $.Values.backup $key) }}
+{{- end }}
+{{- if .Values.backup.restore }}
+{{- $revision := .Values.backup.revision }}
+{{- $_ := set $env "ETCD_BACKUP_RESTORE_REVISION" (ternary $revision (int64 $revision) (kindIs "string" $revision)) }}
+{{- $_ := set $env "ETCD_BACKUP_RESTORE_TIMELINE" .Values.backup.timeline }}
+{{- $_ := set $env "ETCD_BACKUP_RESTORE_TIME" .Values.backup.time }}
+{{- end }}
+{{- if .Values.backup.keySecret }}{{ $_ := set $env "ETCD_BACKUP_KEY_FILE" "/backup-keys/keys" }}{{ end }}
+{{- end }}
+{{- range .Values.extraEnvVars }}{{ $_ := unset $env .name }}{{ end }}
+{{- range .Values.extraArgs }}{{ $_ := regexFind "^--?[a-z][a-z0-9-]*" . | trimAll "-" | replace "-" "_" | upper | print "ETCD_" | unset $env }}{{ end }}
+metadata:
+  labels: {{ merge (include "quorate.labels" . | fromYaml) (include "quorate.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toJson }}
+  {{- $scrape := ternary (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2381") dict .Values.metrics.enabled }}
+  annotations: {{ merge dict .Values.podAnnotations $scrape | toJson }}
+spec:
+  {{- include "quorate.podSettings" . | nindent 2 }}
+  affinity: {{ default (include "quorate.affinity" . | fromYaml) .Values.affinity | toJson }}
+  {{- range $key := list "topologySpreadConstraints" "initContainers" }}
+  {{- with get $.Values $key }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- if .Values.backup.restore }}
+  # A restored member stops only when the archive has its data.
+  terminationGracePeriodSeconds: 630
+  {{- end }}
+  containers:
+    - name: etcd
+      {{- include "quorate.containerSettings" . | nindent 6 }}
+      command: [/usr/local/bin/etcd]
+      {{- with .Values.extraArgs }}
+      args: {{ toJson . }}
+      {{- end }}
+      env:
+        - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+        - {name: ETCD_INITIAL_CLUSTER, valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: initial-cluster}}}
+        {{- if hasKey $env "ETCD_INITIAL_CLUSTER_STATE" }}
+        - {name: ETCD_INITIAL_CLUSTER_STATE, valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: state, optional: true}}}
+        {{- end }}
+        {{- if .Values.auth.rbac.create }}
+        - name: ETCD_ROOT_PASSWORD
+          valueFrom:
+            {{- include "quorate.password" . | nindent 12 }}
+        {{- end }}
+        {{- range $key, $value := $env }}
+        {{- if $value }}
+        - {name: {{ $key }}, value: {{ quote $value }}}
+        {{- end }}
+        {{- end }}
+        {{- range .Values.extraEnvVars }}
+        - {{ toJson . }}
+        {{- end }}
+      envFrom:
+        {{- range compact (list .Values.backup.existingSecret .Values.extraEnvVarsSecret) }}
+        - secretRef: {name: {{ quote . }}}
+        {{- end }}
+        {{- with .Values.extraEnvVarsCM }}
+        - configMapRef: {name: {{ quote . }}}
+        {{- end }}
+      ports:
+        - {name: client, containerPort: 2379}
+        - {name: peer, containerPort: 2380}
+        - {name: metrics, containerPort: 2381}
+      # There is no liveness probe. A member that cannot go on exits.
+      readinessProbe:
+        httpGet: {path: /readyz, port: metrics}
+        periodSeconds: 5
+        timeoutSeconds: 4
+      volumeMounts:
+        - {name: data, mountPath: /var/lib/etcd}
+        {{- range $side, $_ := $tls }}
+        - {name: {{ $side }}-tls, mountPath: /tls/{{ $side }}, readOnly: true}
+        {{- end }}
+        {{- if .Values.backup.existingClaim }}
+        - {name: backup, mountPath: /backup}
+        {{- end }}
+        {{- if .Values.backup.keySecret }}
+        - {name: backup-keys, mountPath: /backup-keys, readOnly: true}
+        {{- end }}
+        {{- $hasTmp := false }}
+        {{- range .Values.extraVolumeMounts }}
+        {{- $hasTmp = or $hasTmp (eq .mountPath "/tmp") }}
+        - {{ toJson . }}
+        {{- end }}
+        {{- if not $hasTmp }}
+        - {name: quorate-tmp, mountPath: /tmp}
+        {{- end }}
+    {{- range .Values.sidecars }}
+    - {{ toJson . }}
+    {{- end }}
+  volumes:
+    {{- range $side, $files := $tls }}
+    - {name: {{ $side }}-tls, secret: {secretName: {{ quote $files.secret }}}}
+    {{- end }}
+    {{- with .Values.backup.existingClaim }}
+    - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}}}
+    {{- end }}
+    {{- with .Values.backup.keySecret }}
+    - {name: backup-keys, secret: {secretName: {{ quote . }}}}
+    {{- end }}
+    {{- if not .Values.persistence.enabled }}
+    - {name: data, emptyDir: {}}
+    {{- end }}
+    - {name: quorate-tmp, emptyDir: {}}
+    {{- range .Values.extraVolumes }}
+    - {{ toJson . }}
+    {{- end }}
+{{- end -}}

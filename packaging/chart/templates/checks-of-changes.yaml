@@ -1,0 +1,77 @@
+{{- /* Changes that the running cluster would not survive. Tools that only render the chart see no cluster, and pass. */ -}}
+{{- $name := include "quorate.fullname" . }}
+{{- $count := int .Values.replicaCount }}
+{{- $kubectl := printf "kubectl -n %s" .Release.Namespace }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $size := int .spec.replicas }}
+{{- $container := first .spec.template.spec.containers }}
+{{- $env := dict }}
+{{- range $container.env }}{{ $_ := set $env .name (default "" .value) }}{{ end }}
+{{- $template := include "quorate.podTemplate" $ }}
+
+{{- if hasKey $env "MY_POD_NAME" }}
+{{- if ne $size $count }}
+{{- fail (printf "take the cluster over with replicaCount=%d, and change its size afterwards" $size) }}
+{{- end }}
+{{- if dig "lifecycle" "preStop" "" $container }}
+{{- fail "these pods remove their member when they stop. First upgrade Bitnami's chart with removeMemberOnContainerTermination=false" }}
+{{- end }}
+{{- end }}
+
+{{- $before := get $env "ETCD_INITIAL_ADVERTISE_PEER_URLS" | replace "MY_POD_NAME" "POD_NAME" }}
+{{- range (first (fromYaml $template).spec.containers).env }}
+{{- if and $before (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne $before (default $before .value)) }}
+{{- fail (printf "the peer URLs would change from %s to %s, and the members would lose each other. Restore a backup into a new release instead" $before .value) }}
+{{- end }}
+{{- end }}
+
+{{- $claim := default (list dict) .spec.volumeClaimTemplates | first }}
+{{- if ne (empty $claim) (not $.Values.persistence.enabled) }}
+{{- fail "persistence.enabled cannot change. Restore a backup into a new release instead" }}
+{{- end }}
+{{- if $claim }}
+{{- $stored := $claim.spec.resources.requests.storage }}
+{{- /* Kubernetes rewrites other spellings of a size. */}}
+{{- if and (regexMatch "^[1-9][0-9]{0,2}Gi$" $.Values.persistence.size) (ne $stored $.Values.persistence.size) }}
+{{- fail (printf "persistence.size is %s. To grow it, change each claim, run `%s delete statefulset --cascade=orphan %s`, and upgrade again" $stored $kubectl $name) }}
+{{- end }}
+{{- if ne (default "" $claim.spec.storageClassName) (include "quorate.storageClass" $ | trimPrefix "-") }}
+{{- fail (printf "the storage class is %q, and cannot change" (default "" $claim.spec.storageClassName)) }}
+{{- end }}
+{{- end }}
+
+{{- if and (ne (sha256sum $template) (dig "metadata" "annotations" "checksum/pods" "" .)) (ne (toString $.Values.updateStrategy.type) "OnDelete") }}
+{{- if and (eq $size 2) (not $claim) }}
+{{- fail "two members without volumes do not survive a rollout; first set replicaCount=3" }}
+{{- end }}
+{{- /* The controller replaces the pods from the last to the first, and does not look at those that it has not reached. */}}
+{{- $ready := 0 }}
+{{- $down := "" }}
+{{- $isDownFirst := false }}
+{{- range $number := until $size }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $number) }}
+{{- $isReady := false }}
+{{- range dig "status" "conditions" list $pod }}{{ $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}{{ end }}
+{{- if $isReady }}{{ $ready = add1 $ready }}{{ else }}{{ $down = printf "%s-%d" $name $number }}{{ end }}
+{{- $isDownFirst = or $isDownFirst (and $isReady (not (empty $down))) }}
+{{- end }}
+{{- if and $isDownFirst (eq (int $ready) (int (add1 (div $size 2)))) }}
+{{- fail (printf "%s is not ready, so a rollout would take the majority away. Mend that pod first, or set updateStrategy.type=OnDelete and delete the pods yourself" $down) }}
+{{- end }}
+{{- end }}
+
+{{- /* Helm 4 would refuse the new size only after the job has removed the members. */}}
+{{- if and (lt $count $size) (semverCompare ">=4.0.0-0" $.Capabilities.HelmVersion.Version) }}
+{{- range $index, $fields := .metadata.managedFields }}
+{{- if eq (default "" $fields.subresource) "scale" }}
+{{- fail (printf "%s has scaled the StatefulSet. Give its size back to Helm: %s patch statefulset %s --type=json -p '[{\"op\":\"remove\",\"path\":\"/metadata/managedFields/%d\"}]'" $fields.manager $kubectl $name $index) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- else }}
+{{- $listed := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") | dig "data" "initial-cluster" "" | splitList "," | len }}
+{{- if and (gt $listed $count) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-%d" $name $count)) }}
+{{- fail (printf "the volumes hold a cluster of %d members. Install with replicaCount=%d and shrink it afterwards, or delete the claims" $listed $listed) }}
+{{- end }}
+{{- end }}

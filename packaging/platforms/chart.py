@@ -1,127 +1,271 @@
-"""The cases of docs/helm.md."""
+"""The cases of docs/helm.md. Each has a namespace of its own, and they run side by side."""
 
-import subprocess
+import json
+import shlex
 import time
+import traceback
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
-from containers import Container, Machine, certificates, wait_for
+import chart_bitnami
+from containers import Machine, certificates, wait_for
+from kubelet import Kubelet
+from kubernetes import DNS_CACHE_S, Kubernetes
+from load import Load
 from network import run
-from stateful_set import USER, Pod, Release
+from release import Release
 
-# Values that are refused, with a part of the message.
-REFUSED = {
-    "disasterRecovery.enabled=true": "disasterRecovery",
-    "startFromSnapshot.enabled=true": "startFromSnapshot",
-    "auth.token.type=jwt": "token",
-    "image.repository=bitnamilegacy/etcd": "image.repository",
-    "global.storageClass=fast": "global.storageClass",
-    "auth.rbac.create=false,auth.rbac.rootPassword=secret": "leaves the cluster open",
-    "auth.rbac.create=false,auth.rbac.allowNoneAuthentication=false": "leaves the cluster open",
-    "auth.client.enableAuthentication=true": "needs secureTransport",
-    "auth.peer.secureTransport=true": "needs existingSecret",
-    "backup.restore=true": "replicaCount=1",
-    "replicaCount=0": "replicaCount",
-}
-MONITORING = "metrics.podMonitor.enabled=true,metrics.prometheusRule.enabled=true,metrics.dashboard.enabled=true"
+OPEN = "auth.rbac.create=false"
+SIDE_BY_SIDE_MAX = 8
 
 
-def check_values(machine: Machine) -> None:
-    chart, helm = next(machine.dist.glob("quorate-*.tgz")), machine.tools / "helm"
-    run(helm, "lint", "--strict", chart)
-    for values, message in REFUSED.items():
-        ended = subprocess.run([helm, "template", chart, "--set", values], capture_output=True, text=True)
-        assert ended.returncode != 0 and message in ended.stderr, (values, ended.stderr)
-    issued = "auth.client.secureTransport=true,auth.peer.secureTransport=true,certManager.issuerRef.name=ca"
-    text = run(helm, "template", chart, "--set", f"{MONITORING},{issued},persistence.enabled=false,alwaysPrune=true")
-    for part in ("kind: Certificate", "kind: PodMonitor", "alert: QuorateBackupBehind", "quorate.json", "emptyDir", "kind: Job"):
-        assert part in text, part
-
-
-def check_growth_and_loss(machine: Machine) -> None:
-    release = Release(machine, "quorate")
-    release.upgrade()
-    begun = time.monotonic()
-    release.create_pods()
-    print(f"check: three members are ready after {time.monotonic() - begun:.1f} s", flush=True)
-    assert "user name is empty" in machine.refusal(release.client("get", "k"))
+def begin(kubelet: Kubelet, namespace: str, *values: str) -> Release:
+    """Installs a release, and puts the key `k`."""
+    release = Release(kubelet, namespace)
+    release.upgrade(*values)
     release.ctl("put", "k", "v")
-    first = release.pods[0].process
-    # The second growth finds the volumes of removed members.
-    for count in (5, 3, 5):
-        release.upgrade(f"replicaCount={count}")
-        release.roll_out()
-    release.helm("rollback", "quorate")
-    release.roll_out()
-    assert len(release.pods) == 3
-    assert release.pods[0].process is first
-    release.delete_pod(0)
-    del release.claims["data-quorate-0"]
-    release.roll_out()
-    release.upgrade("logLevel=warn")
-    release.roll_out()
-    assert release.ctl("get", "k") == "k\nv\n"
+    return release
 
 
-def check_tls(machine: Machine) -> None:
-    release = Release(machine, "quorate")
-    folder = certificates(machine.folder("pki"), ["*.quorate-headless.default.svc.cluster.local"])
-    release.plane.kubectl("create", "secret", "generic", "tls", *(f"--from-file={folder}/{name}" for name in ("ca.crt", "tls.crt", "tls.key")))
-    values = "secureTransport=true enableAuthentication=true existingSecret=tls certFilename=tls.crt certKeyFilename=tls.key".split()
-    release.client_flags = ["--cacert=/tls/client/ca.crt", "--cert=/tls/client/tls.crt", "--key=/tls/client/tls.key"]
-    release.upgrade(*(f"auth.{side}.{value}" for side in ("client", "peer") for value in values))
-    release.roll_out()
+def sizes(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "sizes", "replicaCount=1")
+    assert "user name is empty" in release.machine.refusal(release.client("get", "k"))
+    first = release.pod(0)
+    with Load(release):
+        # The last growth finds the volumes of removed members.
+        for count in (5, 1, 3):
+            release.upgrade(f"replicaCount={count}")
+        release.helm("rollback", "quorate")
+        release.settle()
+    assert len(release.members()) == 1 and release.pod(0) is first and first.starts == 1
+
+
+def scaled(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "scaled", OPEN)
+    for count in (2, 3):
+        release.kubectl("scale", "statefulset", "quorate", f"--replicas={count}")
+        wait_for("the pods", lambda: len(release.ready_pods()) == count, pause_s=1)
+    if release.helm("version", "--short").startswith("v4"):
+        _, command = release.refusal("replicaCount=1").split("kubectl -n scaled ")
+        release.kubectl(*shlex.split(command.splitlines()[0]))
+    release.upgrade("replicaCount=1")
+    release.helm("rollback", "quorate", "--wait")
+    release.settle()
+    assert len(release.members()) == 3
+    release.expect("k", "v")
+
+
+def rolling(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "rolling", OPEN)
+    time.sleep(DNS_CACHE_S)
+    with Load(release) as load:
+        for number in range(10):
+            release.upgrade(f"podAnnotations.run=r{number}")
+    # The members that are left would wait for the cache of DNS.
+    assert load.longest_pause_s < 10
+
+
+def one_down(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "one-down", OPEN)
+    kubelet.held.add(release.pod(0).name)
+    release.delete_pods(0)
+    assert "would take the majority away" in release.refusal("logLevel=warn")
+    kubelet.held.remove(release.pod(0).name)
+    release.settle()
+    # A rollout that hangs at its first pod can be taken back by another one.
+    release.helm(*release.upgrade_args(("image.tag=missing",)))
+    wait_for("the first pod", lambda: len(release.ready_pods()) == 2, pause_s=1)
+    release.helm(*release.upgrade_args(("image.tag=",)))
+    release.settle()
+    release.expect("k", "v")
+
+
+def kills(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "kills", OPEN)
+    for _ in range(20):
+        with Load(release):
+            time.sleep(2)
+            kubelet.held.update(release.pod(number).name for number in range(3))
+            for number in range(3):
+                release.pod(number).kill()
+            release.delete_pods(0, 1, 2)
+            kubelet.held.difference_update(release.pod(number).name for number in range(3))
+            release.settle()
+
+
+def volumes(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "volumes")
+    release.delete_pods(0, with_volumes=True)
+    release.settle()
+    release.expect("k", "v")
+    release.delete_pods(0, 2, with_volumes=True)
+    release.stays_unready(0, DNS_CACHE_S + 15)
+    release.helm(*release.upgrade_args(("survivor=quorate-1",)))
+    release.delete_pods(0, 1, 2)
+    release.settle()
+    release.expect("k", "v")
+    release.upgrade("survivor=")
+    release.expect("k", "v")
+
+
+def failed_shrink(kubelet: Kubelet) -> None:
+    """The list of members is short when the job fails. A pod without its volume must not found a cluster from that list."""
+    release = begin(kubelet, "failed-shrink", OPEN)
+    assert release.try_helm(*release.upgrade_args(("replicaCount=1", "image.tag=missing", "--timeout=15s"))).returncode != 0
+    release.kubectl("delete", "jobs", "--all")
+    release.delete_pods(0, with_volumes=True)
+    end = time.monotonic() + DNS_CACHE_S + 20
+    while time.monotonic() < end:
+        release.expect("k", "v")
+        time.sleep(3)
+    release.helm(*release.upgrade_args(("replicaCount=3", "image.tag=")))
+    release.delete_pods(0)
+    release.settle()
+    release.expect("k", "v")
+
+
+def add_certificates(release: Release) -> None:
+    names = [f"*.quorate-headless.{release.namespace}.svc.cluster.local"]
+    folder = certificates(release.machine.folder("pki"), names)
+    release.kubectl("create", "secret", "generic", "tls", *(f"--from-file={folder}/{name}" for name in ("ca.crt", "tls.crt", "tls.key")))
+
+
+def tls_values(side: str) -> list[str]:
+    values = "secureTransport=true enableAuthentication=true existingSecret=tls certFilename=tls.crt certKeyFilename=tls.key"
+    return [f"auth.{side}.{value}" for value in values.split()]
+
+
+TLS_FLAGS = ["--cacert=/tls/client/ca.crt", "--cert=/tls/client/tls.crt", "--key=/tls/client/tls.key"]
+
+
+def tls(kubelet: Kubelet) -> None:
+    release = Release(kubelet, "tls")
+    add_certificates(release)
+    release.client_flags = TLS_FLAGS
+    release.upgrade(*tls_values("client"), *tls_values("peer"))
     release.ctl("put", "k", "v")
-    machine.refusal(release.client("--cacert=/tls/client/ca.crt", "member", "list"))
+    release.machine.refusal(release.client(TLS_FLAGS[0], "member", "list"))
     for count in (1, 2):
         release.upgrade(f"replicaCount={count}")
-        release.roll_out()
-    assert release.ctl("get", "k") == "k\nv\n"
+    release.expect("k", "v")
 
 
-def check_backup(machine: Machine) -> None:
-    release = Release(machine, "quorate")
-    release.upgrade("backup.url=file:///backup", "backup.existingClaim=archive")
-    release.roll_out()
+def refusals(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "refusals")
+    add_certificates(release)
+    assert "peer URLs" in release.refusal(*tls_values("peer"))
+    assert "peer URLs" in release.refusal("clusterDomain=other.local")
+    assert "--cascade=orphan" in release.refusal("persistence.size=16Gi")
+    assert "persistence" in release.refusal("persistence.enabled=false")
+    assert "user passwd" in release.refusal("auth.rbac.rootPassword=new")
+    release.kubectl("delete", "statefulset", "--cascade=orphan", "quorate")
+    release.upgrade("persistence.size=16Gi")
+    assert release.pod(0).starts == 1
+    release.uninstall()
+    assert "replicaCount=3" in release.refusal("replicaCount=1")
+    release.upgrade()
+    release.expect("k", "v")
+
+
+def rollback(kubelet: Kubelet) -> None:
+    """The job of the first revision has neither the certificates nor the password of the cluster that it meets."""
+    release = begin(kubelet, "rollback", "replicaCount=1")
+    add_certificates(release)
+    former = release.password()
+    change = release.client(f"--user=root:{former}", "user", "passwd", "root", "--interactive=false")
+    run(*release.machine.command_of(change), stdin="new\n")
+    new = ("auth.rbac.rootPassword=new", f"auth.rbac.formerRootPassword={former}")
+    release.client_flags = TLS_FLAGS
+    release.upgrade(*new, *tls_values("client"))
+    release.helm("rollback", "quorate", "1")
+    release.client_flags = []
+    release.upgrade(*new)
+    release.expect("k", "v")
+
+
+def rendered(kubelet: Kubelet) -> None:
+    release = Release(kubelet, "rendered")
+
+    def apply(*flags: str) -> None:
+        text = release.helm("template", "quorate", release.machine.chart, "--set=auth.rbac.rootPassword=secret", *flags)
+        release.kubectl("apply", "--filename=-", stdin=text)
+
+    apply()
+    release.settle()
     release.ctl("put", "k", "v")
+    assert not release.get("jobs", "apis/batch/v1")["items"]
+    apply("--set=replicaCount=1,alwaysPrune=true", "--show-only=templates/members.yaml", "--show-only=templates/prune.yaml")
+    release.kubectl("wait", "--for=condition=complete", "--timeout=5m", "job/quorate-prune")
+    apply("--set=replicaCount=1")
+    release.settle()
+    release.expect("k", "v")
+
+
+def spread(kubelet: Kubelet) -> None:
+    """The nodes have no zones, and two of them carry another pod."""
+    release = Release(kubelet, "spread", "baseline")
+    wait_for("the account", lambda: release.get("serviceaccounts/default"))
+    for number in range(3):
+        kubelet.kubernetes.add_node(f"bare-{number}", "bare")
+    for number in (1, 2):
+        container = {"name": "other", "image": "missing", "resources": {"requests": {"cpu": "1", "memory": "4Gi"}}}
+        pod = {"metadata": {"name": f"other-{number}"}, "spec": {"nodeName": f"bare-{number}", "containers": [container]}}
+        kubelet.kubernetes.request("/api/v1/namespaces/spread/pods", "POST", pod)
+    release.helm(*release.upgrade_args(("image.tag=missing", "nodeSelector.pool=bare", "tolerations[0].operator=Exists")))
+    wait_for("the scheduler", lambda: all(f"spread.quorate-{number}" in kubelet.pods for number in range(3)))
+    assert len({release.pod(number).spec["nodeName"] for number in range(3)}) == 3
+
+
+def backup(kubelet: Kubelet) -> None:
+    release = Release(kubelet, "backup")
+    spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+    kubelet.kubernetes.request("/api/v1/namespaces/backup/persistentvolumeclaims", "POST", {"metadata": {"name": "archive"}, "spec": spec})
+    values = ("backup.url=file:///backup", "backup.existingClaim=archive")
+    release.upgrade(*values)
+    revision = json.loads(release.ctl("put", "k", "v", "-w=json"))["header"]["revision"]
+    release.ctl("put", "k", "mistake")
     # Three intervals of the backup.
     time.sleep(15)
-    run(*release.helm_command("uninstall", "quorate"))
-    for number in range(3):
-        release.delete_pod(number)
-        del release.claims[f"data-quorate-{number}"]
-    release.upgrade("backup.url=file:///backup", "backup.existingClaim=archive", "backup.restore=true", "replicaCount=1")
-    release.roll_out()
+    release.ctl("backup", "verify", "--backup-url=file:///backup")
+    release.uninstall(with_volumes=True)
+    release.upgrade(*values, "backup.restore=true", f"backup.revision={revision}", "replicaCount=1")
     release.upgrade("backup.restore=false")
-    release.roll_out()
     release.upgrade("replicaCount=3")
-    release.roll_out()
-    assert release.ctl("get", "k") == "k\nv\n"
+    release.expect("k", "v")
 
 
-def check_bitnami(machine: Machine) -> None:
-    """Members of etcd with the names, user and paths of Bitnami's chart are replaced one at a time."""
-    release = Release(machine, "store-etcd")
-    release.plane.kubectl("create", "secret", "generic", "store-etcd", "--from-literal=etcd-root-password=secret")
-    cluster = ",".join(f"store-etcd-{number}=http://{release.host(number)}:2380" for number in range(3))
-    for number in range(3):
-        name, host = f"store-etcd-{number}", release.host(number)
-        command = ["etcd", f"--name={name}", "--data-dir=/bitnami/etcd/data", f"--initial-cluster={cluster}"]
-        command += ["--listen-client-urls=http://0.0.0.0:2379", f"--advertise-client-urls=http://{host}:2379"]
-        command += ["--listen-peer-urls=http://0.0.0.0:2380", f"--initial-advertise-peer-urls=http://{host}:2380"]
-        command += ["--initial-cluster-token=etcd-cluster-k8s", "--listen-metrics-urls=http://0.0.0.0:2381"]
-        network = machine.network.add_host(host)
-        container = Container(machine.etcd, command, {}, {"/bitnami/etcd": release.claim(f"data-{name}")}, USER, network)
-        release.pods[number] = Pod({}, network, machine.start(name, container))
+def earlier_chart(kubelet: Kubelet) -> None:
+    """Upgrades a release of an earlier chart in place."""
+    chart = max(kubelet.machine.tools.glob("charts/quorate-*.tgz"), default=None)
+    if not chart:
+        print("check: SKIPPED an earlier chart: it needs charts/quorate-VERSION.tgz among the tools")
+        return
+    release = Release(kubelet, "earlier-chart")
+    release.upgrade(chart=chart)
+    time.sleep(DNS_CACHE_S)
+    with Load(release):
+        release.upgrade()
 
-    def ctl(line: str) -> str:
-        return machine.run(Container(machine.image, ["etcdctl", f"--endpoints={release.host(0)}:2379", *line.split()]))
 
-    wait_for("etcd", lambda: ctl("put k v"))
-    for line in ("user add root:secret", "auth enable"):
-        ctl(line)
-    (release.claim("data-store-etcd-0") / "data/member_id").write_text("1")
-    before = ctl("--user=root:secret member list")
-    release.upgrade("nameOverride=etcd", "auth.rbac.existingSecret=store-etcd")
-    release.roll_out()
-    assert release.ctl("get", "k") == "k\nv\n"
-    assert release.ctl("member", "list") == before
-    assert all((claim / "data/member/snap/quorate.db").is_file() for claim in release.claims.values())
+CASES: dict[str, Callable[[Kubelet], None]] = {
+    f"chart-{case.__name__.replace('_', '-')}": case
+    for case in (sizes, rolling, volumes, kills, tls, backup, chart_bitnami.bitnami, earlier_chart)
+    + (scaled, failed_shrink, one_down, refusals, rollback, rendered, spread)
+}
+
+
+def check(machine: Machine, names: list[str]) -> None:
+    kubelet = Kubelet(Kubernetes(machine))
+
+    def passes(name: str) -> bool:
+        begun = time.monotonic()
+        try:
+            CASES[name](kubelet)
+        except Exception:
+            print(f"check: {name} FAILED\n{traceback.format_exc()}", flush=True)
+            return False
+        print(f"check: {name} passed in {time.monotonic() - begun:.0f} s", flush=True)
+        return True
+
+    with ThreadPoolExecutor(SIDE_BY_SIDE_MAX) as pool:
+        assert all(list(pool.map(passes, names)))

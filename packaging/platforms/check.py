@@ -3,7 +3,9 @@
 
 Usage: check.py DIST TOOLS [NAME,..]
 
-TOOLS has etcd and etcdutl of etcd 3.7, kubeadm, kube-apiserver, kubectl, helm and docker-compose.
+DIST has a release. For the chart, it may have just `quorate` and `quoratectl`; then the chart is that of the repository.
+TOOLS has etcd and etcdutl of etcd 3.7, kubeadm, kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, helm and docker-compose.
+The name `chart` stands for all cases of the chart.
 Everything runs in new namespaces for network, mounts and processes, so no other host can be reached.
 """
 
@@ -16,6 +18,7 @@ import time
 from pathlib import Path
 
 import chart
+import chart_values
 import compose
 import kubeadm
 import programs
@@ -27,13 +30,10 @@ CHECKS = {
     "platforms": single_member.check,
     "kubeadm": kubeadm.check,
     "compose": compose.check,
-    "chart": chart.check_growth_and_loss,
-    "chart-values": chart.check_values,
-    "chart-tls": chart.check_tls,
-    "chart-backup": chart.check_backup,
-    "chart-bitnami": chart.check_bitnami,
+    "chart-values": chart_values.check,
 }
-NEEDED = ["unshare", "setpriv", "ip", "skopeo", "umoci", "openssl"]
+NAMES = [*CHECKS, *chart.CASES]
+NEEDED = ["unshare", "setpriv", "ip", "openssl"]
 
 
 def run_in_namespaces() -> int:
@@ -54,19 +54,22 @@ def run_in_namespaces() -> int:
 def main() -> int:
     if len(sys.argv) not in (3, 4):
         sys.exit(__doc__)
-    names = sys.argv[3].split(",") if len(sys.argv) == 4 else list(CHECKS)
-    if not set(names) <= set(CHECKS):
-        sys.exit(f"the checks are {', '.join(CHECKS)}")
+    names = sys.argv[3].split(",") if len(sys.argv) == 4 else NAMES
+    if not set(names) <= {"chart", *NAMES}:
+        sys.exit(f"the checks are chart, {', '.join(NAMES)}")
+    names = [name for name in NAMES if name in names or name.split("-")[0] in names]
     if os.getpid() != 1:
         return run_in_namespaces()
     dist, tools = (Path(arg).resolve() for arg in sys.argv[1:3])
     machine = Machine(Path(os.environ["WORK"]), dist, tools)
-    for name in names:
+    for name in filter(CHECKS.__contains__, names):
         begun = time.monotonic()
         CHECKS[name](machine)
         machine.stop_all()
         print(f"check: {name} passed in {time.monotonic() - begun:.0f} s", flush=True)
-    print(f"check: passed {len(names)} of {len(CHECKS)}: {', '.join(names)}")
+    if cases := [name for name in names if name in chart.CASES]:
+        chart.check(machine, cases)
+    print(f"check: passed {len(names)} of {len(NAMES)}: {', '.join(names)}")
     return 0
 
 

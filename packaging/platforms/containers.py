@@ -1,8 +1,10 @@
 """What a container runtime does: unpacks an image, and runs a command in it with its own user, mounts and network."""
 
+import contextlib
 import json
 import os
 import platform
+import re
 import shlex
 import shutil
 import signal
@@ -17,6 +19,8 @@ from pathlib import Path
 from network import NAME_SERVER, Network, run
 
 PATIENCE_S = 120
+REPOSITORY = Path(__file__).resolve().parents[2]
+PROGRAMS = {"etcd": "quorate", "etcdctl": "quoratectl", "etcdutl": "quoratectl", "quoratectl": "quoratectl"}
 PROCESSOR = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 
 
@@ -54,7 +58,8 @@ class Process:
         if not self.has_ended():
             children = subprocess.run(["pgrep", "-P", str(self.outer.pid)], capture_output=True).stdout.split()
             for pid in children or [self.outer.pid]:
-                os.kill(int(pid), how)
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(int(pid), how)
         self.outer.wait(PATIENCE_S)
 
 
@@ -64,19 +69,33 @@ class Machine:
         self.network = Network()
         self.processes: list[Process] = []
         (work / "resolv.conf").write_text(f"nameserver {NAME_SERVER}\nsearch search.test\n")
-        self.archive = next(dist.glob("quorate-etcd-*.oci.tar"))
-        index = json.loads(run("tar", "-xOf", self.archive, "index.json"))
-        self.tags = [one["annotations"]["org.opencontainers.image.ref.name"] for one in index["manifests"]]
-        self.image = self.unpack(f"{self.archive}:{self.tags[0]}")
+        if (dist / "quorate").is_file():
+            self.chart = REPOSITORY / "packaging/chart"
+            tag = re.findall(r"appVersion: v(.*)", (self.chart / "Chart.yaml").read_text())[0]
+            self.tags = [f"v{tag}", tag]
+            self.image = self.image_of({name: dist / program for name, program in PROGRAMS.items()})
+        else:
+            self.chart, self.archive = next(dist.glob("quorate-*.tgz")), next(dist.glob("quorate-etcd-*.oci.tar"))
+            index = json.loads(run("tar", "-xOf", self.archive, "index.json"))
+            self.tags = [one["annotations"]["org.opencontainers.image.ref.name"] for one in index["manifests"]]
+            self.image = self.unpack(f"{self.archive}:{self.tags[0]}")
         # The same files with the real programs.
-        self.etcd = Image(self.folder("etcd-image") / "root", self.image.config)
-        shutil.copytree(self.image.root, self.etcd.root, symlinks=True)
-        for name in ("etcd", "etcdutl"):
-            (self.etcd.root / "usr/local/bin" / name).unlink()
-            shutil.copy(tools / name, self.etcd.root / "usr/local/bin")
-            for library in subprocess.run(["ldd", tools / name], capture_output=True, text=True).stdout.split():
+        self.etcd = self.image_of({name: tools / name for name in ("etcd", "etcdutl")}, self.image)
+
+    def image_of(self, programs: dict[str, Path], base: Image | None = None) -> Image:
+        """Returns an image with these programs of the machine and their libraries."""
+        root = self.folder("image") / "root"
+        if base:
+            shutil.copytree(base.root, root, symlinks=True)
+        for folder in ("usr/local/bin", "proc", "var/lib/etcd"):
+            (root / folder).mkdir(parents=True, exist_ok=True)
+        for name, program in programs.items():
+            (root / "usr/local/bin" / name).unlink(missing_ok=True)
+            shutil.copy(program, root / "usr/local/bin" / name)
+            for library in subprocess.run(["ldd", program], capture_output=True, text=True).stdout.split():
                 if library.startswith("/"):
-                    run("cp", "--parents", "--dereference", library, self.etcd.root)
+                    run("cp", "--parents", "--dereference", library, root)
+        return Image(root, base.config if base else {"Env": ["PATH=/usr/local/bin"], "WorkingDir": "/var/lib/etcd"})
 
     def folder(self, name: str, owner: int = 0) -> Path:
         path = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.work))
@@ -132,17 +151,16 @@ class Machine:
             self.processes.pop().stop(signal.SIGKILL)
 
 
-def wait_for(what: str, is_done: Callable[[], object], meanwhile: Callable[[], object] = lambda: None) -> None:
+def wait_for(what: str, is_done: Callable[[], object], patience_s: float = PATIENCE_S, pause_s: float = 0.1) -> None:
     """Repeats `is_done` until it is true. A failed command or request counts as false."""
-    end, error = time.monotonic() + PATIENCE_S, None
+    end, error = time.monotonic() + patience_s, None
     while time.monotonic() < end:
-        meanwhile()
         try:
             if is_done():
                 return
         except (OSError, RuntimeError) as failure:
             error = failure
-        time.sleep(0.1)
+        time.sleep(pause_s)
     raise AssertionError(f"timed out waiting for {what}: {error}")
 
 

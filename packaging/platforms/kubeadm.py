@@ -50,8 +50,8 @@ class ControlPlane:
 
     def start_api_server(self) -> None:
         program, *flags = self.api_server["containers"][0]["command"]
-        # No controller creates the accounts of pods.
-        self.machine.spawn("kube-apiserver", [self.machine.tools / program, *flags, "--disable-admission-plugins=ServiceAccount"])
+        # No controller removes this taint from the nodes, since they have no kubelet that reports to it.
+        self.machine.spawn("kube-apiserver", [self.machine.tools / program, *flags, "--disable-admission-plugins=TaintNodesByCondition"])
         self.wait_until_ready()
 
     def wait_until_ready(self) -> None:

@@ -1,13 +1,15 @@
 """Hosts in network namespaces on one bridge, and a name server for them."""
 
+import itertools
 import socket
 import struct
 import subprocess
 import threading
+import time
 
-# These addresses (RFC 5737) exist only inside the namespaces of a check.
-SUBNET = "198.51.100"
-NAME_SERVER = f"{SUBNET}.1"
+# These addresses (RFC 2544) exist only inside the namespaces of a check.
+SUBNET = "198.18"
+NAME_SERVER = f"{SUBNET}.0.1"
 TYPE_A, TYPE_PTR = 1, 12
 
 
@@ -21,9 +23,13 @@ def run(*command: object, stdin: str | None = None) -> str:
 class Network:
     def __init__(self) -> None:
         self.addresses: dict[str, str] = {}
-        self.hosts = 1
+        self.numbers = itertools.count()
+        # Time for which the name server repeats a response, also one that a name does not exist.
+        self.cache_s = 0
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
-        for line in ("link set lo up", "link add br0 type bridge", f"addr add {NAME_SERVER}/24 dev br0", "link set br0 up"):
+        # A bridge without an address of its own would change it with its ports.
+        bridge = "link add br0 address 02:00:00:00:00:01 type bridge"
+        for line in ("link set lo up", bridge, f"addr add {NAME_SERVER}/16 dev br0", "link set br0 up"):
             run("ip", *line.split())
         server = socket.socket(type=socket.SOCK_DGRAM)
         server.bind((NAME_SERVER, 53))
@@ -31,13 +37,13 @@ class Network:
 
     def add_host(self, name: str) -> str:
         """Gives a name a new address, as a new pod gets one. Returns its namespace."""
-        self.hosts += 1
-        namespace, address = f"host{self.hosts}", f"{SUBNET}.{self.hosts}"
+        number = next(self.numbers)
+        namespace, address = f"host{number}", f"{SUBNET}.{1 + number // 250}.{1 + number % 250}"
         for line in (
             f"netns add {namespace}",
             f"link add {namespace} type veth peer name eth0 netns {namespace}",
             f"link set {namespace} master br0 up",
-            f"-n {namespace} addr add {address}/24 dev eth0",
+            f"-n {namespace} addr add {address}/16 dev eth0",
             f"-n {namespace} link set eth0 up",
             f"-n {namespace} link set lo up",
         ):
@@ -48,11 +54,16 @@ class Network:
     def remove_host(self, name: str, namespace: str) -> None:
         del self.addresses[name]
         run("ip", "link", "delete", namespace)
+        run("ip", "netns", "delete", namespace)
 
     def serve(self, server: socket.socket) -> None:
+        cache: dict[bytes, tuple[float, bytes]] = {}
         while True:
             query, sender = server.recvfrom(4096)
-            server.sendto(self.response(query), sender)
+            question = query[12 : query.index(0, 12) + 5]
+            if question not in cache or time.monotonic() >= cache[question][0] + self.cache_s:
+                cache[question] = time.monotonic(), self.response(query)
+            server.sendto(query[:2] + cache[question][1][2:], sender)
 
     def response(self, query: bytes) -> bytes:
         """Source: RFC 1035 4.1."""

@@ -41,7 +41,7 @@ type Outcome = Result<()>;
 const USAGE: &str =
     "usage: cargo xtask dist [--host-only] [--binaries DIR] [--cross-binaries DIR] [--out DIR]
        cargo xtask dist check --base DIR [--etcd-deb FILE] [--tools DIR] [--out DIR]
-       cargo xtask dist check --tools DIR --only NAME,.. [--out DIR]";
+       cargo xtask dist check --tools DIR --only NAME,.. [--out DIR | --binaries DIR]";
 
 const MOZILLA_AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 
@@ -163,9 +163,19 @@ fn write_results(out: &Path, results: &[(String, Vec<u8>)]) -> Outcome {
 }
 
 fn check(args: &[String]) -> Outcome {
-    let [base, etcd_deb, tools, only, out] =
-        parse_options(args, ["--base", "--etcd-deb", "--tools", "--only", "--out"])?;
-    let out = out.unwrap_or_else(default_out);
+    let options = [
+        "--base",
+        "--etcd-deb",
+        "--tools",
+        "--only",
+        "--out",
+        "--binaries",
+    ];
+    let [base, etcd_deb, tools, only, out, binaries] = parse_options(args, options)?;
+    if binaries.is_some() && (only.is_none() || out.is_some()) {
+        return Err("--binaries takes the place of --out, for --only chart".into());
+    }
+    let out = binaries.or(out).unwrap_or_else(default_out);
     if only.is_none() {
         let base = base.filter(|base| base.join("usr/bin/systemd-analyze").exists());
         let base = base.ok_or(

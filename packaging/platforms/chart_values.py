@@ -1,0 +1,83 @@
+"""Renders the chart, alone and as a dependency of another one."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+from containers import Machine
+from network import run
+
+# Values that are refused, with a part of the message.
+REFUSED = {
+    "disasterRecovery.enabled=true": "disasterRecovery",
+    "startFromSnapshot.enabled=true": "startFromSnapshot",
+    "networkPolicy.allowExternal=false": "allowExternal",
+    "auth.rbac.create=false,auth.rbac.enabled=true": "auth.rbac.enabled",
+    "image.repository=bitnamilegacy/etcd": "image.repository",
+    "image.repository=milvusdb/etcd": "image.repository",
+    "auth.rbac.create=false,auth.rbac.rootPassword=secret": "leaves the cluster open",
+    "auth.rbac.create=false,auth.rbac.allowNoneAuthentication=false": "leaves the cluster open",
+    "auth.client.enableAuthentication=true": "needs secureTransport",
+    "auth.peer.secureTransport=true": "needs existingSecret",
+    "backup.restore=true": "replicaCount=1",
+    "backup.url=file:///mnt/x,backup.existingClaim=archive": "not on a volume",
+    "survivor=other-1": "survivor",
+    "extraArgs={--force-new-cluster}": "survivor",
+    "replicaCount=0": "replicaCount",
+}
+# Values that only a parent may have.
+UNKNOWN = {"auth.token.type=jwt": "auth.token", "replicas=3": "replicas", "persistence.sise=1Gi,global.x=1": "persistence.sise"}
+# Values, with a part of the result.
+HONOURED = {
+    "global.imageRegistry=mirror": "mirror/quorate/etcd:",
+    "global.imagePullSecrets={pull}": '"pull"',
+    "global.storageClass=fast": 'storageClassName: "fast"',
+    "image.digest=sha256:ab": "quorate/etcd@sha256:ab",
+    "podAntiAffinityPreset=hard": "requiredDuringSchedulingIgnoredDuringExecution",
+    "service.port=4001": "port: 4001",
+    "commonLabels.team=storage": "storage",
+    "extraArgs={--log-outputs,name.log}": "ETCD_NAME",
+    "auth.client.secureTransport=true,certManager.issuerRef.name=ca": "kind: Certificate",
+    "metrics.podMonitor.enabled=true": "kind: PodMonitor",
+    "persistence.enabled=false": "{name: data, emptyDir",
+    "alwaysPrune=true": "kind: Job",
+}
+PACKAGED = {"metrics.prometheusRule.enabled=true": "alert: QuorateBackupBehind", "metrics.dashboard.enabled=true": "quorate.json"}
+
+
+def check(machine: Machine) -> None:
+    helm = machine.tools / "helm"
+
+    def render(chart: Path, values: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([helm, "template", "store", chart, "--set", values], capture_output=True, text=True)
+
+    def of_parent(values: str) -> str:
+        return values if values.startswith("global.") else "etcd." + values.replace(",auth", ",etcd.auth").replace(",backup", ",etcd.backup")
+
+    run(helm, "lint", "--strict", machine.chart)
+    for values, message in (REFUSED | UNKNOWN).items():
+        ended = render(machine.chart, values)
+        assert ended.returncode != 0 and message in ended.stderr, (values, ended.stderr)
+    for values, part in (HONOURED | (PACKAGED if machine.chart.is_file() else {})).items():
+        ended = render(machine.chart, values)
+        assert part in ended.stdout, (values, ended.stderr)
+
+    parent = make_parent(machine)
+    for values, message in REFUSED.items():
+        ended = render(parent, of_parent(values))
+        assert ended.returncode != 0 and message in ended.stderr, (values, ended.stderr)
+    ended = render(parent, "etcd.prefix=/app,etcd.auth.tls.enabled=false,etcd.service.peerPort=2380,global.imageRegistry=mirror")
+    assert "mirror/quorate/etcd:" in ended.stdout and "secret: store-etcd" in ended.stdout, ended.stderr
+
+
+def make_parent(machine: Machine) -> Path:
+    """Returns a chart that has ours under the name `etcd`, and asks for the name of its secret as APISIX does."""
+    parent = machine.folder("parent")
+    for folder in ("charts", "templates"):
+        (parent / folder).mkdir()
+    (shutil.copy if machine.chart.is_file() else shutil.copytree)(machine.chart, parent / "charts" / machine.chart.name)
+    dependency = {"name": "quorate", "alias": "etcd", "version": "*"}
+    (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}))
+    (parent / "templates/own.yaml").write_text('kind: Own\nsecret: {{ template "common.names.fullname" .Subcharts.etcd }}\n')
+    return parent

@@ -1,0 +1,126 @@
+"""A release in a namespace of its own, with what its operator can do and see."""
+
+import base64
+import json
+import subprocess
+import time
+from dataclasses import replace
+from pathlib import Path
+
+from containers import Container, wait_for
+from kubelet import Kubelet, Pod
+from kubernetes import Object, is_ready
+
+# A rollout waits for each pod's names to leave the cache of DNS.
+ROLLOUT_S = 400
+
+
+class Release:
+    def __init__(self, kubelet: Kubelet, namespace: str, policy: str = "restricted"):
+        self.kubelet, self.kubernetes, self.machine = kubelet, kubelet.kubernetes, kubelet.machine
+        self.namespace = namespace
+        # Names of the release and of its objects.
+        self.release = self.name = "quorate"
+        self.client_flags: list[str] = []
+        metadata = {"name": namespace, "labels": {"pod-security.kubernetes.io/enforce": policy}}
+        self.kubernetes.request("/api/v1/namespaces", "POST", {"metadata": metadata})
+
+    def say(self, text: str) -> None:
+        print(f"check: {self.namespace}: {text}", flush=True)
+
+    def kubectl(self, *args: str, stdin: str | None = None) -> str:
+        return self.kubernetes.plane.kubectl(f"--namespace={self.namespace}", *args, stdin=stdin)
+
+    def get(self, path: str, group: str = "api/v1") -> Object:
+        return self.kubernetes.request(f"/{group}/namespaces/{self.namespace}/{path}")
+
+    def stateful_set(self) -> Object:
+        return self.get(f"statefulsets/{self.name}", "apis/apps/v1")
+
+    def pod(self, number: int) -> Pod:
+        return self.kubelet.pods[f"{self.namespace}.{self.name}-{number}"]
+
+    def ready_pods(self) -> list[str]:
+        return [pod["metadata"]["name"] for pod in self.get("pods")["items"] if is_ready(pod) and "hostname" in pod["spec"]]
+
+    def password(self) -> str:
+        return base64.b64decode(self.get(f"secrets/{self.name}").get("data", {}).get("etcd-root-password", "")).decode()
+
+    def try_helm(self, *args: object) -> subprocess.CompletedProcess[str]:
+        command = [self.machine.tools / "helm", f"--kubeconfig={self.kubernetes.plane.config}", f"--namespace={self.namespace}", *args]
+        return subprocess.run([str(word) for word in command], capture_output=True, text=True)
+
+    def helm(self, *args: object) -> str:
+        ended = self.try_helm(*args)
+        assert ended.returncode == 0, ended.stderr
+        return ended.stdout
+
+    def upgrade_args(self, values: tuple[str, ...], chart: Path | None = None) -> list[object]:
+        flags = [one if one.startswith("--") else f"--set={one}" for one in values]
+        return ["upgrade", "--install", "--reset-then-reuse-values", self.release, chart or self.machine.chart, *flags]
+
+    def upgrade(self, *values: str, chart: Path | None = None) -> None:
+        """Installs or upgrades the release with these values and flags, and waits for the rollout."""
+        self.helm(*self.upgrade_args(values, chart))
+        self.settle()
+
+    def refusal(self, *values: str) -> str:
+        """Returns the error of an upgrade that must be refused before anything is touched."""
+
+        def state() -> object:
+            return self.stateful_set().get("spec"), [self.get(kind)["items"] for kind in ("configmaps", "secrets", "services")]
+
+        before, ended = state(), self.try_helm(*self.upgrade_args(values))
+        assert ended.returncode != 0 and state() == before, (values, ended.stderr)
+        return ended.stderr
+
+    def settle(self) -> None:
+        """Waits until all pods are up to date and ready, and are exactly the members, all of them voters."""
+
+        def is_settled() -> bool:
+            stateful_set = self.stateful_set()
+            count, status = stateful_set["spec"]["replicas"], stateful_set["status"]
+            if status.get("observedGeneration") != stateful_set["metadata"]["generation"]:
+                return False
+            names = [f"{self.name}-{number}" for number in range(count)]
+            if not (status["replicas"] == status.get("updatedReplicas") == count and sorted(self.ready_pods()) == names):
+                return False
+            members = self.members()
+            return sorted(one.get("name", "") for one in members) == names and not any(one.get("isLearner") for one in members)
+
+        wait_for(f"the rollout in {self.namespace}", is_settled, ROLLOUT_S, 1)
+
+    def delete_pods(self, *numbers: int, with_volumes: bool = False) -> None:
+        if with_volumes:
+            self.kubectl("delete", "--wait=false", "pvc", *(f"data-{self.name}-{number}" for number in numbers))
+        self.kubectl("delete", "pod", *(f"{self.name}-{number}" for number in numbers))
+
+    def uninstall(self, with_volumes: bool = False) -> None:
+        self.helm("uninstall", self.release)
+        wait_for("the end of the pods", lambda: not self.get("pods")["items"], pause_s=1)
+        if with_volumes:
+            self.kubectl("delete", "pvc", f"--selector=app.kubernetes.io/instance={self.release}")
+
+    def client(self, *args: str, pod: int = 0) -> Container:
+        """Returns the container of `kubectl exec POD -- quoratectl`."""
+        container = self.pod(pod).container(self.pod(pod).main)
+        return replace(container, image=self.machine.image, command=["quoratectl", *args])
+
+    def ctl(self, *args: str, pod: int = 0) -> str:
+        login = [f"--user=root:{password}" for password in [self.password()] if password]
+        return self.machine.run(self.client(*self.client_flags, "--dial-timeout=20s", "--command-timeout=20s", *login, *args, pod=pod))
+
+    def members(self) -> list[Object]:
+        return json.loads(self.ctl("member", "list", "-w=json"))["members"]
+
+    def expect(self, key: str, value: str) -> None:
+        """Checks that each ready pod has this value."""
+        for name in self.ready_pods():
+            found = self.ctl("get", key, "--print-value-only", "--consistency=s", pod=int(name.rsplit("-", 1)[1]))
+            assert found == f"{value}\n", (name, found)
+
+    def stays_unready(self, number: int, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            assert f"{self.name}-{number}" not in self.ready_pods()
+            time.sleep(1)

@@ -93,7 +93,10 @@ class Release:
     def delete_pods(self, *numbers: int, with_volumes: bool = False) -> None:
         if with_volumes:
             self.kubectl("delete", "--wait=false", "pvc", *(f"data-{self.name}-{number}" for number in numbers))
-        self.kubectl("delete", "pod", *(f"{self.name}-{number}" for number in numbers))
+        # kubectl may wait for ever for a pod that is made again under its name.
+        uids = {self.pod(number).metadata["uid"] for number in numbers}
+        self.kubectl("delete", "--wait=false", "pod", *(f"{self.name}-{number}" for number in numbers))
+        wait_for("the end of the pods", lambda: all(pod["metadata"]["uid"] not in uids for pod in self.get("pods")["items"]), pause_s=0.5)
 
     def uninstall(self, with_volumes: bool = False) -> None:
         self.helm("uninstall", self.release)

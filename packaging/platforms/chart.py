@@ -223,8 +223,9 @@ def backup(kubelet: Kubelet) -> None:
     values = ("backup.url=file:///backup", "backup.existingClaim=archive")
     release.upgrade(*values)
     revision = json.loads(release.ctl("put", "k", "v", "-w=json"))["header"]["revision"]
+    # Three intervals of the backup. The archive has no revision before its first base.
+    time.sleep(15)
     release.ctl("put", "k", "mistake")
-    # Three intervals of the backup.
     time.sleep(15)
     release.ctl("backup", "verify", "--backup-url=file:///backup")
     release.uninstall(with_volumes=True)

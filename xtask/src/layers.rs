@@ -82,7 +82,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-frontend"],
         tokio: Tokio::Must },
     Layer { name: "quorate-node",
-        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-transport", "quorate-insight"],
+        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-transport", "quorate-insight"],
         tokio: Tokio::Must },
     Layer { name: "quorate-server",
         uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc", "quorate-insight"],

@@ -29,6 +29,7 @@
 #[cfg_attr(not(feature = "backup"), path = "no_backup.rs")]
 mod backup;
 pub mod bootstrap;
+mod client_api;
 mod crate_options;
 pub mod data_dir;
 mod defragment;

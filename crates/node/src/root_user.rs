@@ -9,7 +9,7 @@ use crate::config::{Config, Password};
 use crate::data_dir::checks::has_database;
 use crate::local_client::LocalClient;
 
-const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 /// The user `root`, as the flags describe it.
 pub struct RootUser {
@@ -33,6 +33,11 @@ impl RootUser {
             }
             user => user,
         }
+    }
+
+    /// Returns the password, if the flags name one that can be used.
+    pub(crate) fn password(config: &Config) -> Option<String> {
+        Self::read(config).ok()?.map(|user| user.password)
     }
 
     fn read(config: &Config) -> Result<Option<Self>, String> {

@@ -127,6 +127,63 @@ fn initial_member_founds_no_second_cluster_while_etcd_runs_without_it() {
     assert!(!second.data_dir().join("member/wal").exists());
 }
 
+/// Replaces two of three members of etcd, each after its removal, as the stop hook of Bitnami's charts has it.
+#[test]
+#[ignore = "needs a real etcd"]
+fn removed_member_of_etcd_adds_and_promotes_itself_with_the_root_password() {
+    let _turn = share_machine();
+    let old = [(); 3].map(|()| ServerSetup::new(&Binary::etcd().unwrap()).unwrap());
+    let url = |n: usize| format!("http://{}", old[n].peer_endpoint());
+    let initial = [0, 1, 2].map(|n| format!("m{n}={}", url(n))).join(",");
+    let flags = |n: usize| {
+        [
+            format!("--name=m{n}"),
+            format!("--initial-cluster={initial}"),
+        ]
+    };
+    let start = |n: usize| old[n].spawn_with(&flags(n).each_ref().map(String::as_str));
+    let mut servers = [0, 1, 2].map(|n| start(n).unwrap());
+    let root = |line: &str| ctl(&old[0].endpoint(), &format!("--user=root:secret {line}"));
+    for line in [
+        "put k kept",
+        "user add root:secret",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        wait_for("exit 0", || ctl(&old[0].endpoint(), line));
+    }
+    let mut replaced = Vec::new();
+    // The first has its old files, and no voter of Quorate. The second is empty.
+    for (n, has_files) in [(2, true), (1, false)] {
+        wait_for("exit 0", || {
+            root(&format!("member prune --peer-urls={}", url(n)))
+        });
+        wait_for("Some", || format!("{:?}", servers[n].poll().unwrap()));
+        let urls = ["listen-peer-urls", "initial-advertise-peer-urls"];
+        let mut args = Vec::from(urls.map(|flag| format!("--{flag}={}", url(n))));
+        args.extend(flags(n));
+        let new = setup()
+            .with_args(&Vec::from_iter(args.iter().map(String::as_str)))
+            .with_args(&["--rejoin", "--follow-initial-cluster"]);
+        let new = if has_files {
+            new.with_data_dir(&old[n].data_dir())
+        } else {
+            new
+        };
+        if has_files {
+            let _server = new.spawn_with(&["--root-password=wrong"]).unwrap();
+            wait_for("authentication failed", || new.log());
+            assert!(!new.data_dir().join("member/quorate.db.replaced").exists());
+        }
+        let server = new.spawn_with(&["--root-password=secret"]).unwrap();
+        wait_for("kept", || ctl(&new.endpoint(), "--user=root:secret get k"));
+        assert_eq!(root("member list").matches(", false").count(), 3);
+        let kept = new.data_dir().join("member/quorate.db.replaced");
+        assert_eq!(kept.exists(), has_files);
+        replaced.push((server, new));
+    }
+}
+
 #[test]
 fn exported_log_of_a_running_member_has_the_entries_before_its_snapshots() {
     let setup = setup().with_args(&["--snapshot-count=1"]);

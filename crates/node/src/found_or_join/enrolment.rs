@@ -3,10 +3,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
+use quorate_proto::{ClusterId, MemberId};
 
 use crate::StartError;
+use crate::client_api::ClientApi;
 use crate::config::{InitialClusterConfig, Url};
 use crate::peers::JOIN_TOPIC;
 use crate::start::Asker;
@@ -19,8 +20,8 @@ enum Attempt {
     Listed(InitialClusterConfig),
     Added,
     Failed(String),
-    /// All members are etcd, or earlier releases.
-    Unsupported,
+    /// All these members are etcd, or earlier releases.
+    Unsupported(ClusterId, Vec<Member>),
 }
 
 /// Makes one attempt to be added to the cluster at `urls`. Returns the initial cluster once that lists this member, or else the reason
@@ -29,15 +30,24 @@ pub(crate) fn enrol(
     asker: &Asker<'_>,
     urls: &[String],
 ) -> Result<Result<InitialClusterConfig, String>, StartError> {
-    match asker.block_on(attempt(asker, urls)) {
-        Attempt::Listed(initial) => Ok(Ok(initial)),
-        Attempt::Unsupported => Err(StartError::NobodyEnrols),
-        Attempt::Added => {
-            tracing::info!("the cluster has added this member as a learner");
-            Ok(Err(String::new()))
+    let config = asker.config;
+    let added = match asker.block_on(attempt(asker, urls)) {
+        Attempt::Listed(initial) => return Ok(Ok(initial)),
+        Attempt::Unsupported(id, members) if config.healing().follows_initial_cluster => {
+            let own = url_texts(&config.initial_advertise_peer_urls);
+            ClientApi::of(config).add_learner(id, &members, own)
         }
-        Attempt::Failed(error) => Ok(Err(format!("cannot join the cluster yet: {error}"))),
-    }
+        Attempt::Unsupported(..) => return Err(StartError::NobodyEnrols),
+        Attempt::Added => Ok(()),
+        Attempt::Failed(error) => Err(error),
+    };
+    Ok(Err(match added {
+        Ok(()) => {
+            tracing::info!("the cluster has added this member as a learner");
+            String::new()
+        }
+        Err(error) => format!("cannot join the cluster yet: {error}"),
+    }))
 }
 
 async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
@@ -60,7 +70,7 @@ async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
     }
     let sender = asker.sender(MemberId(0), cluster_id);
     let body = Bytes::from(serde_json::to_vec(&url_texts(own)).unwrap_or_default());
-    let mut result = Attempt::Unsupported;
+    let mut result = Attempt::Unsupported(cluster_id, members.clone());
     for voter in members.iter().filter(|member| !member.is_learner) {
         match client
             .exchange(

@@ -6,15 +6,19 @@ use quorate_core::{MemberChange, Submission, SubmitResult};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 use quorate_transport::RejectReason;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::Monitor;
+use crate::client_api::ClientApi;
 use crate::config::Url;
 
 /// Topic of the request to be added. Its body is a JSON list of peer URLs.
 pub(crate) const JOIN_TOPIC: &str = "join";
 /// Topic of the request to the leader to be promoted. Its body is the learner's id: 8 bytes, big endian.
 pub(super) const PROMOTE_TOPIC: &str = "promote";
+/// End of the error for a voter, at both ports.
+const NOT_LEARNER: &str = "can only promote a learner member";
 const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Progress of a learner, which makes one linearizable read in each period of the longest lag that is allowed.
@@ -102,7 +106,7 @@ impl Monitor {
     }
 
     /// Starts a task that has this member promoted whenever it is a learner that has caught up. It ends once this is a voter.
-    pub(super) fn promote_when_caught_up(&self) {
+    pub(super) fn promote_when_caught_up(&self, api: ClientApi) {
         let this = self.clone();
         self.spawn(async move {
             let own = this.view.member_id().0;
@@ -118,7 +122,7 @@ impl Monitor {
                     .request(|token| Submission::ReadIndex { token });
                 let (read, ()) = tokio::join!(timeout(LAG_MAX, read), sleep(LAG_MAX));
                 if catch_up.record_read(matches!(read, Ok(SubmitResult::ReadReady)))
-                    && let Err(error) = this.ask_for_promotion().await
+                    && let Err(error) = this.ask_for_promotion(&api).await
                     && std::mem::replace(&mut logged, error.clone()) != error
                 {
                     tracing::warn!(
@@ -130,34 +134,39 @@ impl Monitor {
         });
     }
 
-    /// A leader that does not know the topic gets etcd's request, which fails if authentication is on.
-    async fn ask_for_promotion(&self) -> Result<(), String> {
+    async fn ask_for_promotion(&self, api: &ClientApi) -> Result<(), String> {
         let (own, leader) = (self.view.member_id(), self.view.leader());
         let body = Bytes::copy_from_slice(&own.0.to_be_bytes());
-        let result = match self
-            .transport
-            .exchange(leader, PROMOTE_TOPIC, body, self.timeout)
-            .await
-        {
+        let asked = (self.transport).exchange(leader, PROMOTE_TOPIC, body, self.timeout);
+        let result = match asked.await {
             Err(error) if !self.transport.is_quorate(leader) || error.is_unknown_topic() => {
-                let urls = self
-                    .other_members()
-                    .into_iter()
-                    .filter(|(id, _)| *id == leader);
-                let urls = urls.flat_map(|(_, urls)| urls).collect();
-                self.transport
-                    .promote_on(urls, own, None, self.timeout)
-                    .await
-                    .map(drop)
+                self.ask_etcd_for_promotion(api, leader).await
             }
-            result => result.map(drop),
+            result => result.map(drop).map_err(|error| error.to_string()),
         };
-        // This member has not applied its promotion yet.
-        let not_learner = RejectReason::NotLearner.to_string();
-        let result = match result {
-            Err(error) if error.to_string().ends_with(&not_learner) => Ok(()),
+        match result {
+            // This member has not applied its promotion yet.
+            Err(error) if error.ends_with(NOT_LEARNER) => Ok(()),
             result => result,
-        };
-        result.map_err(|error| error.to_string())
+        }
+    }
+
+    /// With authentication, etcd promotes only for `root`, who must log in at a client port.
+    async fn ask_etcd_for_promotion(
+        &self,
+        api: &ClientApi,
+        leader: MemberId,
+    ) -> Result<(), String> {
+        let (own, cluster_id) = (self.view.member_id(), self.view.cluster_id());
+        let members = self.view.members();
+        if self.auth.is_enabled() {
+            let api = api.clone();
+            let promoted = spawn_blocking(move || api.promote(cluster_id, &members, own));
+            return promoted.await.map_err(|error| error.to_string())?;
+        }
+        let leader = members.iter().filter(|member| member.id == leader.0);
+        let urls = Vec::from_iter(leader.flat_map(|member| member.peer_ur_ls.clone()));
+        let promoted = self.transport.promote_on(urls, own, None, self.timeout);
+        promoted.await.map(drop).map_err(|error| error.to_string())
     }
 }

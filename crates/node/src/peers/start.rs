@@ -176,7 +176,7 @@ fn start_checks(config: &Config, monitor: &Monitor, is_new: bool) -> Result<(), 
     monitor.follow_clocks();
     monitor.watch_learners();
     if config.healing().promotes_itself {
-        monitor.promote_when_caught_up();
+        monitor.promote_when_caught_up(crate::client_api::ClientApi::of(config));
     }
     monitor.prepare_repairs(config.data_dir.clone());
     if !config.corrupt_check_time.is_zero() {

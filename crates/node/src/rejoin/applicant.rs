@@ -76,6 +76,16 @@ impl Applicant {
         would_found.then_some("an initial member runs in a cluster that does not list this one, and has no voter with Quorate")
     }
 
+    /// Returns true if it can join without a removal: no list has a member at its URLs that has run, or whose votes it may have forgotten.
+    pub(crate) fn is_place_vacant(&self, replies: &[Reply]) -> bool {
+        let members = replies.iter().flat_map(|reply| match reply {
+            Reply::Members(list) => &list.members[..],
+            Reply::Silent | Reply::NotStarted => &[],
+        });
+        let mut there = members.filter(|m| self.is_at(&m.peer_ur_ls));
+        there.all(|m| !m.has_started() && (m.is_learner || !self.has_run))
+    }
+
     /// Returns its request to a voter. `token` is what it shows at its peer URLs.
     #[must_use]
     pub fn request(&self, token: u64, note: Option<&Note>) -> Request {
@@ -235,6 +245,15 @@ pub(crate) mod tests {
         assert!(waits(Some(1), "BC ?"));
         assert!(!waits(Some(1), "BC aBC"));
         assert!(!waits(None, "BC"));
+    }
+
+    #[test]
+    fn place_is_vacant_only_if_no_list_has_a_member_there_that_may_have_voted() {
+        let is_vacant = |has_run, lists| applicant(None, has_run).is_place_vacant(&replies(lists));
+        assert!(is_vacant(true, "BC -"));
+        assert!(is_vacant(false, "BC BCa"));
+        assert!(!is_vacant(true, "BC BCa"));
+        assert!(!is_vacant(false, "BC BCA"));
     }
 
     #[test]

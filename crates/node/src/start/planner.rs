@@ -47,6 +47,8 @@ pub struct Decision {
     pub detail: String,
     /// The voters for [`Plan::Rejoin`] and [`Plan::AddItself`].
     pub voters: Vec<Voter>,
+    /// True if none of them can give an id, so that a [`Plan::Rejoin`] adds the member through their client API.
+    pub enrols: bool,
     /// Peer URLs of the source for [`Plan::Repair`].
     pub source: Vec<String>,
     /// True if the log may have committed entries that this source will never have.
@@ -321,6 +323,7 @@ impl Planner {
                 _ => String::new(),
             },
             voters,
+            enrols: self.attempt.voter_reply == Some(VoterReply::Unsupported),
             source: source.map(|answer| answer.urls.clone()).unwrap_or_default(),
             keeps_log: source.is_some_and(|source| !survey.is_in_line_with(source)),
             start: (survey
@@ -427,18 +430,19 @@ impl Planner {
             }
             Step::Ask(voters) => voters,
         };
-        let names_all = || {
-            voters
-                .iter()
-                .all(|voter| flags.named.contains(&voter.peer_urls))
-        };
-        let may_add_itself = self.is_sent || flags.follows && names_all();
+        let is_named = |voter: &Voter| flags.named.contains(&voter.peer_urls);
+        let follows = flags.follows && voters.iter().all(is_named);
+        let may_add_itself = self.is_sent || follows;
+        let may_enrol = follows
+            && applicant.is_place_vacant(&replies)
+            && (facts.content == Content::Empty || facts.copy.is_some());
         let place = match self.attempt.voter_reply {
             None => Place::Voters,
             Some(VoterReply::NotListed) if may_add_itself && !self.attempt.is_wanted => {
                 Place::Wanted
             }
             Some(VoterReply::NotListed) => Place::NotListed,
+            Some(VoterReply::Unsupported) if may_enrol => Place::Wanted,
             Some(VoterReply::Unsupported) => {
                 return match applicant.reason_not_to_found(&replies) {
                     Some(reason) => without_voters(Place::Unclear, reason),

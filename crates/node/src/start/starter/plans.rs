@@ -13,7 +13,7 @@ use crate::data_dir::in_use::when_unused;
 use crate::data_dir::{Content, DataDir, Facts, Fate, checks, store_loss};
 use crate::disk_threads::free_space::has_room_to_start;
 use crate::metrics::{MeteredDisk, Metrics};
-use crate::rejoin::Reply;
+use crate::rejoin::{Reply, Voter};
 use crate::start::ask::{ANSWER_TIMEOUT, HASTY_TIMEOUT};
 use crate::start::{Answer, Decision, Initial, Last, Plan, Planner, Refusal};
 use crate::startup_log::url_texts;
@@ -218,9 +218,16 @@ impl Round<'_> {
         fate: Fate,
         reading: &mut Reading,
     ) -> Result<Next, StartError> {
-        let (planner, voters) = (&mut self.starter.planner, &decision.voters);
-        let request = planner.request(&reading.flags, &reading.facts, self.asker.token);
-        match rejoin::ask_voters(&self.asker, voters, &request) {
+        let voters = &decision.voters;
+        let outcome = if decision.enrols {
+            (self.enrol(voters)?).map_or_else(rejoin::Outcome::Refused, rejoin::Outcome::Join)
+        } else {
+            let token = self.asker.token;
+            let request = (self.starter.planner).request(&reading.flags, &reading.facts, token);
+            rejoin::ask_voters(&self.asker, voters, &request)
+        };
+        let planner = &mut self.starter.planner;
+        match outcome {
             rejoin::Outcome::Refused(reason) => Ok(Next::Wait(reason)),
             rejoin::Outcome::Replied(reply) => {
                 planner.hear_voters(reply);
@@ -248,19 +255,19 @@ impl Round<'_> {
     }
 
     fn add_itself(&mut self, decision: &Decision, reading: &Reading) -> Result<Next, StartError> {
-        let mut urls = url_texts(&self.means.config.healing().join);
-        urls.extend(
-            decision
-                .voters
-                .iter()
-                .flat_map(|voter| voter.peer_urls.clone()),
-        );
-        match found_or_join::enrol(&self.asker, &urls)? {
-            Ok(initial) => {
-                let start = found_or_join::ask_others(&self.asker, &initial)?;
-                self.open(start, decision, reading)
-            }
+        match self.enrol(&decision.voters)? {
+            Ok(start) => self.open(start, decision, reading),
             Err(reason) => Ok(Next::Wait(reason)),
+        }
+    }
+
+    /// Returns the start of this member as a learner once the cluster lists it, and otherwise the reason to try again.
+    fn enrol(&self, voters: &[Voter]) -> Result<Result<Start, String>, StartError> {
+        let mut urls = url_texts(&self.means.config.healing().join);
+        urls.extend(voters.iter().flat_map(|voter| voter.peer_urls.clone()));
+        match found_or_join::enrol(&self.asker, &urls)? {
+            Ok(initial) => found_or_join::ask_others(&self.asker, &initial).map(Ok),
+            Err(reason) => Ok(Err(reason)),
         }
     }
 

@@ -41,7 +41,9 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("backup-log-bytes", Kind::Bytes, "0", FlagSupport::Supported,
         "Largest log that is kept while the archive is behind; then it gets a gap (0: 1GiB, or half the memory limit)."),
     flag("backup-restore", Kind::Bool, "false", FlagSupport::Supported,
-        "Starts a single member with an empty data directory from the end of the archive."),
+        "Starts a new cluster from the end of the archive. A member with peers needs --rejoin for that."),
+    flag("backup-guard", Kind::Bool, "false", FlagSupport::Supported,
+        "With --rejoin, empty members found no cluster while the archive has data; they wait for a restore."),
     flag("backup-restore-timeline", Kind::Text, "", FlagSupport::Supported,
         "Timeline for --backup-restore, as `quoratectl backup list` shows it (default: the newest)."),
     flag("backup-restore-revision", Kind::Uint, "0", FlagSupport::Supported,
@@ -71,6 +73,7 @@ pub struct BackupOptions {
     pub retention: Option<Duration>,
     pub log_bytes: Option<u64>,
     pub restores: bool,
+    pub guards: bool,
     pub restore_timeline: String,
     pub restore_revision: Option<i64>,
     pub restore_time_ms: Option<u64>,
@@ -103,6 +106,7 @@ impl BackupOptions {
             retention: period("backup-retention"),
             log_bytes: Some(flags.uint("backup-log-bytes")).filter(|bytes| *bytes > 0),
             restores: flags.bool("backup-restore"),
+            guards: flags.bool("backup-guard"),
             restore_timeline: text("backup-restore-timeline"),
             restore_revision: Some(revision).filter(|revision| *revision > 0),
             restore_time_ms: restore_time_ms.transpose()?,
@@ -112,6 +116,7 @@ impl BackupOptions {
         let invalid = |text: &str| Err(Error::Invalid(text.to_owned()));
         match options.url.is_empty() {
             true if options.restores => invalid("--backup-restore needs --backup-url"),
+            true if options.guards => invalid("--backup-guard needs --backup-url"),
             true if options.rehearsal_interval.is_some() => {
                 invalid("--backup-rehearsal-interval needs --backup-url")
             }
@@ -124,6 +129,13 @@ impl BackupOptions {
             }
             false => Ok(Some(options)),
         }
+    }
+
+    /// Returns true if a restore has a timeline, a revision or a time.
+    #[must_use]
+    pub fn names_a_moment(&self) -> bool {
+        let has_moment = self.restore_revision.is_some() || self.restore_time_ms.is_some();
+        has_moment || !self.restore_timeline.is_empty()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Options with which members look after themselves. etcd has no such flags.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::error::Error;
@@ -16,6 +17,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "A member that has lost its disk or its log has its old id removed, and joins under a new one. Set it on all members."),
     flag("follow-initial-cluster", Kind::Bool, "false", FlagSupport::Supported,
         "With --rejoin, a member that --initial-cluster names adds itself to the running cluster of the others, also after its removal."),
+    flag("initial-snapshot", Kind::Text, "", FlagSupport::Supported,
+        "With --rejoin, a new cluster starts from this snapshot file. Only the first initial member by name reads it."),
     flag("rejoin-interval", Kind::Period, "5m", FlagSupport::Supported,
         "Time after this member's rejoin in which no other member may rejoin without consent; may be none."),
     flag("survivor", Kind::Text, "", FlagSupport::Supported,
@@ -44,6 +47,7 @@ pub struct HealingOptions {
     pub rejoins: bool,
     pub rejoin_interval: Duration,
     pub follows_initial_cluster: bool,
+    pub initial_snapshot: Option<PathBuf>,
     pub survivor: Option<String>,
     pub set_aside: Option<u64>,
     pub promotes_itself: bool,
@@ -69,6 +73,17 @@ pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
         let text = "--survivor replaces --force-new-cluster; give only one of them";
         return Err(Error::Invalid(text.to_owned()));
     }
+    let options = HealingOptions::from_flags(flags);
+    let has_snapshot = options.initial_snapshot.is_some();
+    if has_snapshot && flags.bool("backup-restore") {
+        let text = "give --initial-snapshot or --backup-restore, not both";
+        return Err(Error::Invalid(text.to_owned()));
+    }
+    // Only then do the members know that all of them are empty.
+    if (has_snapshot || flags.bool("backup-guard")) && !options.rejoins {
+        let text = "--initial-snapshot and --backup-guard need --rejoin";
+        return Err(Error::Invalid(text.to_owned()));
+    }
     Ok(())
 }
 
@@ -89,6 +104,9 @@ impl HealingOptions {
             rejoin_interval: duration(flags, "rejoin-interval"),
             join,
             follows_initial_cluster: rejoins && flags.bool("follow-initial-cluster"),
+            initial_snapshot: (Some(flags.text("initial-snapshot"))
+                .filter(|path| !path.is_empty()))
+            .map(PathBuf::from),
             survivor,
             set_aside,
             is_read_replica,

@@ -51,6 +51,7 @@ pub mod recovery;
 pub mod rejoin;
 mod renamed;
 pub mod repair;
+mod restore;
 mod root_user;
 mod runtime_thread;
 mod scrub;

@@ -3,11 +3,11 @@ use quorate_core::Handles;
 use quorate_insight::service::Backups;
 use quorate_metrics::TextEncoder;
 
-use crate::config::{Config, InitialClusterConfig, MemoryBudgets};
-use crate::data_dir::Facts;
+use crate::config::{Config, MemoryBudgets};
 use crate::error::StartError;
 use crate::feed::Feeds;
 use crate::peers::Monitor;
+use crate::restore::Restore;
 
 pub(crate) enum OpenArchive {}
 
@@ -49,11 +49,13 @@ impl Backup {
     }
 }
 
-/// Fails. A directory needs this call without any flag if another build has not finished its restore.
+pub(crate) fn has_data(_: &Config) -> Result<bool, StartError> {
+    Err(StartError::BackupLeftOut)
+}
+
 pub(crate) fn restore(
     _: &Config,
-    _: &Facts,
-    _: Option<&InitialClusterConfig>,
+    _: &Restore,
     _: &dyn Fn(u64, Vec<Vec<String>>) -> bool,
 ) -> Result<bool, StartError> {
     Err(StartError::BackupLeftOut)

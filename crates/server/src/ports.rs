@@ -108,7 +108,7 @@ impl start::Host for Starting<'_> {
             }
             Plan::Wait | Plan::WaitForRoom | Plan::Restore | Plan::TakeOver => self.0.show(reason),
             // Their outcome is told with the wait that follows.
-            Plan::Rejoin(_) | Plan::AddItself => self.0.show(""),
+            Plan::Rejoin(_) | Plan::AddItself | Plan::ReadArchive => self.0.show(""),
             _ => {}
         }
         !(self.1)()

@@ -121,7 +121,7 @@ impl Run {
                     self.host(number).planner.begin_again();
                 }
             }
-            Plan::WaitForRoom | Plan::TakeOver | Plan::Restore | Plan::Join => {
+            Plan::WaitForRoom | Plan::TakeOver | Plan::ReadArchive | Plan::Restore | Plan::Join => {
                 return Err(Violation::new(
                     "plans follow from flags",
                     format!("m{number} plans {plan:?}"),

@@ -1,79 +1,62 @@
-//! `--backup-restore`: fills the empty data directory of a single member from the archive.
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write as _};
-use std::path::Path;
+//! The archive at the first start of a cluster: `--backup-restore` and `--backup-guard`.
+use std::fs::File;
+use std::io::{BufWriter, Write as _};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_archive::{
     Catalog, Error, Lineage, Plan, Replay, ReplayOptions, Scope, Standing, Target,
 };
-use quorate_core::{InitialMember, RestoreConfig, cluster_id, member_id, restore_backup};
-use quorate_disk::{Disk, NoSyncDisk, RealDisk, create_dir_durable};
+use quorate_core::{cluster_id, member_id};
+use quorate_disk::{Disk, NoSyncDisk};
 
 use super::OpenArchive;
-use crate::config::{Config, InitialClusterConfig};
-use crate::data_dir::{Content, Facts, RESTORING_DIR};
+use crate::config::Config;
 use crate::error::StartError;
-use crate::startup_log::url_texts;
+use crate::restore::{REVISION_BUMP, Restore};
 
-/// Number by which the revision is raised above the end of the archive.
-const REVISION_BUMP: u64 = 1_000_000_000;
+/// Returns true if the archive has a timeline.
+pub(crate) fn has_data(config: &Config) -> Result<bool, StartError> {
+    let Some(opened) = OpenArchive::open(config)? else {
+        return Ok(false);
+    };
+    match opened.missing_directory() {
+        Some(dir) if opened.options.restores => Err(StartError::NoArchiveDirectory(dir)),
+        Some(_) => Ok(false),
+        None => Ok(!Catalog::load(&opened.archive)?.timelines.is_empty()),
+    }
+}
 
-/// Restores the only member of the `initial` cluster, or makes the last step of a restore that a crash has interrupted. Returns false
-/// if the archive is empty. `is_running` returns true if a member of a cluster responds at some peer URLs.
+/// Restores a member from the archive. Returns false if that is empty. `is_running` returns true if a member of a cluster responds at
+/// some peer URLs.
 pub(crate) fn restore(
     config: &Config,
-    facts: &Facts,
-    initial: Option<&InitialClusterConfig>,
+    restore: &Restore,
     is_running: &dyn Fn(u64, Vec<Vec<String>>) -> bool,
 ) -> Result<bool, StartError> {
-    let temp = config.data_dir.join(RESTORING_DIR);
-    let local = |error| StartError::Restore(Error::Local(error));
-    let finish = || {
-        move_into_place(&temp, &config.data_dir)
-            .map(|()| true)
-            .map_err(local)
-    };
-    if facts.content == Content::Restoring {
-        return finish();
-    }
-    let Some((archive, initial)) = OpenArchive::open(config)?.zip(initial) else {
+    let Some(opened) = OpenArchive::open(config)? else {
         return Ok(false);
     };
     // A volume that is not mounted would otherwise look like an empty archive.
-    if let Some(dir) =
-        quorate_bucket::directory_of(&archive.options.url).filter(|dir| !dir.exists())
-    {
+    if let Some(dir) = opened.missing_directory() {
         return Err(StartError::NoArchiveDirectory(dir));
     }
-    let restore = RestoreConfig {
-        backup: temp.join("snapshot.db"),
-        data_dir: temp.join("data"),
-        wal_dir: Some(config.wal_dir()).filter(|dir| *dir != config.data_dir.join("member/wal")),
-        name: config.name.clone(),
-        members: vec![InitialMember {
-            name: config.name.clone(),
-            peer_urls: url_texts(&initial.members[&config.name]),
-        }],
-        token: initial.token.clone(),
-        ..RestoreConfig::default()
-    };
-    let _ = fs::remove_dir_all(&temp);
-    create_dir_durable(&RealDisk, &temp).map_err(local)?;
     let peers = Peers {
         is_running,
         has_listened: config.healing().rejoins,
     };
-    match restore_to_temp(&archive.patient()?, &temp, &restore, &peers) {
-        Ok(()) => finish(),
-        Err(error) => {
-            let _ = fs::remove_dir_all(&temp);
-            if matches!(error, StartError::Restore(Error::Empty)) && !names_a_moment(&archive) {
-                tracing::warn!("the archive is empty; starting without data");
-                return Ok(false);
-            }
-            Err(error)
+    match restore.run(None, || write_snapshot(&opened.patient()?, restore, &peers)) {
+        Err(StartError::Restore(Error::Empty)) if !opened.options.names_a_moment() => {
+            tracing::warn!("the archive is empty; starting without data");
+            Ok(false)
         }
+        result => result.map(|()| true),
+    }
+}
+
+impl OpenArchive {
+    fn missing_directory(&self) -> Option<PathBuf> {
+        quorate_bucket::directory_of(&self.options.url).filter(|dir| !dir.exists())
     }
 }
 
@@ -82,11 +65,6 @@ struct Peers<'a> {
     is_running: &'a dyn Fn(u64, Vec<Vec<String>>) -> bool,
     /// True if the member has listened in vain whether they call.
     has_listened: bool,
-}
-
-fn names_a_moment(OpenArchive { options, .. }: &OpenArchive) -> bool {
-    let has_moment = options.restore_revision.is_some() || options.restore_time_ms.is_some();
-    has_moment || !options.restore_timeline.is_empty()
 }
 
 /// Finds the moment that the flags name.
@@ -117,15 +95,15 @@ fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, Star
     Ok(plan)
 }
 
-fn restore_to_temp(
+/// Writes the moment that the flags name to a temporary snapshot file, and returns its path.
+fn write_snapshot(
     opened: &OpenArchive,
-    temp: &Path,
-    restore: &RestoreConfig,
+    restore: &Restore,
     peers: &Peers<'_>,
-) -> Result<(), StartError> {
-    let archive = &opened.archive;
-    let own_id = member_id(&restore.members[0].peer_urls, &restore.token, None);
-    let own_cluster = cluster_id(&[own_id]).0;
+) -> Result<PathBuf, StartError> {
+    let (archive, Restore { temp, member, .. }) = (&opened.archive, restore);
+    let ids = (member.members.iter()).map(|m| member_id(&m.peer_urls, &member.token, None));
+    let own_cluster = cluster_id(&Vec::from_iter(ids)).0;
     let catalog = Catalog::load(archive)?;
     let plan = plan(opened, &catalog)?;
     let options = ReplayOptions {
@@ -145,29 +123,17 @@ fn restore_to_temp(
             .map(|m| m.peer_urls.clone()),
     );
     if plan.history.timeline.cluster_id == own_cluster && members.len() > 1 {
-        let has_ended =
-            peers.has_listened || names_a_moment(opened) || catalog.of(plan.history).is_stopped();
+        let has_ended = peers.has_listened
+            || opened.options.names_a_moment()
+            || catalog.of(plan.history).is_stopped();
         if !has_ended || (peers.is_running)(own_cluster, members) {
             return Err(StartError::RestoreWithPeers);
         }
     }
-    let mut file = BufWriter::new(File::create(&restore.backup).map_err(Error::Local)?);
+    let path = temp.join("snapshot.db");
+    let mut file = BufWriter::new(File::create(&path).map_err(Error::Local)?);
     let bump = Some((catalog.highest_revision(), REVISION_BUMP));
-    let revision = replay.write_snapshot(bump, &mut file, &|_| {})?;
+    replay.write_snapshot(bump, &mut file, &|_| {})?;
     file.flush().map_err(Error::Local)?;
-    restore_backup(&(Arc::new(RealDisk) as Arc<dyn Disk>), restore).map_err(Error::from)?;
-    tracing::info!(revision, "restored from the archive");
-    Ok(())
-}
-
-fn move_into_place(temp: &Path, data_dir: &Path) -> io::Result<()> {
-    let member = data_dir.join("member");
-    // A start that has failed may have left these, without any data.
-    let _ = fs::remove_file(member.join("lock"));
-    for dir in ["snap", "wal"] {
-        let _ = fs::remove_dir(member.join(dir));
-    }
-    RealDisk.rename(&temp.join("data/member"), &member)?;
-    RealDisk.sync_dir(data_dir)?;
-    fs::remove_dir_all(temp)
+    Ok(path)
 }

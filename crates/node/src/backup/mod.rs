@@ -25,7 +25,7 @@ use crate::error::StartError;
 use crate::feed::Feeds;
 use crate::peers::{ClusterClock, Monitor};
 
-pub(crate) use first_start::restore;
+pub(crate) use first_start::{has_data, restore};
 use source::MemberSource;
 
 /// Longest time for which a stop waits until the last entries are archived.

@@ -22,7 +22,7 @@ use crate::bootstrap::{
 use crate::recovery::Restore;
 use crate::repair::Repairs;
 
-/// Directory of the temporary files of `--backup-restore`, in the data directory.
+/// Directory of the temporary files of a restore, in the data directory.
 pub(crate) const RESTORING_DIR: &str = "restoring";
 
 /// A data directory, with its lock once that is taken.

@@ -103,9 +103,9 @@ impl Check {
             self.lines.push(format!("Note: {}.", decision.detail));
         }
         match decision.plan {
-            Plan::Restore => self
+            Plan::Restore | Plan::ReadArchive => self
                 .unchecked
-                .push("the archive; see `quoratectl backup verify`"),
+                .push("the backup; see `quoratectl backup verify` or `snapshot status`"),
             Plan::Repair(_) | Plan::Rejoin(_) | Plan::AddItself => {
                 self.unchecked.push("whether the other members consent");
             }

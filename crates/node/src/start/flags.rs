@@ -40,14 +40,47 @@ pub struct Flags {
     pub follows: bool,
     /// `--repair`.
     pub repairs: bool,
-    /// `--backup-restore`.
-    pub restores: bool,
+    /// Source of the data of a cluster that it founds.
+    pub first_state: FirstState,
+    /// True if its name is the first of the initial members.
+    pub is_first: bool,
     /// Volume of its directories that should be mounted and is not.
     pub missing_volume: Option<PathBuf>,
     /// Its election timeout in milliseconds.
     pub election_ms: u64,
     /// Time for which it looks for the source of a repair, in milliseconds.
     pub repair_patience_ms: u64,
+}
+
+/// Source of the data of a new cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FirstState {
+    /// It has none.
+    #[default]
+    Empty,
+    /// It has none, and is not founded while the archive has any.
+    Guarded,
+    /// The end of the archive, unless that is empty.
+    Archive,
+    /// A moment of the archive, or a snapshot file.
+    Named,
+}
+
+impl FirstState {
+    fn of(config: &Config, is_alone: bool) -> Self {
+        let healing = config.healing();
+        match config.backup() {
+            _ if healing.initial_snapshot.is_some() => Self::Named,
+            Some(backup) if backup.restores && (is_alone || healing.rejoins) => {
+                match backup.names_a_moment() {
+                    true => Self::Named,
+                    false => Self::Archive,
+                }
+            }
+            Some(backup) if backup.guards => Self::Guarded,
+            _ => Self::Empty,
+        }
+    }
 }
 
 impl Flags {
@@ -91,13 +124,20 @@ impl Flags {
             rejoins: healing.rejoins,
             follows: healing.follows_initial_cluster && initial.is_some(),
             repairs: healing.repairs,
-            restores: config.backup().is_some_and(|backup| backup.restores),
+            first_state: FirstState::of(config, initial.is_some_and(|i| i.members.len() == 1)),
+            is_first: initial.and_then(|i| i.members.keys().next()) == Some(&config.name),
             missing_volume: (dirs.iter().filter(|_| healing.rejoins))
                 .find_map(|dir| mounts::missing_volume(dir)),
             election_ms: ms(config.election_timeout()),
             repair_patience_ms: ms(REPAIR_PATIENCE),
         };
         (flags, parsed)
+    }
+
+    /// Returns true if this member is the one that restores a new cluster. The others take its state.
+    #[must_use]
+    pub fn restores(&self) -> bool {
+        self.is_first && matches!(self.first_state, FirstState::Archive | FirstState::Named)
     }
 
     /// Returns true if `--survivor` names this member.

@@ -16,6 +16,7 @@
 mod ask;
 mod check;
 mod flags;
+mod founding;
 mod mounts;
 mod planner;
 mod refusal;
@@ -26,7 +27,7 @@ mod table;
 
 pub(crate) use ask::Asker;
 pub use check::{Check, check};
-pub use flags::Flags;
+pub use flags::{FirstState, Flags};
 pub use planner::{Decision, Now, Planner, VoterReply};
 pub use situation::{Force, Initial, Last, Others, Place, Rejoin, Repair, Situation, Standing};
 pub(crate) use starter::plain_disk;

@@ -7,7 +7,7 @@ use quorate_proto::{ClusterId, MemberId};
 use super::survey::Survey;
 use super::{
     Answer, Flags, Force, Initial, Last, Others, Place, Plan, Rejoin, Repair, Situation, decide,
-    refusal,
+    founding, refusal,
 };
 use crate::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Forced, Note};
@@ -74,7 +74,8 @@ pub struct Planner {
     last: Last,
     has_run: bool,
     is_forcing: bool,
-    is_archive_empty: bool,
+    /// True if the archive has data, once that is known.
+    has_archive: Option<bool>,
     /// True if a flag lets the member add itself to any running cluster that is its own.
     is_sent: bool,
     /// Peer URLs of the members that the last run has known.
@@ -165,9 +166,9 @@ impl Planner {
         self.attempt.voter_reply = Some(reply);
     }
 
-    /// Takes in that a [`Plan::Restore`] has found nothing.
-    pub fn hear_empty_archive(&mut self) {
-        self.is_archive_empty = true;
+    /// Takes in whether a [`Plan::ReadArchive`] or a [`Plan::Restore`] has found data.
+    pub fn hear_archive(&mut self, has_data: bool) {
+        self.has_archive = Some(has_data);
     }
 
     /// Takes in that a [`Plan::Repair`] from a source has failed, and whether that source may ever succeed.
@@ -293,7 +294,7 @@ impl Planner {
             is_lost: facts.loss.is_some(),
             has_room: facts.has_room,
             initial: flags.initial,
-            restores: flags.restores && !self.is_archive_empty,
+            restores: founding::restores(survey, self.has_archive),
             force: self.force(survey, waited_ms),
             repair,
             rejoin: match (flags.rejoins, is_barred) {
@@ -423,7 +424,10 @@ impl Planner {
         let (applicant, (replies, stranger)) = (self.applicant(flags, facts), survey.replies());
         let without_voters = |place, reason: &str| (place, Vec::new(), reason.to_owned());
         let voters = match applicant.next_step(&replies, waited_ms) {
-            Step::StartAsUsual => return without_voters(Place::Free, ""),
+            Step::StartAsUsual => {
+                let (place, reason) = founding::place(survey, self.has_archive);
+                return without_voters(place, reason);
+            }
             Step::GiveUp => return without_voters(Place::Nobody, ""),
             Step::Wait(reason) => {
                 return without_voters(Place::Unclear, stranger.as_deref().unwrap_or(reason));

@@ -19,7 +19,7 @@ pub struct Situation {
     pub has_room: bool,
     /// The cluster that the flags name.
     pub initial: Initial,
-    /// True with `--backup-restore`, unless the archive was found empty.
+    /// True if the member restores a backup where it would found a cluster.
     pub restores: bool,
     /// The state of `--force-new-cluster` and `--survivor`.
     pub force: Force,
@@ -155,7 +155,9 @@ pub enum Standing {
 pub enum Place {
     /// It may found or join the cluster like any new member.
     Free,
-    /// It must wait for more answers.
+    /// It would found the cluster, and must first know whether the archive has data.
+    NearArchive,
+    /// It must wait for more answers, or for a restore.
     Unclear,
     /// Voters can give it an id.
     Voters,

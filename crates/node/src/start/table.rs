@@ -22,7 +22,9 @@ pub enum Plan {
     WaitForRoom,
     /// Convert the files of etcd.
     TakeOver,
-    /// Fill the directory from the archive.
+    /// Find out whether the archive has data.
+    ReadArchive,
+    /// Fill the directory from the archive, or from a snapshot file.
     Restore,
     /// Store that the member has lost data.
     NoteLoss,
@@ -108,7 +110,7 @@ static ROWS: &[Row] = &[
     row(|s| s.content == Content::Etcd, Plan::TakeOver,
         "the directory has files of etcd"),
     row(|s| s.content == Content::Restoring && s.restores, Plan::Restore,
-        "a crash has interrupted the last step of --backup-restore"),
+        "a crash has interrupted the last step of a restore"),
     row(|s| s.force == Force::Flag && s.has_data(), Plan::Force,
         "--force-new-cluster is set, and the member has data"),
     row(|s| s.others == Others::Unasked, Plan::Ask,
@@ -186,8 +188,10 @@ static ROWS: &[Row] = &[
         "the member is empty, and its initial cluster is invalid"),
     row(|s| s.force == Force::Other && s.others != Others::Led, Plan::Wait,
         "the member is empty, and founds no cluster while --survivor is set"),
-    row(|s| s.initial == Initial::Alone && s.restores, Plan::Restore,
-        "the member is empty and alone, and --backup-restore is set"),
+    row(|s| s.restores, Plan::Restore,
+        "the member is empty and the first initial member, and --backup-restore or --initial-snapshot is set"),
+    row(|s| s.place == Place::NearArchive, Plan::ReadArchive,
+        "the member is empty, and founds no cluster while its archive has data"),
 ];
 
 static LAST_ROW: Row = row(
@@ -217,7 +221,8 @@ impl Plan {
             Self::Wait => "wait",
             Self::WaitForRoom => "wait for room",
             Self::TakeOver => "take the files over",
-            Self::Restore => "restore from the archive",
+            Self::ReadArchive => "read the archive, and wait for a restore if it has any",
+            Self::Restore => "restore the backup",
             Self::NoteLoss => "note the loss",
             Self::SetAside(Fate::Kept) => "move the files aside, and keep them",
             Self::SetAside(Fate::Evidence) => "move the files aside",

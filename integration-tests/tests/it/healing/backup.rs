@@ -66,16 +66,68 @@ fn cluster_that_has_grown_from_one_member_is_restored_twice() {
         );
         site.serve(&[1], &[&url, FAST, &join]);
         site.put(0, key);
-        let response: serde_json::Value = {
-            let text = site.ctl(0, "get none -w json");
-            serde_json::from_str(text.lines().next().unwrap()).unwrap()
-        };
-        let newest = format!("newest entry: revision {},", response["header"]["revision"]);
-        wait_for(&newest, || site.ctl(0, &format!("backup status {url}")));
+        site.wait_archived(&url);
         site.kill(&[0, 1]);
         site.take_volumes(&[0, 1], key);
     }
     site.serve(&[0], &["--rejoin", "--backup-restore", &url, &initial]);
     site.expect_key(&[0], "first");
     site.expect_key(&[0], "second");
+}
+
+impl Site {
+    fn wait_archived(&self, url: &str) {
+        let text = self.ctl(0, "get none -w json");
+        let response: serde_json::Value =
+            serde_json::from_str(text.lines().next().unwrap()).unwrap();
+        let newest = format!("newest entry: revision {},", response["header"]["revision"]);
+        wait_for(&newest, || self.ctl(0, &format!("backup status {url}")));
+    }
+}
+
+#[test]
+fn three_empty_members_wait_near_their_archive_and_then_restore_it() {
+    let _turn = share_machine();
+    let mut site = Site::new();
+    let url = format!("--backup-url=file://{}", site.shelf("archive").display());
+    let guarded = ["--rejoin", "--backup-guard", &url, FAST];
+    site.serve(&ALL, &guarded);
+    for key in ["first", "second"] {
+        site.put(0, key);
+        site.wait_archived(&url);
+        site.kill(&ALL);
+        site.take_volumes(&ALL, key);
+        site.start(&ALL, &guarded);
+        for n in ALL {
+            site.wait_logged(n, "the archive has data");
+            assert!(!site.data_dir(n).join("member/wal").exists());
+        }
+        site.kill(&ALL);
+        site.serve(&ALL, &[&guarded[..], &["--backup-restore"]].concat());
+        site.expect_key(&ALL, "first");
+        site.expect_key(&ALL, key);
+        site.expect_three_voters();
+    }
+}
+
+#[test]
+fn three_members_start_from_a_snapshot_file_only_while_all_are_empty() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let file = site.save_backup(0);
+    site.kill(&ALL);
+    site.take_volumes(&ALL, "lost");
+    site.start(&ALL, &["--rejoin", "--initial-snapshot=missing.db"]);
+    assert_has(&site.wait_exit(0).1, &["cannot restore", "missing.db"]);
+    site.kill(&ALL);
+    assert!(!site.data_dir(1).join("member/wal").exists());
+
+    let flag = format!("--initial-snapshot={}", file.display());
+    site.serve(&ALL, &["--rejoin", &flag]);
+    site.expect_key(&ALL, "real");
+    site.put(1, "later");
+    site.kill(&[0]);
+    site.take_volumes(&[0], "again");
+    site.serve(&[0], &["--rejoin", &flag]);
+    site.expect_key(&ALL, "later");
 }

@@ -14,8 +14,9 @@ use crate::data_dir::{Content, DataDir, Facts, Fate, checks, store_loss};
 use crate::disk_threads::free_space::has_room_to_start;
 use crate::metrics::{MeteredDisk, Metrics};
 use crate::rejoin::{Reply, Voter};
+use crate::restore::Restore;
 use crate::start::ask::{ANSWER_TIMEOUT, HASTY_TIMEOUT};
-use crate::start::{Answer, Decision, Initial, Last, Plan, Planner, Refusal};
+use crate::start::{Answer, Decision, FirstState, Last, Plan, Planner, Refusal};
 use crate::startup_log::url_texts;
 use crate::{ExitReason, Failure, StartError, backup, defragment, found_or_join, rejoin, repair};
 
@@ -46,6 +47,14 @@ impl Round<'_> {
                 Ok(Next::Wait(String::new()))
             }
             Plan::TakeOver => self.take_over(decision.start),
+            Plan::ReadArchive => Ok(match backup::has_data(config) {
+                Ok(has_data) => {
+                    planner.hear_archive(has_data);
+                    planner.ask_again();
+                    Next::Decide
+                }
+                Err(error) => Next::Wait(error.to_string()),
+            }),
             Plan::Restore => self.restore(reading),
             Plan::NoteLoss => self.note_loss(&reading.facts),
             Plan::SetAside(fate) => self.set_aside(fate, &reading.facts),
@@ -66,9 +75,10 @@ impl Round<'_> {
                 self.open(decision.start.clone(), &decision, reading)
             }
             Plan::Join | Plan::Found => {
-                if reading.flags.restores && reading.flags.initial != Initial::Alone {
+                let restores = config.backup().is_some_and(|backup| backup.restores);
+                if restores && reading.flags.first_state == FirstState::Empty {
                     tracing::warn!(
-                        "ignoring --backup-restore: a member with peers never restores itself"
+                        "ignoring --backup-restore: a member with peers restores its cluster only with --rejoin"
                     );
                 }
                 let Ok(initial) = reading.initial.clone() else {
@@ -150,14 +160,19 @@ impl Round<'_> {
                 .iter()
                 .any(is_in)
         };
-        if !backup::restore(
-            self.means.config,
-            &reading.facts,
-            reading.initial.as_ref().ok(),
-            &is_running,
-        )? {
-            self.starter.planner.hear_empty_archive();
+        let config = self.means.config;
+        let initial = reading
+            .initial
+            .clone()
+            .map_err(StartError::InitialCluster)?;
+        let restore = Restore::new(config, &initial);
+        match &config.healing().initial_snapshot {
+            _ if reading.facts.content == Content::Restoring => restore.finish()?,
+            Some(file) => restore.of_file(file)?,
+            None if backup::restore(config, &restore, &is_running)? => {}
+            None => self.starter.planner.hear_archive(false),
         }
+        self.starter.planner.ask_again();
         Ok(Next::Read)
     }
 

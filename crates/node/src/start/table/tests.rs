@@ -15,7 +15,7 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
     let rejoins = [Rejoin::Off, Rejoin::On, Rejoin::Barred];
     let others = [Others::Unasked, Others::Leaderless, Others::Led, Others::Restored];
     let standings = [Standing::Contained, Standing::Unknown, Standing::Another, Standing::Disowned];
-    let places = [P::Free, P::Unclear, P::Voters, P::Wanted, P::NotListed, P::Nobody];
+    let places = [P::Free, P::NearArchive, P::Unclear, P::Voters, P::Wanted, P::NotListed, P::Nobody];
     fn take<T: Copy>(number: &mut usize, values: &[T]) -> T {
         let value = values[*number % values.len()];
         *number /= values.len();
@@ -52,11 +52,13 @@ fn check_safety(s: &Situation, plan: Plan) {
             s.is_empty()
                 && !s.needs_id()
                 && s.others != Others::Restored
+                && !s.restores
+                && s.place != Place::NearArchive
                 && (s.force != Force::Other || s.others == Others::Led)
         }
         Plan::Restore => {
-            s.restores
-                && (s.content == Content::Restoring || s.is_empty() && s.initial == Initial::Alone)
+            let is_new = s.is_empty() && matches!(s.initial, Initial::Alone | Initial::New);
+            s.restores && (s.content == Content::Restoring || is_new)
         }
         Plan::TakeState | Plan::Join | Plan::AddItself => s.is_empty(),
         _ => true,
@@ -88,7 +90,8 @@ fn released_outcome(s: &Situation) -> Option<Plan> {
         || !matches!(s.force, Force::No | Force::Flag)
         || s.others != Others::Led
         || !is_contained(s)
-        || !s.has_room;
+        || !s.has_room
+        || s.place == Place::NearArchive;
     let is_odd = s.is_empty() && !matches!(s.last, Last::Nothing | Last::LostLog)
         || !s.is_empty() && s.place == Place::Free && s.last != Last::Nothing
         || s.force == Force::Flag && s.last != Last::Nothing;
@@ -140,6 +143,7 @@ fn purpose_of_change(s: &Situation, released: Plan) -> Option<&'static str> {
             Some("--force-new-cluster leaves --rejoin on for an empty member")
         }
         Plan::Restore if s.seeks_place() => Some("--rejoin comes before --backup-restore"),
+        Plan::Found if s.restores => Some("the first of several initial members restores too"),
         _ => None,
     }
 }
@@ -161,7 +165,7 @@ fn every_combination_has_a_safe_plan_that_changes_only_on_purpose() {
             changes.insert(purpose);
         }
     });
-    assert_eq!((reached.len(), changes.len()), (ROWS.len() + 1, 4));
+    assert_eq!((reached.len(), changes.len()), (ROWS.len() + 1, 5));
 }
 
 #[test]

@@ -1,0 +1,91 @@
+//! The first state of a new cluster: one member restores it, and the others must not found an empty one meanwhile.
+use super::survey::Survey;
+use super::{FirstState, Initial, Place};
+
+const AWAITS_RESTORE: &str =
+    "all members are empty, and the first one by name restores the cluster; see its log";
+const GUARDED: &str = "all members are empty, and the archive has data. Restore it with --backup-restore, or remove \
+    --backup-guard to begin without data";
+
+/// Returns true if the member restores a backup where it would found a cluster. `has_archive` is true if the archive has data, once
+/// that is known.
+pub(super) fn restores(survey: Survey<'_>, has_archive: Option<bool>) -> bool {
+    let is_new = survey.flags.initial == Initial::Alone || !is_founded(survey);
+    survey.flags.restores() && has_archive != Some(false) && is_new
+}
+
+/// Returns the place of a member that nothing else keeps from its usual start, and what it would wait for.
+pub(super) fn place(survey: Survey<'_>, has_archive: Option<bool>) -> (Place, &'static str) {
+    let flags = survey.flags;
+    if flags.founding.is_none() || flags.restores() || is_founded(survey) {
+        return (Place::Free, "");
+    }
+    match (flags.first_state, has_archive) {
+        (FirstState::Named, _) | (FirstState::Archive, Some(true)) => {
+            (Place::Unclear, AWAITS_RESTORE)
+        }
+        (FirstState::Empty, _) | (_, Some(false)) => (Place::Free, ""),
+        (FirstState::Guarded, Some(true)) => (Place::Unclear, GUARDED),
+        (FirstState::Guarded | FirstState::Archive, None) => (Place::NearArchive, ""),
+    }
+}
+
+/// Returns true if another member has begun the cluster, and so has decided about its first state.
+fn is_founded(survey: Survey<'_>) -> bool {
+    survey.running().next().is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bootstrap::Start;
+    use crate::data_dir::Facts;
+    use crate::rejoin::Reply;
+    use crate::start::{Answer, Flags, Now, Plan, Planner};
+
+    /// Returns the plan of one of two empty members, after they have listened for a running cluster.
+    fn plan(first_state: FirstState, name: &str, has_archive: Option<bool>) -> Plan {
+        let urls = |name: &str| vec![format!("http://{name}:2380")];
+        let flags = Flags {
+            peer_urls: urls(name),
+            initial: Initial::New,
+            founding: Some(Start::new_cluster(
+                ["a", "b"].map(|n| (n, urls(n))),
+                "",
+                name,
+            )),
+            rejoins: true,
+            first_state,
+            is_first: name == "a",
+            ..Flags::default()
+        };
+        let mut planner = Planner::default();
+        planner.hear(vec![Answer {
+            urls: urls(if name == "a" { "b" } else { "a" }),
+            is_caller: false,
+            reply: Reply::NotStarted,
+            story: None,
+        }]);
+        has_archive.inspect(|has_data| planner.hear_archive(*has_data));
+        let now = Now { ms: 0, unix_ms: 0 };
+        planner.decide(&flags, &Facts::default(), now).plan
+    }
+
+    #[test]
+    fn only_the_first_member_restores_and_none_founds_a_cluster_near_data() {
+        use Plan::{Found, ReadArchive, Restore, Wait};
+        for (first_state, has_archive, plans) in [
+            (FirstState::Empty, None, [Found, Found]),
+            (FirstState::Guarded, None, [ReadArchive, ReadArchive]),
+            (FirstState::Guarded, Some(true), [Wait, Wait]),
+            (FirstState::Guarded, Some(false), [Found, Found]),
+            (FirstState::Archive, None, [Restore, ReadArchive]),
+            (FirstState::Archive, Some(true), [Restore, Wait]),
+            (FirstState::Archive, Some(false), [Found, Found]),
+            (FirstState::Named, None, [Restore, Wait]),
+        ] {
+            let found = ["a", "b"].map(|name| plan(first_state, name, has_archive));
+            assert_eq!(found, plans, "{first_state:?} {has_archive:?}");
+        }
+    }
+}

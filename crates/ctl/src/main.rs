@@ -3,6 +3,7 @@
 //! [`cli`] parses the arguments into a command and its flags. [`run`] executes the command through [`quorate_client`].
 //! [`print`](mod@print) formats responses as etcdctl does, and [`go`] implements the text functions of Go's standard
 //! library that etcdctl uses. If the program is started as `etcdctl` or `etcdutl`, it has the commands of that program.
+//! Under the name of a script of Bitnami's image it does that script's work ([`run::bundled`]).
 
 mod cli;
 mod failure;
@@ -28,8 +29,8 @@ fn main() -> ExitCode {
     } else {
         args.remove(0)
     };
-    let program = program_name(&program);
-    match run::main(program, &args) {
+    let script = run::bundled::main(&program, &args);
+    match script.unwrap_or_else(|| run::main(program_name(&program), &args)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if let Some(message) = failure.message {

@@ -5,6 +5,7 @@ mod archive;
 mod backups;
 mod bad_disk;
 mod bad_input;
+mod bundled;
 mod client_limits;
 mod cluster;
 mod corruption;

@@ -3,6 +3,7 @@
 mod alarm;
 mod auth;
 mod backup;
+pub(crate) mod bundled;
 mod check;
 mod concurrency;
 mod data;
@@ -198,13 +199,16 @@ fn help_on(program: &str, words: &[Vec<u8>]) -> Outcome {
 
 /// Runs a command on a new single-threaded tokio runtime, and waits for its end.
 fn with_runtime(action: Action, invocation: Invocation) -> Outcome {
+    // Boxed because the future is as large as that of the largest command.
+    block_on(Box::pin(run(action, invocation)))
+}
+
+fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.map_err(|e| Failure::error(e.to_string()))?;
-    // Boxed because the future is as large as that of the largest command.
-    let outcome =
-        tokio::task::LocalSet::new().block_on(&runtime, Box::pin(run(action, invocation)));
+    let outcome = tokio::task::LocalSet::new().block_on(&runtime, command);
     // A thread may still be waiting for standard input; the program must not wait for it.
     runtime.shutdown_background();
     outcome

@@ -1,0 +1,53 @@
+//! `run.sh`: runs the server, and passes a request to stop on to it.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::Variables;
+use crate::failure::{Failure, Outcome, exit_status};
+use crate::run::interrupt::Interrupt;
+use crate::run::system::end_with_parent;
+use crate::terminal::print_error;
+
+/// Time for which the pod of a removed member waits to be deleted. After its restart the member would add itself again.
+const REMOVED_PAUSE: Duration = Duration::from_secs(120);
+
+pub(super) async fn run(variables: Variables, args: &[Vec<u8>]) -> Outcome {
+    let mut interrupt = Interrupt::new()?;
+    let environment = variables.for_server(args).map_err(Failure::error)?;
+    let failed = |error: std::io::Error| Failure::error(format!("cannot run the server: {error}"));
+    let mut server = Command::new(
+        std::env::current_exe()
+            .map_err(failed)?
+            .with_file_name("quorate"),
+    );
+    server.args(args.iter().map(|arg| OsStr::from_bytes(arg)));
+    end_with_parent(server.env_clear().envs(environment));
+    let mut server = server.spawn().map_err(failed)?;
+    let pid = Pid::from_child(&server);
+    let mut ended = tokio::task::spawn_blocking(move || server.wait());
+    let status = tokio::select! {
+        status = &mut ended => status.map_err(|error| failed(error.into()))?.map_err(failed)?,
+        () = interrupt.wait() => {
+            let _ = kill_process(pid, Signal::TERM);
+            drop(ended.await);
+            return Ok(());
+        }
+    };
+    if !status.success() {
+        let code = status.code().and_then(|code| u8::try_from(code).ok());
+        let message = format!("the server has ended with {status}");
+        return Err(Failure::new(code.unwrap_or(exit_status::ERROR), message));
+    }
+    if variables.is_yes("ETCD_ON_K8S") {
+        print_error(
+            "This member was removed. Unless its pod is deleted within two minutes, it joins again.",
+        );
+        let _ = tokio::time::timeout(REMOVED_PAUSE, interrupt.wait()).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! `preupgrade.sh`: removes the members that the upgraded release no longer names.
+//!
+//! In this job, `ETCD_INITIAL_CLUSTER` has the client URLs of the members that stay.
+
+use std::time::Duration;
+
+use quorate_client::{CallError, Client, Credentials, RetryPolicy};
+use quorate_proto::etcdserverpb as pb;
+use tokio::time::{Instant, sleep};
+
+use super::variables::{PASSWORD, Variables, parts};
+use crate::failure::{Failure, Outcome};
+use crate::terminal::print;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for which a failure is repeated. After a removal the cluster may elect a leader, and wait for its connections.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(variables: &Variables) -> Outcome {
+    let delay_s = variables
+        .get("ETCD_PREUPGRADE_START_DELAY")
+        .and_then(|text| text.parse().ok());
+    sleep(Duration::from_secs(delay_s.unwrap_or(0))).await;
+    let staying = variables.initial_cluster();
+    let mut settings = variables.client(true)?;
+    settings.endpoints = Vec::from_iter(staying.iter().map(|(_, url)| url.clone()));
+    settings.dial_timeout = CALL_TIMEOUT;
+    settings.credentials = variables
+        .get(PASSWORD)
+        .map(|password| Credentials::Password {
+            name: "root".to_owned(),
+            password: password.to_owned(),
+        });
+    let end = Instant::now() + PATIENCE;
+    loop {
+        let pruned = async { prune(&Client::new(settings.clone()).await?, &staying).await };
+        match pruned.await {
+            Ok(outcome) => return outcome,
+            Err(error) if Instant::now() >= end => {
+                return Err(Failure::error(format!(
+                    "cannot compare the members with the new size: {error}. If the size stays, upgrade with preUpgradeJob.enabled=false"
+                )));
+            }
+            Err(_) => sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Makes one attempt. Its error is a reason to try again.
+async fn prune(client: &Client, staying: &[(&str, String)]) -> Result<Outcome, CallError> {
+    let deadline = || Some(Instant::now() + CALL_TIMEOUT);
+    let request = pb::MemberListRequest { linearizable: true };
+    let list: pb::MemberListResponse = client
+        .call(
+            "Cluster/MemberList",
+            &request,
+            deadline(),
+            RetryPolicy::Repeatable,
+        )
+        .await?;
+    let Some(leaving) = leaving(&list.members, staying) else {
+        return Ok(Err(Failure::error(
+            "ETCD_INITIAL_CLUSTER names no voter of this cluster; nobody was removed",
+        )));
+    };
+    for member in leaving {
+        let request = pb::MemberRemoveRequest { id: member.id };
+        let _: pb::MemberRemoveResponse = client
+            .call(
+                "Cluster/MemberRemove",
+                &request,
+                deadline(),
+                RetryPolicy::NonRepeatable,
+            )
+            .await?;
+        print(
+            format!(
+                "Removed member {:x} at {}\n",
+                member.id,
+                member.peer_ur_ls.join(",")
+            )
+            .as_bytes(),
+        );
+    }
+    Ok(Ok(()))
+}
+
+/// Returns the members that are not staying, or `None` if no voter would be left. One that has not started has only its host.
+fn leaving<'a>(
+    members: &'a [pb::Member],
+    staying: &[(&str, String)],
+) -> Option<Vec<&'a pb::Member>> {
+    let stays = |member: &&pb::Member| {
+        let has_host = |url: &str| {
+            member
+                .peer_ur_ls
+                .iter()
+                .any(|own| parts(own).1 == parts(url).1)
+        };
+        staying
+            .iter()
+            .any(|(name, url)| *name == member.name || member.name.is_empty() && has_host(url))
+    };
+    let (kept, leaving): (Vec<_>, Vec<_>) = members.iter().partition(stays);
+    kept.iter()
+        .any(|member| !member.is_learner)
+        .then_some(leaving)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_stay_by_their_names_or_before_their_start_by_their_hosts() {
+        let members =
+            [(1, "a", "a"), (2, "", "b"), (3, "c", "c"), (4, "", "d")].map(|(id, name, host)| {
+                pb::Member {
+                    id,
+                    name: name.to_owned(),
+                    peer_ur_ls: vec![format!("http://{host}:2380")],
+                    ..pb::Member::default()
+                }
+            });
+        let ids = |names: &[&'static str]| {
+            let staying = Vec::from_iter(
+                names
+                    .iter()
+                    .map(|name| (*name, format!("https://{name}:2379"))),
+            );
+            leaving(&members, &staying).map(|found| Vec::from_iter(found.iter().map(|m| m.id)))
+        };
+        assert_eq!(ids(&["a", "b"]), Some(vec![3, 4]));
+        assert_eq!(ids(&["a", "b", "c", "d", "e"]), Some(vec![]));
+        assert_eq!(ids(&["other"]), None);
+    }
+}

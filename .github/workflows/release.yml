@@ -75,6 +75,7 @@ jobs:
           tag=$(helm show chart "quorate-$version.tgz" | sed -n 's/^appVersion: //p')
           for name in "$tag" "${tag#v}"; do
             skopeo copy --all "oci-archive:quorate-etcd-$version.oci.tar:$name" "docker://$repository/etcd:$name"
+            skopeo copy --all "oci-archive:quorate-bundled-$version.oci.tar:$name" "docker://$repository/bundled:$name"
           done
           helm push "quorate-$version.tgz" "oci://$repository/charts"
       - name: Publish the files, with their part of the changelog

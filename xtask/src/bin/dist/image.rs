@@ -1,6 +1,6 @@
-//! The two container images: `quorate`, and the one that is laid out as etcd's.
+//! The container images: `quorate`, one that is laid out as etcd's, and one for Bitnami's charts.
 //!
-//! Neither has an entry point, so a command line begins with the program. No `ETCD_*` variable is set, since the server refuses a
+//! The first two have no entry point, so a command line begins with the program. No `ETCD_*` variable is set, since the server refuses a
 //! setting that is both a variable and a flag.
 
 use serde_json::{Value as Json, json};
@@ -22,6 +22,19 @@ const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 /// File with the public authorities.
 const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
+/// Id of the user that owns the volumes of Bitnami's image.
+const BUNDLED_USER_ID: u32 = 1001;
+
+/// Scripts that Bitnami's charts call. `quoratectl` does their work.
+const SCRIPTS: [&str; 5] = [
+    "entrypoint.sh",
+    "healthcheck.sh",
+    "prestop.sh",
+    "preupgrade.sh",
+    "run.sh",
+];
+const SCRIPT_FOLDER: &str = "/opt/bitnami/scripts/etcd";
+
 /// Returns the image `quorate`.
 pub(crate) fn archive(release: &Release) -> Result<Vec<u8>> {
     let mut files = common_files(release)?;
@@ -35,16 +48,47 @@ pub(crate) fn archive(release: &Release) -> Result<Vec<u8>> {
 
 /// Returns the image that is laid out as etcd's, for all processors. `authorities` are certificates in PEM.
 pub(crate) fn etcd_archive(releases: &[Release], authorities: &[u8]) -> Result<Vec<u8>> {
-    let (mut layout, mut seconds) = (Layout::default(), 0);
-    for release in releases {
-        let mut files = common_files(release)?;
+    let layout = for_all(releases, authorities, &etcd_config(), |files| {
         files.add_folder("var/etcd", 0o755, 0);
         files.add_folder("var/lib/etcd", 0o755, 0);
+    })?;
+    layout.archive("localhost/quorate/etcd", &etcd_tags(), releases[0].seconds)
+}
+
+/// Returns the image for Bitnami's charts, in the same way.
+pub(crate) fn bundled_archive(releases: &[Release], authorities: &[u8]) -> Result<Vec<u8>> {
+    let layout = for_all(releases, authorities, &bundled_config(), |files| {
+        for script in SCRIPTS {
+            let path = format!("{}/{script}", &SCRIPT_FOLDER[1..]);
+            files.add_link(&path, "/usr/local/bin/quoratectl");
+        }
+        for (name, program) in ETCD_NAMES {
+            let target = format!("/usr/local/bin/{program}");
+            files.add_link(&format!("opt/bitnami/etcd/bin/{name}"), &target);
+        }
+        files.add_folder("bitnami/etcd", 0o755, BUNDLED_USER_ID);
+    })?;
+    layout.archive(
+        "localhost/quorate/bundled",
+        &etcd_tags(),
+        releases[0].seconds,
+    )
+}
+
+fn for_all(
+    releases: &[Release],
+    authorities: &[u8],
+    config: &Json,
+    add_own_files: fn(&mut Tree),
+) -> Result<Layout> {
+    let mut layout = Layout::default();
+    for release in releases {
+        let mut files = common_files(release)?;
+        add_own_files(&mut files);
         files.add_file(&AUTHORITIES[1..], authorities);
-        layout.add(release, &files, &etcd_config())?;
-        seconds = release.seconds;
+        layout.add(release, &files, config)?;
     }
-    layout.archive("localhost/quorate/etcd", &etcd_tags(), seconds)
+    Ok(layout)
 }
 
 /// Returns the tags in the styles of etcd and of kubeadm.
@@ -52,7 +96,7 @@ pub(crate) fn etcd_tags() -> [String; 2] {
     ["v", ""].map(|prefix| format!("{prefix}{ETCD_VERSION}-quorate.{VERSION}"))
 }
 
-/// Returns the files that both images have.
+/// Returns the files that all images have.
 fn common_files(release: &Release) -> Result<Tree> {
     let mut tree = Tree::default();
     tree.add_program("usr/local/bin/quorate", &release.server[..]);
@@ -125,4 +169,13 @@ fn etcd_config() -> Json {
             "org.opencontainers.image.version": VERSION,
         },
     })
+}
+
+fn bundled_config() -> Json {
+    let mut config = etcd_config();
+    config["User"] = BUNDLED_USER_ID.to_string().into();
+    config["Entrypoint"] = json!([format!("{SCRIPT_FOLDER}/entrypoint.sh")]);
+    config["Cmd"] = json!([format!("{SCRIPT_FOLDER}/run.sh")]);
+    config["WorkingDir"] = "/".into();
+    config
 }

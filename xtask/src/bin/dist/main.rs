@@ -132,6 +132,10 @@ fn results(
             image::etcd_archive(releases, authorities)?,
         ),
         (
+            format!("quorate-bundled-{VERSION}.oci.tar"),
+            image::bundled_archive(releases, authorities)?,
+        ),
+        (
             format!("quorate-{VERSION}.tgz"),
             chart::archive(releases[0].seconds)?,
         ),

@@ -232,6 +232,33 @@ fn image_in_the_layout_of_etcd_has_one_index_for_both_processors() {
 }
 
 #[test]
+fn image_for_other_charts_has_their_user_and_their_scripts() {
+    let archive = image::bundled_archive(&[release()], b"authorities").unwrap();
+    let json = |bytes: Vec<u8>| serde_json::from_slice::<Json>(&bytes).unwrap();
+    let blob = |of: &Json| {
+        let digest = of["digest"].as_str().unwrap().replace(':', "/");
+        file(&archive, &format!("blobs/{digest}"))
+    };
+    let mut manifest = json(file(&archive, "index.json"));
+    while manifest["layers"].is_null() {
+        manifest = json(blob(&manifest["manifests"][0]));
+    }
+    let config = &json(blob(&manifest["config"]))["config"];
+    assert_eq!(config["User"], "1001");
+    let entries = entries(&blob(&manifest["layers"][0]));
+    for script in [&config["Entrypoint"][0], &config["Cmd"][0]] {
+        let link = format!(
+            "{} -> /usr/local/bin/quoratectl",
+            &script.as_str().unwrap()[1..]
+        );
+        assert!(
+            entries.iter().any(|entry| entry.ends_with(&link)),
+            "{entries:?}"
+        );
+    }
+}
+
+#[test]
 fn chart_names_this_release() {
     let ([tag, _], chart) = (image::etcd_tags(), chart::archive(0).unwrap());
     let versions = format!("\nversion: {VERSION}\nappVersion: {tag}\n");
@@ -281,7 +308,7 @@ fn results_are_reproducible_and_replace_the_previous_ones() {
     );
     let kept = ["quorate-old.deb", "other"].map(|name| out.join(name).exists());
     fs::remove_dir_all(&out).unwrap();
-    assert_eq!(checked.unwrap().matches(": OK\n").count(), 7);
+    assert_eq!(checked.unwrap().matches(": OK\n").count(), 8);
     assert_eq!(kept, [false, true]);
 }
 

@@ -81,12 +81,21 @@ backup:
   keySecret: ""
   # Claim that all members can write to. It is mounted at /backup.
   existingClaim: ""
-  # A single member with an empty volume starts from the archive.
+  # If all volumes are empty and the archive has data, the pods wait for one of these two.
+  # `restore` starts the cluster from the archive, and `startEmpty` without data.
   restore: false
+  startEmpty: false
   # The moment of that restore. Empty: the newest one.
   timeline: ""
   revision: ""
   time: ""
+
+# If all volumes are empty, the cluster starts from a snapshot file.
+startFromSnapshot:
+  enabled: false
+  # Claim that all pods can mount, and the path of the file in it.
+  existingClaim: ""
+  snapshotFilename: ""
 
 console:
   enabled: true

@@ -44,6 +44,7 @@
 {{- range $key := list "url" "endpoint" "region" "retention" "restore" }}
 {{- $_ := set $env (print "ETCD_BACKUP_" (upper $key)) (get $.Values.backup $key) }}
 {{- end }}
+{{- $_ := set $env "ETCD_BACKUP_GUARD" (not .Values.backup.startEmpty) }}
 {{- if .Values.backup.restore }}
 {{- $revision := .Values.backup.revision }}
 {{- $_ := set $env "ETCD_BACKUP_RESTORE_REVISION" (ternary $revision (int64 $revision) (kindIs "string" $revision)) }}
@@ -51,6 +52,9 @@
 {{- $_ := set $env "ETCD_BACKUP_RESTORE_TIME" .Values.backup.time }}
 {{- end }}
 {{- if .Values.backup.keySecret }}{{ $_ := set $env "ETCD_BACKUP_KEY_FILE" "/backup-keys/keys" }}{{ end }}
+{{- end }}
+{{- if .Values.startFromSnapshot.enabled }}
+{{- $_ := set $env "ETCD_INITIAL_SNAPSHOT" (print "/init-snapshot/" .Values.startFromSnapshot.snapshotFilename) }}
 {{- end }}
 {{- range .Values.extraEnvVars }}{{ $_ := unset $env .name }}{{ end }}
 {{- range .Values.extraArgs }}{{ $_ := regexFind "^--?[a-z][a-z0-9-]*" . | trimAll "-" | replace "-" "_" | upper | print "ETCD_" | unset $env }}{{ end }}
@@ -123,6 +127,9 @@ spec:
         {{- if .Values.backup.keySecret }}
         - {name: backup-keys, mountPath: /backup-keys, readOnly: true}
         {{- end }}
+        {{- if .Values.startFromSnapshot.enabled }}
+        - {name: init-snapshot, mountPath: /init-snapshot, readOnly: true}
+        {{- end }}
         {{- $hasTmp := false }}
         {{- range .Values.extraVolumeMounts }}
         {{- $hasTmp = or $hasTmp (eq .mountPath "/tmp") }}
@@ -143,6 +150,9 @@ spec:
     {{- end }}
     {{- with .Values.backup.keySecret }}
     - {name: backup-keys, secret: {secretName: {{ quote . }}}}
+    {{- end }}
+    {{- if .Values.startFromSnapshot.enabled }}
+    - {name: init-snapshot, persistentVolumeClaim: {claimName: {{ quote .Values.startFromSnapshot.existingClaim }}}}
     {{- end }}
     {{- if not .Values.persistence.enabled }}
     - {name: data, emptyDir: {}}

@@ -1,4 +1,4 @@
-{{/* Parts that the pods of the members and of the job share. */}}
+{{/* Parts that the pods of the members, of the job and of the test share. */}}
 
 {{/* Returns the secret and the file names of a side as YAML, or nothing. Takes the root context, and "client" or "peer". */}}
 {{- define "quorate.tls" -}}
@@ -68,5 +68,44 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 resources: {{ toJson .Values.resources }}
 {{- if .Values.containerSecurityContext.enabled }}
 securityContext: {{ include "quorate.securityContext" (list . .Values.containerSecurityContext) }}
+{{- end }}
+{{- end -}}
+
+{{/* The spec of a pod that runs quoratectl as root. Takes the root context, the name of the container, and the arguments. */}}
+{{- define "quorate.clientPod" -}}
+{{- $ := first . -}}
+{{- $tls := include "quorate.tls" (list $ "client") | fromYaml -}}
+{{ include "quorate.podSettings" $ }}
+containers:
+  - name: {{ index . 1 }}
+    {{- include "quorate.containerSettings" $ | nindent 4 }}
+    command:
+      - /usr/local/bin/quoratectl
+      {{- range last . }}
+      - {{ quote . }}
+      {{- end }}
+      - --dial-timeout=20s
+      - --command-timeout=20s
+      {{- if $tls }}
+      - --cacert=/tls/client/{{ default $tls.cert $tls.ca }}
+      {{- else if $.Values.auth.client.secureTransport }}
+      - --insecure-skip-tls-verify
+      {{- end }}
+      {{- if $.Values.auth.client.enableAuthentication }}
+      - --cert=/tls/client/{{ $tls.cert }}
+      - --key=/tls/client/{{ $tls.key }}
+      {{- end }}
+    {{- if $.Values.auth.rbac.create }}
+    env:
+      - {name: ETCDCTL_USER, value: root}
+      - name: ETCDCTL_PASSWORD
+        valueFrom:
+          {{- include "quorate.password" $ | nindent 10 }}
+    {{- end }}
+{{- if $tls }}
+    volumeMounts:
+      - {name: client-tls, mountPath: /tls/client, readOnly: true}
+volumes:
+  - {name: client-tls, secret: {secretName: {{ quote $tls.secret }}}}
 {{- end }}
 {{- end -}}

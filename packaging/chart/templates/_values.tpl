@@ -2,7 +2,7 @@
 {{- define "quorate.knownValues" -}}
 "": >-
   global enabled replicaCount alwaysPrune survivor nameOverride fullnameOverride clusterDomain initialClusterToken commonLabels
-  commonAnnotations image auth certManager persistence backup console metrics autoCompactionMode autoCompactionRetention logLevel
+  commonAnnotations image auth certManager persistence backup startFromSnapshot console metrics autoCompactionMode autoCompactionRetention logLevel
   extraEnvVars extraArgs extraEnvVarsCM extraEnvVarsSecret extraVolumes extraVolumeMounts initContainers sidecars service pdb
   networkPolicy resources podSecurityContext containerSecurityContext serviceAccount podLabels podAnnotations priorityClassName
   nodeSelector tolerations podAntiAffinityPreset nodeAffinityPreset affinity topologySpreadConstraints minReadySeconds updateStrategy
@@ -13,7 +13,8 @@ auth.client: &tls secureTransport useAutoTLS enableAuthentication existingSecret
 auth.peer: *tls
 certManager: issuerRef
 persistence: enabled size storageClass accessModes annotations
-backup: url endpoint region retention existingSecret keySecret existingClaim restore timeline revision time
+backup: url endpoint region retention existingSecret keySecret existingClaim restore startEmpty timeline revision time
+startFromSnapshot: enabled existingClaim snapshotFilename
 console: enabled edits
 metrics: enabled podMonitor prometheusRule dashboard
 metrics.podMonitor: enabled interval additionalLabels
@@ -29,7 +30,6 @@ nodeAffinityPreset: type key values
 {{/* Values of Bitnami's chart that ask for something which this chart does not do, each with what it does instead. */}}
 {{- define "quorate.unsupportedValues" -}}
 disasterRecovery.enabled: set backup.url
-startFromSnapshot.enabled: set backup.restore
 auth.token.privateKey.existingSecret: mount the keys with extraVolumes, and set ETCD_AUTH_TOKEN in extraEnvVars
 configuration: use extraEnvVars
 existingConfigmap: use extraEnvVars

@@ -13,9 +13,6 @@
 {{- if ne $size $count }}
 {{- fail (printf "take the cluster over with replicaCount=%d, and change its size afterwards" $size) }}
 {{- end }}
-{{- if dig "lifecycle" "preStop" "" $container }}
-{{- fail "these pods remove their member when they stop. First upgrade Bitnami's chart with removeMemberOnContainerTermination=false" }}
-{{- end }}
 {{- end }}
 
 {{- $before := get $env "ETCD_INITIAL_ADVERTISE_PEER_URLS" | replace "MY_POD_NAME" "POD_NAME" }}

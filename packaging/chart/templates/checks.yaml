@@ -42,8 +42,19 @@
 {{- if and (gt (int .Values.replicaCount) 1) (or (has "--force-new-cluster" .Values.extraArgs) (has "--force-new-cluster=true" .Values.extraArgs)) }}
 {{- fail "--force-new-cluster would make each pod a cluster of its own; set survivor" }}
 {{- end }}
-{{- if and .Values.backup.restore (or (ne (int .Values.replicaCount) 1) (not .Values.backup.url)) }}
-{{- fail "backup.restore needs backup.url and replicaCount=1" }}
+{{- if and .Values.backup.restore (not .Values.backup.url) }}
+{{- fail "backup.restore needs backup.url" }}
+{{- end }}
+{{- with .Values.startFromSnapshot }}
+{{- if and .enabled (not (and .existingClaim .snapshotFilename)) }}
+{{- fail "startFromSnapshot needs existingClaim and snapshotFilename" }}
+{{- end }}
+{{- if and .enabled (eq .existingClaim $.Values.backup.existingClaim) }}
+{{- fail "startFromSnapshot.existingClaim must differ from backup.existingClaim" }}
+{{- end }}
+{{- if gt (len (without (list .enabled $.Values.backup.restore $.Values.backup.startEmpty) false)) 1 }}
+{{- fail "set only one of startFromSnapshot.enabled, backup.restore and backup.startEmpty" }}
+{{- end }}
 {{- end }}
 {{- if hasPrefix "file:" .Values.backup.url }}
 {{- $isMounted := false }}

@@ -11,7 +11,6 @@
 {{- range $number := untilStep $count 9 1 }}
 {{- $leaving = append $leaving (include "quorate.podUrl" (list $ "peer" $number)) }}
 {{- end }}
-{{- $tls := include "quorate.tls" (list . "client") | fromYaml }}
 # Members leave while their pods still run, so the cluster keeps its majority. The second run finds one that was still joining.
 # A rollback runs the hooks of its target, so each revision has the job. Its password and certificates may be outdated by then,
 # so it first looks at the metrics whether anybody must leave.
@@ -29,43 +28,8 @@ spec:
       labels: {{ merge dict .Values.podLabels .Values.commonLabels | toJson }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
-      {{- include "quorate.podSettings" . | nindent 6 }}
       restartPolicy: OnFailure
-      containers:
-        - name: prune
-          {{- include "quorate.containerSettings" . | nindent 10 }}
-          command:
-            - /usr/local/bin/quoratectl
-            - member
-            - prune
-            - --endpoints={{ join "," $staying }}
-            - --peer-urls={{ join "," $leaving }}
-            - --max-voters={{ $count }}
-            - --dial-timeout=20s
-            - --command-timeout=20s
-            - --metrics-urls={{ join "," $metrics }}
-            {{- if $tls.ca }}
-            - --cacert=/tls/client/{{ $tls.ca }}
-            {{- else if $tls }}
-            - --cacert=/tls/client/{{ $tls.cert }}
-            {{- else if .Values.auth.client.secureTransport }}
-            - --insecure-skip-tls-verify
-            {{- end }}
-            {{- if .Values.auth.client.enableAuthentication }}
-            - --cert=/tls/client/{{ $tls.cert }}
-            - --key=/tls/client/{{ $tls.key }}
-            {{- end }}
-          {{- if .Values.auth.rbac.create }}
-          env:
-            - {name: ETCDCTL_USER, value: root}
-            - name: ETCDCTL_PASSWORD
-              valueFrom:
-                {{- include "quorate.password" . | nindent 16 }}
-          {{- end }}
-      {{- if $tls }}
-          volumeMounts:
-            - {name: client-tls, mountPath: /tls/client, readOnly: true}
-      volumes:
-        - {name: client-tls, secret: {secretName: {{ quote $tls.secret }}}}
-      {{- end }}
+      {{- $args := list "member" "prune" (print "--endpoints=" (join "," $staying)) (print "--peer-urls=" (join "," $leaving)) }}
+      {{- $args = concat $args (list (print "--max-voters=" $count) (print "--metrics-urls=" (join "," $metrics))) }}
+      {{- include "quorate.clientPod" (list . "prune" $args) | nindent 6 }}
 {{- end }}

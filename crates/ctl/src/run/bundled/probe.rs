@@ -22,7 +22,8 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
         .or(variables.get("ETCD_LISTEN_CLIENT_URLS"))
         .unwrap_or_default();
     let own = match parts(urls).1 {
-        "0.0.0.0" | "[::]" => with_host(urls, "localhost"),
+        "0.0.0.0" => with_host(urls, "127.0.0.1"),
+        "[::]" => with_host(urls, "[::1]"),
         host => with_host(urls, host),
     };
     let Err(reason) = get(&settings, &own, "/readyz").await else {

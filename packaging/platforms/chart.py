@@ -1,5 +1,6 @@
 """The cases of docs/helm.md. Each has a namespace of its own, and they run side by side."""
 
+import copy
 import json
 import shlex
 import time
@@ -8,15 +9,18 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import chart_bitnami
-from containers import Machine, certificates, wait_for
+from containers import Machine, wait_for
 from kubelet import Kubelet
 from kubernetes import DNS_CACHE_S, Kubernetes
 from load import Load
 from network import run
-from release import Release
+from release import Release, tls_values
 
 OPEN = "auth.rbac.create=false"
-SIDE_BY_SIDE_MAX = 8
+ARCHIVE = ("backup.url=file:///backup", "backup.existingClaim=archive")
+# Three intervals of the backup.
+ARCHIVED_S = 15
+SIDE_BY_SIDE_MAX = 12
 
 
 def begin(kubelet: Kubelet, namespace: str, *values: str) -> Release:
@@ -30,6 +34,7 @@ def begin(kubelet: Kubelet, namespace: str, *values: str) -> Release:
 def sizes(kubelet: Kubelet) -> None:
     release = begin(kubelet, "sizes", "replicaCount=1")
     assert "user name is empty" in release.machine.refusal(release.client("get", "k"))
+    release.helm("test", "quorate")
     first = release.pod(0)
     with Load(release):
         # The last growth finds the volumes of removed members.
@@ -85,11 +90,7 @@ def kills(kubelet: Kubelet) -> None:
     for _ in range(20):
         with Load(release):
             time.sleep(2)
-            kubelet.held.update(release.pod(number).name for number in range(3))
-            for number in range(3):
-                release.pod(number).kill()
-            release.delete_pods(0, 1, 2)
-            kubelet.held.difference_update(release.pod(number).name for number in range(3))
+            release.kill_all()
             release.settle()
 
 
@@ -99,7 +100,7 @@ def volumes(kubelet: Kubelet) -> None:
     release.settle()
     release.expect("k", "v")
     release.delete_pods(0, 2, with_volumes=True)
-    release.stays_unready(0, DNS_CACHE_S + 15)
+    release.stays_unready([0, 2], DNS_CACHE_S + 15)
     release.helm(*release.upgrade_args(("survivor=quorate-1",)))
     release.delete_pods(0, 1, 2)
     release.settle()
@@ -124,27 +125,13 @@ def failed_shrink(kubelet: Kubelet) -> None:
     release.expect("k", "v")
 
 
-def add_certificates(release: Release) -> None:
-    names = [f"*.quorate-headless.{release.namespace}.svc.cluster.local"]
-    folder = certificates(release.machine.folder("pki"), names)
-    release.kubectl("create", "secret", "generic", "tls", *(f"--from-file={folder}/{name}" for name in ("ca.crt", "tls.crt", "tls.key")))
-
-
-def tls_values(side: str) -> list[str]:
-    values = "secureTransport=true enableAuthentication=true existingSecret=tls certFilename=tls.crt certKeyFilename=tls.key"
-    return [f"auth.{side}.{value}" for value in values.split()]
-
-
-TLS_FLAGS = ["--cacert=/tls/client/ca.crt", "--cert=/tls/client/tls.crt", "--key=/tls/client/tls.key"]
-
-
 def tls(kubelet: Kubelet) -> None:
     release = Release(kubelet, "tls")
-    add_certificates(release)
-    release.client_flags = TLS_FLAGS
+    release.add_certificates()
     release.upgrade(*tls_values("client"), *tls_values("peer"))
     release.ctl("put", "k", "v")
-    release.machine.refusal(release.client(TLS_FLAGS[0], "member", "list"))
+    release.machine.refusal(release.client("--cacert=/tls/client/ca.crt", "member", "list"))
+    release.helm("test", "quorate")
     for count in (1, 2):
         release.upgrade(f"replicaCount={count}")
     release.expect("k", "v")
@@ -152,7 +139,7 @@ def tls(kubelet: Kubelet) -> None:
 
 def refusals(kubelet: Kubelet) -> None:
     release = begin(kubelet, "refusals")
-    add_certificates(release)
+    release.add_certificates()
     assert "peer URLs" in release.refusal(*tls_values("peer"))
     assert "peer URLs" in release.refusal("clusterDomain=other.local")
     assert "--cascade=orphan" in release.refusal("persistence.size=16Gi")
@@ -170,15 +157,13 @@ def refusals(kubelet: Kubelet) -> None:
 def rollback(kubelet: Kubelet) -> None:
     """The job of the first revision has neither the certificates nor the password of the cluster that it meets."""
     release = begin(kubelet, "rollback", "replicaCount=1")
-    add_certificates(release)
+    release.add_certificates()
     former = release.password()
     change = release.client(f"--user=root:{former}", "user", "passwd", "root", "--interactive=false")
     run(*release.machine.command_of(change), stdin="new\n")
     new = ("auth.rbac.rootPassword=new", f"auth.rbac.formerRootPassword={former}")
-    release.client_flags = TLS_FLAGS
     release.upgrade(*new, *tls_values("client"))
     release.helm("rollback", "quorate", "1")
-    release.client_flags = []
     release.upgrade(*new)
     release.expect("k", "v")
 
@@ -216,23 +201,60 @@ def spread(kubelet: Kubelet) -> None:
     assert len({release.pod(number).spec["nodeName"] for number in range(3)}) == 3
 
 
+def lose_all_volumes(release: Release, *restore: str) -> None:
+    """The new pods wait, until they are told what to restore."""
+    release.delete_pods(0, 1, 2, with_volumes=True)
+    release.stays_unready([0, 1, 2], DNS_CACHE_S + 15)
+    assert "the archive has data" in release.pod(0).process.log.read_text()
+    release.helm(*release.upgrade_args(restore))
+    release.delete_pods(0, 1, 2)
+    release.settle()
+
+
 def backup(kubelet: Kubelet) -> None:
     release = Release(kubelet, "backup")
-    spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
-    kubelet.kubernetes.request("/api/v1/namespaces/backup/persistentvolumeclaims", "POST", {"metadata": {"name": "archive"}, "spec": spec})
-    values = ("backup.url=file:///backup", "backup.existingClaim=archive")
-    release.upgrade(*values)
+    release.add_claim("archive")
+    release.upgrade(*ARCHIVE)
+    # The archive has no revision before its first base.
+    time.sleep(ARCHIVED_S)
     revision = json.loads(release.ctl("put", "k", "v", "-w=json"))["header"]["revision"]
-    # Three intervals of the backup. The archive has no revision before its first base.
-    time.sleep(15)
     release.ctl("put", "k", "mistake")
-    time.sleep(15)
+    time.sleep(ARCHIVED_S)
     release.ctl("backup", "verify", "--backup-url=file:///backup")
-    release.uninstall(with_volumes=True)
-    release.upgrade(*values, "backup.restore=true", f"backup.revision={revision}", "replicaCount=1")
-    release.upgrade("backup.restore=false")
-    release.upgrade("replicaCount=3")
+    lose_all_volumes(release, "backup.restore=true", f"backup.revision={revision}")
     release.expect("k", "v")
+    release.upgrade("backup.restore=false", "backup.revision=")
+    release.ctl("put", "k", "later")
+    time.sleep(ARCHIVED_S)
+
+    # A rehearsal must not become the end of the archive.
+    trial = copy.copy(release)
+    trial.release, trial.name = "trial", "trial-quorate"
+    trial.upgrade(*ARCHIVE, "backup.restore=true", "replicaCount=1", "auth.rbac.existingSecret=quorate")
+    trial.expect("k", "later")
+    trial.uninstall(with_volumes=True)
+    release.ctl("put", "k", "newest")
+    time.sleep(ARCHIVED_S)
+    release.uninstall(with_volumes=True)
+    release.upgrade(*ARCHIVE, "backup.restore=true", "replicaCount=5")
+    release.expect("k", "newest")
+
+
+def snapshot(kubelet: Kubelet) -> None:
+    release = Release(kubelet, "snapshot")
+    for claim in ("archive", "files"):
+        release.add_claim(claim)
+    mount = "extraVolumes[0].name=files,extraVolumes[0].persistentVolumeClaim.claimName=files"
+    release.upgrade(*ARCHIVE, mount, "extraVolumeMounts[0].name=files,extraVolumeMounts[0].mountPath=/files")
+    release.ctl("put", "k", "v")
+    release.ctl("snapshot", "save", "/files/saved.db")
+    release.ctl("put", "k", "later")
+    time.sleep(ARCHIVED_S)
+    lose_all_volumes(release, *(f"startFromSnapshot.{value}" for value in ("enabled=true", "existingClaim=files", "snapshotFilename=saved.db")))
+    release.expect("k", "v")
+    release.upgrade("startFromSnapshot.enabled=false")
+    lose_all_volumes(release, "backup.startEmpty=true")
+    assert release.ctl("get", "k") == ""
 
 
 def earlier_chart(kubelet: Kubelet) -> None:
@@ -250,9 +272,9 @@ def earlier_chart(kubelet: Kubelet) -> None:
 
 CASES: dict[str, Callable[[Kubelet], None]] = {
     f"chart-{case.__name__.replace('_', '-')}": case
-    for case in (sizes, rolling, volumes, kills, tls, backup, chart_bitnami.bitnami, earlier_chart)
+    for case in (sizes, rolling, volumes, kills, tls, backup, snapshot, earlier_chart)
     + (scaled, failed_shrink, one_down, refusals, rollback, rendered, spread)
-}
+} | chart_bitnami.CASES
 
 
 def check(machine: Machine, names: list[str]) -> None:

@@ -11,7 +11,7 @@ from network import run
 # Values that are refused, with a part of the message.
 REFUSED = {
     "disasterRecovery.enabled=true": "disasterRecovery",
-    "startFromSnapshot.enabled=true": "startFromSnapshot",
+    "startFromSnapshot.enabled=true": "needs existingClaim",
     "networkPolicy.allowExternal=false": "allowExternal",
     "auth.rbac.create=false,auth.rbac.enabled=true": "auth.rbac.enabled",
     "image.repository=bitnamilegacy/etcd": "image.repository",
@@ -20,7 +20,8 @@ REFUSED = {
     "auth.rbac.create=false,auth.rbac.allowNoneAuthentication=false": "leaves the cluster open",
     "auth.client.enableAuthentication=true": "needs secureTransport",
     "auth.peer.secureTransport=true": "needs existingSecret",
-    "backup.restore=true": "replicaCount=1",
+    "backup.restore=true": "needs backup.url",
+    "backup.url=s3://a/b,backup.restore=true,backup.startEmpty=true": "only one of",
     "backup.url=file:///mnt/x,backup.existingClaim=archive": "not on a volume",
     "survivor=other-1": "survivor",
     "extraArgs={--force-new-cluster}": "survivor",
@@ -39,6 +40,8 @@ HONOURED = {
     "commonLabels.team=storage": "storage",
     "extraArgs={--log-outputs,name.log}": "ETCD_NAME",
     "auth.client.secureTransport=true,certManager.issuerRef.name=ca": "kind: Certificate",
+    "auth.peer.secureTransport=true,certManager.issuerRef.name=ca": "secretName: store-quorate-peer-tls",
+    "backup.url=s3://a/b": "ETCD_BACKUP_GUARD",
     "metrics.podMonitor.enabled=true": "kind: PodMonitor",
     "persistence.enabled=false": "{name: data, emptyDir",
     "alwaysPrune=true": "kind: Job",

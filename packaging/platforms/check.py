@@ -5,6 +5,7 @@ Usage: check.py DIST TOOLS [NAME,..]
 
 DIST has a release. For the chart, it may have just `quorate` and `quoratectl`; then the chart is that of the repository.
 TOOLS has etcd and etcdutl of etcd 3.7, kubeadm, kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, helm and docker-compose.
+It may have `3.5/etcd` and `3.6/etcd` for the pods of Bitnami's charts, and these charts in `charts`.
 The name `chart` stands for all cases of the chart.
 Everything runs in new namespaces for network, mounts and processes, so no other host can be reached.
 """
@@ -30,6 +31,7 @@ CHECKS = {
     "platforms": single_member.check,
     "kubeadm": kubeadm.check,
     "compose": compose.check,
+    "compose-bundled": compose.check_bundled,
     "chart-values": chart_values.check,
 }
 NAMES = [*CHECKS, *chart.CASES]
@@ -37,9 +39,9 @@ NEEDED = ["unshare", "setpriv", "ip", "openssl"]
 
 
 def run_in_namespaces() -> int:
-    missing = [name for name in NEEDED if not shutil.which(name)]
-    if missing or os.geteuid() != 0:
-        sys.exit(f"this needs root, and the programs {', '.join(NEEDED)}")
+    needed = NEEDED + ([] if Path(sys.argv[1], "quorate").is_file() else ["skopeo", "umoci"])
+    if not all(map(shutil.which, needed)) or os.geteuid() != 0:
+        sys.exit(f"this needs root, and the programs {', '.join(needed)}")
     work = tempfile.mkdtemp(prefix="quorate-platforms-")
     unshare = "unshare --net --mount --pid --fork --kill-child --mount-proc".split()
     command = [*unshare, sys.executable, "-B", *sys.argv]

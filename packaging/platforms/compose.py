@@ -1,10 +1,11 @@
-"""The members of compose.yaml, as the real Compose reads it: a start, and the loss of a volume."""
+"""The members of compose.yaml, as the real Compose reads it: a start, and the loss of a volume. And a service of Bitnami's image."""
 
 import json
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 
-from containers import Container, Machine, wait_for
+from containers import SCRIPT_FOLDER, Container, Machine, wait_for
 from network import run
 
 FILE = Path(__file__).resolve().parent.parent / "compose.yaml"
@@ -30,3 +31,27 @@ def check(machine: Machine) -> None:
     containers["m1"].mounts["/var/lib/etcd"] = machine.folder("m1")
     machine.start("m1", containers["m1"])
     wait_for("the rejoin", lambda: execute("m1", "etcdctl", "get", "k") == "k\nv\n")
+
+
+def check_bundled(machine: Machine) -> None:
+    """The volume of etcd goes to the image for Bitnami's charts, and back."""
+    image, mounts = machine.bundled, {"/bitnami/etcd": machine.folder("volume", 1001)}
+    etcd = Container(machine.etcd, ["etcd", "--data-dir=/bitnami/etcd/data"], mounts=mounts, user=1001)
+    service = Container(image, image.config["Entrypoint"] + image.config["Cmd"], mounts=mounts)
+
+    def serve(container: Container, line: str) -> str:
+        process = machine.start("bundled", container)
+        wait_for("the probe", lambda: machine.run(replace(service, command=[f"{SCRIPT_FOLDER}/healthcheck.sh"])) == "")
+        ended = subprocess.run(machine.command_of(Container(machine.image, ["etcdctl", *line.split()])), capture_output=True, text=True)
+        process.stop()
+        return ended.stdout + ended.stderr
+
+    assert serve(etcd, "put k v") == "OK\n"
+    assert "ALLOW_NONE_AUTHENTICATION" in machine.refusal(service)
+    is_open = {"ALLOW_NONE_AUTHENTICATION": "yes"}
+    assert "continuous backup" in machine.refusal(replace(service, env=is_open | {"ETCD_DISASTER_RECOVERY": "yes"}))
+    assert (mounts["/bitnami/etcd"] / "data/member/snap/db").is_file()
+    assert serve(replace(service, env=is_open | {"ETCD_DATA_DIR": "/etcd_data"}), "get k") == "k\nv\n"
+    assert "user name is empty" in serve(replace(service, env={"ETCD_ROOT_PASSWORD": "secret"}), "get k")
+    machine.run(replace(service, command=[*image.config["Entrypoint"], "quoratectl", "data", "to-etcd", "/bitnami/etcd/data"]))
+    assert serve(etcd, "--user=root:secret get k") == "k\nv\n"

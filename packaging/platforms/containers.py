@@ -21,6 +21,7 @@ from network import NAME_SERVER, Network, run
 PATIENCE_S = 120
 REPOSITORY = Path(__file__).resolve().parents[2]
 PROGRAMS = {"etcd": "quorate", "etcdctl": "quoratectl", "etcdutl": "quoratectl", "quoratectl": "quoratectl"}
+SCRIPT_FOLDER = "/opt/bitnami/scripts/etcd"
 PROCESSOR = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 
 
@@ -54,13 +55,13 @@ class Process:
     def has_ended(self) -> bool:
         return self.outer.poll() is not None
 
-    def stop(self, how: int = signal.SIGTERM) -> None:
+    def stop(self, how: int = signal.SIGTERM, patience_s: float = PATIENCE_S) -> None:
         if not self.has_ended():
             children = subprocess.run(["pgrep", "-P", str(self.outer.pid)], capture_output=True).stdout.split()
             for pid in children or [self.outer.pid]:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(int(pid), how)
-        self.outer.wait(PATIENCE_S)
+        self.outer.wait(patience_s)
 
 
 class Machine:
@@ -74,21 +75,34 @@ class Machine:
             tag = re.findall(r"appVersion: v(.*)", (self.chart / "Chart.yaml").read_text())[0]
             self.tags = [f"v{tag}", tag]
             self.image = self.image_of({name: dist / program for name, program in PROGRAMS.items()})
+            self.bundled = self.bundled_of(dist)
         else:
             self.chart, self.archive = next(dist.glob("quorate-*.tgz")), next(dist.glob("quorate-etcd-*.oci.tar"))
             index = json.loads(run("tar", "-xOf", self.archive, "index.json"))
             self.tags = [one["annotations"]["org.opencontainers.image.ref.name"] for one in index["manifests"]]
             self.image = self.unpack(f"{self.archive}:{self.tags[0]}")
+            self.bundled = self.unpack(f"{next(dist.glob('quorate-bundled-*.oci.tar'))}:{self.tags[0]}")
         # The same files with the real programs.
         self.etcd = self.image_of({name: tools / name for name in ("etcd", "etcdutl")}, self.image)
+        self.older_etcd = {path.parent.name: self.image_of({"etcd": path}) for path in tools.glob("3.[56]/etcd")}
+
+    def bundled_of(self, programs: Path) -> Image:
+        """Returns the image for Bitnami's charts, from the programs of an ordinary build."""
+        image = self.image_of({name: programs / name for name in ("quorate", "quoratectl")})
+        (image.root / SCRIPT_FOLDER[1:]).mkdir(parents=True)
+        for script in ("entrypoint", "healthcheck", "prestop", "preupgrade", "run"):
+            (image.root / SCRIPT_FOLDER[1:] / f"{script}.sh").symlink_to("/usr/local/bin/quoratectl")
+        image.config |= {"User": "1001", "Entrypoint": [f"{SCRIPT_FOLDER}/entrypoint.sh"], "Cmd": [f"{SCRIPT_FOLDER}/run.sh"]}
+        return image
 
     def image_of(self, programs: dict[str, Path], base: Image | None = None) -> Image:
         """Returns an image with these programs of the machine and their libraries."""
         root = self.folder("image") / "root"
         if base:
             shutil.copytree(base.root, root, symlinks=True)
-        for folder in ("usr/local/bin", "proc", "var/lib/etcd"):
+        for folder in ("usr/local/bin", "etc", "proc", "var/lib/etcd"):
             (root / folder).mkdir(parents=True, exist_ok=True)
+        (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         for name, program in programs.items():
             (root / "usr/local/bin" / name).unlink(missing_ok=True)
             shutil.copy(program, root / "usr/local/bin" / name)
@@ -170,12 +184,12 @@ def responds(url: str) -> bool:
 
 
 def certificates(folder: Path, names: list[str], owner: int = 0) -> Path:
-    """Writes ca.crt, and tls.crt and tls.key for servers and clients with these names."""
+    """Writes ca.crt, and tls.crt and tls.key for servers and clients with these names. The JSON gateway refuses a common name."""
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2".split()
     run(*new, "-subj", "/CN=ca", "-keyout", folder / "ca.key", "-out", folder / "ca.crt")
     alternatives = ",".join(["IP:127.0.0.1", *(f"DNS:{name}" for name in names)])
     extensions = ["-addext", f"subjectAltName={alternatives}", "-addext", "basicConstraints=CA:false"]
-    signed = ["-CA", folder / "ca.crt", "-CAkey", folder / "ca.key", "-subj", "/CN=member", *extensions]
+    signed = ["-CA", folder / "ca.crt", "-CAkey", folder / "ca.key", "-subj", "/O=members", *extensions]
     run(*new, *signed, "-keyout", folder / "tls.key", "-out", folder / "tls.crt")
     run("chown", "-R", f"{owner}:{owner}", folder)
     return folder

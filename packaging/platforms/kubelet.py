@@ -1,17 +1,20 @@
 """Stands in for the kubelets: runs the pods that the scheduler has placed, restarts and probes them, and reports their status.
 
-An image other than Quorate's stands for Bitnami's: it runs plain etcd with the pod's variables, and none of its scripts.
+An image other than Quorate's stands for Bitnami's: it runs plain etcd with the pod's variables, and none of its scripts. Its stop hook
+removes the member, and its probe is that of Quorate's image.
 """
 
 import base64
 import os
 import re
 import signal
+import subprocess
 import threading
 import time
+from dataclasses import replace
 from pathlib import Path
 
-from containers import Container, Process, responds
+from containers import Container, Image, Process, responds
 from kubernetes import Kubernetes, Object, in_background
 
 # Pauses before the restarts of a container, as the kubelet has them.
@@ -20,6 +23,25 @@ BACKOFF_S = [1, 10, 20, 40, 80, 160, 300]
 
 class CannotStart(Exception):
     """An image, a secret or a config map is missing, or the check holds the pod."""
+
+
+class Probe:
+    """The outcome of a probe so far."""
+
+    def __init__(self, spec: Object, is_passing: bool, delay_s: float):
+        self.spec, self.is_passing, self.failures = spec, is_passing, 0
+        self.due = time.monotonic() + max(1, delay_s)
+
+    def record(self, has_passed: bool) -> None:
+        self.due += self.spec["periodSeconds"]
+        self.failures = 0 if has_passed else self.failures + 1
+        self.is_passing = has_passed or (self.is_passing and self.failures < self.spec["failureThreshold"])
+
+
+def client_flags(env: dict[str, str]) -> list[str]:
+    """Returns the flags with which a client in a pod uses the certificates of its member."""
+    variables = {"cacert": "ETCD_TRUSTED_CA_FILE", "cert": "ETCD_CERT_FILE", "key": "ETCD_KEY_FILE"}
+    return [f"--{flag}={env[name]}" for flag, name in variables.items() if name in env]
 
 
 def now() -> str:
@@ -53,6 +75,7 @@ class Pod:
         self.namespace_path = f"/api/v1/namespaces/{self.metadata['namespace']}"
         self.path = f"{self.namespace_path}/pods/{self.metadata['name']}"
         self.main = self.spec["containers"][0]
+        self.is_etcd = "quorate" not in self.main["image"]
         self.network = self.machine.network.add_host(self.metadata["uid"])
         self.address = self.machine.network.addresses[self.metadata["uid"]]
         self.folder = self.machine.folder(self.name)
@@ -66,8 +89,7 @@ class Pod:
         if is_done:
             self.report("Succeeded", {"terminated": {"exitCode": 0}})
         self.is_deleted.wait()
-        if self.process:
-            self.process.stop()
+        self.terminate()
         self.machine.network.remove_host(self.metadata["uid"], self.network)
         if not is_done:
             self.report("Failed", {"terminated": {"exitCode": 143}})
@@ -94,23 +116,55 @@ class Pod:
         return False
 
     def supervise(self, container: Object, process: Process) -> None:
-        probe, state = container.get("readinessProbe"), {"running": {"startedAt": now()}}
-        failures, is_ready, due = 0, False, time.monotonic() + 1
+        def probe(kind: str, is_passing: bool) -> Probe | None:
+            spec = container.get(kind)
+            # The delays are meant for the scripts, which plain etcd does not run.
+            return spec and Probe(spec, is_passing, 0 if self.is_etcd else spec.get("initialDelaySeconds", 0))
+
+        readiness, liveness = probe("readinessProbe", False), None if self.is_etcd else probe("livenessProbe", True)
+        state = {"running": {"startedAt": now()}}
         while not process.has_ended() and not self.is_deleted.wait(0.25):
-            if probe and time.monotonic() >= due:
-                due = time.monotonic() + probe["periodSeconds"]
-                failures = 0 if self.passes(probe) else failures + 1
-                is_ready = failures == 0 or (is_ready and failures < probe["failureThreshold"])
-            if container is self.main:
-                self.report("Running", state, is_ready or not probe)
+            for one in (readiness, liveness):
+                if one and time.monotonic() >= one.due:
+                    one.record(self.passes(one.spec))
+            if liveness and not liveness.is_passing:
+                self.terminate()
+            elif container is self.main:
+                self.report("Running", state, not readiness or readiness.is_passing)
 
     def passes(self, probe: Object) -> bool:
-        request = probe.get("httpGet", {"path": "/health", "port": 2379})
-        ports = {port["name"]: port["containerPort"] for port in self.main["ports"]}
+        if "exec" in probe:
+            return self.execute(probe["exec"]["command"], probe["timeoutSeconds"])
+        request, ports = probe["httpGet"], {port["name"]: port["containerPort"] for port in self.main["ports"]}
         try:
             return responds(f"http://{self.address}:{ports.get(request['port'], request['port'])}{request['path']}")
         except OSError:
             return False
+
+    def execute(self, command: list[str], timeout_s: float) -> bool:
+        """Runs a command beside the main container, in the image for Bitnami's charts."""
+        try:
+            container = replace(self.container(self.main), image=self.machine.bundled, command=command)
+            return subprocess.run(self.machine.command_of(container), capture_output=True, timeout=timeout_s).returncode == 0
+        except (CannotStart, subprocess.TimeoutExpired):
+            return False
+
+    def terminate(self) -> None:
+        if not self.process or self.process.has_ended():
+            return
+        grace_s = self.spec["terminationGracePeriodSeconds"]
+        if hook := self.main.get("lifecycle", {}).get("preStop"):
+            self.execute(self.removal() if self.is_etcd else hook["exec"]["command"], grace_s)
+        try:
+            self.process.stop(patience_s=grace_s)
+        except subprocess.TimeoutExpired:
+            self.kill()
+
+    def removal(self) -> list[str]:
+        env = self.container(self.main).env
+        login = [f"--user=root:{env['ETCD_ROOT_PASSWORD']}"] if "ETCD_ROOT_PASSWORD" in env else []
+        own = f"--peer-urls={env['ETCD_INITIAL_ADVERTISE_PEER_URLS']}"
+        return ["quoratectl", "member", "prune", own, "--dial-timeout=10s", *login, *client_flags(env)]
 
     def kill(self) -> None:
         assert self.process
@@ -140,17 +194,22 @@ class Pod:
         for variable in container.get("env", []):
             env[variable["name"]] = self.value(variable["valueFrom"]) if "valueFrom" in variable else expand(variable.get("value", ""))
         security = self.spec.get("securityContext", {}) | container.get("securityContext", {})
-        user = security.get("runAsUser", 0)
+        image = self.image(container["image"])
+        user = security.get("runAsUser", 1001 if self.is_etcd else int(image.config.get("User", 0)))
         volumes = {volume["name"]: volume for volume in self.spec.get("volumes", [])}
         mounts = {mount["mountPath"]: self.volume(volumes[mount["name"]], user) for mount in container.get("volumeMounts", [])}
         hosts = self.folder / "hosts"
         domain = f"{self.spec.get('subdomain')}.{self.metadata['namespace']}.svc.cluster.local"
         hosts.write_text(f"127.0.0.1 localhost\n{self.address} {self.metadata['name']}.{domain}\n")
         mounts["/etc/hosts"] = hosts
-        if "quorate" not in container["image"]:
-            return Container(self.machine.etcd, ["etcd"], env, mounts, user, self.network)
-        command = [expand(word) for word in container["command"] + container.get("args", [])]
-        return Container(self.machine.image, command, env, mounts, user, self.network)
+        command = container.get("command", image.config.get("Entrypoint", []))
+        command = command + container.get("args", [] if "command" in container else image.config.get("Cmd", []))
+        return Container(image, ["etcd"] if self.is_etcd else [expand(word) for word in command], env, mounts, user, self.network)
+
+    def image(self, name: str) -> Image:
+        if "quorate" in name:
+            return self.machine.bundled if "bundled" in name else self.machine.image
+        return self.machine.older_etcd.get(name.rsplit(":", 1)[-1][:3], self.machine.etcd)
 
     def value(self, source: Object) -> str:
         if "fieldRef" in source:
@@ -178,7 +237,9 @@ class Pod:
             folder = self.machine.work / f"claim-{claim['metadata']['uid']}"
         folder.mkdir(exist_ok=True)
         os.chown(folder, user, user)
-        if "secret" in volume and not any(folder.iterdir()):
-            for name, text in self.data("secrets", volume["secret"]["secretName"]).items():
+        secrets = [source["secret"]["name"] for source in volume.get("projected", {}).get("sources", []) if "secret" in source]
+        secrets += [volume["secret"]["secretName"]] if "secret" in volume else []
+        if not any(folder.iterdir()):
+            for name, text in (entry for secret in secrets for entry in self.data("secrets", secret).items()):
                 (folder / name).write_text(text)
         return folder

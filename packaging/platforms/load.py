@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import random
+import ssl
 import threading
 import time
 
@@ -16,6 +17,10 @@ class Load:
 
     def __init__(self, release: Release):
         self.release, self.password = release, release.password()
+        self.tls = release.pki and ssl.create_default_context(cafile=release.pki / "ca.crt")
+        if self.tls:
+            self.tls.check_hostname = False
+            self.tls.load_cert_chain(release.pki / "tls.crt", release.pki / "tls.key")
         self.tokens: dict[str, str] = {}
         self.acknowledged: list[str] = []
         self.longest_pause_s = 0.0
@@ -59,6 +64,8 @@ class Load:
 
     def post(self, address: str, path: str, body: Object, timeout_s: float) -> Object:
         connection = http.client.HTTPConnection(address, 2379, timeout=timeout_s)
+        if self.tls:
+            connection = http.client.HTTPSConnection(address, 2379, timeout=timeout_s, context=self.tls)
         headers = {"Authorization": self.tokens[address]} if address in self.tokens else {}
         connection.request("POST", f"/v3/{path}", json.dumps(body), headers)
         with connection.getresponse() as response:

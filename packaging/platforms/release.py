@@ -7,21 +7,28 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from containers import Container, wait_for
-from kubelet import Kubelet, Pod
+from containers import Container, certificates, wait_for
+from kubelet import Kubelet, Pod, client_flags
 from kubernetes import Object, is_ready
 
 # A rollout waits for each pod's names to leave the cache of DNS.
-ROLLOUT_S = 400
+ROLLOUT_S = 600
+
+
+def tls_values(side: str) -> list[str]:
+    """Returns the values with which "client" or "peer" needs the certificates of the secret `tls`."""
+    values = "secureTransport=true enableAuthentication=true existingSecret=tls certFilename=tls.crt certKeyFilename=tls.key"
+    return [f"auth.{side}.{value}" for value in values.split()]
 
 
 class Release:
     def __init__(self, kubelet: Kubelet, namespace: str, policy: str = "restricted"):
         self.kubelet, self.kubernetes, self.machine = kubelet, kubelet.kubernetes, kubelet.machine
         self.namespace = namespace
-        # Names of the release and of its objects.
-        self.release = self.name = "quorate"
-        self.client_flags: list[str] = []
+        # Names of the release, of its objects, and of the secret with its password.
+        self.release = self.name = self.secret = "quorate"
+        # Folder with the certificates, if clients need them.
+        self.pki: Path | None = None
         metadata = {"name": namespace, "labels": {"pod-security.kubernetes.io/enforce": policy}}
         self.kubernetes.request("/api/v1/namespaces", "POST", {"metadata": metadata})
 
@@ -40,11 +47,33 @@ class Release:
     def pod(self, number: int) -> Pod:
         return self.kubelet.pods[f"{self.namespace}.{self.name}-{number}"]
 
+    def pods(self) -> list[Object]:
+        return [pod for pod in self.get("pods")["items"] if pod["spec"].get("subdomain") == f"{self.name}-headless"]
+
     def ready_pods(self) -> list[str]:
-        return [pod["metadata"]["name"] for pod in self.get("pods")["items"] if is_ready(pod) and "hostname" in pod["spec"]]
+        return [pod["metadata"]["name"] for pod in self.pods() if is_ready(pod)]
+
+    def add_claim(self, name: str) -> None:
+        spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.kubernetes.request(f"/api/v1/namespaces/{self.namespace}/persistentvolumeclaims", "POST", {"metadata": {"name": name}, "spec": spec})
+
+    def add_certificates(self) -> Path:
+        """Creates the secret `tls`, and returns the folder with its files."""
+        folder = certificates(self.machine.folder("pki"), [f"*.{self.name}-headless.{self.namespace}.svc.cluster.local"])
+        self.kubectl("create", "secret", "generic", "tls", *(f"--from-file={folder}/{name}" for name in ("ca.crt", "tls.crt", "tls.key")))
+        return folder
+
+    def kill_all(self) -> None:
+        """Kills three pods at once, and lets new ones take their place."""
+        names = {self.pod(number).name for number in range(3)}
+        self.kubelet.held |= names
+        for number in range(3):
+            self.pod(number).kill()
+        self.delete_pods(0, 1, 2)
+        self.kubelet.held -= names
 
     def password(self) -> str:
-        return base64.b64decode(self.get(f"secrets/{self.name}").get("data", {}).get("etcd-root-password", "")).decode()
+        return base64.b64decode(self.get(f"secrets/{self.secret}").get("data", {}).get("etcd-root-password", "")).decode()
 
     def try_helm(self, *args: object) -> subprocess.CompletedProcess[str]:
         command = [self.machine.tools / "helm", f"--kubeconfig={self.kubernetes.plane.config}", f"--namespace={self.namespace}", *args]
@@ -95,12 +124,12 @@ class Release:
             self.kubectl("delete", "--wait=false", "pvc", *(f"data-{self.name}-{number}" for number in numbers))
         # kubectl may wait for ever for a pod that is made again under its name.
         uids = {self.pod(number).metadata["uid"] for number in numbers}
-        self.kubectl("delete", "--wait=false", "pod", *(f"{self.name}-{number}" for number in numbers))
+        self.kubectl("delete", "--wait=false", "--ignore-not-found", "pod", *(f"{self.name}-{number}" for number in numbers))
         wait_for("the end of the pods", lambda: all(pod["metadata"]["uid"] not in uids for pod in self.get("pods")["items"]), pause_s=0.5)
 
     def uninstall(self, with_volumes: bool = False) -> None:
         self.helm("uninstall", self.release)
-        wait_for("the end of the pods", lambda: not self.get("pods")["items"], pause_s=1)
+        wait_for("the end of the pods", lambda: not self.pods(), pause_s=1)
         if with_volumes:
             self.kubectl("delete", "pvc", f"--selector=app.kubernetes.io/instance={self.release}")
 
@@ -111,7 +140,8 @@ class Release:
 
     def ctl(self, *args: str, pod: int = 0) -> str:
         login = [f"--user=root:{password}" for password in [self.password()] if password]
-        return self.machine.run(self.client(*self.client_flags, "--dial-timeout=20s", "--command-timeout=20s", *login, *args, pod=pod))
+        flags = client_flags(self.client(pod=pod).env)
+        return self.machine.run(self.client(*flags, "--dial-timeout=20s", "--command-timeout=20s", *login, *args, pod=pod))
 
     def members(self) -> list[Object]:
         return json.loads(self.ctl("member", "list", "-w=json"))["members"]
@@ -122,8 +152,8 @@ class Release:
             found = self.ctl("get", key, "--print-value-only", "--consistency=s", pod=int(name.rsplit("-", 1)[1]))
             assert found == f"{value}\n", (name, found)
 
-    def stays_unready(self, number: int, seconds: float) -> None:
+    def stays_unready(self, numbers: list[int], seconds: float) -> None:
         end = time.monotonic() + seconds
         while time.monotonic() < end:
-            assert f"{self.name}-{number}" not in self.ready_pods()
+            assert not {f"{self.name}-{number}" for number in numbers} & set(self.ready_pods())
             time.sleep(1)

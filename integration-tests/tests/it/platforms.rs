@@ -152,7 +152,13 @@ fn removed_member_of_etcd_adds_and_promotes_itself_with_the_root_password() {
     ] {
         wait_for("exit 0", || ctl(&old[0].endpoint(), line));
     }
-    let mut replaced = Vec::new();
+    let (mut replaced, key) = (Vec::new(), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&key, "key").unwrap();
+    // The members of etcd do not take these tokens.
+    let tokens = format!(
+        "--auth-token=jwt,sign-method=HS256,priv-key={}",
+        key.path().display()
+    );
     // The first has its old files, and no voter of Quorate. The second is empty.
     for (n, has_files) in [(2, true), (1, false)] {
         wait_for("exit 0", || {
@@ -164,7 +170,7 @@ fn removed_member_of_etcd_adds_and_promotes_itself_with_the_root_password() {
         args.extend(flags(n));
         let new = setup()
             .with_args(&Vec::from_iter(args.iter().map(String::as_str)))
-            .with_args(&["--rejoin", "--follow-initial-cluster"]);
+            .with_args(&["--rejoin", "--follow-initial-cluster", &tokens]);
         let new = if has_files {
             new.with_data_dir(&old[n].data_dir())
         } else {

@@ -158,14 +158,15 @@ impl Monitor {
         leader: MemberId,
     ) -> Result<(), String> {
         let (own, cluster_id) = (self.view.member_id(), self.view.cluster_id());
-        let members = self.view.members();
+        let mut members = self.view.members().to_vec();
+        // A follower would pass its token on, and the leader may have another kind.
+        members.retain(|member| member.id == leader.0);
         if self.auth.is_enabled() {
             let api = api.clone();
             let promoted = spawn_blocking(move || api.promote(cluster_id, &members, own));
             return promoted.await.map_err(|error| error.to_string())?;
         }
-        let leader = members.iter().filter(|member| member.id == leader.0);
-        let urls = Vec::from_iter(leader.flat_map(|member| member.peer_ur_ls.clone()));
+        let urls = Vec::from_iter(members.into_iter().flat_map(|member| member.peer_ur_ls));
         let promoted = self.transport.promote_on(urls, own, None, self.timeout);
         promoted.await.map(drop).map_err(|error| error.to_string())
     }

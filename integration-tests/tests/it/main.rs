@@ -46,6 +46,7 @@ mod snapshots;
 mod tls;
 mod tour;
 mod traces;
+mod transfer;
 mod unusual_clusters;
 mod upgrade;
 mod v2;

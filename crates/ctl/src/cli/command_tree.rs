@@ -71,6 +71,8 @@ pub(crate) enum Action {
     SnapshotStatus,
     Top,
     Du,
+    Export,
+    Import,
     Slow,
     History,
     Console,

@@ -11,5 +11,6 @@ mod healing;
 pub(crate) mod help;
 mod insight;
 pub(crate) mod programs;
+mod transfer;
 mod utility;
 mod v2;

@@ -11,6 +11,7 @@ use super::data::DATA;
 use super::flags::{Flag, Kind};
 use super::healing::{DOCTOR, SCRUB};
 use super::insight::{CONSOLE, DU, HISTORY, SLOW};
+use super::transfer::{EXPORT, IMPORT};
 use super::utility::{COMPLETION, HELP, VERSION};
 use super::v2::V2;
 
@@ -34,8 +35,9 @@ pub(super) static QUORATECTL: Command = Command {
     ..ROOT
 };
 
-const ADDED: [Command; 13] = [
-    BACKUP, CONSOLE, DATA, DOCTOR, DU, HASH_KV, HISTORY, MIGRATE, ROLLBACK, SCRUB, SLOW, TOP, V2,
+const ADDED: [Command; 15] = [
+    BACKUP, CONSOLE, DATA, DOCTOR, DU, EXPORT, HASH_KV, HISTORY, IMPORT, MIGRATE, ROLLBACK, SCRUB,
+    SLOW, TOP, V2,
 ];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {

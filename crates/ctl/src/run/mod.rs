@@ -30,6 +30,7 @@ mod scrub;
 mod snapshot;
 mod system;
 mod top;
+mod transfer;
 mod txn;
 mod user;
 mod v2;
@@ -271,6 +272,8 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::CheckDatascale => check::datascale(s).await,
         Action::Top => top::top(s).await,
         Action::Du => insight::du(s).await,
+        Action::Export => transfer::export(s).await,
+        Action::Import => transfer::import(s).await,
         Action::Slow => insight::slow(s).await,
         Action::History => insight::history(s).await,
         Action::Console => insight::console(s).await,

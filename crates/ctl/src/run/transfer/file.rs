@@ -1,0 +1,151 @@
+//! The file of an export.
+//!
+//! **Shape**: one object of JSON in each line, with bytes in Base64: a [`Line::Start`], the keys in ascending order, and a [`Line::End`].
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use quorate_insight::service::Binary;
+use serde::{Deserialize, Serialize};
+
+use crate::failure::{Failure, Outcome};
+
+const FORMAT: u32 = 1;
+/// Longest line that is read. The largest request of a member fits into it.
+const LINE_BYTES_MAX: u64 = 512 << 20;
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(super) enum Line {
+    Start {
+        quorate_export: u32,
+        prefix: Binary,
+        revision: i64,
+    },
+    Key {
+        key: Binary,
+        value: Binary,
+    },
+    End {
+        keys: u64,
+    },
+}
+
+impl Line {
+    pub(super) fn start(prefix: &[u8], revision: i64) -> Self {
+        Self::Start {
+            quorate_export: FORMAT,
+            prefix: Binary(prefix.to_vec()),
+            revision,
+        }
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default() + "\n"
+    }
+}
+
+/// Reads the keys of a file, and checks it.
+pub(super) struct Reader {
+    file: BufReader<File>,
+    path: PathBuf,
+    prefix: Vec<u8>,
+    to_prefix: Option<Vec<u8>>,
+    line_number: u64,
+    keys: u64,
+    last_key: Vec<u8>,
+}
+
+impl Reader {
+    /// Opens a file. Its keys get `to_prefix` in place of their prefix.
+    pub(super) fn open(path: &Path, to_prefix: Option<Vec<u8>>) -> Outcome<Self> {
+        let file = File::open(path)
+            .map_err(|error| Failure::error(format!("{}: {error}", path.display())))?;
+        let mut this = Self {
+            file: BufReader::new(file),
+            path: path.to_owned(),
+            prefix: Vec::new(),
+            to_prefix,
+            line_number: 0,
+            keys: 0,
+            last_key: Vec::new(),
+        };
+        this.rewind()?;
+        Ok(this)
+    }
+
+    /// Goes to the first key.
+    pub(super) fn rewind(&mut self) -> Outcome {
+        (self.line_number, self.keys, self.last_key) = (0, 0, Vec::new());
+        if self.file.rewind().is_err() {
+            return Err(Failure::error(
+                "import reads its file twice, so it cannot be a pipe",
+            ));
+        }
+        match self.next_line()? {
+            Some(Line::Start {
+                quorate_export: FORMAT,
+                prefix,
+                ..
+            }) => self.prefix = prefix.0,
+            _ => return Err(self.fault("this is not the start of an export of this release")),
+        }
+        Ok(())
+    }
+
+    /// Returns the next key with its value, or `None` at the end of a sound file.
+    pub(super) fn next_key(&mut self) -> Outcome<Option<(Bytes, Bytes)>> {
+        let (key, value) = match self.next_line()? {
+            Some(Line::Key { key, value }) => (key.0, value.0),
+            Some(Line::End { keys }) if keys != self.keys => {
+                return Err(self.fault(&format!(
+                    "the export had {keys} keys, and the file has {}",
+                    self.keys
+                )));
+            }
+            Some(Line::End { .. }) if self.next_line()?.is_none() => return Ok(None),
+            Some(_) => return Err(self.fault("a file can hold only one export")),
+            None => return Err(self.fault("the export is cut off")),
+        };
+        let Some(rest) = key
+            .strip_prefix(&self.prefix[..])
+            .filter(|_| key > self.last_key)
+        else {
+            return Err(self.fault("the key is out of order, or lacks the prefix of the export"));
+        };
+        let target = [self.to_prefix.as_ref().unwrap_or(&self.prefix), rest].concat();
+        if target.is_empty() {
+            return Err(self.fault("the key would be empty with this --to-prefix"));
+        }
+        (self.keys, self.last_key) = (self.keys + 1, key);
+        Ok(Some((target.into(), value.into())))
+    }
+
+    /// Returns the next line that is not blank.
+    fn next_line(&mut self) -> Outcome<Option<Line>> {
+        loop {
+            let mut text = String::new();
+            self.line_number += 1;
+            let read = self.file.by_ref().take(LINE_BYTES_MAX).read_line(&mut text);
+            if read.map_err(|error| self.fault(&error.to_string()))? == 0 {
+                return Ok(None);
+            }
+            let text = text.trim_start_matches('\u{feff}').trim();
+            if !text.is_empty() {
+                return serde_json::from_str(text)
+                    .map(Some)
+                    .map_err(|_| self.fault("this is not a line of an export"));
+            }
+        }
+    }
+
+    fn fault(&self, problem: &str) -> Failure {
+        Failure::error(format!(
+            "{}, line {}: {problem}",
+            self.path.display(),
+            self.line_number
+        ))
+    }
+}

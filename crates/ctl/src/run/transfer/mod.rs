@@ -1,0 +1,210 @@
+//! The commands `export` and `import`. They use only etcd's API.
+
+mod file;
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_client::RetryPolicy;
+use quorate_insight::query::prefix_request;
+use quorate_insight::service::Binary;
+use quorate_insight::text::escape;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+
+use self::file::{Line, Reader};
+use super::Invocation;
+use super::invocation::Connected;
+use crate::failure::{Failure, Outcome};
+use crate::terminal::{print, print_error, try_print};
+
+/// Size that a page of an export should have, in bytes, and its most keys.
+const PAGE_BYTES: usize = 2 << 20;
+const PAGE_KEYS_MAX: usize = 2_000;
+/// Most keys in a transaction of an import, and the size that it exceeds only for a single key.
+const BATCH_KEYS_MAX: usize = 32;
+const BATCH_BYTES: usize = 256 << 10;
+
+pub(super) async fn export(invocation: Invocation) -> Outcome {
+    if invocation.args.len() != 1 {
+        return Err(Failure::bad_args(
+            "export needs one prefix; '' stands for all keys",
+        ));
+    }
+    let s = invocation.connect().await?;
+    let prefix = &s.args[0];
+    let mut request = pb::RangeRequest {
+        limit: 16,
+        revision: s.flags.int("rev"),
+        ..prefix_request(prefix)
+    };
+    let (mut keys, mut leased, mut is_first) = (0, 0, true);
+    loop {
+        let page: pb::RangeResponse = s
+            .call(
+                "KV/Range",
+                request.clone(),
+                s.deadline(),
+                RetryPolicy::Repeatable,
+            )
+            .await?;
+        if request.revision <= 0 {
+            request.revision = page.header.unwrap_or_default().revision;
+        }
+        let mut text = String::new();
+        if std::mem::take(&mut is_first) {
+            text += &Line::start(prefix, request.revision).to_text();
+        }
+        for kv in &page.kvs {
+            // Without its lease, a lock would never be released.
+            if kv.lease != 0 {
+                leased += 1;
+                continue;
+            }
+            let (key, value) = (Binary(kv.key.to_vec()), Binary(kv.value.to_vec()));
+            text += &Line::Key { key, value }.to_text();
+            keys += 1;
+        }
+        try_print(text.as_bytes())?;
+        let Some(last) = page.kvs.last().filter(|_| page.more) else {
+            break;
+        };
+        request.key = [&last.key[..], &[0]].concat().into();
+        let fitting = (page.kvs.len() * PAGE_BYTES / page.encoded_len()).clamp(1, PAGE_KEYS_MAX);
+        request.limit = i64::try_from(fitting).unwrap_or(1).min(4 * request.limit);
+    }
+    try_print(Line::End { keys }.to_text().as_bytes())?;
+    print_error(&format!(
+        "Exported {keys} keys of revision {}. Left out {leased} with a lease.",
+        request.revision
+    ));
+    Ok(())
+}
+
+pub(super) async fn import(invocation: Invocation) -> Outcome {
+    let [path] = &invocation.args[..] else {
+        return Err(Failure::bad_args("import needs one file"));
+    };
+    let (path, flags) = (
+        Path::new(OsStr::from_bytes(path)).to_owned(),
+        &invocation.flags,
+    );
+    let to_prefix = flags
+        .is_given("to-prefix")
+        .then(|| flags.bytes("to-prefix"));
+    let mut reader = Reader::open(&path, to_prefix)?;
+    // A damaged file must change nothing.
+    while reader.next_key()?.is_some() {}
+    reader.rewind()?;
+    let s = invocation.connect().await?;
+    let (mut counts, mut batch, mut bytes) = (Counts::default(), Vec::new(), 0);
+    while let Some((key, value)) = reader.next_key()? {
+        let size = 3 * key.len() + value.len();
+        if batch.len() == BATCH_KEYS_MAX || bytes + size > BATCH_BYTES {
+            counts.write(&s, &std::mem::take(&mut batch)).await?;
+            bytes = 0;
+        }
+        bytes += size;
+        batch.push((key, value));
+    }
+    counts.write(&s, &batch).await?;
+    print(
+        format!(
+            "Wrote {} keys. {} had their value already.\n",
+            counts.written, counts.equal
+        )
+        .as_bytes(),
+    );
+    match counts.first_different {
+        None => Ok(()),
+        Some(key) => Err(Failure::error(format!(
+            "{} keys exist with another value and were kept, such as {}; --overwrite replaces them",
+            counts.different,
+            escape(&key)
+        ))),
+    }
+}
+
+/// Outcome of an import so far.
+#[derive(Default)]
+struct Counts {
+    written: usize,
+    equal: usize,
+    different: usize,
+    first_different: Option<Bytes>,
+}
+
+impl Counts {
+    async fn write(&mut self, s: &Connected, batch: &[(Bytes, Bytes)]) -> Outcome {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let overwrites = s.flags.bool("overwrite");
+        let request = pb::TxnRequest {
+            success: Vec::from_iter(batch.iter().map(|(key, value)| put(key, value, overwrites))),
+            ..Default::default()
+        };
+        let response = s
+            .call("KV/Txn", request, s.deadline(), RetryPolicy::NonRepeatable)
+            .await;
+        let response: pb::TxnResponse = response.inspect_err(|_| {
+            print_error(&format!(
+                "At least {} keys were written. The command can be repeated.",
+                self.written
+            ));
+        })?;
+        for ((key, value), response) in batch.iter().zip(response.responses) {
+            match existing_value(response) {
+                None => self.written += 1,
+                Some(existing) if existing == *value => self.equal += 1,
+                Some(_) => {
+                    self.different += 1;
+                    self.first_different.get_or_insert_with(|| key.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the operation that puts a key. Unless it `overwrites`, it reads a key that exists instead.
+fn put(key: &Bytes, value: &Bytes, overwrites: bool) -> pb::RequestOp {
+    let op = |request| pb::RequestOp {
+        request: Some(request),
+    };
+    let (key, value) = (key.clone(), value.clone());
+    let put = op(Request::RequestPut(pb::PutRequest {
+        key: key.clone(),
+        value,
+        ..Default::default()
+    }));
+    if overwrites {
+        return put;
+    }
+    let is_missing = pb::Compare {
+        key: key.clone(),
+        target: pb::compare::CompareTarget::Create.into(),
+        target_union: Some(pb::compare::TargetUnion::CreateRevision(0)),
+        ..Default::default()
+    };
+    op(Request::RequestTxn(pb::TxnRequest {
+        compare: vec![is_missing],
+        success: vec![put],
+        failure: vec![op(Request::RequestRange(pb::RangeRequest {
+            key,
+            ..Default::default()
+        }))],
+    }))
+}
+
+fn existing_value(response: pb::ResponseOp) -> Option<Bytes> {
+    match response.response? {
+        Response::ResponseTxn(mut txn) => existing_value(txn.responses.pop()?),
+        Response::ResponseRange(mut range) => Some(range.kvs.pop()?.value),
+        Response::ResponsePut(_) | Response::ResponseDeleteRange(_) => None,
+    }
+}

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `session` | | [`Session`] |
 //! | `login` | `name`, `password` | `token`, for the field `Authorization` |
+//! | `verdict` | | the doctor's verdict if it is critical, or null. It needs neither a login nor a quorum |
 //! | `cluster` | | members, the doctor's report, and counters for charts |
 //! | `space` | `prefix` | `Space`, and its `rows` |
 //! | `traffic`, `slow` | | `Traffic` or `SlowList`, with `missing` |
@@ -23,7 +24,7 @@ mod lists;
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
-use quorate_insight::doctor::Examined;
+use quorate_insight::doctor::{Examined, Report, Severity};
 use quorate_insight::heat::Span;
 use quorate_insight::query::{self, Failure, Source};
 use quorate_insight::service::BackupsRequest;
@@ -42,9 +43,10 @@ const UNAUTHENTICATED: i32 = 16;
 
 /// All calls, each with the memory that a member reserves for it, in multiples of its largest value. Those without any keep nothing
 /// but their request.
-pub const CALLS: [(&str, usize); 16] = [
+pub const CALLS: [(&str, usize); 17] = [
     ("session", 0),
     ("login", 0),
+    ("verdict", 0),
     ("cluster", 3),
     ("space", 4),
     ("traffic", 2),
@@ -102,6 +104,9 @@ pub trait Cluster: Source {
 
     /// Asks each member at its client URL, if the host can do that. It is for members of etcd.
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined>;
+
+    /// Examines the members that the host talks to, without a login.
+    async fn glance(&self) -> Report;
 
     /// Runs work that takes a while where it delays nobody.
     ///
@@ -242,6 +247,11 @@ async fn call(
                 .call("/etcdserverpb.Auth/Authenticate", request)
                 .await?;
             json!({"token": response.token})
+        }
+        // Anybody may ask, so it tells only what `/health` and `/metrics` tell too.
+        "verdict" => {
+            let verdict = cluster.glance().await.verdict();
+            json!((verdict.severity == Severity::Critical).then_some(verdict))
         }
         "cluster" => cluster::overview(cluster).await?,
         "space" => {

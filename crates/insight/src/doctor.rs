@@ -2,19 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message as _;
 use quorate_core::humanized;
 use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
 use crate::Metrics;
+use crate::service::MemberActivity;
 use crate::text::escape;
 
 mod backup;
 mod links;
+mod status;
+mod verdict;
+
+pub use self::verdict::{Severity, Verdict};
 
 const DAY_S: f64 = 86_400.0;
-/// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
-const LAG_ENTRIES_MAX: u64 = 5_000;
+/// Largest difference between two clocks that are both taken to be right.
+const CLOCK_SKEW_S: f64 = 3_600.0;
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
@@ -49,6 +55,8 @@ pub struct Examined {
     pub metrics: Option<Metrics>,
     /// True if it could not be asked, but has a connection to a member that could.
     pub is_only_connected: bool,
+    /// Time at which it has applied its newest revision, in milliseconds since 1970.
+    pub newest_unix_ms: Option<u64>,
 }
 
 /// Something that needs a person.
@@ -56,12 +64,16 @@ pub struct Examined {
 pub struct Finding {
     /// Name of the check.
     pub check: &'static str,
+    /// Its weight.
+    pub severity: Severity,
     /// Name and id of the member, or `cluster`.
     pub member: String,
     /// Description of the problem.
     pub problem: String,
     /// Advice.
     pub remedy: String,
+    /// Next command, which changes no data.
+    pub command: Option<String>,
 }
 
 /// Result of all checks.
@@ -71,6 +83,8 @@ pub struct Report {
     pub voters: usize,
     /// Number of those that follow a leader, and keep up.
     pub healthy_voters: usize,
+    /// True if a member has a leader, and false if too many have none. Otherwise it is unknown.
+    pub has_quorum: Option<bool>,
     /// Healthy voters without a damaged value.
     intact_voters: usize,
     /// Facts that need no action.
@@ -79,7 +93,60 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
+impl Finding {
+    /// Says that clients feel it.
+    pub fn critical(&mut self) -> &mut Self {
+        self.severity = Severity::Critical;
+        self
+    }
+
+    /// Names the arguments of the next `quoratectl`.
+    pub fn run(&mut self, arguments: &str) {
+        self.command = Some(format!("quoratectl {arguments}"));
+    }
+}
+
 impl Examined {
+    /// Returns a member that has told nothing, for this reason.
+    #[must_use]
+    pub fn unseen(member: pb::Member, reason: String) -> Self {
+        Self {
+            endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
+            member,
+            status: Err(reason),
+            metrics: None,
+            is_only_connected: false,
+            newest_unix_ms: None,
+        }
+    }
+
+    /// Returns a member with what it has told through another one.
+    #[must_use]
+    pub fn through_peer(member: pb::Member, activity: &MemberActivity) -> Self {
+        if let Some(error) = &activity.error {
+            return Self::unseen(member, error.clone());
+        }
+        Self {
+            status: pb::StatusResponse::decode(&activity.status.0[..]).map_err(|e| e.to_string()),
+            metrics: Some(Metrics::parse(&activity.metrics)),
+            newest_unix_ms: activity.newest_unix_ms,
+            ..Self::unseen(member, String::new())
+        }
+    }
+
+    /// Returns whether its connection to a member is up, if its metrics tell that.
+    #[must_use]
+    pub fn reaches(&self, id: u64) -> Option<bool> {
+        let id = format!("{id:x}");
+        let mut links = self.metrics.as_ref()?.series("etcd_network_active_peers");
+        let link = links.find(|(labels, _)| labels.last() == Some(&id.as_str()));
+        link.map(|(_, active)| active > 0.0)
+    }
+
+    fn has_leader(&self) -> Option<bool> {
+        self.status.as_ref().ok().map(|status| status.leader != 0)
+    }
+
     fn label(&self) -> String {
         format!(
             "{} ({:x})",
@@ -105,10 +172,10 @@ impl Report {
         let statuses = members
             .iter()
             .filter_map(|examined| examined.status.as_ref().ok());
-        let has_leader = statuses.clone().any(|status| status.leader != 0);
         let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
+        report.check_service(members, now_s);
         for examined in members {
-            let is_healthy = report.check_status(examined, committed, has_leader)
+            let is_healthy = report.check_status(examined, committed)
                 && report.check_link_to_leader(examined, members);
             if !examined.member.is_learner {
                 report.voters += 1;
@@ -133,20 +200,24 @@ impl Report {
             }
         }
         report.check_cluster_ids(members);
+        report.check_links_of_followers(members);
         report.check_settings(members);
         report.check_backup(members, now_s);
+        report.fold_scrub_notes();
         report
     }
 
     /// Returns the number of voters that may still fail; `None` without a quorum.
     pub fn tolerated_failures(&self) -> Option<usize> {
-        let spare = self.healthy_voters.checked_sub(self.voters / 2 + 1)?;
-        Some(spare.min(self.intact_voters.saturating_sub(1)))
+        let spare = self.healthy_voters.saturating_sub(self.voters / 2 + 1);
+        (self.has_quorum == Some(true)).then(|| spare.min(self.intact_voters.saturating_sub(1)))
     }
 
     /// Returns the report for programs.
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::json!({
+            "verdict": self.verdict(),
+            "has_quorum": self.has_quorum,
             "voters": self.voters,
             "healthy_voters": self.healthy_voters,
             "tolerated_failures": self.tolerated_failures(),
@@ -155,89 +226,41 @@ impl Report {
         })
     }
 
-    fn add(
+    /// Adds a warning about a member, or about the cluster.
+    pub fn add(
         &mut self,
         check: &'static str,
         member: Option<&Examined>,
         problem: String,
         remedy: &str,
-    ) {
+    ) -> &mut Finding {
+        let at = self.findings.len();
         self.findings.push(Finding {
             check,
+            severity: Severity::Warning,
             member: member.map_or("cluster".to_owned(), Examined::label),
             problem,
             remedy: remedy.to_owned(),
+            command: None,
         });
+        &mut self.findings[at]
     }
 
-    /// Returns true if the member follows a leader and keeps up.
-    fn check_status(&mut self, examined: &Examined, committed: u64, has_leader: bool) -> bool {
-        let (who, id) = (Some(examined), examined.member.id);
-        let status = match &examined.status {
-            Err(_) if examined.is_only_connected => {
-                self.notes.push(format!("{} is connected. It is etcd or an earlier release, which `quoratectl doctor` can check.", examined.label()));
-                return true;
-            }
-            Err(_) if examined.member.client_ur_ls.is_empty() => {
-                let remedy = format!("start it, or run: quoratectl member remove {id:x}");
-                self.add(
-                    "member",
-                    who,
-                    "it was added, and has never started".to_owned(),
-                    &remedy,
-                );
-                return false;
-            }
-            Err(error) => {
-                let last_resort = match has_leader {
-                    true => format!("run: {}", examined.replacement()),
-                    false => "see \"Most members are lost\" in the manual".to_owned(),
-                };
-                let remedy = format!(
-                    "see whether it runs or repairs itself; if it is lost for good, {last_resort}"
-                );
-                self.add(
-                    "member",
-                    who,
-                    format!("it does not respond here: {error}"),
-                    &remedy,
-                );
-                return false;
-            }
-            Ok(status) => status,
-        };
-        for error in &status.errors {
-            let remedy = match error {
-                text if text.contains("no leader") => {
-                    "start the other members, and check the links to them"
-                }
-                text if text.contains("NOSPACE") || text.contains("quota") => {
-                    "delete keys and run `quoratectl compaction REVISION`, or raise --quota-backend-bytes"
-                }
-                text if text.contains("CORRUPT") => {
-                    "compare the members: quoratectl endpoint hashkv --cluster"
-                }
-                text if text.contains("disk") => "free some space, or enlarge the disk",
-                _ => "read the member's log, which has the cause and the remedy",
-            };
-            self.add(
-                "status",
-                who,
-                error.trim_start_matches("warning: ").trim_end().to_owned(),
-                remedy,
-            );
+    /// Makes one note of those that say that each member was never scrubbed.
+    fn fold_scrub_notes(&mut self) {
+        const NEVER: &str = " was never scrubbed.";
+        if self
+            .notes
+            .iter()
+            .filter(|note| note.ends_with(NEVER))
+            .count()
+            > 1
+        {
+            let notes = Vec::from_iter(self.notes.extract_if(.., |note| note.ends_with(NEVER)));
+            let labels = Vec::from_iter(notes.iter().map(|note| note.trim_end_matches(NEVER)));
+            self.notes
+                .push(format!("{} were never scrubbed.", labels.join(", ")));
         }
-        let lag = committed.saturating_sub(status.raft_applied_index);
-        if lag > LAG_ENTRIES_MAX {
-            self.add(
-                "lag",
-                who,
-                format!("it is {lag} entries behind"),
-                "see whether it catches up: quoratectl top",
-            );
-        }
-        let is_behind = (status.errors.iter()).any(|error| error.contains("does not keep up"));
-        status.leader != 0 && lag <= LAG_ENTRIES_MAX && !is_behind
     }
 
     #[expect(
@@ -295,19 +318,24 @@ impl Report {
 
     /// Finds client URLs that lead into different clusters.
     fn check_cluster_ids(&mut self, members: &[Examined]) {
-        let id_of =
-            |examined: &Examined| Some(examined.status.as_ref().ok()?.header.as_ref()?.cluster_id);
+        let id_of = |examined: &Examined| {
+            let header = examined.status.as_ref().ok()?.header?;
+            Some(header.cluster_id).filter(|id| *id != 0)
+        };
         if BTreeSet::from_iter(members.iter().filter_map(id_of)).len() > 1 {
             let describe = |m: &Examined| Some(format!("{:x} at {}", id_of(m)?, m.endpoint));
             let ids = Vec::from_iter(members.iter().filter_map(describe)).join(", ");
-            let problem = format!("the URLs of its members lead into different clusters: {ids}");
-            self.add("foreign", None, problem, FOREIGN_REMEDY);
+            let problem = format!(
+                "Clients get different data: the URLs of the members lead into different clusters: {ids}."
+            );
+            self.add("foreign", None, problem, FOREIGN_REMEDY)
+                .critical();
         }
     }
 
     fn check_healing(&mut self, examined: &Examined, metrics: &Metrics, now_s: f64) {
         let (who, label) = (Some(examined), examined.label());
-        let scrub = format!("quoratectl --endpoints {} scrub", examined.endpoint);
+        let scrub = "scrub --cluster";
         if metrics.value("quorate_repair_sending") > Some(0.0) {
             self.notes.push(format!("A repair is under way: {label} sends its state to a member that is stopped meanwhile."));
         }
@@ -315,14 +343,18 @@ impl Report {
             .series("quorate_foreign_peers")
             .filter(|(_, count)| *count > 0.0)
         {
-            let problem = match kind.concat().as_str() {
-                "history" => "a member that holds another history is connected to it",
-                _ => "a member of another cluster calls it, or has the address of one of its peers",
+            let cause = match kind.concat().as_str() {
+                "history" => format!("a member that holds another history is connected to {label}"),
+                _ => format!(
+                    "a member of another cluster calls {label}, or has the address of one of its peers"
+                ),
             };
-            self.add("foreign", who, problem.to_owned(), FOREIGN_REMEDY);
+            let problem = format!("Clients may get different data: {cause}.");
+            self.add("foreign", who, problem, FOREIGN_REMEDY).critical();
         }
         for (fault, at_s) in metrics.series("quorate_repair_last_time_seconds") {
-            if now_s - at_s < DAY_S {
+            // A time in the future is that of a clock which was wrong.
+            if (-CLOCK_SKEW_S..DAY_S).contains(&(now_s - at_s)) {
                 let problem = match (fault.concat().as_str(), age(now_s - at_s)) {
                     ("loss", age) => format!(
                         "it has rejoined under a new id {age} ago, after the loss of its disk or log"
@@ -341,8 +373,9 @@ impl Report {
                 "scrub",
                 who,
                 "its last scrub has found damage".to_owned(),
-                &format!("see whether it is gone: {scrub}"),
-            );
+                "see whether it is gone",
+            )
+            .run(scrub);
         }
         let Some(ended_s) = metrics.value("quorate_scrub_last_time_seconds") else {
             return;
@@ -353,7 +386,9 @@ impl Report {
             false => "was never scrubbed".to_owned(),
         };
         match now_s - ended_s > SCRUB_AGE_S_MAX && now_s - started_s > DAY_S {
-            true => self.add("scrub", who, format!("it {text}"), &scrub),
+            true => self
+                .add("scrub", who, format!("it {text}"), "let it read its files")
+                .run(scrub),
             false => self.notes.push(format!("{label} {text}.")),
         }
     }
@@ -434,6 +469,7 @@ mod tests {
             }),
             metrics: Some(Metrics::parse(metrics)),
             is_only_connected: false,
+            newest_unix_ms: None,
         }
     }
 
@@ -496,7 +532,9 @@ mod tests {
         members[1].metrics = None;
         members[0].status = Err("down".to_owned());
         assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), Some(0));
-        members[1].status = Ok(pb::StatusResponse::default());
+        for member in &mut members[1..] {
+            member.status = Ok(pb::StatusResponse::default());
+        }
         assert_eq!(Report::of(&members, NOW_S).tolerated_failures(), None);
     }
 

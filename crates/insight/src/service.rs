@@ -78,6 +78,8 @@ pub struct MemberActivity {
     pub status: Binary,
     /// Its metrics in the text format.
     pub metrics: String,
+    /// Time at which it has applied its newest revision, in milliseconds since 1970.
+    pub newest_unix_ms: Option<u64>,
 }
 
 /// Asks for the versions of a key, the newest first.

@@ -1,7 +1,6 @@
 //! Calls about the members and their traffic.
 use std::collections::BTreeMap;
 
-use prost::Message as _;
 use quorate_insight::Metrics;
 use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::heat::{COLUMNS, OTHERS, Span, keep_heaviest};
@@ -47,7 +46,9 @@ pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
     let (mut members, mut foreign) = (Vec::new(), Vec::new());
     for member in list.members {
         match activities.iter().find(|activity| activity.id == member.id) {
-            Some(activity) if !activity.is_foreign => members.push(examined(member, activity)),
+            Some(activity) if !activity.is_foreign => {
+                members.push(Examined::through_peer(member, activity))
+            }
             _ => foreign.push(member),
         }
     }
@@ -68,21 +69,6 @@ pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
         "members": Vec::from_iter(members.iter().map(|examined| member(examined, committed))),
         "doctor": report.to_json(),
     }))
-}
-
-fn examined(member: pb::Member, activity: &MemberActivity) -> Examined {
-    let status =
-        pb::StatusResponse::decode(&activity.status.0[..]).map_err(|error| error.to_string());
-    Examined {
-        endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
-        status: activity.error.clone().map_or(status, Err),
-        metrics: activity
-            .error
-            .is_none()
-            .then(|| Metrics::parse(&activity.metrics)),
-        is_only_connected: false,
-        member,
-    }
 }
 
 fn member(examined: &Examined, committed: u64) -> Json {

@@ -49,10 +49,7 @@ impl Invocation {
 
     /// Reads flags from the environment, selects the output format and creates a client.
     pub(crate) async fn connect(mut self) -> Outcome<Connected> {
-        self.check_names()?;
-        self.read_environment();
-        let settings = self.settings(&Resolver::default()).await?;
-        let printer = Printer::new(&self.flags.string("write-out"), self.flags.bool("hex"))?;
+        let (settings, printer) = self.prepare().await?;
         let client = Client::new(settings.clone()).await;
         Ok(Connected {
             client: client.map_err(|e| Failure::new(exit_status::BAD_CONNECTION, e.to_string()))?,
@@ -61,6 +58,15 @@ impl Invocation {
             printer,
             settings,
         })
+    }
+
+    /// Does the steps of [`Self::connect`] that need no server.
+    pub(crate) async fn prepare(&mut self) -> Outcome<(Settings, Printer)> {
+        self.check_names()?;
+        self.read_environment();
+        let settings = self.settings(&Resolver::default()).await?;
+        let printer = Printer::new(&self.flags.string("write-out"), self.flags.bool("hex"))?;
+        Ok((settings, printer))
     }
 
     /// Sets flags from `ETCDCTL_*` variables and warns of unknown ones. With `--debug`, prints the inherited flags.

@@ -2,6 +2,8 @@
 
 use super::{Examined, Report};
 
+const REMEDY: &str = "check the links between their peer URLs, in both directions";
+
 impl Report {
     /// Returns false if a member or its leader reports that they are not connected. A member names a leader for as long as it
     /// hears it, even if its own messages do not arrive.
@@ -17,25 +19,32 @@ impl Report {
         let is_cut = misses(examined, leader) || misses(leader, examined);
         if is_cut {
             let problem = format!("it is not connected to its leader {}", leader.label());
-            self.add(
-                "link",
-                Some(examined),
-                problem,
-                "check the links between their peer URLs, in both directions",
-            );
+            self.add("link", Some(examined), problem, REMEDY);
         }
         !is_cut
+    }
+
+    /// Finds followers that both hear the leader, and not each other. Neither could replace it.
+    pub(super) fn check_links_of_followers(&mut self, members: &[Examined]) {
+        let follows = |m: &&Examined| {
+            (m.status.as_ref()).is_ok_and(|s| ![0, m.member.id].contains(&s.leader))
+        };
+        let followers = Vec::from_iter(members.iter().filter(follows));
+        for (at, one) in followers.iter().enumerate() {
+            for other in followers[at + 1..]
+                .iter()
+                .filter(|other| misses(one, other) || misses(other, one))
+            {
+                let problem = format!("it is not connected to {}", other.label());
+                self.add("link", Some(one), problem, REMEDY);
+            }
+        }
     }
 }
 
 /// Returns true if a member reports that its connection to a peer is down.
 fn misses(member: &Examined, peer: &Examined) -> bool {
-    let id = format!("{:x}", peer.member.id);
-    let mut links = member
-        .metrics
-        .iter()
-        .flat_map(|metrics| metrics.series("etcd_network_active_peers"));
-    links.any(|(labels, active)| labels.last() == Some(&id.as_str()) && active == 0.0)
+    member.reaches(peer.member.id) == Some(false)
 }
 
 #[cfg(test)]
@@ -57,6 +66,11 @@ mod tests {
         let cut = (2, vec!["(a)".to_owned()]);
         assert_eq!(found(&link("a", 0), &link("1", 1)), cut);
         assert_eq!(found(&link("a", 1), &link("1", 0)), cut);
-        assert_eq!(found(&link("a", 1), &link("2", 0)), (3, Vec::new()));
+        // A cut between followers is reported, and both stay healthy.
+        assert_eq!(
+            found(&link("a", 1), &link("2", 0)),
+            (3, vec!["(2)".to_owned()])
+        );
+        assert_eq!(found(&link("a", 1), &link("2", 1)), (3, Vec::new()));
     }
 }

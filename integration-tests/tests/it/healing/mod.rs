@@ -3,6 +3,7 @@
 mod backup;
 mod behind;
 mod check;
+mod doctor;
 mod failover;
 mod joining;
 mod mistakes;

@@ -9,14 +9,14 @@ use futures_util::future::join_all;
 use prost::Message;
 use quorate_client::{CallError, Client, RetryPolicy};
 use quorate_console::{Change, Changes, Cluster, key_text};
-use quorate_insight::doctor::Examined;
+use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::query::{Failure, Source, prefix_request};
 use quorate_insight::service::PATH;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::time::{Instant, timeout_at};
 
-use crate::run::doctor::examine;
+use crate::run::doctor::Survey;
 use crate::run::endpoint::client_for_endpoint;
 use crate::run::invocation::Connected;
 use crate::run::member::member_list;
@@ -212,12 +212,12 @@ impl Cluster for Remote<'_> {
     }
 
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
-        join_all(
-            members
-                .into_iter()
-                .map(|member| examine(self.s, &self.s.settings, member)),
-        )
-        .await
+        let survey = Survey::new(&self.s.settings, self.s.flags.duration("command-timeout"));
+        join_all(members.into_iter().map(|member| survey.examine(member))).await
+    }
+
+    async fn glance(&self) -> Report {
+        Survey::new(&self.s.settings, PROBE_TIMEOUT).glance().await
     }
 
     async fn offload<T: Send + 'static>(

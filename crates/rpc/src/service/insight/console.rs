@@ -21,11 +21,13 @@ use quorate_frontend::message_reader::PREFIX_BYTES;
 use quorate_frontend::{
     Call, GRPC_OVERHEAD_BYTES, HttpRoute, InsightMethod, Metadata, Method, MethodLookup, Status,
 };
-use quorate_insight::doctor::Examined;
+use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::query::{Failure, Source, prefix_request};
+use quorate_insight::service::ActivityRequest;
 use quorate_mvcc::{Error, EventKind, Reader};
 use quorate_proto::{LeaseId, etcdserverpb as pb};
 
+use super::methods::own_activity;
 use super::{ConsoleOptions, observe_unary, reserve};
 use crate::blocking::SMALL_READ;
 use crate::raft_client::unexpected_result_status;
@@ -271,13 +273,27 @@ impl Cluster for Caller<'_> {
 
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
         let connected = |member| Examined {
-            member,
-            endpoint: String::new(),
-            status: Err("it is etcd or an earlier release".to_owned()),
-            metrics: None,
             is_only_connected: true,
+            ..Examined::unseen(member, "it is etcd or an earlier release".to_owned())
         };
         members.into_iter().map(connected).collect()
+    }
+
+    async fn glance(&self) -> Report {
+        let (context, view) = (self.context, &self.context.handles.view);
+        let insight = context.observer.get().map(|observer| &observer.insight);
+        let own = insight.map(|insight| own_activity(context, insight, ActivityRequest::Health));
+        let examine = |member: &pb::Member| match &own {
+            Some(own) if member.id == view.member_id().0 => {
+                Examined::through_peer(member.clone(), own)
+            }
+            _ => Examined::unseen(member.clone(), String::new()),
+        };
+        let now = Duration::from_millis(self.unix_time_ms());
+        Report::of(
+            &Vec::from_iter(view.members().iter().map(examine)),
+            now.as_secs_f64(),
+        )
     }
 
     async fn offload<T: Send + 'static>(

@@ -279,7 +279,11 @@ async fn activities(
     join_all(members.iter().map(ask)).await
 }
 
-fn own_activity(context: &Context, insight: &Insight, request: ActivityRequest) -> MemberActivity {
+pub(super) fn own_activity(
+    context: &Context,
+    insight: &Insight,
+    request: ActivityRequest,
+) -> MemberActivity {
     let (mut own, now_ms) = (MemberActivity::default(), (insight.unix_time_ms)());
     match request {
         ActivityRequest::Traffic => own.traffic = insight.traffic.lock().report(now_ms),
@@ -288,6 +292,9 @@ fn own_activity(context: &Context, insight: &Insight, request: ActivityRequest) 
         ActivityRequest::Health => {
             own.status = Binary(status_of(context).encode_to_vec());
             own.metrics = context.registry.scrape();
+            own.newest_unix_ms = marks_of(&context.handles.view)
+                .last()
+                .map(|d| d.mark.time_ms);
         }
     }
     own

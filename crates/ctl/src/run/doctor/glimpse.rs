@@ -1,0 +1,83 @@
+//! The state of a member as `/metrics` and `/health` show it. They need neither a login nor a quorum.
+
+use std::time::Duration;
+
+use quorate_client::{Settings, http_get_response};
+use quorate_insight::Metrics;
+use quorate_insight::doctor::Examined;
+use quorate_proto::etcdserverpb as pb;
+
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+/// Stands for a leader whose id the metrics do not tell.
+const OTHER_MEMBER: u64 = u64::MAX;
+
+/// Returns the member at an endpoint, or the reason why there is none. That of a member which starts says what it waits for.
+pub(super) async fn glimpse(
+    settings: &Settings,
+    endpoint: &str,
+    timeout: Duration,
+) -> Result<Examined, String> {
+    let get = async |path| {
+        let request = http_get_response(settings, endpoint, path, None, RESPONSE_BYTES_MAX);
+        let response = tokio::time::timeout(timeout, request).await;
+        let silent = "no response in time; a member that starts responds only on --listen-metrics-urls until it has a leader";
+        let response = response
+            .map_err(|_| silent)?
+            .map_err(|error| error.to_string())?;
+        Ok::<_, String>(String::from_utf8_lossy(&response.body).into_owned())
+    };
+    let (text, health) = tokio::join!(get("/metrics"), get("/health?serializable=true"));
+    let (text, health) = (text?, health.unwrap_or_default());
+    let metrics = Metrics::parse(&text);
+    let Some(id) = ids(&metrics, "etcd_server_id").next() else {
+        let first = text.lines().next().unwrap_or("it has no metrics");
+        return Err(String::from_iter(first.chars().take(500)));
+    };
+    let is_set = |name| metrics.value(name) > Some(0.0);
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "indexes are far below 2^53"
+    )]
+    let number = |name| metrics.value(name).unwrap_or(0.0) as i64;
+    let status = pb::StatusResponse {
+        header: Some(pb::ResponseHeader {
+            member_id: id,
+            revision: number("etcd_debugging_mvcc_current_revision"),
+            ..Default::default()
+        }),
+        leader: match (
+            is_set("etcd_server_has_leader"),
+            is_set("etcd_server_is_leader"),
+        ) {
+            (false, _) => 0,
+            (true, true) => id,
+            (true, false) => OTHER_MEMBER,
+        },
+        raft_index: number("etcd_server_proposals_committed_total").unsigned_abs(),
+        raft_applied_index: number("etcd_server_proposals_applied_total").unsigned_abs(),
+        errors: Vec::from_iter(
+            ["NOSPACE", "CORRUPT"]
+                .into_iter()
+                .filter(|alarm| health.contains(alarm))
+                .map(str::to_owned),
+        ),
+        ..Default::default()
+    };
+    let member = pb::Member {
+        id,
+        is_learner: is_set("etcd_server_is_learner"),
+        client_ur_ls: vec![endpoint.to_owned()],
+        ..Default::default()
+    };
+    Ok(Examined {
+        status: Ok(status),
+        metrics: Some(metrics),
+        ..Examined::unseen(member, String::new())
+    })
+}
+
+/// Returns the ids of the members that the samples of a metric are about.
+pub(super) fn ids(metrics: &Metrics, name: &str) -> impl Iterator<Item = u64> {
+    let samples = metrics.series(name).filter(|(_, value)| *value > 0.0);
+    samples.filter_map(|(labels, _)| u64::from_str_radix(labels.last()?, 16).ok())
+}

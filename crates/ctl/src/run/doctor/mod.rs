@@ -1,0 +1,90 @@
+//! The command `doctor`: one report from the status and the metrics of all members. It changes nothing, and works with etcd too.
+
+mod glimpse;
+mod survey;
+
+use std::fmt::Write as _;
+
+use quorate_insight::doctor::{Finding, Report, Severity};
+
+pub(super) use self::survey::Survey;
+use super::Invocation;
+use crate::failure::{Failure, Outcome, exit_status};
+use crate::print::Format;
+use crate::terminal::{escape_name_text, print};
+
+pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
+    let (settings, printer) = invocation.prepare().await?;
+    let flags = &invocation.flags;
+    let mut report = Survey::new(&settings, flags.duration("command-timeout"))
+        .report()
+        .await;
+    let endpoints = settings.endpoints.join(",");
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:,/-_".contains(c);
+    if flags.is_given("endpoints") && endpoints.chars().all(is_plain) {
+        for command in report
+            .findings
+            .iter_mut()
+            .filter_map(|f| f.command.as_mut())
+        {
+            let _ = write!(command, " --endpoints {endpoints}");
+        }
+    }
+    let text = match printer.format {
+        Format::Json => format!("{}\n", report.to_json()),
+        _ => to_text(&report),
+    };
+    print(text.as_bytes());
+    let is_content = report.findings.is_empty();
+    is_content
+        .then_some(())
+        .ok_or(Failure::silent(exit_status::ERROR))
+}
+
+fn to_text(report: &Report) -> String {
+    let findings = report.findings.iter();
+    let (critical, others): (Vec<_>, Vec<_>) =
+        findings.partition(|f| f.severity == Severity::Critical);
+    let mut text = match critical.is_empty() {
+        true => format!("{}\n", report.verdict().text),
+        false => String::from_iter(critical.iter().map(|finding| finding_text(finding) + "\n")),
+    };
+    if report.voters > 0 {
+        let count = format!("{} of {} voters", report.healthy_voters, report.voters);
+        let _ = match (report.tolerated_failures(), report.has_quorum) {
+            (Some(spare), _) => writeln!(
+                text,
+                "{count} are healthy. Further failures that the cluster can take: {spare}."
+            ),
+            (None, Some(_)) => writeln!(text, "{count} are healthy. The cluster has no quorum."),
+            (None, None) => writeln!(
+                text,
+                "{count} are known to be healthy. Those that do not respond here may have a quorum."
+            ),
+        };
+    }
+    for note in &report.notes {
+        let _ = writeln!(text, "{}", escape_name_text(note));
+    }
+    for finding in others {
+        let _ = write!(
+            text,
+            "\n{}: {}",
+            escape_name_text(&finding.member),
+            finding_text(finding)
+        );
+    }
+    if report.findings.is_empty() {
+        text += "Nothing needs attention.\n";
+    }
+    text
+}
+
+fn finding_text(finding: &Finding) -> String {
+    let [problem, remedy] = [&finding.problem, &finding.remedy].map(|text| escape_name_text(text));
+    let command = finding
+        .command
+        .iter()
+        .map(|command| format!("     {command}\n"));
+    format!("{problem}\n  -> {remedy}\n{}", String::from_iter(command))
+}

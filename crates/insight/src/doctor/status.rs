@@ -1,0 +1,87 @@
+//! The checks of one member's status.
+
+use super::{Examined, Report};
+
+/// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
+const LAG_ENTRIES_MAX: u64 = 5_000;
+/// Parts of the errors that the verdict reports for all members at once.
+const OF_VERDICT: [&str; 3] = ["no leader", "NOSPACE", "CORRUPT"];
+
+impl Report {
+    /// Returns true if the member follows a leader and keeps up.
+    pub(super) fn check_status(&mut self, examined: &Examined, committed: u64) -> bool {
+        let who = Some(examined);
+        let status = match &examined.status {
+            Ok(status) => status,
+            Err(error) => return self.check_unseen(examined, error),
+        };
+        let is_own = |error: &&String| !OF_VERDICT.iter().any(|part| error.contains(part));
+        for error in status.errors.iter().filter(is_own) {
+            let problem = error.trim_start_matches("warning: ").trim_end().to_owned();
+            if error.contains("quota") {
+                if !self.findings.iter().any(|known| known.problem == problem) {
+                    let remedy = "see what fills it; delete keys and compact, or raise --quota-backend-bytes";
+                    self.add("status", None, problem, remedy).run("du");
+                }
+            } else if error.contains("disk") {
+                self.add(
+                    "status",
+                    who,
+                    problem,
+                    "free some space, or enlarge the disk",
+                );
+            } else {
+                let remedy = "read the member's log, which has the cause and the remedy";
+                self.add("status", who, problem, remedy);
+            }
+        }
+        let lag = committed.saturating_sub(status.raft_applied_index);
+        if lag > LAG_ENTRIES_MAX && status.leader != 0 {
+            let problem = format!("it is {lag} entries behind");
+            self.add("lag", who, problem, "see whether it catches up")
+                .run("top");
+        }
+        let is_behind = (status.errors.iter()).any(|error| error.contains("does not keep up"));
+        status.leader != 0 && lag <= LAG_ENTRIES_MAX && !is_behind
+    }
+
+    /// Returns true if a member that has told nothing is connected to a cluster that works.
+    fn check_unseen(&mut self, examined: &Examined, error: &str) -> bool {
+        let (who, has_quorum) = (Some(examined), self.has_quorum == Some(true));
+        let member = &examined.member;
+        if examined.is_only_connected {
+            let note = format!(
+                "{} cannot be asked from here, and is connected to the others.",
+                examined.label()
+            );
+            self.notes.push(note);
+            return has_quorum;
+        }
+        if member.client_ur_ls.is_empty() && !member.peer_ur_ls.is_empty() {
+            let remedy = format!("start it, or run: quoratectl member remove {:x}", member.id);
+            self.add(
+                "member",
+                who,
+                "it was added, and has never started".to_owned(),
+                &remedy,
+            );
+            return false;
+        }
+        // Only a cluster that works without it shows that the fault is with this member.
+        let remedy = match has_quorum {
+            true => format!(
+                "see whether it runs or repairs itself; if it is lost for good, run: {}",
+                examined.replacement()
+            ),
+            false => "see on its machine whether it runs; it may only be out of reach from here"
+                .to_owned(),
+        };
+        self.add(
+            "member",
+            who,
+            format!("it does not respond here: {error}"),
+            &remedy,
+        );
+        false
+    }
+}

@@ -1,0 +1,195 @@
+//! The checks of what clients feel, and the one sentence that sums a report up.
+
+use serde::Serialize;
+
+use super::{Examined, Report, age};
+
+/// Weight of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Nothing is wrong. Only a verdict has it.
+    Ok,
+    /// Clients are served, and something needs a person.
+    Warning,
+    /// Clients get errors, or old or different data.
+    Critical,
+}
+
+/// The state of a cluster as its clients feel it.
+#[derive(Debug, Serialize)]
+pub struct Verdict {
+    /// Weight of the worst finding.
+    pub severity: Severity,
+    /// The sentence.
+    pub text: String,
+    /// Advice; empty unless it is critical.
+    pub remedy: String,
+    /// Next command.
+    pub command: Option<String>,
+}
+
+impl Report {
+    /// Returns the first critical finding, or says that clients are served.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        match self
+            .findings
+            .iter()
+            .find(|finding| finding.severity == Severity::Critical)
+        {
+            Some(finding) => Verdict {
+                severity: Severity::Critical,
+                text: finding.problem.clone(),
+                remedy: finding.remedy.clone(),
+                command: finding.command.clone(),
+            },
+            None => Verdict {
+                severity: if self.findings.is_empty() {
+                    Severity::Ok
+                } else {
+                    Severity::Warning
+                },
+                text: "Clients are served.".to_owned(),
+                remedy: String::new(),
+                command: None,
+            },
+        }
+    }
+
+    /// Finds out whether the cluster has a quorum, and adds the critical findings, the gravest first.
+    pub(super) fn check_service(&mut self, members: &[Examined], now_s: f64) {
+        let leaderless = Vec::from_iter(members.iter().filter(|m| m.has_leader() == Some(false)));
+        let voters = || members.iter().filter(|m| !m.member.is_learner);
+        let may_have_leader = voters().filter(|m| m.has_leader() != Some(false)).count();
+        self.has_quorum = match members.iter().any(|m| m.has_leader() == Some(true)) {
+            true => Some(true),
+            false => {
+                (!leaderless.is_empty() && may_have_leader <= voters().count() / 2).then_some(false)
+            }
+        };
+        if self.has_quorum == Some(false) {
+            let problem = "Reads and writes fail: the cluster has no leader.".to_owned();
+            let remedy =
+                "start the members that are down, and check the links between the peer URLs";
+            self.add("quorum", None, problem, remedy).critical();
+        }
+        self.check_alarms(members);
+        for examined in leaderless.into_iter().filter(|_| members.len() > 1) {
+            let (label, data) = (examined.label(), examined.end_of_data(now_s));
+            let (check, problem, remedy) = match self.has_quorum {
+                Some(false) => break,
+                Some(true) => (
+                    "link",
+                    format!(
+                        "{label} is cut off, and its clients get errors or old data. {data} The others have a leader."
+                    ),
+                    "send its clients to the others, and check the links to its peer URLs",
+                ),
+                None => (
+                    "quorum",
+                    format!(
+                        "Reads and writes fail at {label}: it is cut off, or most members are down. {data}"
+                    ),
+                    "see on the other machines whether their members run. Start those that do not, and otherwise check the links",
+                ),
+            };
+            self.add(check, Some(examined), problem, remedy).critical();
+        }
+    }
+
+    fn check_alarms(&mut self, members: &[Examined]) {
+        let statuses = || members.iter().filter_map(|m| m.status.as_ref().ok());
+        let has_alarm = |name| {
+            statuses()
+                .flat_map(|s| &s.errors)
+                .any(|error| error.contains(name))
+        };
+        if has_alarm("CORRUPT") {
+            let problem =
+                "Reads and writes are refused: the members have different data (alarm CORRUPT).";
+            let finding = self.add(
+                "alarm",
+                None,
+                problem.to_owned(),
+                "find the member that differs",
+            );
+            finding.critical().run("endpoint hashkv --cluster");
+        }
+        if has_alarm("NOSPACE") {
+            let problem = "Writes are refused: the database is full (alarm NOSPACE).";
+            let remedy = "see what fills it. Then delete keys and run `quoratectl compaction REVISION`, or raise --quota-backend-bytes";
+            self.add("alarm", None, problem.to_owned(), remedy)
+                .critical()
+                .run("du");
+        }
+    }
+}
+
+impl Examined {
+    fn end_of_data(&self, now_s: f64) -> String {
+        let header = self.status.as_ref().ok().and_then(|status| status.header);
+        let written = self.newest_unix_ms.map_or_else(String::new, |ms| {
+            let then_s = std::time::Duration::from_millis(ms).as_secs_f64();
+            format!(", which is {} old", age(now_s - then_s))
+        });
+        format!(
+            "Its data ends at revision {}{written}.",
+            header.unwrap_or_default().revision
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{NOW_S, member};
+    use super::*;
+
+    /// Examines members that have a leader (`L`), have none (`n`), are full (`F`), or tell nothing (`?`).
+    fn report(states: &str) -> Report {
+        let members = (1..).zip(states.chars()).map(|(id, state)| {
+            let mut member = member(id, "");
+            match (state, &mut member.status) {
+                ('n', Ok(status)) => (status.leader, status.errors) = (0, vec!["no leader".into()]),
+                ('F', Ok(status)) => status.errors.push("memberID:1 alarm:NOSPACE".into()),
+                ('?', status) => *status = Err("timeout".into()),
+                _ => {}
+            }
+            member
+        });
+        Report::of(&Vec::from_iter(members), NOW_S)
+    }
+
+    #[test]
+    fn verdict_says_what_clients_feel_and_each_fault_appears_once() {
+        for (states, has_quorum, start, findings) in [
+            ("LLL", Some(true), "Clients are served", 0),
+            ("L??", Some(true), "Clients are served", 2),
+            ("FFF", Some(true), "Writes are refused", 1),
+            ("nLL", Some(true), "(1) is cut off", 1),
+            ("nn?", Some(false), "Reads and writes fail: the cluster", 2),
+            ("n", Some(false), "Reads and writes fail: the cluster", 1),
+            ("n??", None, "Reads and writes fail at (1)", 3),
+        ] {
+            let report = report(states);
+            assert!(
+                report.verdict().text.starts_with(start),
+                "{states}: {report:?}"
+            );
+            assert_eq!(
+                (report.has_quorum, report.findings.len()),
+                (has_quorum, findings),
+                "{states}"
+            );
+        }
+    }
+
+    #[test]
+    fn view_of_one_member_advises_no_replacement() {
+        let text = report("n??").to_json().to_string();
+        assert!(
+            !text.contains("replace") && !text.contains("lost"),
+            "{text}"
+        );
+    }
+}

@@ -31,6 +31,8 @@ export function takeSecret() {
 
 export const forgetSecret = () => sessionStorage.removeItem(SECRET_ITEM);
 
+export const hasToken = () => token !== "";
+
 /** @param {string} next */
 export function setToken(next) {
   token = next;
@@ -49,7 +51,7 @@ export function whenUnauthorized(listener) {
  * @returns {Promise<Responses[Name]>}
  */
 export async function call(name, fields = {}, signal) {
-  const isOpen = name === "session" || name === "login";
+  const isOpen = name === "session" || name === "login" || name === "verdict";
   const sentToken = isOpen ? "" : token;
   const authorization = sentToken || sessionStorage.getItem(SECRET_ITEM);
   const signals = [signal ?? [], name === "space" ? [] : AbortSignal.timeout(PATIENCE_MS)].flat();

@@ -1,5 +1,5 @@
 // Start of the console, and who may use it.
-import { asCallError, call, forgetSecret, setToken, takeSecret, whenUnauthorized } from "./api.js";
+import { asCallError, call, forgetSecret, hasToken, setToken, takeSecret, whenUnauthorized } from "./api.js";
 import { html } from "./html.js";
 import { Failure } from "./parts/states.js";
 import { Shell } from "./shell.js";
@@ -13,6 +13,7 @@ function Console() {
   const [error, setError] = useState(/** @type {import("./api.js").CallError | undefined} */ (undefined));
   const [user, setUser] = useState("");
   const [asksLogin, setAsksLogin] = useState(false);
+  const [hasExpired, setExpired] = useState(false);
 
   const open = async () => {
     try {
@@ -26,7 +27,9 @@ function Console() {
       return undefined;
     }
   };
-  const leave = () => {
+  /** @param {boolean} isForced */
+  const leave = (isForced) => {
+    setExpired(isForced);
     setToken("");
     setUser("");
     setAsksLogin(true);
@@ -39,15 +42,18 @@ function Console() {
   };
   useEffect(() => {
     // Authentication may be new, or `quoratectl` may have another secret.
-    whenUnauthorized(async () => (await open())?.has_login && leave());
+    whenUnauthorized(async () => {
+      const hadToken = hasToken();
+      if ((await open())?.has_login) leave(hadToken);
+    });
     open();
   }, []);
 
   if (error?.status === 401) return html`<${SecretNeeded} />`;
   if (error) return html`<${Gate}><${Failure} error=${error} retry=${open} /><//>`;
   if (!session) return null;
-  if (asksLogin) return html`<${Login} source=${session.source} enter=${enter} />`;
-  return html`<${Shell} session=${session} user=${user} leave=${leave} />`;
+  if (asksLogin) return html`<${Login} source=${session.source} hasExpired=${hasExpired} enter=${enter} />`;
+  return html`<${Shell} session=${session} user=${user} leave=${() => leave(false)} />`;
 }
 
 takeSecret();

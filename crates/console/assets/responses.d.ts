@@ -14,8 +14,13 @@ interface Member {
   error: string | null; status: MemberStatus | null; memory_bytes: number | null; watchers: number | null; keys: number | null;
   counters: Record<Counter, number | null>; histograms: Record<Histogram, Bucket[] | null>;
 }
-interface Finding { check: string; member: string; problem: string; remedy: string }
-interface Doctor { voters: number; healthy_voters: number; tolerated_failures: number | null; notes: string[]; findings: Finding[] }
+type Severity = "ok" | "warning" | "critical";
+interface Verdict { severity: Severity; text: string; remedy: string; command: string | null }
+interface Finding { check: string; severity: Severity; member: string; problem: string; remedy: string; command: string | null }
+interface Doctor {
+  verdict: Verdict; has_quorum: boolean | null; voters: number; healthy_voters: number; tolerated_failures: number | null;
+  notes: string[]; findings: Finding[];
+}
 interface Cluster { unix_ms: number; cluster_id: string; members: Member[]; doctor: Doctor }
 
 interface SpaceNode {
@@ -66,6 +71,7 @@ interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: 
 interface Responses {
   session: Session;
   login: { token: string };
+  verdict: Verdict | null;
   cluster: Cluster;
   space: Space;
   traffic: Traffic;

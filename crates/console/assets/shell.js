@@ -3,6 +3,7 @@ import { html } from "./html.js";
 import { Icon } from "./parts/icon.js";
 import { Page } from "./parts/page.js";
 import { Empty } from "./parts/states.js";
+import { VerdictBanner } from "./parts/verdict.js";
 import { href, useRoute } from "./route.js";
 import { toggleTheme } from "./theme.js";
 import { useErrorBoundary, useLayoutEffect } from "./vendor/hooks.js";
@@ -87,6 +88,7 @@ export function Shell({ session, user, leave }) {
         </footer>
       </aside>
       <main tabindex="-1" data-view=${view}>
+        <${VerdictBanner} />
         <${Boundary} key=${view}><${shown?.View ?? Unknown} query=${query} session=${session} /><//>
       </main>
     </div>`;

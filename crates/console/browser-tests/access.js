@@ -8,7 +8,7 @@ import { MARKUP, MEMBER_NAME, Member, post } from "./member.js";
 import { start, until } from "./processes.js";
 import { address } from "./views.js";
 
-async function logIn(tab, name, password = PASSWORD) {
+export async function logIn(tab, name, password = PASSWORD) {
   await tab.fill("[name=user]", name);
   await tab.fill("[name=password]", password);
   await tab.press("Enter");

@@ -49,6 +49,21 @@ export class Member {
     throw new Error(`the member has ended: ${child.log}`);
   }
 
+  /** Starts a cluster of the members `m0`, `m1` and so on. */
+  static async cluster(path, size) {
+    const urls = (await freePorts(2 * size)).map((port) => `http://127.0.0.1:${port}`);
+    const peers = urls.splice(size);
+    const initial = peers.map((peer, at) => `m${at}=${peer}`).join(",");
+    const members = urls.map((url, at) => {
+      const flags = [`--name=m${at}`, `--data-dir=${newDirectory()}`, `--initial-cluster=${initial}`, "--bcrypt-cost=4"];
+      flags.push(`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`);
+      flags.push(`--listen-peer-urls=${peers[at]}`, `--initial-advertise-peer-urls=${peers[at]}`);
+      return Object.assign(new Member(), { url, child: start(path, flags), console: `${url}/console/` });
+    });
+    for (const member of members) await until("a member", () => member.call("kv/range", { key: base64("ready") }));
+    return members;
+  }
+
   /** Calls etcd's JSON gateway. */
   async call(method, body) {
     const { status, text } = await post(`${this.url}/v3/${method}`, body, this.token ? { authorization: this.token } : {});

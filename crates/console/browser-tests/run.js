@@ -8,12 +8,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { tests as access } from "./access.js";
 import { Chromium } from "./chromium.js";
 import { guardedMember, openMember } from "./data.js";
+import { tests as outages } from "./outages.js";
 import { PATIENCE_MS } from "./processes.js";
 import { Tab } from "./tab.js";
 import { tests as views } from "./views.js";
 
 const [quorate, quoratectl, chromium, filter = ""] = process.argv.slice(2);
-const tests = Object.entries({ ...views, ...access }).filter(([name]) => name.includes(filter));
+const tests = Object.entries({ ...views, ...access, ...outages }).filter(([name]) => name.includes(filter));
 if (!chromium || tests.length === 0) {
   console.error("usage: node run.js QUORATE QUORATECTL CHROMIUM [PART_OF_A_NAME]");
   process.exit(2);

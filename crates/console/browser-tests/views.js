@@ -177,8 +177,9 @@ export const tests = {
   async "errors, findings and missing members are text too"({ open, visit }) {
     const tab = await visit(open.console + address("leases"));
     const cluster = JSON.parse((await post(`${open.console}api/cluster`, {})).text);
-    const finding = { check: MARKUP, member: MARKUP, problem: `\`${MARKUP}\``, remedy: MARKUP };
-    cluster.doctor = { ...cluster.doctor, tolerated_failures: null, findings: [finding], notes: [MARKUP] };
+    const finding = { check: MARKUP, member: MARKUP, problem: `\`${MARKUP}\``, remedy: MARKUP, command: MARKUP };
+    const verdict = { severity: "critical", text: MARKUP, remedy: MARKUP, command: MARKUP };
+    cluster.doctor = { ...cluster.doctor, verdict, has_quorum: false, tolerated_failures: null, findings: [finding], notes: [MARKUP] };
     cluster.members.push({ ...cluster.members[0], id: "1", client_urls: [MARKUP], status: null, error: MARKUP });
     const cases = [
       ["cluster", 200, cluster, `No quorum`],

@@ -21,6 +21,7 @@ const FILES: &[(&str, &[u8])] = files![
     "parts/states.js",
     "parts/table.js",
     "parts/treemap.js",
+    "parts/verdict.js",
     "parts/width.js",
     "route.js",
     "shell.js",

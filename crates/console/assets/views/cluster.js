@@ -7,6 +7,7 @@ import { Icon } from "../parts/icon.js";
 import { Badge, Card, Live, Meter, Page, Stat } from "../parts/page.js";
 import { whenLoaded } from "../parts/states.js";
 import { table } from "../parts/table.js";
+import { Command, withCode } from "../parts/verdict.js";
 import { ClusterCharts, record } from "./cluster-charts.js";
 
 /** @param {Member} member */
@@ -52,13 +53,14 @@ const memberTable = (members) =>
 function Summary({ cluster: { members, doctor } }) {
   const leader = members.find(({ status }) => status?.is_leader);
   const told = leader ?? members.find(({ status }) => status);
-  const { tolerated_failures: spare, findings } = doctor;
-  const [tone, health] = spare === null ? ["bad", "No quorum"] : findings.length > 0 ? ["warn", "Needs attention"] : ["good", "Healthy"];
+  const { tolerated_failures: spare, has_quorum, verdict } = doctor;
+  const outage = has_quorum ? "Failing" : has_quorum === false ? "No quorum" : "No leader here";
+  const [tone, health] = { ok: ["good", "Healthy"], warning: ["warn", "Needs attention"], critical: ["bad", outage] }[verdict.severity];
   const status = told?.status;
   return html`
     <div class="stats">
-      <${Stat} label="Status" tone=${tone} value=${health} note="${doctor.healthy_voters} of ${plural(doctor.voters, "voter")} healthy" />
-      <${Stat} label="Survives" value=${spare ? plural(spare, "failure") : "No failure"} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
+      <${Stat} label="Status" tone=${tone} value=${health} note="${doctor.healthy_voters} of ${plural(doctor.voters, "voter")} ${has_quorum === null ? "seen " : ""}healthy" />
+      <${Stat} label="Survives" value=${spare === null ? NONE : plural(spare, "more failure")} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
       <${Stat} label="Leader" value=${leader?.name ?? (members.every((member) => !member.is_only_connected) ? "None" : "Unknown")}
         note=${status && `Term ${count(status.term)}`} />
       <${Stat} label="Keys" value=${count(told?.keys)} note=${status && `Revision ${count(status.revision)}`} />
@@ -67,18 +69,18 @@ function Summary({ cluster: { members, doctor } }) {
     </div>`;
 }
 
-/** Shows what is between backticks as code. @param {string} text */
-const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
-
 /** @param {{doctor: Doctor}} props */
 const Findings = ({ doctor: { findings, notes } }) => html`
   <${Card} title="Doctor">
     <ul class="findings">
       ${findings.length === 0 && html`<li class="good"><${Icon} name="check" /><div>All checks pass.</div></li>`}
-      ${findings.map(({ check, member, problem, remedy }) => html`
-        <li class="warn">
+      ${findings.map(({ check, severity, member, problem, remedy, command }) => html`
+        <li class=${severity === "critical" ? "bad" : "warn"}>
           <${Icon} name="warning" />
-          <div><b>${member}</b>: ${withCode(problem)}<p class="muted">${withCode(remedy)}</p></div>
+          <div>
+            ${severity === "critical" ? html`<b>${problem}</b>` : html`<b>${member}</b>: ${withCode(problem)}`}
+            <p class="muted">${withCode(remedy)}</p>${command && html`<${Command} text=${command} />`}
+          </div>
           <${Badge}>${check}<//>
         </li>`)}
       ${notes.map((note) => html`<li><${Icon} name="info" /><div class="muted">${withCode(note)}</div></li>`)}

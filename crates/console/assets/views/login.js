@@ -2,6 +2,7 @@
 import { asCallError, call } from "../api.js";
 import { html } from "../html.js";
 import { Notice } from "../parts/states.js";
+import { VerdictBanner } from "../parts/verdict.js";
 import { useLayoutEffect, useState } from "../vendor/hooks.js";
 
 /** @param {{children: unknown}} props */
@@ -18,8 +19,8 @@ export const SecretNeeded = () => html`
     <p>Open the whole address that the command has printed. It ends in <code>#secret=…</code>, and is new at each start.</p>
   <//>`;
 
-/** @param {{source: string, enter: (name: string, token: string) => void}} props */
-export function Login({ source, enter }) {
+/** @param {{source: string, hasExpired: boolean, enter: (name: string, token: string) => void}} props */
+export function Login({ source, hasExpired, enter }) {
   const [problem, setProblem] = useState("");
   const [isBusy, setBusy] = useState(false);
   useLayoutEffect(() => {
@@ -43,6 +44,8 @@ export function Login({ source, enter }) {
   return html`
     <${Gate}>
       <h1>Log in</h1>
+      <${VerdictBanner} />
+      ${hasExpired && html`<${Notice} tone="plain">Your login has expired. Log in again to go on where you were.<//>`}
       <p>Use a user of the cluster of <b>${source}</b>. A reload of the page logs you out.</p>
       <form onSubmit=${submit}>
         <label>User<input name="user" autocomplete="username" autocapitalize="off" required /></label>

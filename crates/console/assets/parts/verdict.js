@@ -1,0 +1,29 @@
+// What clients feel, above each view. It needs neither a login nor a quorum.
+import { call } from "../api.js";
+import { html } from "../html.js";
+import { useLoad } from "../load.js";
+import { useRef } from "../vendor/hooks.js";
+import { Icon } from "./icon.js";
+
+/** Shows what is between backticks as code. @param {string} text */
+export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
+/** @param {{text: string}} props */
+export function Command({ text }) {
+  const code = useRef(/** @type {HTMLElement | null} */ (null));
+  // A page without TLS has no clipboard, and leaves the command selected.
+  const copy = () => {
+    if (code.current) getSelection()?.selectAllChildren(code.current);
+    navigator.clipboard?.writeText(text).catch(() => {});
+  };
+  return html`<p class="row command"><code ref=${code}>${text}</code><button type="button" onClick=${copy}>Copy</button></p>`;
+}
+
+export function VerdictBanner() {
+  const { data } = useLoad((signal) => call("verdict", {}, signal), [], 3000);
+  return data && html`
+    <div class="notice bad verdict" role="alert">
+      <${Icon} name="warning" />
+      <div><b>${data.text}</b><p>What to do: ${withCode(data.remedy)}.</p>${data.command && html`<${Command} text=${data.command} />`}</div>
+    </div>`;
+}

@@ -1,0 +1,71 @@
+// The first screen in an outage. With CONSOLE_SCREENSHOTS=DIRECTORY, each test leaves a picture there.
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { logIn } from "./access.js";
+import { PASSWORD } from "./data.js";
+import { Member } from "./member.js";
+import { until } from "./processes.js";
+import { address } from "./views.js";
+
+async function photograph(tab, name) {
+  const directory = process.env.CONSOLE_SCREENSHOTS;
+  if (directory) writeFileSync(join(directory, `${name}.png`), (await tab.send("Page.captureScreenshot")).data, "base64");
+}
+
+async function requireLogin(member) {
+  await member.addUser("root", PASSWORD);
+  await member.call("auth/enable", {});
+}
+
+export const tests = {
+  async "outage: the login page says that there is no quorum"({ programs, visit }) {
+    const [member, other] = await Member.cluster(programs.quorate, 2);
+    await requireLogin(member);
+    other.child.kill("SIGKILL");
+    const tab = await visit(member.console);
+    await tab.sees("h1", "Log in");
+    await tab.sees(".verdict", "the cluster has no leader");
+    await photograph(tab, "no-quorum");
+    member.child.kill("SIGKILL");
+  },
+
+  async "outage: a member that is cut off says how old its keys are, until it is back"({ programs, visit }) {
+    const [member, ...others] = await Member.cluster(programs.quorate, 3);
+    const revision = await member.put("/app/config", "old");
+    const tab = await visit(member.console + address("keys"));
+    for (const { child } of others) child.kill("SIGSTOP");
+    await tab.sees(".verdict", `it is cut off, or most members are down. Its data ends at revision ${revision}`);
+    await photograph(tab, "cut-off");
+    for (const { child } of others) child.kill("SIGCONT");
+    await until("the end of the banner", async () => (await tab.texts(".verdict")).length === 0);
+    for (const { child } of [member, ...others]) child.kill("SIGKILL");
+  },
+
+  async "outage: a full database leads to du"({ programs, visit }) {
+    const member = await Member.start(programs.quorate, ["--quota-backend-bytes=2000000"]);
+    let count = 0;
+    const isRefused = (error) => error.message.includes("database space exceeded");
+    await until("a full database", () => member.put(`/big/${count++}`, "x".repeat(400_000)).then(() => false, isRefused));
+    const tab = await visit(member.console);
+    await tab.sees(".verdict", "Writes are refused: the database is full");
+    await tab.sees(".verdict .command", "quoratectl du");
+    await tab.sees(".stat .value.bad", "Failing");
+    await photograph(tab, "full");
+    member.child.kill("SIGKILL");
+  },
+
+  async "outage: an expired login says so, and goes on in the same view"({ programs, visit }) {
+    const member = await Member.start(programs.quorate, ["--bcrypt-cost=4"]);
+    await requireLogin(member);
+    const tab = await visit(member.console + address("traffic"));
+    await logIn(tab, "root");
+    await tab.sees("h1", "Traffic");
+    member.token = (await member.call("auth/authenticate", { name: "root", password: PASSWORD })).token;
+    await member.call("auth/user/changepw", { name: "root", password: "next" });
+    await tab.sees("[role=status]", "Your login has expired");
+    await photograph(tab, "expired");
+    await logIn(tab, "root", "next");
+    await tab.sees("h1", "Traffic");
+    member.child.kill("SIGKILL");
+  },
+};

@@ -18,7 +18,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("follow-initial-cluster", Kind::Bool, "false", FlagSupport::Supported,
         "With --rejoin, a member that --initial-cluster names adds itself to the running cluster of the others, also after its removal."),
     flag("initial-snapshot", Kind::Text, "", FlagSupport::Supported,
-        "With --rejoin, a new cluster starts from this snapshot file. Only the first initial member by name reads it."),
+        "With --rejoin, a new cluster starts from this snapshot file. Set it on all members; the first one by name reads it."),
     flag("rejoin-interval", Kind::Period, "5m", FlagSupport::Supported,
         "Time after this member's rejoin in which no other member may rejoin without consent; may be none."),
     flag("survivor", Kind::Text, "", FlagSupport::Supported,

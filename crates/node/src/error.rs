@@ -82,7 +82,7 @@ pub enum StartError {
     )]
     Restore(#[from] quorate_archive::Error),
     /// The directory of the archive does not exist.
-    #[error("refusing --backup-restore: {} does not exist; mount it, or create it to start without data", .0.display())]
+    #[error("the archive {} does not exist; mount it, or create it to start without data", .0.display())]
     NoArchiveDirectory(PathBuf),
     /// The member in the archive has peers.
     #[error(

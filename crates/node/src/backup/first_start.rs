@@ -1,7 +1,7 @@
 //! The archive at the first start of a cluster: `--backup-restore` and `--backup-guard`.
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_archive::{
@@ -21,8 +21,12 @@ pub(crate) fn has_data(config: &Config) -> Result<bool, StartError> {
         return Ok(false);
     };
     match opened.missing_directory() {
-        Some(dir) if opened.options.restores => Err(StartError::NoArchiveDirectory(dir)),
-        Some(_) => Ok(false),
+        // A new cluster creates its directory on a volume.
+        Some(dir) if !opened.options.restores && dir.parent().is_some_and(Path::exists) => {
+            tracing::warn!(path = %dir.display(), "the archive does not exist; starting without data");
+            Ok(false)
+        }
+        Some(dir) => Err(StartError::NoArchiveDirectory(dir)),
         None => Ok(!Catalog::load(&opened.archive)?.timelines.is_empty()),
     }
 }
@@ -37,7 +41,6 @@ pub(crate) fn restore(
     let Some(opened) = OpenArchive::open(config)? else {
         return Ok(false);
     };
-    // A volume that is not mounted would otherwise look like an empty archive.
     if let Some(dir) = opened.missing_directory() {
         return Err(StartError::NoArchiveDirectory(dir));
     }
@@ -55,6 +58,7 @@ pub(crate) fn restore(
 }
 
 impl OpenArchive {
+    /// Returns the directory of the archive if it is missing. A volume that is not mounted must not count as an empty archive.
     fn missing_directory(&self) -> Option<PathBuf> {
         quorate_bucket::directory_of(&self.options.url).filter(|dir| !dir.exists())
     }

@@ -1,16 +1,23 @@
 //! The first state of a new cluster: one member restores it, and the others must not found an empty one meanwhile.
 use super::survey::Survey;
-use super::{FirstState, Initial, Place};
+use super::{Answer, FirstState, Initial, Place};
 
 const AWAITS_RESTORE: &str =
     "all members are empty, and the first one by name restores the cluster; see its log";
 const GUARDED: &str = "all members are empty, and the archive has data. Restore it with --backup-restore, or remove \
     --backup-guard to begin without data";
+const BEGUN_EMPTY: &str = "this member expects restored data, and another one has begun without any. Give all members the same \
+    flags and the same backup, and empty the directory of that one";
 
 /// Returns true if the member restores a backup where it would found a cluster. `has_archive` is true if the archive has data, once
 /// that is known.
 pub(super) fn restores(survey: Survey<'_>, has_archive: Option<bool>) -> bool {
-    let is_new = survey.flags.initial == Initial::Alone || !is_founded(survey);
+    let is_new = match survey.flags.first_state {
+        _ if survey.flags.initial == Initial::Alone => true,
+        // Members without a client's data give way to the restored one.
+        FirstState::Named => survey.running().all(Answer::is_blank),
+        _ => !is_founded(survey),
+    };
     survey.flags.restores() && has_archive != Some(false) && is_new
 }
 
@@ -20,19 +27,21 @@ pub(super) fn place(survey: Survey<'_>, has_archive: Option<bool>) -> (Place, &'
     if flags.founding.is_none() || flags.restores() || is_founded(survey) {
         return (Place::Free, "");
     }
-    match (flags.first_state, has_archive) {
-        (FirstState::Named, _) | (FirstState::Archive, Some(true)) => {
-            (Place::Unclear, AWAITS_RESTORE)
-        }
-        (FirstState::Empty, _) | (_, Some(false)) => (Place::Free, ""),
-        (FirstState::Guarded, Some(true)) => (Place::Unclear, GUARDED),
-        (FirstState::Guarded | FirstState::Archive, None) => (Place::NearArchive, ""),
+    let reason = match (flags.first_state, has_archive) {
+        (FirstState::Named, _) | (FirstState::Archive, Some(true)) => AWAITS_RESTORE,
+        (FirstState::Empty, _) | (_, Some(false)) => return (Place::Free, ""),
+        (FirstState::Guarded, Some(true)) => GUARDED,
+        (FirstState::Guarded | FirstState::Archive, None) => return (Place::NearArchive, ""),
+    };
+    match survey.running().next() {
+        Some(_) => (Place::Unclear, BEGUN_EMPTY),
+        None => (Place::Unclear, reason),
     }
 }
 
-/// Returns true if another member has begun the cluster, and so has decided about its first state.
+/// Returns true if the cluster has had a leader. A majority has then decided about its first state.
 fn is_founded(survey: Survey<'_>) -> bool {
-    survey.running().next().is_some()
+    survey.running().any(Answer::has_had_leader)
 }
 
 #[cfg(test)]

@@ -48,8 +48,17 @@ impl Answer {
 
     /// Returns true if it is etcd or an earlier release, in a cluster that has had a leader.
     fn is_untold(&self) -> bool {
+        self.story.is_none() && self.has_had_leader()
+    }
+
+    pub(super) fn has_had_leader(&self) -> bool {
         let has_run = |list: &RunningCluster| list.members.iter().any(|m| m.has_started());
-        self.story.is_none() && self.list().is_some_and(has_run)
+        self.list().is_some_and(has_run)
+    }
+
+    /// Returns true if it is known to have nothing that a client has written.
+    pub(super) fn is_blank(&self) -> bool {
+        (self.story.as_ref()).is_some_and(|story| story.history.is_blank)
     }
 }
 

@@ -89,8 +89,12 @@ impl Site {
 fn three_empty_members_wait_near_their_archive_and_then_restore_it() {
     let _turn = share_machine();
     let mut site = Site::new();
-    let url = format!("--backup-url=file://{}", site.shelf("archive").display());
+    let url = format!("--backup-url=file://{}/a", site.shelf("archive").display());
     let guarded = ["--rejoin", "--backup-guard", &url, FAST];
+    site.start(&ALL, &guarded);
+    site.wait_logged(0, "does not exist; mount it");
+    site.kill(&ALL);
+    fs::create_dir(site.shelf("archive")).unwrap();
     site.serve(&ALL, &guarded);
     for key in ["first", "second"] {
         site.put(0, key);
@@ -130,4 +134,32 @@ fn three_members_start_from_a_snapshot_file_only_while_all_are_empty() {
     site.take_volumes(&[0], "again");
     site.serve(&[0], &["--rejoin", &flag]);
     site.expect_key(&ALL, "later");
+    site.kill(&[1]);
+    site.serve(&[1], &["--rejoin", &flag]);
+    assert!(!site.log(1).contains("has begun without it"));
+}
+
+#[test]
+fn snapshot_file_on_some_members_brings_no_empty_cluster() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let flag = format!("--initial-snapshot={}", site.save_backup(0).display());
+    site.kill(&ALL);
+    site.take_volumes(&ALL, "lost");
+    site.start(&[0], &["--rejoin"]);
+    site.start(&[1, 2], &["--rejoin", &flag]);
+    for n in [1, 2] {
+        site.wait_logged(n, "another one has begun without any");
+    }
+    site.kill(&ALL);
+    site.take_volumes(&[0], "begun");
+    site.serve(&[1, 2], &[]);
+    site.serve(&[0], &["--rejoin", &flag]);
+    site.expect_key(&[0], "real");
+    site.kill(&ALL);
+    site.take_volumes(&ALL, "restored");
+    site.serve(&ALL, &[]);
+    site.kill(&[1]);
+    site.serve(&[1], &["--rejoin", &flag]);
+    site.wait_logged(1, "has begun without it");
 }

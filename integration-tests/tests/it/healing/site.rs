@@ -52,6 +52,10 @@ impl Site {
         format!("http://{}", self.setups[n].peer_endpoint())
     }
 
+    pub(super) fn log(&self, n: usize) -> String {
+        self.setups[n].log()
+    }
+
     pub(super) fn data_dir(&self, n: usize) -> PathBuf {
         self.setups[n].data_dir()
     }

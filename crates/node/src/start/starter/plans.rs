@@ -23,6 +23,8 @@ use crate::{ExitReason, Failure, StartError, backup, defragment, found_or_join, 
 /// Shortest time between two starts after a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 
+const UNREAD_ARCHIVE: &str = "with --backup-guard or --backup-restore, a cluster is founded only when its archive can be read";
+
 impl Round<'_> {
     pub(super) fn perform(
         &mut self,
@@ -53,7 +55,7 @@ impl Round<'_> {
                     planner.ask_again();
                     Next::Decide
                 }
-                Err(error) => Next::Wait(error.to_string()),
+                Err(error) => Next::Wait(format!("{UNREAD_ARCHIVE}: {error}")),
             }),
             Plan::Restore => self.restore(reading),
             Plan::NoteLoss => self.note_loss(&reading.facts),
@@ -308,6 +310,15 @@ impl Round<'_> {
         let open = |dir: &mut DataDir| dir.open(&disk, (start.clone(), is_forced), restore);
         let (opened, history) = when_unused(&mut self.dir, self.means.waits_for_data_dir, open)
             .map_err(StartError::Open)?;
+        let has_begun_empty = match decision.plan {
+            Plan::Restart => history.origin.is_some_and(|origin| origin.is_empty()),
+            plan => plan == Plan::Found,
+        };
+        if reading.flags.first_state == FirstState::Named && has_begun_empty {
+            tracing::warn!(
+                "the flags name a backup to start from, but this cluster has begun without it; they act only if all members are empty"
+            );
+        }
         let (path, took) = (
             backend_path(&config.data_dir),
             self.starter.opened_at.elapsed(),

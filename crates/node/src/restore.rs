@@ -61,7 +61,7 @@ impl Restore {
         bump_revision: Option<u64>,
         prepare: impl FnOnce() -> Result<PathBuf, StartError>,
     ) -> Result<(), StartError> {
-        let _ = fs::remove_dir_all(&self.temp);
+        self.remove_leftovers();
         create_dir_durable(&RealDisk, &self.temp).map_err(|error| self.failure(&error))?;
         let restored = prepare().and_then(|backup| {
             let member = RestoreConfig {
@@ -80,6 +80,17 @@ impl Restore {
     /// Makes the last step, also after a crash has interrupted it.
     pub(crate) fn finish(&self) -> Result<(), StartError> {
         self.move_into_place().map_err(|error| self.failure(&error))
+    }
+
+    /// Removes the temporary files of a restore that a crash has ended.
+    fn remove_leftovers(&self) {
+        let _ = fs::remove_dir_all(&self.temp);
+        let files = self.member.wal_dir.iter().flat_map(fs::read_dir).flatten();
+        for path in files.flatten().map(|file| file.path()) {
+            if path.extension().is_some_and(|extension| extension == "tmp") {
+                let _ = fs::remove_file(path);
+            }
+        }
     }
 
     fn move_into_place(&self) -> io::Result<()> {

@@ -1,14 +1,14 @@
-//! `healthcheck.sh`: the probe of readiness, which the charts before 10 also use for liveness.
+//! `healthcheck.sh`: the probe of readiness. The charts before 10 also use it for liveness, and the later ones do with TLS.
 //!
 //! A rollout must wait until the member is a voter that reaches its leader. But if no member has a leader, a restart helps none of
-//! them. So a member that lacks only the leader passes, unless another one is ready.
+//! them. So where the probe can end a member, one that lacks only the leader passes if it sees that the others have none either.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_client::{Settings, http_get_response};
 
-use super::variables::{Variables, parts, with_host};
+use super::variables::{STATE, Variables, parts, with_host};
 use crate::failure::{Failure, Outcome};
 
 /// Longest time for each of the two rounds of requests. The charts allow five seconds in all.
@@ -26,9 +26,12 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
         "[::]" => with_host(urls, "[::1]"),
         host => with_host(urls, host),
     };
-    let Err(reason) = get(&settings, &own, "/readyz").await else {
-        return Ok(());
+    let reason = match get(&settings, &own, "/readyz").await {
+        Reply::Ready => return Ok(()),
+        Reply::Unready(reason) | Reply::Unknown(reason) => reason,
     };
+    // Only the earlier charts set this variable.
+    let is_for_liveness = variables.get(STATE).is_some() || parts(urls).0 == "https";
     let members = variables.initial_cluster();
     let others = members
         .iter()
@@ -38,18 +41,57 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
         get(&settings, &own, "/readyz?exclude=linearizable_read"),
         join_all(others.iter().map(|url| get(&settings, url, "/readyz")))
     );
-    match rest.is_ok() && others.iter().all(Result::is_err) {
+    match is_for_liveness && rest == Reply::Ready && is_outage(&others) {
         true => Ok(()),
         false => Err(Failure::error(format!("{own} is not ready: {reason}"))),
     }
 }
 
-async fn get(settings: &Settings, endpoint: &str, path: &str) -> Result<(), String> {
+#[derive(PartialEq)]
+enum Reply {
+    Ready,
+    /// The member says that it is not ready, or it does not run.
+    Unready(String),
+    /// It may be ready, and out of reach.
+    Unknown(String),
+}
+
+/// Returns true if the replies of all other members prove that none is ready.
+fn is_outage(others: &[Reply]) -> bool {
+    let is_unknown = |reply: &&Reply| matches!(reply, Reply::Unknown(_));
+    let unknown = others.iter().filter(is_unknown).count();
+    !others.contains(&Reply::Ready) && 2 * unknown <= others.len() + 1
+}
+
+async fn get(settings: &Settings, endpoint: &str, path: &str) -> Reply {
     let request = http_get_response(settings, endpoint, path, None, RESPONSE_BYTES_MAX);
     match tokio::time::timeout(TIMEOUT, request).await {
-        Ok(Ok(response)) if response.status == 200 => Ok(()),
-        Ok(Ok(response)) => Err(String::from_utf8_lossy(&response.body).into_owned()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("it does not respond in time".to_owned()),
+        Ok(Ok(response)) if response.status == 200 => Reply::Ready,
+        Ok(Ok(response)) => Reply::Unready(String::from_utf8_lossy(&response.body).into_owned()),
+        Ok(Err(error)) if is_gone(&error.to_string()) => Reply::Unready(error.to_string()),
+        Ok(Err(error)) => Reply::Unknown(error.to_string()),
+        Err(_) => Reply::Unknown("it does not respond in time".to_owned()),
+    }
+}
+
+/// Returns true for the error of a closed port, or of a name that the name server does not have, in the words of glibc and musl.
+fn is_gone(error: &str) -> bool {
+    ["refused", "not known", "does not resolve"]
+        .iter()
+        .any(|text| error.contains(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_of_a_majority_proves_no_outage() {
+        let (down, silent) = (
+            || Reply::Unready(String::new()),
+            || Reply::Unknown(String::new()),
+        );
+        assert!(is_outage(&[down(), down()]) && is_outage(&[down(), silent()]));
+        assert!(!is_outage(&[silent(), silent()]) && !is_outage(&[down(), Reply::Ready]));
     }
 }

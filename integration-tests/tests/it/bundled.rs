@@ -1,5 +1,7 @@
 //! Tests of the programs that take the place of the scripts in Bitnami's image.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
@@ -97,13 +99,19 @@ fn member_without_a_password_does_not_start_under_any_name() {
     for program in ["run.sh", "etcd"] {
         assert_has(&container.run(program), &["ETCD_ROOT_PASSWORD", "exit 1"]);
     }
+    let mut command = container.command("run.sh");
+    command.env("ALLOW_NONE_AUTHENTICATION", "yes");
+    command.env("ETCD_ROOT_PASSWORD", OsStr::from_bytes(b"p\xe4ss"));
+    assert_has(&output(&mut command), &["UTF-8", "exit 1"]);
     assert!(!container.setup.data_dir().join("member").exists());
 }
 
 #[test]
 fn probe_waits_for_the_cluster_and_kills_nobody_in_an_outage() {
     let _turn = share_machine();
-    let [first, second] = Container::cluster("ALLOW_NONE_AUTHENTICATION", "yes");
+    let [mut first, second] = Container::cluster("ALLOW_NONE_AUTHENTICATION", "yes");
+    let of_earlier_charts = ("ETCD_INITIAL_CLUSTER_STATE", "new".to_owned());
+    first.variables.push(of_earlier_charts);
     let _first = first.start();
     assert_has(&first.run("healthcheck.sh"), &["is not ready", "exit 1"]);
     let mut running = second.start();
@@ -116,6 +124,8 @@ fn probe_waits_for_the_cluster_and_kills_nobody_in_an_outage() {
         &["exit 1"],
     );
     assert_eq!(first.run("healthcheck.sh"), "exit 0");
+    first.variables.pop();
+    assert_has(&first.run("healthcheck.sh"), &["exit 1"]);
 }
 
 #[test]

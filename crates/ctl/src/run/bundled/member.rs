@@ -43,11 +43,17 @@ pub(super) async fn run(variables: Variables, args: &[Vec<u8>]) -> Outcome {
         let message = format!("the server has ended with {status}");
         return Err(Failure::new(code.unwrap_or(exit_status::ERROR), message));
     }
-    if variables.is_yes("ETCD_ON_K8S") {
+    if variables.is_yes("ETCD_ON_K8S") && !args.iter().any(|arg| is_question(arg)) {
         print_error(
             "This member was removed. Unless its pod is deleted within two minutes, it joins again.",
         );
         let _ = tokio::time::timeout(REMOVED_PAUSE, interrupt.wait()).await;
     }
     Ok(())
+}
+
+/// Returns true for an argument with which the server only prints something.
+fn is_question(arg: &[u8]) -> bool {
+    let name = arg.strip_prefix(b"--").or(arg.strip_prefix(b"-"));
+    matches!(name, Some(b"version" | b"help" | b"h" | b"check"))
 }

@@ -14,6 +14,7 @@ const CONFIG_FILES: [&str; 2] = [
     "/opt/bitnami/etcd/conf/etcd.conf.yml",
 ];
 pub(super) const PASSWORD: &str = "ETCD_ROOT_PASSWORD";
+pub(super) const STATE: &str = "ETCD_INITIAL_CLUSTER_STATE";
 const ALLOW_OPEN: &str = "ALLOW_NONE_AUTHENTICATION";
 
 const DEFAULTS: [(&str, &str); 5] = [
@@ -38,10 +39,19 @@ pub(super) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
     pub(super) fn of_process() -> Outcome<Self> {
-        let all = std::env::vars_os();
-        Self::new(
-            all.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())),
-        )
+        let mut all = Vec::new();
+        for (name, value) in std::env::vars_os() {
+            let name = name.to_string_lossy().into_owned();
+            match value.into_string() {
+                Ok(value) => all.push((name, value)),
+                // It may be the password.
+                Err(_) if name.starts_with("ETCD_") => {
+                    return Err(Failure::error(format!("{name} is not valid UTF-8")));
+                }
+                Err(_) => {}
+            }
+        }
+        Self::new(all.into_iter())
     }
 
     fn new(all: impl Iterator<Item = (String, String)>) -> Outcome<Self> {
@@ -118,6 +128,11 @@ impl Variables {
         if let Some(list) = all.get_mut("ETCD_INITIAL_CLUSTER") {
             let members = self.initial_cluster().into_iter();
             *list = Vec::from_iter(members.map(|(name, url)| format!("{name}={url}"))).join(",");
+        }
+        // The charts say `existing` after any upgrade, also after the one that asks for a restore. Members that rejoin found a
+        // cluster only if all of them are empty.
+        if self.get("ETCD_INITIAL_SNAPSHOT").is_some() || self.is_yes("ETCD_BACKUP_RESTORE") {
+            all.remove(STATE);
         }
         // Some releases of Bitnami's image ignore this variable.
         let has_data = |dir: &str| Path::new(dir).join("member").exists();
@@ -239,6 +254,16 @@ mod tests {
                 refused.unwrap_err().contains("not supported"),
                 "{variable} {arg}"
             );
+        }
+    }
+
+    #[test]
+    fn restore_founds_a_cluster_also_after_an_upgrade() {
+        let upgraded = format!("ETCD_ROOT_PASSWORD=p {STATE}=existing");
+        assert_eq!(server(&upgraded, &[]).unwrap()[STATE], "existing");
+        for restore in ["ETCD_INITIAL_SNAPSHOT=f", "ETCD_BACKUP_RESTORE=true"] {
+            let all = server(&format!("{upgraded} {restore}"), &[]).unwrap();
+            assert!(!all.contains_key(STATE));
         }
     }
 

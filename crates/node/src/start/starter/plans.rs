@@ -155,7 +155,11 @@ impl Round<'_> {
     fn restore(&mut self, reading: &Reading) -> Result<Next, StartError> {
         self.dir.unlock();
         let is_running = |cluster_id, members: Vec<Vec<String>>| {
-            let is_in = |answer: &Answer| matches!(&answer.reply, Reply::Members(list) if list.cluster_id.0 == cluster_id);
+            // Members that have had no leader only wait for the state of an earlier restore.
+            let is_in = |answer: &Answer| {
+                answer.has_had_leader()
+                    && matches!(&answer.reply, Reply::Members(list) if list.cluster_id.0 == cluster_id)
+            };
             let members = members.into_iter().map(|urls| (urls, false));
             self.asker
                 .ask(members, ANSWER_TIMEOUT, is_in)

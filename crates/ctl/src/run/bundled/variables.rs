@@ -119,7 +119,9 @@ impl Variables {
         let mut all = self.0.clone();
         names(OF_IMAGE).for_each(|name| drop(all.remove(&name)));
         let closes = Some(("ETCD_REQUIRE_AUTH", "true")).filter(|_| !self.is_yes(ALLOW_OPEN));
-        for (name, value) in DEFAULTS.into_iter().chain(closes) {
+        let has_archive = self.get("ETCD_BACKUP_URL").is_some() && self.is_yes("ETCD_REJOIN");
+        let guards = Some(("ETCD_BACKUP_GUARD", "true")).filter(|_| has_archive);
+        for (name, value) in DEFAULTS.into_iter().chain(closes).chain(guards) {
             if !has_flag(name) {
                 all.entry(name.to_owned())
                     .or_insert_with(|| value.to_owned());
@@ -265,6 +267,12 @@ mod tests {
             let all = server(&format!("{upgraded} {restore}"), &[]).unwrap();
             assert!(!all.contains_key(STATE));
         }
+    }
+
+    #[test]
+    fn empty_members_wait_near_their_archive() {
+        let all = server("ETCD_ROOT_PASSWORD=p ETCD_BACKUP_URL=s3://a/b", &[]).unwrap();
+        assert_eq!(all["ETCD_BACKUP_GUARD"], "true");
     }
 
     #[test]

@@ -85,7 +85,7 @@ backup:
   # `restore` starts the cluster from the archive, and `startEmpty` without data.
   restore: false
   startEmpty: false
-  # The moment of that restore. Empty: the newest one.
+  # The moment of that restore; they count only with it. Empty: the newest one. After a restore of an earlier moment, name a timeline.
   timeline: ""
   revision: ""
   time: ""

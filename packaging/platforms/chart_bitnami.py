@@ -72,13 +72,14 @@ def sizes(release: Release, chart: Path) -> None:
 
 def outage(release: Release, chart: Path) -> None:
     """One probe serves for readiness and for liveness."""
-    liveness = "livenessProbe.initialDelaySeconds=45,livenessProbe.periodSeconds=5,livenessProbe.failureThreshold=2"
+    # The chart waits 150 s. The old addresses of deleted pods are silent, and stay in the cache of DNS for 30 s.
+    liveness = "livenessProbe.initialDelaySeconds=45,livenessProbe.periodSeconds=5,livenessProbe.failureThreshold=9"
     release.upgrade(*IMAGE, QUICK_PROBE, liveness, OPEN, "replicaCount=3", chart=chart)
     release.ctl("put", "k", "v")
     names = {release.pod(number).name for number in (1, 2)}
     release.kubelet.held |= names
     release.delete_pods(1, 2)
-    time.sleep(75)
+    time.sleep(120)
     assert release.pod(0).starts == 1 and not release.pod(0).process.has_ended()
     release.kubelet.held -= names
     release.settle()

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import re
 import subprocess
 from pathlib import Path
 
@@ -23,6 +24,10 @@ REFUSED = {
     "backup.restore=true": "needs backup.url",
     "backup.url=s3://a/b,backup.restore=true,backup.startEmpty=true": "only one of",
     "backup.url=file:///mnt/x,backup.existingClaim=archive": "not on a volume",
+    "backup.url=s3://a/b,backup.restore=true,backup.revision=4,backup.time=now": "not both",
+    "backup.revision=abc": "revision",
+    "extraEnvVars[0].name=ETCD_FORCE_NEW_CLUSTER,extraEnvVars[0].value=true": "survivor",
+    "extraEnvVars[0].name=ETCD_REJOIN,extraEnvVars[0].value=false,backup.url=s3://a/b": "startEmpty",
     "survivor=other-1": "survivor",
     "extraArgs={--force-new-cluster}": "survivor",
     "replicaCount=0": "replicaCount",
@@ -56,7 +61,7 @@ def check(machine: Machine) -> None:
         return subprocess.run([helm, "template", "store", chart, "--set", values], capture_output=True, text=True)
 
     def of_parent(values: str) -> str:
-        return values if values.startswith("global.") else "etcd." + values.replace(",auth", ",etcd.auth").replace(",backup", ",etcd.backup")
+        return values if values.startswith("global.") else "etcd." + re.sub(",(auth|backup|extra)", r",etcd.\1", values)
 
     run(helm, "lint", "--strict", machine.chart)
     for values, message in (REFUSED | UNKNOWN).items():

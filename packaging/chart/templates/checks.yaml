@@ -39,11 +39,21 @@
 {{- fail (printf "survivor must name a pod, such as %s-0" (include "quorate.fullname" $)) }}
 {{- end }}
 {{- end }}
-{{- if and (gt (int .Values.replicaCount) 1) (or (has "--force-new-cluster" .Values.extraArgs) (has "--force-new-cluster=true" .Values.extraArgs)) }}
+{{- $forces := or (has "--force-new-cluster" .Values.extraArgs) (has "--force-new-cluster=true" .Values.extraArgs) }}
+{{- range .Values.extraEnvVars }}
+{{- $forces = or $forces (and (eq .name "ETCD_FORCE_NEW_CLUSTER") (eq (toString .value) "true")) }}
+{{- if and (eq .name "ETCD_REJOIN") (eq (toString .value) "false") (or $.Values.startFromSnapshot.enabled (and $.Values.backup.url (not $.Values.backup.startEmpty))) }}
+{{- fail "ETCD_REJOIN=false needs backup.startEmpty with backup.url, and excludes startFromSnapshot" }}
+{{- end }}
+{{- end }}
+{{- if and (gt (int .Values.replicaCount) 1) $forces }}
 {{- fail "--force-new-cluster would make each pod a cluster of its own; set survivor" }}
 {{- end }}
 {{- if and .Values.backup.restore (not .Values.backup.url) }}
 {{- fail "backup.restore needs backup.url" }}
+{{- end }}
+{{- if and .Values.backup.restore .Values.backup.revision .Values.backup.time }}
+{{- fail "set backup.revision or backup.time, not both" }}
 {{- end }}
 {{- with .Values.startFromSnapshot }}
 {{- if and .enabled (not (and .existingClaim .snapshotFilename)) }}

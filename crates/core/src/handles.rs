@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 
 use crate::quota::Quota;
 use crate::status::MemberStatus;
-use crate::{Submission, SubmitResult, Token};
+use crate::{Author, Submission, SubmitResult, Token};
 
 /// Queue of submissions from the API server to the raft loop.
 pub trait RequestQueue: Send + Sync {
@@ -18,6 +18,17 @@ pub trait RequestQueue: Send + Sync {
     ///
     /// The caller must reject the submissions that remain in the vector with "too many requests". Never blocks.
     fn submit(&self, submissions: &mut Vec<Submission>);
+
+    /// Does the same with the author of each proposal among them, in their order, and empties `authors`.
+    #[doc(hidden)]
+    fn submit_with_authors(
+        &self,
+        submissions: &mut Vec<Submission>,
+        authors: &mut Vec<(Token, Author)>,
+    ) {
+        authors.clear();
+        self.submit(submissions);
+    }
 
     /// Stops the member because required state cannot be read. Never blocks.
     fn fail(&self, why: String);

@@ -36,6 +36,11 @@ impl RequestIds {
     }
 }
 
+/// Returns true if a member may have given this id to a request.
+pub(crate) fn is_request_of(member_id: u64, request_id: u64) -> bool {
+    request_id >> SUFFIX_BITS == member_id & 0xffff
+}
+
 /// Computes a member's id from its peer URLs, the cluster's token and, for members added later, the time.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/membership/member.go computeMemberID.

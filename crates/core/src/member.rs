@@ -18,6 +18,7 @@ use self::leader_priority::LeaderPriorities;
 use self::leadership::Leadership;
 use self::log_snapshots::LogSnapshots;
 use self::outgoing_snapshots::OutgoingSnapshots;
+use self::own_revisions::OwnRevisions;
 use self::pause_detection::PauseDetector;
 use self::peer_messages::LastRejection;
 use self::pending_proposals::PendingProposals;
@@ -73,6 +74,7 @@ mod nospace_alarm;
 mod outgoing_messages;
 mod outgoing_snapshots;
 mod own_proposals;
+mod own_revisions;
 mod pause_detection;
 mod peer_messages;
 mod pending_proposals;
@@ -91,6 +93,7 @@ pub use data_loss::ADVICE as LOSS_ADVICE;
 pub use introductions::Introduction;
 pub use lease_lists::ListJob;
 pub use metrics::Stopwatch;
+pub use own_revisions::{Author, OwnRevision};
 pub use raft_start::RecoveredLog;
 pub use received_snapshot::update_snapshot_metadata;
 
@@ -129,6 +132,8 @@ pub struct Member {
     /// Time at which the member stops unless it has had a leader.
     leader_due_ms: Option<u64>,
     callers: Callers,
+    /// `None` if the driver does not take them.
+    own_revisions: Option<OwnRevisions>,
     pending_proposals: PendingProposals,
     stalled_writes: StalledWrites,
     /// True if lease revocations are accepted up to a larger gap of unapplied entries.
@@ -165,16 +170,29 @@ impl Member {
     /// # Panics
     /// Panics if the applied index is outside the log, which recovery rejects before, or if a limit in `config.bounds`
     /// would stop all progress.
-    #[expect(
-        clippy::too_many_lines,
-        reason = "it names each field once, and does little else"
-    )]
     pub fn new(
         config: Config,
         log: RecoveredLog,
         stores: Stores,
         logger: &slog::Logger,
         now_ms: u64,
+    ) -> raft::Result<Self> {
+        Self::with_authors(config, log, stores, logger, now_ms, false)
+    }
+
+    /// Does the same. If `keeps_authors` is true, the driver must call [`Self::take_own_revisions`] after each input.
+    #[doc(hidden)]
+    #[expect(
+        clippy::too_many_lines,
+        reason = "it names each field once, and does little else"
+    )]
+    pub fn with_authors(
+        config: Config,
+        log: RecoveredLog,
+        stores: Stores,
+        logger: &slog::Logger,
+        now_ms: u64,
+        keeps_authors: bool,
     ) -> raft::Result<Self> {
         config.bounds.check();
         let applied = stores.backend.applied();
@@ -241,6 +259,7 @@ impl Member {
             introductions: None,
             leader_due_ms: None,
             callers: Callers::default(),
+            own_revisions: keeps_authors.then(OwnRevisions::default),
             pending_proposals: PendingProposals::default(),
             stalled_writes: StalledWrites::default(),
             has_priority_requests: false,

@@ -34,6 +34,9 @@ pub struct Call {
     /// Method of Quorate's own service, if the call is for that. Its [`Method`](crate::Method) is then `MaintenanceStatus`.
     #[doc(hidden)]
     pub insight: Option<InsightMethod>,
+    /// Name under which its writes are audited.
+    #[doc(hidden)]
+    pub method_name: &'static str,
     /// True if it is a part of a request that has reserved the memory for it. It must not wait for more of the same budget.
     #[doc(hidden)]
     pub has_reserved_memory: bool,
@@ -124,6 +127,7 @@ impl Call {
             connection: self.connection.clone(),
             deadline: self.deadline,
             responds_at_once: self.responds_at_once,
+            method_name: self.method_name,
             ..Self::default()
         }
     }

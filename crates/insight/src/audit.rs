@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use quorate_go_std::time::push_rfc3339_micros;
 
-pub use self::line::{KEY_BYTES_MAX, KEYS_MAX, Line};
+pub use self::line::{KEY_BYTES_MAX, KEYS_MAX, Line, last_revision};
 use self::line::{Sizes, cut};
 
 /// Number of limited lines that a user may have at once, and the time after which it gets a further one, in milliseconds. The
@@ -59,6 +59,8 @@ struct Queue {
     /// Numbers of the lines that were skipped since the last report, by user, and the time of that report.
     skipped: BTreeMap<String, u64>,
     reported_ms: u64,
+    /// True if the lines that wait should be written without the usual delay.
+    is_urgent: bool,
     is_closed: bool,
 }
 
@@ -153,6 +155,13 @@ impl AuditLog {
         }
     }
 
+    /// Has the lines that wait written at once.
+    pub fn hurry(&self) {
+        let mut queue = self.queue.lock();
+        queue.is_urgent = !queue.bytes.is_empty();
+        self.changed.notify_one();
+    }
+
     /// Counts lines that are lost.
     pub fn count_dropped(&self, lines: u64) {
         self.dropped.fetch_add(lines, Ordering::Relaxed);
@@ -179,9 +188,12 @@ impl AuditLog {
         });
         self.changed
             .wait_while_for(&mut queue, is_empty, SKIPPED_DELAY);
-        let is_small = |queue: &mut Queue| queue.bytes.len() < BATCH_BYTES && !queue.is_closed;
+        let is_small = |queue: &mut Queue| {
+            queue.bytes.len() < BATCH_BYTES && !queue.is_closed && !queue.is_urgent
+        };
         self.changed
             .wait_while_for(&mut queue, is_small, BATCH_DELAY);
+        queue.is_urgent = false;
         queue.report_skipped(unix_time_ms());
         std::mem::swap(&mut queue.bytes, batch);
         !queue.is_closed

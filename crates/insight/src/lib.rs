@@ -5,11 +5,12 @@
 //! | what fills the database | [`space`] | a walk over the key index, which has the size of each version |
 //! | who causes the load | [`traffic`], [`heat`] | a sample of the calls |
 //! | why a call was slow | [`slow`], [`stalls`] | its waits, and the long steps of the log and the raft loop |
-//! | who changed a key | [`audit`] | each call, on the member that receives it |
+//! | who changed a key | [`audit`], [`authors`] | each revision, on the member that has proposed it |
 //!
 //! Nothing here is replicated or stored, or reads a clock. [`service`] has the messages, and [`query`] their client side.
 
 pub mod audit;
+pub mod authors;
 pub mod doctor;
 pub mod heat;
 mod member;

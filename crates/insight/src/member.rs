@@ -2,6 +2,7 @@
 use parking_lot::Mutex;
 
 use crate::audit::AuditLog;
+use crate::authors::Authors;
 use crate::slow::SlowCalls;
 use crate::stalls::Stalls;
 use crate::traffic::TrafficLog;
@@ -17,6 +18,8 @@ pub struct Insight {
     pub slow_calls: SlowCalls,
     /// Long steps of the log and the raft loop.
     pub stalls: Stalls,
+    /// Authors of the revisions that this member has proposed.
+    pub authors: Mutex<Authors>,
     /// Lines that wait for the audit log, if there is one.
     pub audit: Option<AuditLog>,
 }
@@ -30,6 +33,7 @@ impl Insight {
             traffic: Mutex::new(TrafficLog::new(unix_time_ms())),
             slow_calls: SlowCalls::default(),
             stalls: Stalls::default(),
+            authors: Mutex::default(),
             audit,
         }
     }

@@ -1,11 +1,13 @@
 //! The keys and clients with the most traffic, from a sample of the calls.
+mod sampler;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorate_random::SplitMix64;
 use serde::{Deserialize, Serialize};
 
+pub use self::sampler::{Sampler, Share};
 use crate::heat::{Column, HeatLog, Span, group_of};
 use crate::ring::Ring;
 use crate::text::{escape_start, range_text};
@@ -276,12 +278,12 @@ impl TrafficLog {
         }
     }
 
-    /// Adds a call that stands for `weight` of them. Its ranges, each with key and end, get equal shares.
+    /// Adds a call that stands for `weight` of them, with the shares of its ranges.
     pub fn record(
         &mut self,
         now_ms: u64,
         client: Client,
-        ranges: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)],
+        shares: &[Share<'_>],
         counts: &Counts,
         weight: u32,
     ) {
@@ -290,15 +292,11 @@ impl TrafficLog {
         window.total.add(counts, weight);
         window.clients.add(client.without_port(), counts, weight);
         window.connections.add(client, counts, weight);
-        let share = weight / f64::from(u32::try_from(ranges.len()).unwrap_or(u32::MAX));
-        for (key, end) in ranges {
-            let (key, end) = (key.as_ref(), end.as_ref());
+        for Share { key, end, counts } in shares {
             let prefix = group_of(key, end);
-            window
-                .keys
-                .add(range_text(key, end, NAME_BYTES_MAX), counts, share);
-            self.heat.record(now_ms, &prefix, counts, share);
-            window.prefixes.add(prefix, counts, share);
+            (window.keys).add(range_text(key, end, NAME_BYTES_MAX), counts, weight);
+            self.heat.record(now_ms, &prefix, counts, weight);
+            window.prefixes.add(prefix, counts, weight);
         }
     }
 
@@ -338,55 +336,21 @@ impl TrafficLog {
     }
 }
 
-/// Chooses the calls of one thread that are recorded: all as long as they are few, and then a random sample.
-#[derive(Debug)]
-pub struct Sampler {
-    random: SplitMix64,
-    weight: u32,
-    /// Calls since `since`.
-    calls: u32,
-    since: Instant,
-}
-
-impl Sampler {
-    /// Number of samples that are wanted in a period.
-    const SAMPLES: u32 = 50;
-    const PERIOD: Duration = Duration::from_millis(100);
-
-    /// Creates a sampler.
-    #[must_use]
-    pub fn new(seed: u64, now: Instant) -> Self {
-        Self {
-            random: SplitMix64::new(seed),
-            weight: 1,
-            calls: 0,
-            since: now,
-        }
-    }
-
-    /// Returns the number of calls for which this one stands, or `None` if it is not recorded.
-    pub fn weigh(&mut self, now: Instant) -> Option<u32> {
-        self.calls += 1;
-        let elapsed = now.saturating_duration_since(self.since);
-        if elapsed >= Self::PERIOD || self.calls / 2 >= Self::SAMPLES * self.weight {
-            let wanted = u128::from(Self::SAMPLES) * elapsed.as_micros().max(1_000);
-            let weight = (u128::from(self.calls) * Self::PERIOD.as_micros()).div_ceil(wanted);
-            self.weight = u32::try_from(weight).unwrap_or(u32::MAX).clamp(1, 10_000);
-            (self.calls, self.since) = (0, now);
-        }
-        self.random
-            .one_in(self.weight.into())
-            .then_some(self.weight)
-    }
-}
-
 #[cfg(test)]
 #[expect(
     clippy::disallowed_methods,
     reason = "there is no other way to an `Instant`"
 )]
 mod tests {
+    use std::time::Instant;
+
+    use quorate_random::SplitMix64;
+
     use super::*;
+
+    fn read<'a>(key: &'a str, end: &'a str, counts: &Counts) -> Vec<Share<'a>> {
+        Share::equal(&[(key.as_bytes(), end.as_bytes())], counts)
+    }
 
     const READ: Counts = Counts {
         reads: 1.0,
@@ -411,7 +375,7 @@ mod tests {
                 log.record(
                     us / 1_000,
                     client,
-                    &[(format!("/a/b/{number}"), "")],
+                    &read(&format!("/a/b/{number}"), "", &READ),
                     &READ,
                     weight,
                 );
@@ -445,7 +409,7 @@ mod tests {
         log.record(
             0,
             Client::default(),
-            &[("/big/", "/big0")],
+            &read("/big/", "/big0", &Counts { bytes: 1e6, ..READ }),
             &Counts { bytes: 1e6, ..READ },
             1,
         );
@@ -454,7 +418,7 @@ mod tests {
             log.record(
                 ms,
                 Client::default(),
-                &[((ms / 10).to_string(), "")],
+                &read(&(ms / 10).to_string(), "", &READ),
                 &READ,
                 1,
             );

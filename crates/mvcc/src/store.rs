@@ -114,6 +114,12 @@ impl Store {
         self.current
     }
 
+    /// Returns the changes of the newest write, unless it is published.
+    #[doc(hidden)]
+    pub fn newest_events(&self) -> Option<&Arc<RevisionEvents>> {
+        self.unpublished.last()
+    }
+
     /// Writes a key.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ use crate::crate_options::member_config;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
 use crate::feed::{FeedChannels, Feeds};
-use crate::insight::{ActivityCall, SharedInsight};
+use crate::insight::{ActivityCall, RevisionLog, SharedInsight};
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::log::Logger;
 use crate::metrics::{self, Metrics};
@@ -246,6 +246,7 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
         snapshot_receiver: parts.snapshot_receiver,
         feeds: parts.feeds,
         operator_log: parts.operator_log,
+        revision_log: RevisionLog::new(options.config, node.insight.clone()),
         removed_ms: None,
         rejected_at_ms: None,
         read_interval: None,
@@ -267,8 +268,15 @@ fn start_member<R>(
     let has_new_history =
         has_new_history(&RealDisk, &config.data_dir).map_err(StartError::FindHistoryMark)?;
     let raft_logger = RaftLogger::new_slog_logger(options.logger, member_config.member_id);
-    let mut member = Member::new(member_config, log, stores, &raft_logger, clock.now_ms())
-        .map_err(|e| StartError::Raft(e.into()))?;
+    let mut member = Member::with_authors(
+        member_config,
+        log,
+        stores,
+        &raft_logger,
+        clock.now_ms(),
+        RevisionLog::is_wanted(config),
+    )
+    .map_err(|e| StartError::Raft(e.into()))?;
     member.set_stopwatch(metrics::stopwatch(config));
     if config.feature_gates.is_enabled(Gate::PriorityRequest) {
         member.enable_priority_requests();

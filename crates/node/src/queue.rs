@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use quorate_core::{RequestQueue, Stores, Submission};
+use quorate_core::{Author, RequestQueue, Stores, Submission, Token};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::Message;
@@ -77,7 +77,7 @@ pub(crate) enum Event {
     /// Quotas and conditions of the other Quorate members; `None` for a member that did not respond.
     MemberReports(Vec<(MemberId, Option<crate::peers::Report>)>),
     /// A long list of leases or keys is complete.
-    Listed(Box<(quorate_core::Token, quorate_core::SubmitResult)>),
+    Listed(Box<(Token, quorate_core::SubmitResult)>),
     /// Member list of another member. It was requested after that member had contacted this one.
     MemberList {
         /// The member that sent the list.
@@ -128,6 +128,8 @@ enum Owner {
 #[derive(Default)]
 struct Inbox {
     submissions: Vec<Submission>,
+    /// Authors of some of them, in the same order.
+    authors: Vec<(Token, Author)>,
     events: Vec<Event>,
     messages: Vec<Message>,
     message_bytes: usize,
@@ -169,6 +171,7 @@ impl Inbox {
         self.message_bytes = 0;
         self.needs_raft_thread = false;
         std::mem::swap(&mut self.submissions, &mut batch.submissions);
+        std::mem::swap(&mut self.authors, &mut batch.authors);
         std::mem::swap(&mut self.events, &mut batch.events);
         std::mem::swap(&mut self.messages, &mut batch.messages);
     }
@@ -178,6 +181,7 @@ impl Inbox {
 #[derive(Default)]
 pub(crate) struct InboxBatch {
     pub(crate) submissions: Vec<Submission>,
+    pub(crate) authors: Vec<(Token, Author)>,
     pub(crate) events: Vec<Event>,
     pub(crate) messages: Vec<Message>,
 }
@@ -393,11 +397,22 @@ impl Queue {
 
 impl RequestQueue for Queue {
     fn submit(&self, submissions: &mut Vec<Submission>) {
+        self.submit_with_authors(submissions, &mut Vec::new());
+    }
+
+    fn submit_with_authors(
+        &self,
+        submissions: &mut Vec<Submission>,
+        authors: &mut Vec<(Token, Author)>,
+    ) {
         let mut inbox = self.shared.inbox.lock();
         let accepted = MAX_SUBMISSIONS
             .saturating_sub(inbox.submissions.len())
             .min(submissions.len());
         inbox.submissions.extend(submissions.drain(..accepted));
+        // Each accepted submission has at most one. The member skips the others.
+        authors.truncate(accepted);
+        inbox.authors.append(authors);
         self.dispatch(inbox, MAX_INLINE_ITERATIONS);
     }
 

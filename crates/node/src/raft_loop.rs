@@ -18,6 +18,7 @@ use quorate_wal::Synced;
 use crate::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
 use crate::error::{ExitReason, Failure};
 use crate::feed::FeedChannels;
+use crate::insight::RevisionLog;
 use crate::operator_log::OperatorLog;
 use crate::peers::{PeerConnections, pass_reports};
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
@@ -68,6 +69,7 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(crate) feeds: FeedChannels,
     pub(crate) operator_log: OperatorLog,
+    pub(crate) revision_log: RevisionLog,
     /// Time since when this member, which has applied its own removal, reaches others and is not rejected, without a pause.
     pub(crate) removed_ms: Option<u64>,
     /// Time at which another member rejected this one.
@@ -237,6 +239,7 @@ impl<O: ReplySink> LoopState<O> {
         if !batch.submissions.is_empty() {
             let capacity = batch.submissions.capacity();
             let submissions = std::mem::take(&mut batch.submissions);
+            raft_loop.member.announce_authors(&mut batch.authors);
             raft_loop.member.handle_submissions(submissions);
             batch.submissions.reserve(capacity.min(1_024));
         }
@@ -388,6 +391,7 @@ impl<O: ReplySink> RaftLoop<O> {
             }
             self.peers.monitor.ask_for_stories(&mut self.member);
             let mut actions = self.member.take_actions();
+            (self.revision_log).record(&mut self.member, actions.flush.is_some());
             if let Some(why) = actions.fatal.take() {
                 self.perform(actions);
                 let kind = self.member.failure_kind().expect("it has failed");

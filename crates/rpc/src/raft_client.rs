@@ -22,8 +22,8 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_auth::Identity;
 use quorate_core::{
-    Admission, AdmissionLimits, ApplyResult, Error, Proposal, ReplySink, Request, RequestQueue,
-    Submission, SubmitResult, Token,
+    Admission, AdmissionLimits, ApplyResult, Author, Error, Proposal, ReplySink, Request,
+    RequestQueue, Submission, SubmitResult, Token,
 };
 use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::shared_count::SharedCount;
@@ -39,7 +39,7 @@ mod waiters;
 
 pub(crate) use admission::{PassedWrites, WriteSource};
 pub(crate) use classify::first_key_of_txn;
-pub(crate) use notes::Notes;
+pub(crate) use notes::{Notes, Outcome};
 
 /// Inbox of one connection thread.
 #[derive(Debug, Default)]
@@ -161,8 +161,8 @@ impl Mailbox {
     }
 }
 
-/// Write that waits for admission, and its origin.
-type Queued = Box<(Proposal, CallOrigin)>;
+/// Write that waits for admission, with its origin and author.
+type Queued = Box<(Proposal, CallOrigin, Option<Author>)>;
 
 /// Client of the raft loop for one connection thread.
 pub(crate) struct RaftClient {
@@ -172,6 +172,8 @@ pub(crate) struct RaftClient {
     waiters: RefCell<Waiters>,
     /// Submissions since the last exchange. **Limit:** those of `WAITERS_MAX` requests and their cancellations.
     outgoing: RefCell<Vec<Submission>>,
+    /// Authors of the proposals among them.
+    outgoing_authors: RefCell<Vec<(Token, Author)>>,
     task_waker: RefCell<Option<Waker>>,
     admission: RefCell<Admission<Queued>>,
     /// Cost of the writes that wait for admission, if the threads have one limit for it.
@@ -204,6 +206,7 @@ impl RaftClient {
             mailboxes,
             waiters: RefCell::default(),
             outgoing: RefCell::default(),
+            outgoing_authors: RefCell::default(),
             task_waker: RefCell::new(None),
             admission: RefCell::new(Admission::new(limits)),
             started: Instant::now(),
@@ -221,6 +224,18 @@ impl RaftClient {
         raw: Option<Bytes>,
         identity: Identity,
     ) -> ProposalFuture {
+        self.propose_by(None, origin, request, raw, identity)
+    }
+
+    /// Does the same for a request that may change keys. The revision that it makes is reported with the `author`.
+    pub(crate) fn propose_by(
+        self: &Rc<Self>,
+        author: Option<Author>,
+        origin: CallOrigin,
+        request: Request,
+        raw: Option<Bytes>,
+        identity: Identity,
+    ) -> ProposalFuture {
         let (op, started) = (request.op(), Instant::now());
         let token = self.waiters.borrow_mut().acquire(self.thread);
         let token = token.and_then(|token| {
@@ -230,17 +245,9 @@ impl RaftClient {
                 raw,
                 identity,
             };
-            match self.admit(started, origin, proposal) {
-                Ok(Some(proposal)) => self
-                    .outgoing
-                    .borrow_mut()
-                    .push(Submission::Propose(proposal)),
-                // The member is busy. Admission keeps the write, and `exchange_batches` submits it when it is its turn.
-                Ok(None) => {}
-                Err(_) => {
-                    self.waiters.borrow_mut().release(token);
-                    return None;
-                }
+            if self.admit(started, origin, proposal, author).is_err() {
+                self.waiters.borrow_mut().release(token);
+                return None;
             }
             self.wake_task();
             Some(token)
@@ -251,6 +258,13 @@ impl RaftClient {
             started,
             result,
         }
+    }
+
+    fn push_proposal(&self, proposal: Proposal, author: Option<Author>) {
+        let author = author.map(|author| (proposal.token, author));
+        self.outgoing_authors.borrow_mut().extend(author);
+        let submission = Submission::Propose(proposal);
+        self.outgoing.borrow_mut().push(submission);
     }
 
     /// Queues the submission that `build` creates for a new token, and returns the future of its result. The next
@@ -330,7 +344,8 @@ impl RaftClient {
         self.share_waiting_cost();
         let mut outgoing = std::mem::take(&mut *self.outgoing.borrow_mut());
         if !outgoing.is_empty() {
-            self.queue.submit(&mut outgoing);
+            (self.queue)
+                .submit_with_authors(&mut outgoing, &mut self.outgoing_authors.borrow_mut());
             for rejected in outgoing.drain(..) {
                 if let Some(token) = token_of(&rejected) {
                     self.complete(token, SubmitResult::Failed(Error::TooManyRequests));
@@ -463,7 +478,10 @@ impl Future for ProposalFuture {
             metrics.replicated(self.op, !was_dropped, took);
         }
         Poll::Ready(match result {
-            SubmitResult::Applied(applied) => Ok(applied),
+            SubmitResult::Applied(applied) => {
+                self.result.client.notes.borrow_mut().add_result(&applied);
+                Ok(applied)
+            }
             other => Err(unexpected_result_status(other)),
         })
     }

@@ -46,7 +46,7 @@ pub(super) async fn leases(cluster: &impl Cluster, offset: usize) -> Result<Json
         let first_keys = Vec::from_iter(keys.iter().take(LEASE_KEYS_MAX).map(name_text));
         leases.extend((found.ttl >= 0).then(|| {
             json!({
-                "id": format!("{:x}", lease.id),
+                "id": format!("{:016x}", lease.id),
                 "remaining_s": found.ttl,
                 "granted_s": found.granted_ttl,
                 "keys": keys.len(),

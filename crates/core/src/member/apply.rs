@@ -5,7 +5,7 @@
 //!    `Store::put_within` (`mvcc/src/store.rs`).
 //! 3. The transaction is committed to the backend's memtable, which is flushed later, and the stores publish their new state.
 //! 4. `finish_replies` puts the result of each waiter into `Actions::replies`. The server delivers them by their tokens.
-use quorate_proto::etcdserverpb::{AlarmType, RequestHeader};
+use quorate_proto::etcdserverpb::AlarmType;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
@@ -84,8 +84,13 @@ impl Member {
         entry: &Entry,
         results: &mut BatchResults,
     ) -> Result<(), ApplyError> {
-        let (header, waiter) = self.take_waiter(entry).unzip();
+        let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
+        let header = is_normal.then(|| internal_raft_request::header(&entry.data));
+        let header = header.flatten();
         let id = header.as_ref().map_or(0, |header| header.id);
+        let waiter =
+            (header.as_ref()).and_then(|_| self.callers.waiters.take_for_entry(id, &entry.data));
+        let revision_before = self.stores.kv.current_revision();
         // The request was decoded when it was proposed.
         let request = waiter.as_ref().and_then(Waiter::request);
         let local = LocalContext {
@@ -110,24 +115,12 @@ impl Member {
         self.digests.push(entry.index, self.applied.digest);
         self.feeds.record(self.applied, entry.data.len());
         self.record_history(entry);
+        self.note_own_revision((id, entry), &outcome, revision_before);
         if let Some((result, waiter)) = outcome.into_result().zip(waiter) {
             self.finish_own_request_timer(id, true);
             results.requests.push((waiter, result));
         }
         Ok(())
-    }
-
-    /// Removes and returns the waiter for a normal entry of this member, with the header of its request.
-    fn take_waiter(&mut self, entry: &Entry) -> Option<(RequestHeader, Waiter)> {
-        if entry.get_entry_type() != EntryType::EntryNormal {
-            return None;
-        }
-        let header = internal_raft_request::header(&entry.data)?;
-        let waiter = self
-            .callers
-            .waiters
-            .take_for_entry(header.id, &entry.data)?;
-        Some((header, waiter))
     }
 
     /// Applies an empty entry, and makes pending member changes and the current ReadIndex request be sent again. The

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use quorate_proto::{LeaseId, etcdserverpb as pb};
 use raft::eraftpb::Entry;
 
-use super::Member;
 use super::apply_wait::WaitingRequest;
+use super::{Author, Member};
 use crate::actions::LogEvent;
 use crate::read_index::AfterRead;
 use crate::waiters::{Caller, Waiter};
@@ -222,6 +222,11 @@ impl Member {
         for id in expired {
             let revoke = Request::LeaseRevoke(pb::LeaseRevokeRequest { id: id.0 });
             self.add_own_proposal(&revoke, Waiter::Internal, entries);
+            let author = Author {
+                method: "LeaseExpiry",
+                ..Author::default()
+            };
+            self.keep_author(Some(author));
         }
     }
 

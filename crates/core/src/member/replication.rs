@@ -107,6 +107,7 @@ impl Member {
             mut raw,
             identity,
         } = proposal;
+        let author = self.take_announced(token, &request);
         if self.data_loss.is_failure_scheduled() {
             return self.reply(token, SubmitResult::Failed(Error::Stopped));
         }
@@ -148,6 +149,7 @@ impl Member {
         if !self.shared_status.room().take(cost_bytes) {
             return self.reply(token, SubmitResult::Failed(Error::NoSpace));
         }
+        self.keep_author(author);
         let is_kept = !matches!(request, Request::Txn(_)) || data.len() <= DECODED_TXN_BYTES_MAX;
         let request = is_kept.then_some(request);
         let entry = normal_entry(data);

@@ -26,8 +26,12 @@ pub struct Line<'a> {
     pub target: &'a str,
     /// `ok`, or the error.
     pub result: &'a str,
-    /// Revision of the response.
+    /// Revision that the call has made. No other line has the same.
     pub revision: Option<i64>,
+    /// Revision in the response of a call that has made none.
+    pub header_revision: Option<i64>,
+    /// True if the line is made from the log alone.
+    pub is_recovered: bool,
     /// Number of deleted keys.
     pub deleted: Option<u64>,
     /// Outcome of a transaction's compares.
@@ -73,9 +77,21 @@ struct Written<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    header_revision: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     succeeded: Option<bool>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    recovered: bool,
+}
+
+/// Returns the last revision that a complete line of a file claims.
+#[must_use]
+pub fn last_revision(lines: &str) -> Option<i64> {
+    // A quotation mark within a text is escaped.
+    let (_, rest) = lines.rsplit_once('\n')?.0.rsplit_once(",\"revision\":")?;
+    rest.split([',', '}']).next()?.parse().ok()
 }
 
 impl Line<'_> {
@@ -97,6 +113,8 @@ impl Line<'_> {
             target: cut(self.target, sizes.target),
             result: cut(self.result, sizes.result),
             revision: self.revision,
+            header_revision: self.header_revision,
+            recovered: self.is_recovered,
             deleted: self.deleted,
             succeeded: self.succeeded,
         }
@@ -127,6 +145,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn last_revision_is_in_no_key_and_no_torn_line() {
+        let lines = "{\"a\":1,\"revision\":7}\n{\"keys\":[\",\\\"revision\\\":8\"],\"header_revision\":9}\n{\"a\":1,\"revision\":1";
+        assert_eq!((last_revision(lines), last_revision("")), (Some(7), None));
+    }
+
+    #[test]
     fn no_text_makes_a_line_longer_than_its_bound() {
         for (text, key) in [("\\", "\\".repeat(9_000)), ("\0", "k".repeat(60))] {
             let text = text.repeat(9_000);
@@ -138,7 +162,9 @@ mod tests {
                 more_keys: 1 << 30,
                 target: &text,
                 result: &text,
-                revision: Some(i64::MAX),
+                revision: None,
+                header_revision: Some(i64::MAX),
+                is_recovered: true,
                 deleted: Some(u64::MAX),
                 succeeded: Some(false),
             };

@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_core::{
-    Admission, AdmissionError, Error, Flow, OPERATION_COST, Proposal, Submission, SubmitResult,
+    Admission, AdmissionError, Author, Error, Flow, OPERATION_COST, Proposal, SubmitResult,
 };
 use quorate_frontend::connection_info::{CallOrigin, InputBacklog};
 use quorate_frontend::metrics::RefusedCall;
@@ -46,7 +46,7 @@ impl PassedWrites {
 }
 
 impl RaftClient {
-    /// Returns a proposal if it may be submitted now. Otherwise keeps it until its turn, and returns `None`. The proposal counts
+    /// Submits a proposal if it may pass now. Otherwise keeps it until its turn, when `exchange_batches` submits it. It counts
     /// towards the connection of `origin`.
     ///
     /// # Errors
@@ -56,9 +56,11 @@ impl RaftClient {
         now: Instant,
         origin: CallOrigin,
         proposal: Proposal,
-    ) -> Result<Option<Proposal>, AdmissionError> {
+        author: Option<Author>,
+    ) -> Result<(), AdmissionError> {
         let Some(cost) = classify::cost(&proposal).filter(|_| self.mailboxes.has_admission) else {
-            return Ok(Some(proposal));
+            self.push_proposal(proposal, author);
+            return Ok(());
         };
         self.set_time(now);
         let count = |refusal: &AdmissionError| {
@@ -66,8 +68,9 @@ impl RaftClient {
         };
         let (token, mut admission) = (proposal.token, self.admission.borrow_mut());
         check_input_backlog(&mut admission, origin.backlog).inspect_err(count)?;
-        let (stage, admitted) = if let Some(call) = admission.try_admit(cost) {
-            (Stage::Admitted(call), Some(proposal))
+        let stage = if let Some(call) = admission.try_admit(cost) {
+            self.push_proposal(proposal, author);
+            Stage::Admitted(call)
         } else {
             let flow = classify::flow(origin.connection, &proposal);
             if let Some(cost) = &self.waiting_cost {
@@ -76,12 +79,13 @@ impl RaftClient {
             admission.check(flow).inspect_err(count)?;
             let to_us = |timeout: Duration| u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX);
             let timeout_us = origin.timeout(now).map(to_us);
-            let ticket = admission.push(flow, cost, timeout_us, Box::new((proposal, origin)));
+            let ticket =
+                admission.push(flow, cost, timeout_us, Box::new((proposal, origin, author)));
             self.waiters.borrow_mut().set_admitted(token, None);
-            (Stage::Queued(ticket), None)
+            Stage::Queued(ticket)
         };
         self.waiters.borrow_mut().replace_stage(token, stage);
-        Ok(admitted)
+        Ok(())
     }
 
     /// Returns true while the thread gets more writes than the member can do.
@@ -150,15 +154,14 @@ impl RaftClient {
             let Some((queued, verdict)) = self.admission.borrow_mut().pop() else {
                 return true;
             };
-            let (proposal, origin) = *queued;
+            let (proposal, origin, author) = *queued;
             match verdict {
                 Ok(call) => {
                     let mut waiters = self.waiters.borrow_mut();
                     waiters.replace_stage(proposal.token, Stage::Admitted(call));
                     waiters
                         .set_admitted(proposal.token, Some(*now.get_or_insert_with(Instant::now)));
-                    let submission = Submission::Propose(proposal);
-                    self.outgoing.borrow_mut().push(submission);
+                    self.push_proposal(proposal, author);
                 }
                 Err(refusal) => {
                     self.refuse(refusal, &proposal, origin);
@@ -223,7 +226,7 @@ fn check_input_backlog(
 mod tests {
     use std::rc::Rc;
 
-    use quorate_core::{ApplyResult, ReplySink as _, Request};
+    use quorate_core::{ApplyResult, ReplySink as _, Request, Submission};
 
     use super::super::SubmitFuture;
     use super::super::classify::tests::{proposal, put};

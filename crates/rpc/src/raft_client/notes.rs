@@ -1,6 +1,8 @@
 //! Notes about the call that is being polled, for its statistics.
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use quorate_core::ApplyResult;
 use quorate_mvcc::OpResult;
 
 /// Waits and work of one call.
@@ -12,29 +14,86 @@ pub(crate) struct Notes {
     pub(crate) read_index: Duration,
     /// Wait for the client to read earlier responses.
     pub(crate) held_back: Duration,
-    /// Number of the keys that it has read, and of those that it has deleted.
-    pub(crate) read: u64,
-    pub(crate) deleted: u64,
-    /// Outcomes within its transaction, in their order: the count of each deletion, and for each nested transaction 1 if its compares
-    /// have held, or else 0.
-    pub(crate) outcomes: Vec<u64>,
+    /// Number of the keys that it has read or deleted.
+    pub(crate) scanned: u64,
+    /// Outcomes of the operations of its transaction, in the order in which they have begun.
+    pub(crate) outcomes: Vec<Outcome>,
+    /// True if it is known to have made a revision.
+    pub(crate) has_changed: bool,
 }
 
-impl Notes {
-    /// Notes the outcomes of the operations of a transaction.
-    pub(crate) fn add_outcomes(&mut self, responses: &[OpResult]) {
+/// Outcome of one operation of a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Outcome {
+    /// It has read or deleted `scanned` keys, and returns `bytes` of records.
+    Keys { scanned: u64, bytes: usize },
+    /// It is a transaction. The outcomes of its branch follow.
+    Txn { succeeded: bool },
+}
+
+impl Outcome {
+    /// Returns the outcomes of the operations with these results, also of nested ones.
+    pub(crate) fn all(responses: &[OpResult]) -> Vec<Self> {
+        let keys = |scanned, records: &[Bytes]| Self::Keys {
+            scanned,
+            bytes: records.iter().map(Bytes::len).sum(),
+        };
+        let mut all = Vec::with_capacity(responses.len());
         for response in responses {
             match response {
-                OpResult::Delete { deleted, .. } => self.outcomes.push(deleted.unsigned_abs()),
+                OpResult::Range(r) if r.more => all.push(keys(r.kvs.len() as u64, &r.kvs)),
+                OpResult::Range(r) => all.push(keys(r.count.unsigned_abs(), &r.kvs)),
+                OpResult::Put { prev, .. } => all.push(keys(0, prev.as_slice())),
+                OpResult::Delete { deleted, prevs, .. } => {
+                    all.push(keys(deleted.unsigned_abs(), prevs));
+                }
                 OpResult::Txn {
                     succeeded,
                     responses,
                 } => {
-                    self.outcomes.push((*succeeded).into());
-                    self.add_outcomes(responses);
+                    all.push(Self::Txn {
+                        succeeded: *succeeded,
+                    });
+                    all.extend(Self::all(responses));
                 }
-                OpResult::Range(_) | OpResult::Put { .. } | OpResult::Empty => {}
+                OpResult::Empty => {}
             }
         }
+        all
     }
+}
+
+impl Notes {
+    pub(super) fn add_result(&mut self, result: &ApplyResult) {
+        match result {
+            ApplyResult::Put(_) => self.has_changed = true,
+            ApplyResult::DeleteRange(result) => {
+                self.has_changed |= result.deleted > 0;
+                self.scanned += result.deleted.unsigned_abs();
+            }
+            ApplyResult::Txn(result) => {
+                self.has_changed |= changes_keys(&result.responses);
+                self.set_outcomes(Outcome::all(&result.responses));
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn set_outcomes(&mut self, outcomes: Vec<Outcome>) {
+        for outcome in &outcomes {
+            if let Outcome::Keys { scanned, .. } = outcome {
+                self.scanned += scanned;
+            }
+        }
+        self.outcomes = outcomes;
+    }
+}
+
+fn changes_keys(responses: &[OpResult]) -> bool {
+    responses.iter().any(|response| match response {
+        OpResult::Put { .. } => true,
+        OpResult::Delete { deleted, .. } => *deleted > 0,
+        OpResult::Txn { responses, .. } => changes_keys(responses),
+        OpResult::Range(_) | OpResult::Empty => false,
+    })
 }

@@ -1,6 +1,8 @@
 //! The service `Election`.
+use std::rc::Rc;
+
 use bytes::Bytes;
-use quorate_frontend::{Message, RequestStream, ResponseSink, Status};
+use quorate_frontend::{Call, Message, Method, RequestStream, ResponseSink, Status};
 use quorate_mvcc::{WatchCreate, WatchResponse};
 use quorate_proto::concurrency::{KeyQueue, QueuedKey};
 use quorate_proto::etcdserverpb as pb;
@@ -11,7 +13,8 @@ use quorate_proto::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 
-use super::context::decode;
+use super::context::{Context, decode};
+use super::insight::ObservedCall;
 use super::kv;
 use super::lock_queue::Caller;
 
@@ -105,15 +108,18 @@ pub(super) async fn leader(caller: Caller, body: Bytes) -> Result<Message, Statu
 ///
 /// Differs from etcd: the stream outlasts its token, and fails when its user may no longer read the candidates.
 pub(super) async fn observe(
-    mut caller: Caller,
+    context: &Rc<Context>,
+    call: Call,
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
-    let request: LeaderRequest = decode(inbound.only().await?)?;
+    let body = inbound.only().await?;
+    let request: LeaderRequest = decode(body.clone())?;
     let queue = KeyQueue::new(&request.name);
-    let context = caller.context.clone();
+    let mut caller = Caller::new(context, &call);
+    let observed = ObservedCall::begin(context, Method::ElectionObserve, call, body);
     tokio::select! {
-        ended = send_leaders(&mut caller, &queue, &outbound) => ended,
+        ended = send_leaders(&mut caller, observed, &queue, &outbound) => ended,
         () = context.stopping() => Err(Status::STOPPED),
     }
 }
@@ -121,14 +127,16 @@ pub(super) async fn observe(
 /// Sends the key-value of each leader of the election, and its changes.
 async fn send_leaders(
     caller: &mut Caller,
+    observed: ObservedCall,
     queue: &KeyQueue,
     outbound: &ResponseSink,
 ) -> Result<(), Status> {
     let range = queue.oldest();
-    let Ok(mut oldest) = caller
+    let first = caller
         .verify_with(async |own| own.range(&range).await)
-        .await
-    else {
+        .await;
+    observed.end_stream(&first.as_ref().map(|_| ()).map_err(Status::clone));
+    let Ok(mut oldest) = first else {
         return Ok(());
     };
     let caller = &*caller;

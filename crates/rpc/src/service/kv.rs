@@ -19,9 +19,10 @@ use quorate_mvcc::{
 };
 use quorate_proto::etcdserverpb as pb;
 
-use self::read::{count_keys, read_inline_or_on_pool};
+use self::read::read_inline_or_on_pool;
 use self::response_memory::ResponseSize;
 use super::context::{Context, decode, decode_ref};
+use super::insight::author_of;
 use crate::encode;
 
 /// Returns true if `body` is a valid range request with `serializable` set, which needs no quorum.
@@ -122,9 +123,9 @@ fn replicate(
             Err(status) => return UnaryResponse::Now(Err(status)),
         };
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
-        let wait = context
-            .raft_client
-            .propose(call.origin(), request, Some(raw), identity);
+        let author = author_of(context, call, &identity.username);
+        let wait =
+            (context.raft_client).propose_by(author, call.origin(), request, Some(raw), identity);
         if wait.is_refused() {
             return UnaryResponse::Now(Err(Status::REQUEST_TOO_MANY_REQUESTS));
         }
@@ -138,9 +139,10 @@ fn replicate(
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         let memory = size.reserve(&context, &call, &identity).await?;
+        let author = author_of(&context, &call, &identity.username);
         let applied = context
             .raft_client
-            .propose(call.origin(), request, Some(raw), identity)
+            .propose_by(author, call.origin(), request, Some(raw), identity)
             .await?;
         Ok(memory.attach_to(encode(&context, applied)))
     })
@@ -205,14 +207,11 @@ pub(super) fn delete_range(
     let request: pb::DeleteRangeRequest = decode_ref(&body)?;
     validate::delete_range(&request)?;
     let encode = |context: &Context, applied| match applied {
-        ApplyResult::DeleteRange(result) => {
-            context.raft_client.notes.borrow_mut().deleted += result.deleted.unsigned_abs();
-            encode::delete_range(
-                &context.whole_header(result.revision),
-                result.deleted,
-                &result.prevs,
-            )
-        }
+        ApplyResult::DeleteRange(result) => encode::delete_range(
+            &context.whole_header(result.revision),
+            result.deleted,
+            &result.prevs,
+        ),
         other => panic_on_unexpected_result(&other),
     };
     let size = ResponseSize::of_delete(&context.reader(), &request);
@@ -269,15 +268,7 @@ fn replicate_txn(
     body: Bytes,
 ) -> UnaryResponse {
     let encode = |context: &Context, applied| match applied {
-        ApplyResult::Txn(result) => {
-            let ((read, deleted), mut notes) = (
-                count_keys(&result.responses),
-                context.raft_client.notes.borrow_mut(),
-            );
-            (notes.read, notes.deleted) = (notes.read + read, notes.deleted + deleted);
-            notes.add_outcomes(&result.responses);
-            encode::txn(&context.whole_header(result.revision), &result)
-        }
+        ApplyResult::Txn(result) => encode::txn(&context.whole_header(result.revision), &result),
         other => panic_on_unexpected_result(&other),
     };
     let size = ResponseSize::of_txn(&context.reader(), &request);

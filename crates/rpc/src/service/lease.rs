@@ -12,6 +12,7 @@ use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, decode_ref};
+use super::insight::author_of;
 use super::insight::count_traffic;
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 use super::on_leader::run_on_leader;
@@ -61,7 +62,8 @@ pub(super) fn revoke(
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::LeaseRevoke(LeaseId(request.id)))?;
-        let wait = context.raft_client.propose(
+        let wait = context.raft_client.propose_by(
+            author_of(&context, &call, &identity.username),
             call.origin(),
             Request::LeaseRevoke(request),
             Some(body),

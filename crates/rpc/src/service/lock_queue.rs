@@ -223,7 +223,8 @@ impl Caller {
     /// Starts a task that deletes the caller's key. It acts as root, since the caller may have lost the permission that
     /// it had when it added the key.
     fn spawn_deletion(&self, entry: &QueuedKey) -> JoinHandle<()> {
-        let root = Self::new(&self.context, &as_verified_user(&Call::default(), ROOT));
+        let mut root = Self::new(&self.context, &as_verified_user(&Call::default(), ROOT));
+        root.call.method_name = "LockCleanup";
         let delete = entry.delete();
         tokio::task::spawn_local(async move {
             // The caller may keep its lease, so the key must not stay because of an overload. After any other failure

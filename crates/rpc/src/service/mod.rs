@@ -327,10 +327,9 @@ fn serve_stream(
                 .run_stream(snapshot::serve(context, call, inbound, outbound))
                 .await
         }),
-        Method::ElectionObserve => Box::pin(async move {
-            let caller = Caller::new(&context, &call);
-            election::observe(caller, inbound, outbound).await
-        }),
+        Method::ElectionObserve => {
+            Box::pin(async move { election::observe(&context, call, inbound, outbound).await })
+        }
         Method::HealthWatch => Box::pin(health::watch(context, inbound, outbound)),
         Method::ReflectionV1 => Box::pin(reflection::serve_v1(inbound, outbound)),
         Method::ReflectionV1Alpha => Box::pin(reflection::serve_v1alpha(inbound, outbound)),

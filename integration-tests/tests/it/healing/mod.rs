@@ -9,7 +9,7 @@ mod joining;
 mod mistakes;
 mod rejoin;
 mod repair;
-mod site;
+pub(crate) mod site;
 mod switches;
 mod two_damaged;
 mod two_volumes;

@@ -12,9 +12,9 @@ use super::{assert_has, ctl, wait_for};
 use crate::backups::quoratectl;
 use crate::membership::eventually;
 
-pub(super) const ALL: [usize; 3] = [0, 1, 2];
+pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 
-pub(super) struct Site {
+pub(crate) struct Site {
     servers: [Option<Server>; 3],
     setups: [ServerSetup; 3],
     shelf: TempDir,
@@ -22,7 +22,7 @@ pub(super) struct Site {
 
 impl Site {
     /// Prepares the members `m0`, `m1` and `m2` of one new cluster.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let setups = ALL.map(|_| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
         let named = ALL.map(|n| format!("m{n}=http://{}", setups[n].peer_endpoint()));
         let initial = format!("--initial-cluster={}", named.join(","));
@@ -40,7 +40,7 @@ impl Site {
     }
 
     /// Starts all three, and puts the key `real`.
-    pub(super) fn with_data(flags: &[&str]) -> Self {
+    pub(crate) fn with_data(flags: &[&str]) -> Self {
         let mut site = Self::new();
         site.serve(&ALL, flags);
         site.put(0, "real");
@@ -48,41 +48,41 @@ impl Site {
         site
     }
 
-    pub(super) fn peer_url(&self, n: usize) -> String {
+    pub(crate) fn peer_url(&self, n: usize) -> String {
         format!("http://{}", self.setups[n].peer_endpoint())
     }
 
-    pub(super) fn log(&self, n: usize) -> String {
+    pub(crate) fn log(&self, n: usize) -> String {
         self.setups[n].log()
     }
 
-    pub(super) fn data_dir(&self, n: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, n: usize) -> PathBuf {
         self.setups[n].data_dir()
     }
 
-    pub(super) fn shelf(&self, name: &str) -> PathBuf {
+    pub(crate) fn shelf(&self, name: &str) -> PathBuf {
         self.shelf.path().join(name)
     }
 
-    pub(super) fn server(&mut self, n: usize) -> &mut Server {
+    pub(crate) fn server(&mut self, n: usize) -> &mut Server {
         self.servers[n].as_mut().unwrap()
     }
 
-    pub(super) fn start(&mut self, members: &[usize], flags: &[&str]) {
+    pub(crate) fn start(&mut self, members: &[usize], flags: &[&str]) {
         for n in members {
             self.servers[*n] = Some(self.setups[*n].spawn_with(flags).unwrap());
         }
     }
 
     /// Starts members, and waits until they serve.
-    pub(super) fn serve(&mut self, members: &[usize], flags: &[&str]) {
+    pub(crate) fn serve(&mut self, members: &[usize], flags: &[&str]) {
         self.start(members, flags);
         members
             .iter()
             .for_each(|n| self.server(*n).wait_ready().unwrap());
     }
 
-    pub(super) fn kill(&mut self, members: &[usize]) {
+    pub(crate) fn kill(&mut self, members: &[usize]) {
         for n in members {
             let server = self.server(*n);
             if server.poll().unwrap().is_none() {
@@ -92,7 +92,7 @@ impl Site {
     }
 
     /// Waits until a member exits, and returns its exit code and what it has logged.
-    pub(super) fn wait_exit(&mut self, n: usize) -> (Option<i32>, String) {
+    pub(crate) fn wait_exit(&mut self, n: usize) -> (Option<i32>, String) {
         let server = self.server(n);
         let status = eventually("an exit", || {
             server
@@ -103,23 +103,23 @@ impl Site {
     }
 
     #[track_caller]
-    pub(super) fn wait_logged(&mut self, n: usize, part: &str) {
+    pub(crate) fn wait_logged(&mut self, n: usize, part: &str) {
         wait_for(part, || self.server(n).log_since_start());
     }
 
-    pub(super) fn ctl(&self, n: usize, line: &str) -> String {
+    pub(crate) fn ctl(&self, n: usize, line: &str) -> String {
         ctl(&self.setups[n].endpoint(), line)
     }
 
     #[track_caller]
-    pub(super) fn put(&self, n: usize, key: &str) {
+    pub(crate) fn put(&self, n: usize, key: &str) {
         wait_for("exit 0", || {
             self.ctl(n, &format!("put {key} value-of-{key}"))
         });
     }
 
     #[track_caller]
-    pub(super) fn expect_key(&self, members: &[usize], key: &str) {
+    pub(crate) fn expect_key(&self, members: &[usize], key: &str) {
         for n in members {
             wait_for(&format!("value-of-{key}"), || {
                 self.ctl(*n, &format!("get {key}"))
@@ -128,19 +128,19 @@ impl Site {
     }
 
     #[track_caller]
-    pub(super) fn expect_three_voters(&self) {
+    pub(crate) fn expect_three_voters(&self) {
         wait_for("3 of 3 voters", || self.ctl(0, "doctor"));
     }
 
     /// Moves the volumes of stopped members to the shelf.
-    pub(super) fn take_volumes(&self, members: &[usize], label: &str) {
+    pub(crate) fn take_volumes(&self, members: &[usize], label: &str) {
         for n in members {
             fs::rename(self.data_dir(*n), self.shelf(&format!("{label}{n}"))).unwrap();
         }
     }
 
     /// Copies the volumes of stopped members to the shelf.
-    pub(super) fn copy_volumes(&self, members: &[usize], label: &str) {
+    pub(crate) fn copy_volumes(&self, members: &[usize], label: &str) {
         for n in members {
             let mut copy = Command::new("cp");
             copy.arg("-a")
@@ -151,7 +151,7 @@ impl Site {
     }
 
     /// Replaces the volumes of stopped members by those on the shelf.
-    pub(super) fn return_volumes(&self, members: &[usize], label: &str) {
+    pub(crate) fn return_volumes(&self, members: &[usize], label: &str) {
         for n in members {
             fs::remove_dir_all(self.data_dir(*n)).unwrap();
             fs::rename(self.shelf(&format!("{label}{n}")), self.data_dir(*n)).unwrap();
@@ -159,7 +159,7 @@ impl Site {
     }
 
     /// Restores a backup into the empty directory of a member.
-    pub(super) fn restore(&self, n: usize, backup: &Path) {
+    pub(crate) fn restore(&self, n: usize, backup: &Path) {
         let named = ALL.map(|n| format!("m{n}={}", self.peer_url(n))).join(",");
         let mut restore = Command::new(quoratectl());
         restore
@@ -173,7 +173,7 @@ impl Site {
     }
 
     /// Saves a backup through a member.
-    pub(super) fn save_backup(&self, n: usize) -> PathBuf {
+    pub(crate) fn save_backup(&self, n: usize) -> PathBuf {
         let path = self.shelf("backup.db");
         assert_has(
             &self.ctl(n, &format!("snapshot save {}", path.display())),
@@ -184,7 +184,7 @@ impl Site {
 }
 
 /// Returns the path and a checksum of each file below a directory.
-pub(super) fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
+pub(crate) fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
     let mut paths = Vec::from_iter(
         fs::read_dir(dir)
             .unwrap()

@@ -54,12 +54,12 @@ fn audit_log_names_users_keys_and_results_and_no_secret() {
     run(&endpoint, &["--user=root:sesame auth disable"]);
     server.terminate().unwrap();
     let lines = [
-        &format!(" LeaseGrant - ID={lease:x} ok\n"),
+        &format!(" LeaseGrant - ID={lease:016x} ok\n"),
         " RoleGrantPermission - name=own permType=READWRITE key=/alice/ range_end=/alice0 ok\n",
         " Authenticate - name=alice ok\n",
         "alice Put /alice/a - ok\n",
         "alice Put /bob/a - etcdserver: permission denied\n",
-        "alice DeleteRange /alice/* - ok\n",
+        "alice DeleteRange /alice/a /alice/* ok\n",
         "root AuthDisable - - ok\n",
     ];
     assert_has(&summary(&path), &lines);

@@ -158,3 +158,15 @@ fn deletion_of_half_of_all_keys_is_logged_and_a_key_that_was_written_since_stays
         &["2 to create, 0 to change, 0 to delete", "1 skipped"],
     );
 }
+
+#[test]
+fn revocation_of_a_lease_with_many_keys_is_logged() {
+    let (setup, _server) = start(&[]);
+    let endpoint = setup.endpoint();
+    gateway(&endpoint, "lease/grant", "", &json!({"ID": 7, "TTL": 600}));
+    let leased = |key: &str| json!({"request_put": {"key": base64(key), "lease": 7}});
+    txn(&endpoint, ["/l/a", "/l/b"].map(leased));
+    gateway(&endpoint, "lease/revoke", "", &json!({"ID": 7}));
+    let (line, _) = warning(&setup, 3);
+    assert_has(&line, &["lease 0000000000000007", "rollback '/l/'"]);
+}

@@ -83,8 +83,6 @@ pub(in crate::service) struct ObservedCall {
     pub(super) user: String,
     /// True if it is audited, and that user could write some key then.
     pub(super) could_write: bool,
-    /// Number of the keys that a deletion of a range finds at its start, and the revision then.
-    pub(super) found: Option<(u64, i64)>,
 }
 
 type Handler<T> = Pin<Box<dyn Future<Output = Result<T, Status>>>>;
@@ -108,9 +106,10 @@ impl ObservedCall {
     pub(in crate::service) fn begin(
         context: &Rc<Context>,
         method: Method,
-        call: Call,
+        mut call: Call,
         body: Bytes,
     ) -> Self {
+        call.method_name = method.name();
         let audit = context
             .observer
             .get()
@@ -126,9 +125,6 @@ impl ObservedCall {
                 && context
                     .auth()
                     .has_any_permission(&verified_user(context, &call), true),
-            found: (method == Method::KvDeleteRange)
-                .then(|| audit::keys_to_delete(context, &body))
-                .flatten(),
             context: context.clone(),
             method,
             call,
@@ -193,7 +189,7 @@ impl ObservedCall {
         let (now, response) = (Instant::now(), result.ok().flatten());
         let mut counts = Counts {
             bytes: amount(self.body.len() + response.map_or(0, Message::wire_len)),
-            scanned: amount(self.notes.read + self.notes.deleted),
+            scanned: amount(self.notes.scanned),
             ..Counts::default()
         };
         let is_counted = observer.keeps_statistics && self.call.insight.is_none();
@@ -206,10 +202,9 @@ impl ObservedCall {
             .insight
             .audit
             .as_ref()
-            .filter(|log| level_of(self.method) <= log.level);
-        let has_deleted =
-            observer.keeps_statistics && (self.notes.deleted > 1 || self.found.is_some());
-        if weight.is_none() && !is_slow && log.is_none() && !has_deleted {
+            .filter(|log| level_of(self.method) <= log.level)
+            .filter(|_| !(self.notes.has_changed && result.is_ok()));
+        if weight.is_none() && !is_slow && log.is_none() {
             return;
         }
         let head = response.and_then(ResponseHead::of);
@@ -219,14 +214,10 @@ impl ObservedCall {
         let request = Described::new(self.method, &self.body, succeeded, &self.notes.outcomes);
         let result = result.map_or_else(Status::message, |_| "ok");
         if let Some(weight) = weight {
-            *(if request.level == Level::All {
-                &mut counts.reads
-            } else {
-                &mut counts.writes
-            }) = 1.0;
+            let shares = request.shares(&mut counts);
             observer.record(
                 client_of(&self.context, &self.call),
-                &request.ranges,
+                shares,
                 &counts,
                 weight,
             );
@@ -239,9 +230,6 @@ impl ObservedCall {
                 &request,
                 (result, head, succeeded),
             );
-        }
-        if has_deleted {
-            audit::log_deletion(observer, self, &request, (result, head));
         }
         if is_slow {
             let call = self.slow_call(observer, &request, took, result, response);
@@ -322,7 +310,7 @@ impl ObservedCall {
             },
             method: self.method.name().to_owned(),
             keys: first
-                .map(|(key, end)| range_text(key, end, KEY_BYTES_MAX))
+                .map(|range| range_text(&range.key, &range.end, KEY_BYTES_MAX))
                 .unwrap_or_default(),
             client: client_of(&self.context, &self.call),
             response_bytes: response.map_or(0, Message::wire_len) as u64,

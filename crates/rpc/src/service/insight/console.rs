@@ -28,7 +28,7 @@ use quorate_mvcc::{Error, EventKind, Reader};
 use quorate_proto::{LeaseId, etcdserverpb as pb};
 
 use super::methods::own_activity;
-use super::{ConsoleOptions, observe_unary, reserve};
+use super::{ConsoleOptions, ObservedCall, observe_unary, reserve};
 use crate::blocking::SMALL_READ;
 use crate::raft_client::unexpected_result_status;
 use crate::service::context::Context;
@@ -227,9 +227,17 @@ impl Source for Caller<'_> {
 impl Cluster for Caller<'_> {
     async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure> {
         let identity = self.context.identity(&self.call).await.map_err(failure)?;
-        self.context
-            .authorize(&identity, &Operation::Range(&prefix_request(prefix)))
-            .map_err(failure)?;
+        let range = prefix_request(prefix);
+        let permitted = self.context.authorize(&identity, &Operation::Range(&range));
+        let watch = pb::WatchCreateRequest {
+            key: range.key,
+            range_end: range.range_end,
+            ..pb::WatchCreateRequest::default()
+        };
+        let body = prost::Message::encode_to_vec(&watch).into();
+        ObservedCall::begin(self.context, Method::WatchWatch, self.call.clone(), body)
+            .end_stream(&permitted);
+        permitted.map_err(failure)?;
         let (reader, prefix) = (self.context.reader().clone(), prefix.to_vec());
         let changes = self
             .offload(move || read_changes(&reader, &prefix, after))

@@ -5,7 +5,8 @@
 //! | `call.rs` | follows each call, and takes its time |
 //! | `observer.rs` | counts the traffic of a thread |
 //! | `request.rs` | finds the keys and other names in a request |
-//! | `audit.rs` | writes its line, and logs a large deletion |
+//! | `audit.rs` | writes its line |
+//! | `v2.rs` | does all that for the v2 API |
 //! | `methods.rs` | serves `quorate.Insight` |
 //! | `console.rs` | serves the console |
 mod audit;
@@ -15,6 +16,7 @@ mod console;
 mod methods;
 mod observer;
 mod request;
+mod v2;
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -29,11 +31,12 @@ use quorate_insight::service::Backups;
 use quorate_proto::MemberId;
 use tokio::sync::{mpsc, oneshot};
 
-pub(super) use self::audit::observe_v2;
+pub(super) use self::audit::author_of;
 pub(super) use self::call::{ObservedCall, TimedWait, observe_unary};
 pub(super) use self::methods::serve;
 pub(super) use self::observer::{Observer, amount, count_events, count_traffic};
 pub(super) use self::request::keys_in;
+pub(super) use self::v2::ObservedV2;
 use super::context::Context;
 
 /// Least size that the largest value is taken to have, in bytes. It is the default limit of a request.

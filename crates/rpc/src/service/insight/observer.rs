@@ -8,18 +8,15 @@ use std::time::Instant;
 use quorate_frontend::Call;
 use quorate_insight::Insight;
 use quorate_insight::text::range_text;
-use quorate_insight::traffic::{Client, Counts, LaggingWatcher, Sampler};
+use quorate_insight::traffic::{Client, Counts, LaggingWatcher, Sampler, Share};
 use quorate_mvcc::{ResponsePart, StreamId};
 
-use super::audit::DeletionLines;
 use super::{InsightLink, InsightOptions};
 use crate::service::context::Context;
 use crate::service::credentials::name_of_caller;
 
 /// Bytes and keys from which a call is always counted. A sample would miss the rare large ones.
 const HEAVY: (f64, f64) = (256e3, 1e3);
-/// Most ranges of a call that are counted.
-const RANGES_MAX: usize = 16;
 /// Most lagging watchers that a thread reports.
 const LAGGING_MAX: usize = 20;
 pub(super) const KEY_BYTES_MAX: usize = 256;
@@ -31,7 +28,6 @@ pub(in crate::service) struct Observer {
     pub(super) keeps_statistics: bool,
     thread: usize,
     sampler: RefCell<Sampler>,
-    pub(super) deletion_lines: RefCell<DeletionLines>,
     pub(in crate::service) watch_streams: RefCell<BTreeMap<StreamId, Rc<Call>>>,
     has_lagging: Cell<bool>,
 }
@@ -57,7 +53,6 @@ impl Observer {
             keeps_statistics: options.keeps_statistics,
             thread,
             sampler: RefCell::new(Sampler::new(seed, Instant::now())),
-            deletion_lines: RefCell::default(),
             watch_streams: RefCell::default(),
             has_lagging: Cell::new(false),
         }
@@ -77,18 +72,13 @@ impl Observer {
     pub(super) fn record(
         &self,
         client: Client,
-        ranges: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)],
+        shares: Vec<Share<'_>>,
         counts: &Counts,
         weight: u32,
     ) {
-        let (now_ms, ranges) = (
-            (self.insight.unix_time_ms)(),
-            &ranges[..ranges.len().min(RANGES_MAX)],
-        );
-        self.insight
-            .traffic
-            .lock()
-            .record(now_ms, client, ranges, counts, weight);
+        let now_ms = (self.insight.unix_time_ms)();
+        let shares = self.sampler.borrow_mut().thin_out(shares);
+        (self.insight.traffic.lock()).record(now_ms, client, &shares, counts, weight);
     }
 
     /// Tells the member which of this thread's watchers are behind, if any are or were.
@@ -131,7 +121,8 @@ pub(in crate::service) fn count_traffic(
     if let Some(observer) = context.observer.get()
         && let Some(weight) = observer.weigh(Instant::now(), &counts)
     {
-        observer.record(client_of(context, call), ranges, &counts, weight);
+        let shares = Share::equal(ranges, &counts);
+        observer.record(client_of(context, call), shares, &counts, weight);
     }
 }
 
@@ -158,13 +149,9 @@ pub(in crate::service) fn count_events(
         let hub = context.watch_driver.hub.borrow();
         let ranges = responses
             .iter()
-            .take(RANGES_MAX)
             .filter_map(|response| hub.range_of(stream, response.watch_id));
-        observer.record(
-            client_of(context, call),
-            &Vec::from_iter(ranges),
-            &counts,
-            weight,
-        );
+        let ranges = Vec::from_iter(ranges.map(|(key, end)| (&key[..], &end[..])));
+        let shares = Share::equal(&ranges, &counts);
+        observer.record(client_of(context, call), shares, &counts, weight);
     }
 }

@@ -5,13 +5,16 @@ use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use quorate_frontend::{Message, Method};
-use quorate_insight::audit::{KEY_BYTES_MAX, KEYS_MAX, Level};
+use quorate_insight::audit::{KEY_BYTES_MAX, Level};
 use quorate_insight::text::escape_start;
+use quorate_insight::traffic::{Counts, Share};
 use quorate_mvcc::is_read_only;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::{FieldType, MessageDescriptor, MethodDescriptor, decode};
 
+use super::observer::amount;
+use crate::raft_client::Outcome;
 use crate::service::context::Context;
 
 /// Fields of requests that may be logged, and those of them that people know in hexadecimal. No other field is ever shown.
@@ -61,14 +64,18 @@ impl ResponseHead {
 /// Kind and keys of a request.
 pub(super) struct Described {
     pub(super) level: Level,
-    /// Its first ranges, each with key and end.
-    pub(super) ranges: Vec<(Bytes, Bytes)>,
-    /// Number of the others.
-    pub(super) more_ranges: usize,
+    /// Its operations.
+    pub(super) ranges: Vec<Operation>,
     /// True if it has a deletion.
     pub(super) has_deletion: bool,
-    /// Ranges of its deletions, without those that are known to have found no key.
-    pub(super) deletions: Vec<(Bytes, Bytes)>,
+}
+
+/// A read or a write of a range.
+pub(super) struct Operation {
+    pub(super) key: Bytes,
+    pub(super) end: Bytes,
+    /// Its own traffic, as far as it is known.
+    counts: Counts,
 }
 
 /// Returns the lowest level of the audit log that may have calls of a method.
@@ -104,26 +111,27 @@ impl Described {
         method: Method,
         body: &Bytes,
         succeeded: Option<bool>,
-        outcomes: &[u64],
+        outcomes: &[Outcome],
     ) -> Self {
         let mut this = Self {
             level: level_of(method),
             ranges: Vec::new(),
-            more_ranges: 0,
             has_deletion: false,
-            deletions: Vec::new(),
         };
         let request = match method {
             Method::KvRange | Method::KvRangeStream => decode(body).ok().map(Request::RequestRange),
             Method::KvPut => decode(body).ok().map(Request::RequestPut),
             Method::KvDeleteRange => decode(body).ok().map(Request::RequestDeleteRange),
             Method::KvTxn => decode(body).ok().map(Request::RequestTxn),
-            Method::WatchWatch => {
-                let create = pb::WatchCreateRequest::decode(body.clone());
-                this.ranges
-                    .extend(create.map(|create| (create.key, create.range_end)));
-                None
-            }
+            Method::WatchWatch => pb::WatchCreateRequest::decode(body.clone())
+                .ok()
+                .map(|create| {
+                    Request::RequestRange(pb::RangeRequest {
+                        key: create.key,
+                        range_end: create.range_end,
+                        ..pb::RangeRequest::default()
+                    })
+                }),
             _ => None,
         };
         let only_reads = match &request {
@@ -137,50 +145,90 @@ impl Described {
             this.level = Level::All;
         }
         let outcomes = succeeded
-            .map(u64::from)
+            .map(|succeeded| Outcome::Txn { succeeded })
             .into_iter()
             .chain(outcomes.iter().copied());
         this.add(request, &mut outcomes.take_while(|_| succeeded.is_some()));
         this
     }
 
-    fn add(&mut self, request: Option<Request>, outcomes: &mut impl Iterator<Item = u64>) {
-        let range = match request {
-            None => return,
-            Some(Request::RequestRange(range)) => (range.key, range.range_end),
-            Some(Request::RequestPut(put)) => (put.key, Bytes::new()),
-            Some(Request::RequestDeleteRange(delete)) => {
-                let range = (delete.key, delete.range_end);
-                self.has_deletion = true;
-                if outcomes.next() != Some(0) {
-                    self.deletions.push(range.clone());
-                }
-                range
+    fn add(&mut self, request: Option<Request>, outcomes: &mut impl Iterator<Item = Outcome>) {
+        let Some(request) = request else { return };
+        let mut counts = Counts::default();
+        let (key, end) = match request {
+            Request::RequestRange(range) => {
+                counts.reads = 1.0;
+                (range.key, range.range_end)
             }
-            Some(Request::RequestTxn(txn)) => {
-                let succeeded = outcomes.next().map(|outcome| outcome != 0);
-                let branches = [(true, txn.success), (false, txn.failure)].into_iter();
-                let taken =
-                    branches.filter(|(outcome, _)| succeeded.is_none_or(|known| known == *outcome));
-                taken
-                    .flat_map(|(_, ops)| ops)
-                    .for_each(|op| self.add(op.request, outcomes));
-                match txn
-                    .compare
-                    .into_iter()
-                    .next()
-                    .filter(|_| self.ranges.is_empty())
-                {
-                    Some(compare) => (compare.key, compare.range_end),
-                    None => return,
-                }
+            Request::RequestPut(put) => {
+                (counts.writes, counts.bytes) = (1.0, amount(put.value.len()));
+                (put.key, Bytes::new())
             }
+            Request::RequestDeleteRange(delete) => {
+                (counts.writes, self.has_deletion) = (1.0, true);
+                (delete.key, delete.range_end)
+            }
+            Request::RequestTxn(txn) => return self.add_txn(txn, outcomes),
         };
-        if self.ranges.len() == KEYS_MAX {
-            self.more_ranges += 1;
-        } else if self.ranges.last() != Some(&range) {
-            self.ranges.push(range);
+        counts.bytes += amount(key.len() + end.len());
+        if let Some(Outcome::Keys { scanned, bytes }) = outcomes.next() {
+            (counts.scanned, counts.bytes) = (amount(scanned), counts.bytes + amount(bytes));
         }
+        self.ranges.push(Operation { key, end, counts });
+    }
+
+    fn add_txn(&mut self, txn: pb::TxnRequest, outcomes: &mut impl Iterator<Item = Outcome>) {
+        let operations = match outcomes.next() {
+            Some(Outcome::Txn { succeeded: true }) => txn.success,
+            Some(Outcome::Txn { succeeded: false }) => txn.failure,
+            _ => Vec::from_iter(txn.success.into_iter().chain(txn.failure)),
+        };
+        for operation in operations {
+            self.add(operation.request, outcomes);
+        }
+        // A transaction that has only compared is a read.
+        if let Some(compare) = txn.compare.into_iter().next()
+            && self.ranges.is_empty()
+        {
+            self.ranges.push(Operation {
+                key: compare.key,
+                end: compare.range_end,
+                counts: Counts {
+                    reads: 1.0,
+                    ..Counts::default()
+                },
+            });
+        }
+    }
+
+    /// Adds the operations to the bytes and scanned keys of the call, and divides these among its ranges by their own sizes.
+    pub(super) fn shares(&self, call: &mut Counts) -> Vec<Share<'_>> {
+        let mut known = Counts::default();
+        (self.ranges.iter()).for_each(|range| known.add(&range.counts, 1.0));
+        (call.reads, call.writes) = match self.level {
+            _ if !self.ranges.is_empty() => (known.reads, known.writes),
+            Level::All => (1.0, 0.0),
+            Level::Writes | Level::Admin => (0.0, 1.0),
+        };
+        // The rest is framing, or a large response whose parts were not noted. The reads have that.
+        let takers = if known.reads > 0.0 {
+            known.reads
+        } else {
+            known.writes
+        };
+        let shares = self.ranges.iter().map(|range| {
+            let mut counts = range.counts;
+            if counts.reads > 0.0 || known.reads == 0.0 {
+                counts.bytes += (call.bytes - known.bytes).max(0.0) / takers;
+                counts.scanned += (call.scanned - known.scanned).max(0.0) / takers;
+            }
+            Share {
+                key: &range.key,
+                end: &range.end,
+                counts,
+            }
+        });
+        shares.collect()
     }
 }
 
@@ -217,7 +265,7 @@ fn push_fields(text: &mut String, descriptor: &MessageDescriptor, mut bytes: &[u
             }
             FieldType::String | FieldType::Bytes => escape_start(content, KEY_BYTES_MAX),
             FieldType::Enum(names) => names.get().name(i32::try_from(value).ok()?)?.to_owned(),
-            _ if IDS.contains(&&*field.name) => format!("{value:x}"),
+            _ if IDS.contains(&&*field.name) => format!("{value:016x}"),
             _ => value.cast_signed().to_string(),
         };
         let _ = write!(text, "{}={value} ", field.name);
@@ -263,7 +311,7 @@ mod tests {
         };
         assert_eq!(
             target_of(Method::ElectionCampaign, &campaign.encode_to_vec().into()),
-            "name=e lease=ff"
+            "name=e lease=00000000000000ff"
         );
         assert_eq!(
             target_of(Method::AuthUserAdd, &Bytes::from_static(b"\x0a\x7fa")),
@@ -291,13 +339,36 @@ mod tests {
                 described
                     .ranges
                     .iter()
-                    .map(|(key, _)| key[0])
+                    .map(|range| range.key[0])
                     .eq(keys.bytes())
             );
-            assert_eq!(
-                (described.level, described.deletions),
-                (Level::Writes, described.ranges)
-            );
+            assert_eq!(described.level, Level::Writes);
         }
+    }
+
+    #[test]
+    fn each_operation_of_a_transaction_counts_with_its_own_size() {
+        let put = |bytes| pb::RequestOp {
+            request: Some(Request::RequestPut(pb::PutRequest {
+                key: "k".into(),
+                value: vec![0; bytes].into(),
+                ..Default::default()
+            })),
+        };
+        let txn = pb::TxnRequest {
+            success: vec![put(1), put(100_000)],
+            ..Default::default()
+        };
+        let described = Described::new(Method::KvTxn, &txn.encode_to_vec().into(), Some(true), &[]);
+        let mut call = Counts {
+            bytes: 100_043.0,
+            ..Counts::default()
+        };
+        let shares = described.shares(&mut call);
+        let sizes = Vec::from_iter(shares.iter().map(|s| (s.counts.writes, s.counts.bytes)));
+        assert_eq!(
+            (sizes, call.writes),
+            (vec![(1.0, 22.0), (1.0, 100_021.0)], 2.0)
+        );
     }
 }

@@ -6,12 +6,13 @@ use std::time::Instant;
 use quorate_auth::Identity;
 use quorate_core::{MemberStatus, OpCounts};
 use quorate_frontend::{Call, Message, Status, UnaryResponse};
-use quorate_mvcc::{Error, OpResult, PinnedRead, ReadLimit, Reader, TxnResult};
+use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
 use quorate_proto::etcdserverpb as pb;
 
 use crate::blocking::{BlockingPool, SMALL_READ};
 use crate::encode::{self, Header};
 use crate::large_read::LargeRead;
+use crate::raft_client::Outcome;
 use crate::service::context::Context;
 use crate::service::insight::keys_in;
 use crate::service::read_metrics;
@@ -97,15 +98,15 @@ impl ReadRequest for pb::RangeRequest {
             let examines_all =
                 !self.range_end.is_empty() && (self.sort_target != 0 || filters != [0; 4]);
             let count = examines_all.then(|| keys_in(context, &self.key, &self.range_end));
-            context.raft_client.notes.borrow_mut().read += count.unwrap_or(*returned as u64);
+            context.raft_client.notes.borrow_mut().scanned += count.unwrap_or(*returned as u64);
         }
         read_metrics::record_range(context, begun, self, result)
     }
 }
 
 impl ReadRequest for pb::TxnRequest {
-    /// Counts of the operations with the number of their responses, and the number of keys in their ranges.
-    type Summary = ((OpCounts, usize), u64);
+    /// Counts of the operations with the number of their responses, and their outcomes.
+    type Summary = ((OpCounts, usize), Vec<Outcome>);
 
     fn read_small(
         &self,
@@ -133,8 +134,12 @@ impl ReadRequest for pb::TxnRequest {
         begun: Instant,
         result: Result<(Message, Self::Summary), Status>,
     ) -> Result<Message, Status> {
-        let result = result.map(|(answer, (summary, keys))| {
-            context.raft_client.notes.borrow_mut().read += keys;
+        let result = result.map(|(answer, (summary, outcomes))| {
+            context
+                .raft_client
+                .notes
+                .borrow_mut()
+                .set_outcomes(outcomes);
             (answer, summary)
         });
         read_metrics::record_txn(context, begun, self, result)
@@ -142,29 +147,12 @@ impl ReadRequest for pb::TxnRequest {
 }
 
 /// Returns the counts of a transaction's operations and the number of its responses, for the metrics.
-fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> ((OpCounts, usize), u64) {
+fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> ((OpCounts, usize), Vec<Outcome>) {
     let work = OpCounts::of_txn(request, result.succeeded, &result.responses);
     (
         (work, result.responses.len()),
-        count_keys(&result.responses).0,
+        Outcome::all(&result.responses),
     )
-}
-
-/// Returns the numbers of keys that the operations of a transaction have read and deleted.
-pub(super) fn count_keys(responses: &[OpResult]) -> (u64, u64) {
-    let count = |response: &OpResult| match response {
-        OpResult::Range(range) if range.more => (range.kvs.len() as u64, 0),
-        OpResult::Range(range) => (range.count.unsigned_abs(), 0),
-        OpResult::Delete { deleted, .. } => (0, deleted.unsigned_abs()),
-        OpResult::Txn { responses, .. } => count_keys(responses),
-        OpResult::Put { .. } | OpResult::Empty => (0, 0),
-    };
-    responses
-        .iter()
-        .map(count)
-        .fold((0, 0), |sum, (read, deleted)| {
-            (sum.0 + read, sum.1 + deleted)
-        })
 }
 
 /// Runs a small read on this thread. Runs a large one on the blocking pool, so that other callers of the thread do not

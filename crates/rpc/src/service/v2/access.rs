@@ -97,6 +97,9 @@ impl Api {
             return Ok(());
         }
         let user = Box::pin(self.identify(exchange)).await?;
+        if let Some(user) = &user {
+            exchange.user.replace(user.name.clone());
+        }
         let is_allowed = match need {
             Need::Key {
                 path,

@@ -3,7 +3,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_core::{ApplyResult, Request};
+use quorate_core::{ApplyResult, Author, Request};
 use quorate_frontend::connection_info::CallOrigin;
 use quorate_v2::{Error, ExpiryQueue, KeyPath};
 
@@ -69,7 +69,12 @@ async fn step(
         if let Some(plan) = &plan {
             api.fit_to_quota(plan, &mut txn);
         }
-        let proposal = context.raft_client.propose(
+        let author = Author {
+            method: "v2 expiry",
+            ..Author::default()
+        };
+        let proposal = context.raft_client.propose_by(
+            Some(author),
             CallOrigin::UNKNOWN,
             Request::Txn(txn),
             None,

@@ -157,10 +157,7 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
                 if let Some(next) = &next_number {
                     next.set(plan.number().saturating_add(1));
                 }
-                let result = api
-                    .replicate(&exchange.call, api.v3_identity(), txn)
-                    .await
-                    .map_err(cluster_error)?;
+                let result = api.replicate(exchange, txn).await.map_err(cluster_error)?;
                 if let Some(event) = plan.finish(&result)? {
                     return Ok(event);
                 }

@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::http::request::Parts;
-use quorate_auth::Identity;
 use quorate_core::{ApplyResult, Request, txn_cost};
 use quorate_frontend::gateway::{ClientConnection, HttpBody, RequestBody};
 use quorate_frontend::http_route::{RouteFuture, RouteHandler, RouteRequest};
@@ -43,7 +42,7 @@ use self::options::{PeerVersion, Shared};
 use self::response::{Reply, method_not_allowed, moved};
 use self::watch::Watchers;
 use super::context::Context;
-use super::insight::observe_v2;
+use super::insight::{ObservedV2, author_of};
 use super::kv::{exceeds_quota, panic_on_unexpected_result, reject_over_quota};
 
 /// Maximum size of the body of a request, in bytes.
@@ -87,6 +86,8 @@ struct Exchange<'a> {
     body: RequestBody,
     client: &'a ClientConnection,
     call: Call,
+    /// Its v2 user, once that is verified.
+    user: &'a RefCell<String>,
     /// Counts the body until the reply, since the request may wait for a password check or for the cluster.
     body_permit: Option<RequestPermit>,
 }
@@ -117,13 +118,11 @@ impl RouteHandler for Route {
         path.trim_start_matches('/').starts_with("v2/")
     }
 
-    fn respond<'a>(&'a self, request: RouteRequest<'a>) -> RouteFuture<'a> {
+    fn respond<'a>(&'a self, mut request: RouteRequest<'a>) -> RouteFuture<'a> {
         Box::pin(async move {
-            let (head, call) = (request.head, request.call.clone());
-            let reply = self.route(request).await;
-            let credentials = head.headers.get(hyper::header::AUTHORIZATION);
-            let user = || Some(access::basic_credentials(credentials?.as_bytes())?.0);
-            observe_v2(&self.0.context, &call, user, head, &reply);
+            let mut observed = ObservedV2::begin(&self.0.context, &mut request.call, request.head);
+            let reply = self.route(request, &observed.user).await;
+            observed.status = Some(reply.status());
             reply
         })
     }
@@ -131,7 +130,7 @@ impl RouteHandler for Route {
 
 impl Route {
     /// Passes a request to the endpoint for its path.
-    async fn route(&self, request: RouteRequest<'_>) -> Reply {
+    async fn route(&self, request: RouteRequest<'_>, user: &RefCell<String>) -> Reply {
         let head = request.head;
         let Some(path) = unescape_path(head.uri.path()) else {
             return response::with_type(
@@ -151,6 +150,7 @@ impl Route {
                 body: request.body,
                 client: request.client,
                 call: request.call,
+                user,
                 body_permit: None,
             },
         );
@@ -202,19 +202,22 @@ impl Api {
     /// local tree has all writes that were acknowledged before this call.
     async fn replicate(
         &self,
-        call: &Call,
-        identity: Identity,
+        exchange: &Exchange<'_>,
         txn: TxnRequest,
     ) -> Result<TxnResult, Status> {
-        let context = &self.context;
+        let (context, call, identity) = (&self.context, &exchange.call, self.v3_identity());
         let cost_bytes = txn_cost(&txn);
         if cost_bytes > 0 && exceeds_quota(context, cost_bytes) {
             reject_over_quota(context, call).wait().await?;
         }
-        let proposal =
-            context
-                .raft_client
-                .propose(call.origin(), Request::Txn(txn), None, identity);
+        let author = author_of(context, call, &exchange.user.borrow());
+        let proposal = context.raft_client.propose_by(
+            author,
+            call.origin(),
+            Request::Txn(txn),
+            None,
+            identity,
+        );
         match proposal.await? {
             ApplyResult::Txn(result) => Ok(result),
             other => panic_on_unexpected_result(&other),

@@ -1,14 +1,17 @@
 //! The node's part in the statistics: their creation, the audit lines of its own actions, and the requests of other members.
+mod deletions;
+mod revisions;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{LogEvent, Member};
 use quorate_insight::Insight;
-use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
-use quorate_insight::text::escape_start;
+use quorate_insight::audit::{AuditLog, Level, Line};
 use quorate_transport::RejectReason;
 use tokio::sync::{mpsc, oneshot};
 
+pub(crate) use self::revisions::RevisionLog;
 use crate::config::{AuditLevel, Config};
 use crate::crate_options::unix_time_ms;
 
@@ -50,7 +53,7 @@ impl SharedInsight {
             .map_err(|_| RejectReason::Other("it does not serve clients yet".to_owned()))
     }
 
-    /// Writes the lines for what the member does by itself: expiries of leases, and compactions.
+    /// Writes the lines for what the member does by itself: compactions, and expiries of leases that make no revision.
     pub(crate) fn audit(&self, member: &Member, event: &LogEvent) {
         let Some(log) = &self.statistics.audit else {
             return;
@@ -63,17 +66,15 @@ impl SharedInsight {
         match event {
             LogEvent::RevokingLeases(ids) if log.level >= Level::Writes => {
                 let has_auth = member.stores().auth.reader().is_enabled();
-                for id in ids {
-                    let keys = member.stores().lessor.keys(*id).unwrap_or_default();
-                    let named = keys.iter().take(KEYS_MAX);
+                let lessor = &member.stores().lessor;
+                let is_empty = |id: &&_| lessor.keys(**id).is_none_or(|keys| keys.is_empty());
+                for id in ids.iter().filter(is_empty) {
                     let line = Line {
-                        keys: &Vec::from_iter(named.map(|key| escape_start(key, KEY_BYTES_MAX))),
-                        more_keys: keys.len().saturating_sub(KEYS_MAX),
-                        target: &format!("ID={:x} keys={}", id.0, keys.len()),
+                        target: &format!("ID={:016x}", id.0),
                         ..proposed("LeaseExpiry")
                     };
                     // A user without any permission can be granted such a lease.
-                    match has_auth && keys.is_empty() {
+                    match has_auth {
                         true => log.record_limited(unix_time_ms(), "", &line),
                         false => log.record(unix_time_ms(), &line),
                     }

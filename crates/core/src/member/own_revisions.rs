@@ -1,0 +1,168 @@
+//! Revisions that the requests of this member have made, each with its author. Of all members, exactly one reports a revision.
+//!
+//! The log names the user whose rights a request had, and not its client. So the member keeps the author under the id of the request
+//! until that is applied, whether or not a caller still waits.
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_mvcc::RevisionEvents;
+use raft::eraftpb::Entry;
+
+use super::Member;
+use crate::applier::EntryOutcome;
+use crate::ids::is_request_of;
+use crate::internal_raft_request::{self, Content};
+use crate::{ApplyResult, Request, Token};
+
+/// Most authors that are kept beside those of waiting callers. Their requests were lost, or are late.
+const ABANDONED_MAX: usize = 16_384;
+
+/// Origin of a write.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Author {
+    /// Its verified user, or else the common name of its certificate; empty if it has neither.
+    pub user: String,
+    /// Address of its client, unless it is the member's own work.
+    pub remote: Option<SocketAddr>,
+    /// Name of the method that the client has called, or of that work.
+    pub method: &'static str,
+}
+
+/// A revision that a request of this member has made.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct OwnRevision {
+    /// Its author.
+    pub author: Author,
+    /// True if the author was not kept, as after a restart. It then has the user and the kind of the entry.
+    pub is_recovered: bool,
+    /// Its changes.
+    pub events: Arc<RevisionEvents>,
+    /// Outcome of the compares, if it is a transaction.
+    pub succeeded: Option<bool>,
+    entry: Bytes,
+}
+
+impl OwnRevision {
+    /// Decodes its request.
+    #[must_use]
+    pub fn request(&self) -> Option<Request> {
+        match internal_raft_request::decode(&self.entry).ok()?.content {
+            Content::Request(request) => Some(*request),
+            Content::NoOp | Content::Unknown => None,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct OwnRevisions {
+    /// Authors of the next submissions, in their order.
+    announced: VecDeque<(Token, Author)>,
+    /// Authors by the ids of their requests, which ascend.
+    proposed: BTreeMap<u64, Author>,
+    applied: Vec<OwnRevision>,
+    /// Number of the requests that a snapshot may have had, and the id up to which they are counted.
+    skipped: u64,
+    skipped_until_id: u64,
+}
+
+impl Member {
+    /// Announces the authors of proposals in the next batch of submissions, in the same order.
+    #[doc(hidden)]
+    pub fn announce_authors(&mut self, authors: &mut Vec<(Token, Author)>) {
+        if let Some(own) = &mut self.own_revisions {
+            own.announced.clear();
+            own.announced.extend(authors.drain(..));
+        }
+        authors.clear();
+    }
+
+    /// Returns the revisions of this member's requests since the last call, and the number of requests whose revisions it may have
+    /// got in a snapshot.
+    #[doc(hidden)]
+    pub fn take_own_revisions(&mut self) -> (Vec<OwnRevision>, u64) {
+        use std::mem::take;
+        let own = self.own_revisions.as_mut();
+        own.map(|own| (take(&mut own.applied), take(&mut own.skipped)))
+            .unwrap_or_default()
+    }
+
+    /// Takes the author of a proposal that can make a revision. Those before it belong to proposals that were cancelled.
+    pub(super) fn take_announced(&mut self, token: Token, request: &Request) -> Option<Author> {
+        let changes_keys = matches!(
+            request,
+            Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) | Request::LeaseRevoke(_)
+        );
+        let announced = &mut self
+            .own_revisions
+            .as_mut()
+            .filter(|_| changes_keys)?
+            .announced;
+        let at = announced.iter().position(|(its, _)| *its == token)?;
+        announced.drain(..=at).next_back().map(|(_, author)| author)
+    }
+
+    /// Keeps the author of the newest request.
+    pub(super) fn keep_author(&mut self, author: Option<Author>) {
+        if let (Some(own), Some(author)) = (&mut self.own_revisions, author) {
+            own.proposed.insert(self.ids.last(), author);
+            while own.proposed.len() > self.callers.waiters.len() + ABANDONED_MAX {
+                own.proposed.pop_first();
+            }
+        }
+    }
+
+    /// Reports the revision of an applied entry with the request `id`, if it has made one after `revision_before` and is this member's.
+    pub(super) fn note_own_revision(
+        &mut self,
+        (id, entry): (u64, &Entry),
+        outcome: &EntryOutcome<'_>,
+        revision_before: i64,
+    ) {
+        let (Some(own), EntryOutcome::Request(request, result)) =
+            (&mut self.own_revisions, outcome)
+        else {
+            return;
+        };
+        if !is_request_of(self.config.member_id.0, id) {
+            return;
+        }
+        let kept = own.proposed.remove(&id);
+        let events = self.stores.kv.newest_events();
+        let Some(events) = events.filter(|events| events.main > revision_before) else {
+            return;
+        };
+        // The id of a request has only a part of that of its member.
+        let members = self.stores.cluster.members();
+        let mut others = members.filter(|member| member.id != self.config.member_id.0);
+        if kept.is_none() && others.any(|member| is_request_of(member.id, id)) {
+            return;
+        }
+        let of_entry = || Author {
+            user: internal_raft_request::header(&entry.data).map_or(String::new(), |h| h.username),
+            remote: None,
+            method: request.name(),
+        };
+        own.applied.push(OwnRevision {
+            is_recovered: kept.is_none(),
+            author: kept.unwrap_or_else(of_entry),
+            events: events.clone(),
+            succeeded: match result {
+                Ok(ApplyResult::Txn(txn)) => Some(txn.succeeded),
+                _ => None,
+            },
+            entry: entry.data.clone(),
+        });
+    }
+
+    /// Counts the requests that an installed snapshot may contain.
+    pub(super) fn skip_own_revisions(&mut self) {
+        if let Some(own) = &mut self.own_revisions {
+            own.skipped += own.proposed.range(own.skipped_until_id + 1..).count() as u64;
+            own.skipped_until_id = self.ids.last();
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The choice of the calls that are counted, and of their ranges.
+use std::time::{Duration, Instant};
+
+use quorate_random::SplitMix64;
+
+use super::Counts;
+
+/// Number of the ranges of a call that are counted exactly. Of further ones there is a sample of the same size.
+const RANGES_MAX: usize = 32;
+
+/// Traffic of one range of a call.
+#[derive(Clone, Debug)]
+pub struct Share<'a> {
+    /// First key.
+    pub key: &'a [u8],
+    /// End, as a request has it.
+    pub end: &'a [u8],
+    /// Its part of the call's counts.
+    pub counts: Counts,
+}
+
+impl<'a> Share<'a> {
+    /// Divides counts among ranges whose own sizes are unknown.
+    #[must_use]
+    pub fn equal(ranges: &[(&'a [u8], &'a [u8])], all: &Counts) -> Vec<Self> {
+        let mut counts = Counts::default();
+        counts.add(all, 1.0 / count(ranges.len()));
+        Vec::from_iter(ranges.iter().map(|(key, end)| Self { key, end, counts }))
+    }
+}
+
+fn count(len: usize) -> f64 {
+    u32::try_from(len).unwrap_or(u32::MAX).into()
+}
+
+/// Chooses the calls of one thread that are recorded: all as long as they are few, and then a random sample.
+#[derive(Debug)]
+pub struct Sampler {
+    random: SplitMix64,
+    weight: u32,
+    /// Calls since `since`.
+    calls: u32,
+    since: Instant,
+}
+
+impl Sampler {
+    /// Number of samples that are wanted in a period.
+    const SAMPLES: u32 = 50;
+    const PERIOD: Duration = Duration::from_millis(100);
+
+    /// Creates a sampler.
+    #[must_use]
+    pub fn new(seed: u64, now: Instant) -> Self {
+        Self {
+            random: SplitMix64::new(seed),
+            weight: 1,
+            calls: 0,
+            since: now,
+        }
+    }
+
+    /// Returns the number of calls for which this one stands, or `None` if it is not recorded.
+    pub fn weigh(&mut self, now: Instant) -> Option<u32> {
+        self.calls += 1;
+        let elapsed = now.saturating_duration_since(self.since);
+        if elapsed >= Self::PERIOD || self.calls / 2 >= Self::SAMPLES * self.weight {
+            let wanted = u128::from(Self::SAMPLES) * elapsed.as_micros().max(1_000);
+            let weight = (u128::from(self.calls) * Self::PERIOD.as_micros()).div_ceil(wanted);
+            self.weight = u32::try_from(weight).unwrap_or(u32::MAX).clamp(1, 10_000);
+            (self.calls, self.since) = (0, now);
+        }
+        self.random
+            .one_in(self.weight.into())
+            .then_some(self.weight)
+    }
+
+    /// Keeps the largest shares of a call, and a random sample of the others that stands for all of them.
+    pub fn thin_out<'a>(&mut self, mut shares: Vec<Share<'a>>) -> Vec<Share<'a>> {
+        if shares.len() <= 2 * RANGES_MAX {
+            return shares;
+        }
+        // A key that is read weighs as much as 100 bytes.
+        let size = |share: &Share<'_>| share.counts.bytes + 100.0 * share.counts.scanned;
+        shares.select_nth_unstable_by(RANGES_MAX, |a, b| size(b).total_cmp(&size(a)));
+        let others = &mut shares[RANGES_MAX..];
+        let factor = count(others.len()) / count(RANGES_MAX);
+        for at in 0..RANGES_MAX {
+            others.swap(at, at + self.random.index(others.len() - at));
+            let own = std::mem::take(&mut others[at].counts);
+            others[at].counts.add(&own, factor);
+        }
+        shares.truncate(2 * RANGES_MAX);
+        shares
+    }
+}
+
+#[cfg(test)]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "there is no other way to an `Instant`"
+)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_range_stays_exact_and_the_sum_of_the_small_ones_too() {
+        let all = Counts {
+            writes: 128.0,
+            bytes: 128.0,
+            ..Counts::default()
+        };
+        let mut shares = Share::equal(&[(&b"small"[..], &b""[..]); 128], &all);
+        (shares[127].key, shares[127].counts.bytes) = (b"large", 1e5);
+        let kept = Sampler::new(1, Instant::now()).thin_out(shares);
+        let large = kept.iter().find(|share| share.key == b"large").unwrap();
+        let writes: f64 = kept.iter().map(|share| share.counts.writes).sum();
+        assert_eq!((kept.len(), large.counts.bytes, writes), (64, 1e5, 128.0));
+    }
+}

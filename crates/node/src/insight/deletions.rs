@@ -1,0 +1,149 @@
+//! The warning about a large deletion, with the command that undoes it.
+use quorate_core::{Member, OwnRevision, Request};
+use quorate_insight::Insight;
+use quorate_insight::text::{escape_start, is_separator, range_text, rollback_command};
+use quorate_insight::traffic::address_text;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request as Operation;
+
+use super::revisions::deleted_keys;
+
+/// Number of keys from which a deletion is large. So is one of several keys that leaves no more than it takes.
+const LARGE_KEYS: usize = 100;
+/// Most lines in a second.
+const LINES_MAX: u64 = 20;
+/// Most ranges that a line names, and most bytes of each key in it.
+const NAMED_RANGES_MAX: usize = 8;
+const NAMED_BYTES_MAX: usize = 256;
+
+/// Limit of the lines.
+#[derive(Default)]
+pub(super) struct LargeDeletions {
+    /// The current second since 1970, and the lines in it.
+    second: (u64, u64),
+    skipped: u64,
+}
+
+impl LargeDeletions {
+    /// Logs a revision if a client has deleted many keys with it.
+    pub(super) fn check(&mut self, insight: &Insight, member: &Member, own: &OwnRevision) {
+        let Some(remote) = own.author.remote.filter(|_| own.events.events.len() > 1) else {
+            return;
+        };
+        let count = deleted_keys(own).count();
+        if count < 2 || count < LARGE_KEYS && count < member.stores().kv.reader().keys_total() {
+            return;
+        }
+        let Some(skipped) = self.admit((insight.unix_time_ms)() / 1_000) else {
+            return;
+        };
+        let mut keys = Vec::from_iter(deleted_keys(own));
+        keys.sort_unstable();
+        let (revision, range) = (own.events.main, ranges_text(own, &keys));
+        tracing::warn!(
+            user = escape_start(own.author.user.as_bytes(), NAMED_BYTES_MAX),
+            remote = address_text(remote),
+            range,
+            count,
+            revision,
+            undo = undo_command(&keys, revision),
+            "skipped-lines" = (skipped > 0).then_some(skipped),
+            "a client has deleted many keys"
+        );
+    }
+
+    /// Returns the number of lines that were skipped since the last one, if another one may be logged.
+    fn admit(&mut self, second: u64) -> Option<u64> {
+        let lines = if self.second.0 == second {
+            self.second.1
+        } else {
+            0
+        };
+        self.second = (second, lines + 1);
+        if lines >= LINES_MAX {
+            self.skipped += 1;
+            return None;
+        }
+        Some(std::mem::take(&mut self.skipped))
+    }
+}
+
+/// Names the lease of a request, or those of its ranges that had some of the sorted `keys`.
+fn ranges_text(own: &OwnRevision, keys: &[&[u8]]) -> String {
+    let mut ranges = Vec::new();
+    match own.request() {
+        Some(Request::LeaseRevoke(revoke)) => return format!("lease {:016x}", revoke.id),
+        Some(Request::DeleteRange(range)) => ranges.push(range),
+        Some(Request::Txn(txn)) => collect_ranges(txn, &mut ranges),
+        _ => {}
+    }
+    let had_keys = |range: &&pb::DeleteRangeRequest| {
+        let first = keys.get(keys.partition_point(|key| **key < range.key));
+        first.is_some_and(|first| match &range.range_end[..] {
+            [] => **first == range.key,
+            [0] => true,
+            end => *first < end,
+        })
+    };
+    let named = ranges.iter().filter(had_keys).take(NAMED_RANGES_MAX + 1);
+    let mut named =
+        Vec::from_iter(named.map(|r| range_text(&r.key, &r.range_end, NAMED_BYTES_MAX)));
+    if let Some(further) = named.get_mut(NAMED_RANGES_MAX) {
+        "…".clone_into(further);
+    }
+    named.join(", ")
+}
+
+fn collect_ranges(txn: pb::TxnRequest, ranges: &mut Vec<pb::DeleteRangeRequest>) {
+    for operation in txn.success.into_iter().chain(txn.failure) {
+        match operation.request {
+            Some(Operation::RequestDeleteRange(range)) => ranges.push(range),
+            Some(Operation::RequestTxn(nested)) => collect_ranges(nested, ranges),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the command that undoes a revision. Its prefix covers the sorted `keys`, and only spares it from reading others.
+fn undo_command(keys: &[&[u8]], revision: i64) -> String {
+    let (first, last) = keys
+        .first()
+        .zip(keys.last())
+        .map_or((&[][..], &[][..]), |(a, b)| (a, b));
+    let same = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+    let shared = &first[..same.min(NAMED_BYTES_MAX)];
+    let folder = shared.iter().rposition(|byte| is_separator(*byte));
+    let command = rollback_command(folder.map_or(shared, |at| &shared[..=at]));
+    format!(
+        "{command} --to-revision {} --until-revision {revision}",
+        revision - 1
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn undo_names_one_revision_and_a_prefix_of_all_keys() {
+        for (keys, prefix) in [
+            (["/a/k1", "/a/k2"], "'/a/'"),
+            (["a", "b"], "''"),
+            (["job1", "job2"], "'job'"),
+            (["/a/b/c", "/a/lock"], "'/a/'"),
+        ] {
+            assert_eq!(
+                undo_command(&keys.map(str::as_bytes), 8),
+                format!("quoratectl rollback {prefix} --to-revision 7 --until-revision 8")
+            );
+        }
+    }
+
+    #[test]
+    fn next_line_counts_those_beyond_the_limit() {
+        let mut lines = LargeDeletions::default();
+        let admitted = (0..LINES_MAX + 3).filter_map(|_| lines.admit(7));
+        assert_eq!(admitted.count() as u64, LINES_MAX);
+        assert_eq!(lines.admit(8), Some(3));
+    }
+}

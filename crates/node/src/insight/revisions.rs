@@ -1,0 +1,105 @@
+//! Records each revision that this member has proposed: its line in the audit log, its author, and a warning if it deletes many keys.
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_core::{Member, OwnRevision, Request};
+use quorate_insight::Insight;
+use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line, last_revision};
+use quorate_insight::text::{escape_start, range_text};
+use quorate_insight::traffic::address_text;
+use quorate_mvcc::EventKind;
+
+use super::deletions::LargeDeletions;
+use crate::config::Config;
+
+/// Sizes of the ends of the audit log in which its last revision is sought, in bytes.
+const TAIL_BYTES: [u64; 2] = [64 << 10, 16 << 20];
+
+pub(crate) struct RevisionLog {
+    insight: Arc<Insight>,
+    /// Last revision that had a line before this start. After a crash, the member applies some of them again.
+    written_until: i64,
+    deletions: LargeDeletions,
+}
+
+impl RevisionLog {
+    pub(crate) fn new(config: &Config, insight: Arc<Insight>) -> Self {
+        let audit = config.insight().audit.as_ref();
+        Self {
+            insight,
+            written_until: audit.and_then(|(path, ..)| last_in(path)).unwrap_or(0),
+            deletions: LargeDeletions::default(),
+        }
+    }
+
+    /// Returns true if a member with these settings has a use for the authors of its revisions.
+    pub(crate) fn is_wanted(config: &Config) -> bool {
+        config.extras().keeps_statistics || config.insight().audit.is_some()
+    }
+
+    /// Takes the member's new revisions. `begins_flush` is true if a restart may soon not apply them again.
+    pub(crate) fn record(&mut self, member: &mut Member, begins_flush: bool) {
+        let (revisions, skipped) = member.take_own_revisions();
+        let audit = self.insight.audit.as_ref();
+        if let Some(log) = audit.filter(|log| log.level >= Level::Writes) {
+            let is_new =
+                |own: &&OwnRevision| !own.is_recovered || own.events.main > self.written_until;
+            for own in revisions.iter().filter(is_new) {
+                write_line(log, (self.insight.unix_time_ms)(), own);
+            }
+            log.count_dropped(skipped);
+            if begins_flush {
+                log.hurry();
+            }
+        }
+        for own in revisions.into_iter().filter(|own| !own.is_recovered) {
+            self.deletions.check(&self.insight, member, &own);
+            self.insight.authors.lock().add(own.events.main, own.author);
+        }
+    }
+}
+
+pub(super) fn deleted_keys(own: &OwnRevision) -> impl Iterator<Item = &[u8]> {
+    let events = own.events.events.iter();
+    (events.filter(|event| event.kind == EventKind::Delete)).map(|event| &event.key[..])
+}
+
+fn write_line(log: &AuditLog, unix_ms: u64, own: &OwnRevision) {
+    let (events, deleted) = (&own.events.events, deleted_keys(own).count() as u64);
+    let named = events.iter().take(KEYS_MAX);
+    let target = match (deleted > 0 && own.succeeded.is_none()).then(|| own.request()) {
+        Some(Some(Request::LeaseRevoke(revoke))) => format!("ID={:016x}", revoke.id),
+        Some(Some(Request::DeleteRange(range))) if !range.range_end.is_empty() => {
+            range_text(&range.key, &range.range_end, KEY_BYTES_MAX)
+        }
+        _ => String::new(),
+    };
+    let line = Line {
+        user: &escape_start(own.author.user.as_bytes(), KEY_BYTES_MAX),
+        address: &own.author.remote.map(address_text).unwrap_or_default(),
+        method: own.author.method,
+        keys: &Vec::from_iter(named.map(|event| escape_start(&event.key, KEY_BYTES_MAX))),
+        more_keys: events.len().saturating_sub(KEYS_MAX),
+        target: &target,
+        result: "ok",
+        revision: Some(own.events.main),
+        header_revision: None,
+        is_recovered: own.is_recovered,
+        deleted: (deleted > 0).then_some(deleted),
+        succeeded: own.succeeded.filter(|_| own.author.method == "Txn"),
+    };
+    log.record(unix_ms, &line);
+}
+
+/// Returns the last revision in an audit log, unless that is a pipe or a device.
+fn last_in(path: &Path) -> Option<i64> {
+    let len = path.metadata().ok().filter(|found| found.is_file())?.len();
+    let file = File::open(path).ok()?;
+    TAIL_BYTES.into_iter().find_map(|bytes_max| {
+        let mut tail = vec![0; usize::try_from(len.min(bytes_max)).ok()?];
+        (file.read_exact_at(&mut tail, len.saturating_sub(bytes_max))).ok()?;
+        last_revision(&String::from_utf8_lossy(&tail))
+    })
+}

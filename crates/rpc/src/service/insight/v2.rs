@@ -1,0 +1,107 @@
+//! Counts and audits the requests of the v2 API.
+use std::cell::RefCell;
+use std::time::Instant;
+
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use quorate_frontend::{Call, Status};
+use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, Level, Line};
+use quorate_insight::text::escape_start;
+use quorate_insight::traffic::{Client, Counts, Share, address_text};
+
+use crate::service::context::Context;
+
+/// A request between its start and its end, which is when this is dropped.
+pub(in crate::service) struct ObservedV2<'a> {
+    context: &'a Context,
+    call: Call,
+    head: &'a Parts,
+    /// Its v2 user, once that is verified.
+    pub(in crate::service) user: RefCell<String>,
+    /// Status of its response. There is none if the client has gone.
+    pub(in crate::service) status: Option<StatusCode>,
+}
+
+impl<'a> ObservedV2<'a> {
+    pub(in crate::service) fn begin(
+        context: &'a Context,
+        call: &mut Call,
+        head: &'a Parts,
+    ) -> Self {
+        call.method_name = match head.method {
+            Method::PUT => "v2 PUT",
+            Method::POST => "v2 POST",
+            _ => "v2 DELETE",
+        };
+        Self {
+            context,
+            call: call.clone(),
+            head,
+            user: RefCell::default(),
+            status: None,
+        }
+    }
+
+    fn write_line(&self, log: &AuditLog, unix_ms: u64, user: &str) {
+        let path = self.head.uri.path();
+        let is_key = path.trim_start_matches('/').starts_with("v2/keys");
+        let level = match (self.head.method.is_safe(), is_key) {
+            (true, _) => Level::All,
+            (false, true) => Level::Writes,
+            (false, false) => Level::Admin,
+        };
+        let is_ok = self.status.is_some_and(|status| status.is_success());
+        let canceled = Status::CONTEXT_CANCELED;
+        // A write of a key has the line of its revision.
+        if level > log.level || level == Level::Writes && is_ok {
+            return;
+        }
+        let line = Line {
+            user: &escape_start(user.as_bytes(), KEY_BYTES_MAX),
+            address: &address_text(self.call.origin().remote),
+            method: &format!("v2 {}", self.head.method),
+            keys: &[escape_start(path.as_bytes(), KEY_BYTES_MAX)],
+            result: match &self.status {
+                _ if is_ok => "ok",
+                Some(status) => status.as_str(),
+                None => canceled.message(),
+            },
+            ..Line::default()
+        };
+        // The cluster fails only after the request was authorized. Statistics and lists of members need no right.
+        let is_authorized = is_ok || self.status == Some(StatusCode::INTERNAL_SERVER_ERROR);
+        let is_account = ["/v2/auth/users", "/v2/auth/roles"]
+            .iter()
+            .any(|start| path.starts_with(start));
+        match is_authorized && (is_key || is_account || level == Level::Admin) {
+            true => log.record(unix_ms, &line),
+            false => log.record_limited(unix_ms, "", &line),
+        }
+    }
+}
+
+impl Drop for ObservedV2<'_> {
+    fn drop(&mut self) {
+        let Some(observer) = self.context.observer.get() else {
+            return;
+        };
+        let (verified, call) = (self.user.take(), &self.call);
+        let user = match verified.as_str() {
+            "" => call.common_name().unwrap_or_default(),
+            user => user,
+        };
+        let mut counts = Counts::default();
+        match self.head.method.is_safe() {
+            true => counts.reads = 1.0,
+            false => counts.writes = 1.0,
+        }
+        if let Some(weight) = observer.weigh(Instant::now(), &counts) {
+            let client = Client::new(user, call.origin().remote, call.library());
+            let shares = Share::equal(&[(self.head.uri.path().as_bytes(), &[])], &counts);
+            observer.record(client, shares, &counts, weight);
+        }
+        if let Some(log) = &observer.insight.audit {
+            self.write_line(log, (observer.insight.unix_time_ms)(), user);
+        }
+    }
+}

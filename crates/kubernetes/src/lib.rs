@@ -11,6 +11,7 @@
 //!
 //! No value causes a panic. The depth is limited, and the output is at most a constant multiple of the input.
 
+mod metadata;
 mod node;
 mod object;
 mod protobuf;
@@ -20,4 +21,4 @@ mod time;
 mod wire;
 mod yaml;
 
-pub use object::{Decoded, Secrets, decode, decode_within};
+pub use object::{Decoded, Secrets, View, decode, decode_as, decode_within};

@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use crate::node::{Node, NodesLeft};
 use crate::protobuf::{Decoder, UnknownFields};
 use crate::wire::{Fields, Value};
-use crate::{schema, secret, yaml};
+use crate::{metadata, schema, secret, yaml};
 
 /// Choice whether the data of Secrets is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,19 @@ pub enum Secrets {
     Hide,
     /// Shows the data in base64, as kubectl does.
     Show,
+}
+
+/// Way in which an object is shown.
+#[derive(Clone, Copy, Debug)]
+pub struct View {
+    /// Treatment of Secrets.
+    pub secrets: Secrets,
+    /// Most fields and items that are decoded. Further parts of a message stay bytes, and larger JSON is no object.
+    pub nodes_max: usize,
+    /// Revision of the value. The API server shows it as `resourceVersion`, and does not store that.
+    pub revision: Option<i64>,
+    /// False if `managedFields` are left out, as kubectl does.
+    pub shows_managed_fields: bool,
 }
 
 /// An object of Kubernetes in readable form.
@@ -28,6 +41,8 @@ pub struct Decoded {
     pub yaml: String,
     /// True if [`Secrets::Show`] shows more.
     pub has_hidden_data: bool,
+    /// Manager of the newest entry of `managedFields`, in printable ASCII.
+    pub manager: Option<String>,
 }
 
 /// Returns a stored value as YAML, or `None` if it is no Kubernetes object.
@@ -37,23 +52,33 @@ pub fn decode(value: &[u8], secrets: Secrets) -> Option<Decoded> {
     decode_within(value, secrets, usize::MAX)
 }
 
-/// Does the same with a tree of at most `nodes_max` fields and items. Further parts of a message stay bytes, and larger JSON is no
-/// object.
+/// Does the same with a tree of at most `nodes_max` fields and items.
 pub fn decode_within(value: &[u8], secrets: Secrets, nodes_max: usize) -> Option<Decoded> {
-    let left = NodesLeft(&Cell::new(nodes_max));
+    let view = View {
+        secrets,
+        nodes_max,
+        revision: None,
+        shows_managed_fields: true,
+    };
+    decode_as(value, view)
+}
+
+/// Does the same in any view.
+pub fn decode_as(value: &[u8], view: View) -> Option<Decoded> {
+    let left = NodesLeft(&Cell::new(view.nodes_max));
     if let Some(envelope) = value.strip_prefix(b"k8s\0") {
-        Some(from_protobuf(envelope, secrets, left).unwrap_or_else(|| malformed(value, secrets)))
+        Some(from_protobuf(envelope, view, left).unwrap_or_else(|| malformed(value, view)))
     } else if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
         Some(encrypted(rest))
     } else if matches!(value.trim_ascii_start(), [b'{' | b'[', ..]) {
-        from_json(value, secrets, left)
+        from_json(value, view, left)
     } else {
         None
     }
 }
 
 /// Source: k8s.io/apimachinery pkg/runtime/generated.proto `Unknown` and `TypeMeta`.
-fn from_protobuf(envelope: &[u8], secrets: Secrets, left: NodesLeft) -> Option<Decoded> {
+fn from_protobuf(envelope: &[u8], view: View, left: NodesLeft) -> Option<Decoded> {
     let type_meta = bytes_field(envelope, 1)?;
     let api_version = name(bytes_field(type_meta, 1)?)?;
     let kind = name(bytes_field(type_meta, 2)?)?;
@@ -62,7 +87,7 @@ fn from_protobuf(envelope: &[u8], secrets: Secrets, left: NodesLeft) -> Option<D
     let known = schema::message(api_version, kind);
     // The table has all kinds of the core group. Another one may be a Secret with a damaged name.
     let may_be_secret = kind == "Secret" || (api_version == "v1" && known.is_none());
-    let unknown = match may_be_secret && secrets == Secrets::Hide {
+    let unknown = match may_be_secret && view.secrets == Secrets::Hide {
         true => UnknownFields::Opaque,
         false => UnknownFields::Guessed,
     };
@@ -73,7 +98,7 @@ fn from_protobuf(envelope: &[u8], secrets: Secrets, left: NodesLeft) -> Option<D
     };
     entries.push(("apiVersion".into(), Node::Text(api_version.into())));
     entries.push(("kind".into(), Node::Text(kind.into())));
-    Some(render(kind, Node::map(entries), may_be_secret, secrets))
+    Some(render(kind, Node::map(entries), may_be_secret, view))
 }
 
 fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
@@ -84,15 +109,15 @@ fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
     }
 }
 
-fn from_json(value: &[u8], secrets: Secrets, left: NodesLeft) -> Option<Decoded> {
+fn from_json(value: &[u8], view: View, left: NodesLeft) -> Option<Decoded> {
     let Some(mut object) = Node::from_json(value, left) else {
         return match serde_json::from_slice::<IgnoredAny>(value) {
             Err(_) if value.trim_ascii_start().starts_with(b"[") && !secret::is_in_text(value) => {
                 None
             }
-            Err(_) => secret::is_named_in_json(value).then(|| malformed(value, secrets)),
+            Err(_) => secret::is_named_in_json(value).then(|| malformed(value, view)),
             // It is too deep or too large for a tree.
-            Ok(_) if secrets == Secrets::Hide && secret::is_in_text(value) => {
+            Ok(_) if view.secrets == Secrets::Hide && secret::is_in_text(value) => {
                 other_json(&Node::Hidden(value.len()))
             }
             Ok(_) => None,
@@ -100,8 +125,10 @@ fn from_json(value: &[u8], secrets: Secrets, left: NodesLeft) -> Option<Decoded>
     };
     let field = |key| name(object.text_at(key)?.as_bytes());
     match field("apiVersion").and(field("kind")).map(str::to_owned) {
-        Some(kind) => Some(render(&kind, object, kind == "Secret", secrets)),
-        None if secrets == Secrets::Hide && secret::hide_nested(&mut object) => other_json(&object),
+        Some(kind) => Some(render(&kind, object, kind == "Secret", view)),
+        None if view.secrets == Secrets::Hide && secret::hide_nested(&mut object) => {
+            other_json(&object)
+        }
         None => None,
     }
 }
@@ -112,6 +139,7 @@ fn other_json(root: &Node) -> Option<Decoded> {
         kind: String::new(),
         yaml: serde_json::to_string(root).ok()? + "\n",
         has_hidden_data: true,
+        manager: None,
     })
 }
 
@@ -138,16 +166,19 @@ fn encrypted(rest: &[u8]) -> Decoded {
         kind: "encrypted".to_owned(),
         yaml,
         has_hidden_data: false,
+        manager: None,
     }
 }
 
-fn malformed(value: &[u8], secrets: Secrets) -> Decoded {
+fn malformed(value: &[u8], view: View) -> Decoded {
     let object = Node::Map(vec![("malformed".into(), Node::Bytes(value))]);
-    render("malformed", object, true, secrets)
+    render("malformed", object, true, view)
 }
 
-fn render(kind: &str, mut object: Node, is_secret: bool, secrets: Secrets) -> Decoded {
-    let has_hidden_data = match secrets {
+fn render(kind: &str, mut object: Node, is_secret: bool, view: View) -> Decoded {
+    let manager = metadata::complete(&mut object, view);
+    let manager = manager.filter(|text| name(text.as_bytes()).is_some());
+    let has_hidden_data = match view.secrets {
         Secrets::Hide if is_secret => secret::hide(&mut object),
         Secrets::Hide => secret::hide_nested(&mut object),
         Secrets::Show => false,
@@ -159,5 +190,6 @@ fn render(kind: &str, mut object: Node, is_secret: bool, secrets: Secrets) -> De
         kind: kind.to_owned(),
         yaml: yaml::document(&object),
         has_hidden_data,
+        manager,
     }
 }

@@ -55,7 +55,7 @@ impl<'l> Decoder<'l> {
                 continue;
             };
             match (schema.name, self.field(schema, run)?) {
-                (_, node) if node.is_zero() && schema.shape != Shape::KeepsZero => {}
+                (_, node) if node.is_zero() && !schema.keeps_zero() => {}
                 ("=", node) => replacement = Some(node),
                 ("^", Node::Map(inlined)) => {
                     entries.extend(inlined.into_iter().map(|entry| inline(number, entry)))

@@ -22,9 +22,22 @@ pub(crate) struct FieldSchema {
     pub(crate) of: Type,
 }
 
+impl FieldSchema {
+    /// Returns true if the field is shown with its zero value. Go's JSON never leaves out a struct.
+    pub(crate) fn keeps_zero(&self) -> bool {
+        let is_struct = |fields: &Message| fields.iter().all(|field| field.name != "=");
+        match (self.shape, self.of) {
+            (Shape::Plain, Type::Message(api_version, name)) if !matches!(self.name, "=" | "^") => {
+                message(api_version, name).is_some_and(is_struct)
+            }
+            (shape, _) => shape == Shape::KeepsZero,
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// No prefix: one value, left out if it is zero.
+    /// No prefix: one value, left out if it is zero and no struct.
     Plain,
     /// `*`: one value, also shown if it is zero.
     KeepsZero,
